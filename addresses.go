@@ -13,9 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// withPlainAddresses returns a copy of c with all addresses in the form host:port. It leaves
-// invalid addresses unchanged. Host names become lower case, so that they can be compared, unless
-// the program has its own Network, in which "A" and "a" may be different hosts.
+// withPlainAddresses returns a copy of c with all valid addresses normalized to host:port. Host names are lowercased
+// for comparison, except with a custom Network, where they may be case-sensitive.
 func (c Config) withPlainAddresses() Config {
 	c.Seeds = address.List(strings.Join(c.Seeds, ","))
 	for i, s := range c.Seeds {
@@ -50,7 +49,7 @@ func (c Config) withPlainAddresses() Config {
 	return c
 }
 
-// plain returns an address in the form host:port, or s itself if it is invalid.
+// plain normalizes the address s to host:port. It returns s unchanged if s is invalid.
 func (c Config) plain(s string) string {
 	a, err := address.Parse(s)
 	switch {
@@ -62,7 +61,7 @@ func (c Config) plain(s string) string {
 	return a.String()
 }
 
-// plainDiscovery is a provider that reports addresses in the form host:port.
+// plainDiscovery wraps a provider and converts its addresses to host:port form.
 type plainDiscovery struct {
 	discovery.Provider
 	plain func(string) string
@@ -180,8 +179,8 @@ func addrs(list string) (out []string) {
 	return out
 }
 
-// inOtherIPVersion returns those of the machine's addresses whose IP version differs from that of listen, each with
-// the port of listen.
+// inOtherIPVersion returns the machine's IPv6 addresses if the listen address is IPv4, and vice versa. The returned
+// addresses use the listen port.
 func inOtherIPVersion(listen net.Addr, local []net.Addr) (others []string) {
 	own, ok := listen.(*net.TCPAddr)
 	if !ok {

@@ -119,10 +119,9 @@ func (a *Authority) CheckServerName(serverName string) error {
 	return a.keyring.CheckServerName(serverName)
 }
 
-// Trusts reports whether root, the last certificate of a client's verified chain, is still
-// trusted. It returns false once that authority is retired, or that token is revoked or has
-// expired. A server calls it to end connections that are already open. Such a change counts as
-// soon as it is in this node's log.
+// Trusts reports whether root, the last certificate in a client's verified chain, is still trusted. It returns false if
+// root belongs to a retired authority, or to a revoked or expired token. Such a change takes effect as soon as it is in
+// this node's log. A server calls Trusts to decide which open connections to close.
 func (a *Authority) Trusts(root *x509.Certificate) bool {
 	return !slices.ContainsFunc(a.node.node().Keyrings(), func(k *trust.Keyring) bool { return !k.Trusts(root) })
 }

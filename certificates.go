@@ -22,8 +22,8 @@ import (
 type Caller struct {
 	Certificate *x509.Certificate // the verified client certificate
 	TokenID     string            // the result of [Authority.ProvenToken]
-	// User is the user whom the program has authenticated, and who has the role root. If it is empty, the user of
-	// Certificate is recorded in [pki.Origin.Via].
+	// User is the name of an authenticated user with the root role. If it is empty, the user named in Certificate is
+	// recorded in [pki.Origin.Via].
 	User string
 	// Address is the local address on which this member accepted the request of an unauthenticated caller. See
 	// [Authority.RevokeAnonymous].
@@ -102,8 +102,8 @@ func (a *Authority) Renew(ctx context.Context, old *x509.Certificate) ([]byte, e
 	})
 }
 
-// signAndList calls sign, and returns its certificate once list has added the certificate to the trust
-// record, the cluster's replicated list of authorities, cluster tokens and certificates.
+// signAndList signs a certificate and adds it to the trust record, the replicated list of the cluster's authorities,
+// tokens and certificates. It returns the certificate only after the record has been updated.
 func signAndList(
 	ctx context.Context, list func(context.Context, trust.Edit) error, sign func(*trust.Record) ([]byte, error),
 ) ([]byte, error) {
@@ -182,12 +182,11 @@ func (a *Authority) revoked(cert *x509.Certificate) (revoked, certain bool) {
 }
 
 // CheckRevoked is like [Authority.Revoked], and is meant to be called for each request. It normally returns at once.
-// After [Authority.RevokeAll], however, a certificate that this node doesn't know may be either revoked or newly
-// issued, so CheckRevoked waits for the cluster to find out. Both methods add a valid certificate that release 0.3.0
-// has issued to the cluster's list of certificates.
+// After [Authority.RevokeAll], however, an unknown certificate may be either revoked or newly issued, so CheckRevoked
+// catches up with the leader to find out. As a side effect, both methods add valid certificates issued by release 0.3.0
+// to the cluster's list.
 //
-// The result includes every change in this node's log, even if the node doesn't know that it is committed. So do the
-// results of [Authority.Trusts].
+// Like [Authority.Trusts], CheckRevoked sees every change in this node's log, even one not known to be committed.
 func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (revoked bool, err error) {
 	a.node.node().Keyring.Update()
 	if revoked, certain := a.revoked(cert); certain {
@@ -230,8 +229,9 @@ func (a *Authority) Review(ctx context.Context, users func() pki.Users) error {
 	return a.node.node().Keyring.Review(ctx, users)
 }
 
-// Unauthorized reports whether [Authority.Review] would revoke a verified client certificate, or the cluster token that
-// signed it, because of who requested it. A server refuses such a certificate without waiting for the revocation.
+// Unauthorized reports whether [Authority.Review] would revoke a verified client certificate, or its signing cluster
+// token, because it was obtained without the root role. A server refuses such a certificate without waiting for the
+// revocation.
 func (a *Authority) Unauthorized(cert *x509.Certificate, users pki.Users) bool {
 	return slices.ContainsFunc(a.node.node().Keyrings(), func(k *trust.Keyring) bool { return k.Unauthorized(cert, users) })
 }
@@ -253,8 +253,8 @@ func ProveToken(token string, request []byte) (proof string, err error) {
 	return t.Prove(request), nil
 }
 
-// ProvenToken returns the ID of the cluster token with which [ProveToken] has made a proof for request. It returns ""
-// if the proof is wrong or the token is not valid.
+// ProvenToken verifies a proof that [ProveToken] created for request, and returns the ID of the cluster token used. It
+// returns "" if the proof or the token is invalid.
 func (a *Authority) ProvenToken(request []byte, proof string) (id string) {
 	a.node.node().Keyring.Update()
 	return a.keyring.Proven(request, proof)

@@ -90,10 +90,9 @@ type Config struct {
 	Token string
 	// Logger gets one line for each event on which an operator may want to act. Default: none.
 	Logger *slog.Logger
-	// AppVersion is the application version of this program: the highest version of its
-	// commands and snapshots that it supports. The program must support all lower versions
-	// too. Raise it in each release that an earlier release can't follow, by any amount; see
-	// [Node.RequireVersion]. Default 0.
+	// AppVersion is the highest version of the application's commands and snapshots that this program supports. The
+	// program must support all lower versions too. Increase it, by any amount, whenever a release adds something that
+	// earlier releases can't apply; see [Node.RequireVersion]. Default 0.
 	AppVersion int
 
 	// Cluster is the name of the cluster. Nodes with different names refuse each other.
@@ -140,19 +139,17 @@ type Config struct {
 	// HeartbeatInterval is the time between two heartbeats of the leader, from 1 ms to 1 hour.
 	// Default 100 ms.
 	HeartbeatInterval time.Duration
-	// ElectionTimeout is Raft's election timeout. It must be at least five heartbeat
-	// intervals, and at most 24 hours. Default: ten heartbeat intervals. A leader whose process
-	// has ended is replaced after about a sixth of it.
+	// ElectionTimeout is Raft's election timeout. It must be between five heartbeat intervals and 24 hours. Default:
+	// ten heartbeat intervals. If the leader's process exits, failover takes only about a sixth of this timeout.
 	ElectionTimeout time.Duration
 
 	// Features lists the features that this version of the program supports; see
 	// [Node.Require]. A later version must list them too. Names that begin with "muster/" are
 	// reserved.
 	Features cluster.Features
-	// HashInterval is the time between two comparisons of the members' states, if the state
-	// machine is a [statemachine.Hasher]. Default 10 seconds, or 100 times as long as a hash
-	// takes if that is more; negative: no comparison. While nothing is written, the interval is
-	// 30 times as long. A negative value also turns off the check of a replayed log.
+	// HashInterval is how often members compare their states, if the state machine is a [statemachine.Hasher]. The
+	// default is 10 seconds or 100 times the duration of a hash, whichever is longer. An idle cluster waits 30 times as
+	// long. A negative value disables both the comparison and the check of a replayed log.
 	HashInterval time.Duration
 	// ScrubInterval is the pause between two passes of the scrub, which reads all files of the data
 	// directory to find damage, at up to 8 MiB per second. Default 1 minute; negative: no scrub.
@@ -256,13 +253,12 @@ type Config struct {
 	// For servers and tools; most applications don't need it.
 	PeerHTTP func(request io.Reader, response io.Writer) bool
 
-	// Confidential reports whether the state machine now restricts who may read its data. While
-	// it returns true, the default of Policy.Join is [cluster.JoinApproved]. The default stays
-	// open, with a warning, in a cluster whose data was confidential before its members set this
-	// field. Confidential is called concurrently with the state machine and must not block,
-	// nor call a method of the node that takes a context.
-	// Default: never.
-	// For servers and tools; most applications don't need it.
+	// Confidential reports whether the state machine currently restricts who may read its data. While it returns true,
+	// Policy.Join defaults to [cluster.JoinApproved]. However, if a cluster's data was already confidential before its
+	// members set this field, joining stays open by default, with a warning.
+	//
+	// Confidential is called concurrently with the state machine. It must not block, or call a Node method that takes a
+	// context. Default: never confidential. For servers and tools; most applications don't need it.
 	Confidential func() bool
 	// TokenSource says where Token came from, such as "the environment variable TOKEN". It appears in the warning that
 	// is logged when a member starts to switch an existing cluster to a token. For servers and tools; most applications
@@ -300,8 +296,7 @@ func (c Config) withDefaults() Config {
 	c.SnapshotLogBytes = cmp.Or(c.SnapshotLogBytes, 64<<20)
 	c.CertificateTTL = cmp.Or(c.CertificateTTL, 7*24*time.Hour)
 	c.ScrubInterval = cmp.Or(c.ScrubInterval, time.Minute)
-	// Every command that is not too large must fit in MaxPendingBytes. Otherwise its caller would
-	// get ErrOverloaded, and try again for ever.
+	// MaxPendingBytes must fit the largest valid command, or its caller would get ErrOverloaded and retry forever.
 	c.MaxPendingBytes = cmp.Or(c.MaxPendingBytes, 256<<20)
 	c.MaxCommandBytes = cmp.Or(c.MaxCommandBytes, int(min(4<<20, c.MaxPendingBytes-node.ProposalOverhead)))
 	c.MaxPendingBytes = max(c.MaxPendingBytes, int64(c.MaxCommandBytes)+node.ProposalOverhead)

@@ -25,15 +25,15 @@ import (
 // Errors of this package. Compare them with errors.Is. Their texts contain details and may
 // change.
 var (
-	// ErrUnknownOutcome means that no response came in time, so that the request may have
-	// happened, may still happen, or may not. Repeat it only if a second time does no harm.
+	// ErrUnknownOutcome means that no response came in time. The request may have taken effect, and may still do so
+	// later. Retry it only if it is idempotent.
 	ErrUnknownOutcome = outcome.ErrUnknownOutcome
 
-	// ErrNotLeader means that there was no leader for the request. It did not happen.
+	// ErrNotLeader means that no leader was available. The request had no effect.
 	ErrNotLeader = outcome.ErrNotLeader
 
-	// ErrOverloaded means that too many requests are waiting, or that the state machine would not
-	// get to the command before the deadline. The request did not happen.
+	// ErrOverloaded means that too many requests are waiting, or that the command could not be applied before its
+	// deadline. The request had no effect.
 	ErrOverloaded = outcome.ErrOverloaded
 
 	// ErrDiskFull means that the disk of this member is full, or that a quota is used up. The
@@ -44,7 +44,7 @@ var (
 	// writes without it. The request did not happen.
 	ErrTooFewCopies = outcome.ErrTooFewCopies
 
-	// ErrWitness means that the request needs the state machine, and this node is a witness. It did not happen.
+	// ErrWitness means that the request needs the state machine, but this node is a witness. The request had no effect.
 	ErrWitness = outcome.ErrWitness
 
 	// ErrInCallback means that the state machine has called a method that would wait for the state machine, such as
@@ -78,10 +78,9 @@ var (
 	// A node also stops with ErrData if a changed program replays the log to another state.
 	ErrData = errors.New("data directory refused")
 
-	// ErrNeedsRepair means that the node has found damage that it can't repair while it runs, and
-	// has stopped. Call Start again, with a new state machine: Start repairs the damage, or returns
-	// another error. Such an error is also an ErrData.
-	// A node also stops with it to join a cluster that [Recover] has re-formed.
+	// ErrNeedsRepair means that the node has stopped because it found damage that it can't repair while running, or
+	// because it must join a cluster that [Recover] has re-formed. Call Start again with a new state machine: Start
+	// either repairs the damage or returns another error. An error that matches ErrNeedsRepair also matches ErrData.
 	ErrNeedsRepair = damage.ErrNeedsRepair
 
 	// ErrRolledBack means that other members have seen a later start of this node than its data directory records. The
@@ -107,8 +106,8 @@ var (
 	// request was not sent.
 	ErrUnreachable = outcome.ErrUnreachable
 
-	// ErrTooLarge means that a command exceeds Config.MaxCommandBytes, or a request the limit of
-	// [Node.Ask]. It did not happen.
+	// ErrTooLarge means that a command is larger than Config.MaxCommandBytes, or that a request is too large for
+	// [Node.Ask]. The operation had no effect.
 	ErrTooLarge = outcome.ErrTooLarge
 )
 

@@ -19,9 +19,9 @@ const (
 	StateExisting InitialState = "existing"
 )
 
-// forState returns c with its settings for founding and joining adjusted to c.InitialState and the node's stored state.
-// For example, StateExisting turns Expect into JoinOnly. StateExisting is then cleared, except with a fixed list of
-// seeds, where the seeds' responses decide whether this node is a founder.
+// forState resolves c.InitialState into settings for founding or joining, given the node's stored state. For example,
+// StateExisting turns Expect into JoinOnly. The result keeps StateExisting only with a fixed seed list, where the
+// seeds' responses decide whether this node is a founder.
 func (c Config) forState(state *member.State) Config {
 	switch {
 	case c.InitialState != StateExisting:
@@ -38,7 +38,7 @@ func (c Config) forState(state *member.State) Config {
 	return c
 }
 
-// recordNew saves that a node without a cluster was started with StateNew.
+// recordNew records on disk that the node was started with StateNew, unless it already belongs to a cluster.
 func (s *starting) recordNew() error {
 	if s.cfg.InitialState != StateNew || s.cfg.JoinOnly || s.disk.NeedsPeers() {
 		return nil

@@ -96,11 +96,10 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	return n.node().ReadIndex(ctx)
 }
 
-// ReadAhead is like [Node.ReadIndex], but doesn't wait for a state machine that is busy. It returns a committed log
-// index that is at least the commit index at the time of the call. The commands up to that index have been applied,
-// or passed to the machine's [statemachine.Previewer], and the [Authority] knows the certificates that were issued
-// and revoked up to it. On a member that leads before and after the call in the same term, a quorum has confirmed the
-// leadership.
+// ReadAhead is like [Node.ReadIndex], but doesn't wait for a busy state machine. It returns a committed index that is
+// at least the commit index at the time of the call. Every command up to that index has been applied or passed to the
+// machine's [statemachine.Previewer], and the [Authority] reflects all certificate changes up to that index. If this
+// member is the leader of the same term before and after the call, a quorum has confirmed its leadership.
 //
 // For servers and tools; most applications don't need it.
 func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
@@ -264,23 +263,23 @@ func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error)
 	return f, err
 }
 
-// Transfer transfers leadership to the voter with the given ID. If the ID is 0, it chooses
-// the voter with the longest log. Transfer returns when this node sees the new leader.
+// Transfer transfers leadership to the voter with the given ID. If the ID is 0, it chooses the voter with the longest
+// log. Transfer returns when this node sees the new leader.
 //
-// The ID may also be that of a learner that was announced as a voter or promoted with
-// [Node.Promote], and for which the policy had no vote. It is made a voter first, even if the
-// number of voters is then even.
+// A member that was announced as a voter or promoted with [Node.Promote] may still be a learner, because the policy has
+// no room for another voter. Transfer accepts such a learner too, and first makes it a voter, even if that leaves an
+// even number of voters.
 func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 	return n.node().Transfer(ctx, to)
 }
 
-// HandOver prepares this node to stop. It transfers leadership to another voter, and has an
-// up-to-date learner replace this node as a voter, even as the only one. Without such a learner,
-// the node gives up its vote if the cluster has more voters than [cluster.Status.Size].
+// HandOver prepares this node to stop. It transfers leadership to another voter, and passes this node's vote to an
+// up-to-date learner. That works even if this node is the only voter. If there is no such learner, the node gives up
+// its vote only if the cluster has more voters than [cluster.Status.Size].
 //
-// HandOver waits while a learner catches up or other stopping voters are replaced, until ctx ends,
-// but for at most ten election timeouts. [Node.Stop] calls HandOver and then Close; call
-// HandOver directly to do other work before Close.
+// HandOver waits for a learner to catch up, or for other stopping voters to be replaced. It gives up when ctx ends or
+// after ten election timeouts. [Node.Stop] calls HandOver and then Close; call HandOver directly to do other work
+// before Close.
 func (n *Node) HandOver(ctx context.Context) { n.node().HandOver(ctx) }
 
 // AbandonGenesis withdraws this node's agreement to found a cluster, because some of the
@@ -338,9 +337,8 @@ func (n *Node) Close() error {
 // Done returns a channel that is closed when the node has stopped.
 func (n *Node) Done() <-chan struct{} { return n.run.done }
 
-// Err returns the error because of which the node has stopped: ErrRemoved, ErrDisk, ErrData,
-// ErrNeedsRepair or ErrRolledBack, or an error of its state machine. It returns nil while the node
-// runs and after Close.
+// Err returns the error that stopped the node: ErrRemoved, ErrDisk, ErrData, ErrNeedsRepair, ErrRolledBack, or an error
+// from its state machine. It returns nil while the node runs and after Close.
 func (n *Node) Err() error { return classify(n.node().Err()) }
 
 // PeerAddr returns the address at which peers reach this node. If PeerListen had port 0, it

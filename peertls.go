@@ -30,11 +30,10 @@ type PeerTLS struct {
 	// optional, and replace the authorities of the operating system.
 	Source pki.Source
 
-	// SystemRoots replaces CAFile by the authorities that the operating system trusts. A member
-	// that is dialled must have a certificate for the name or address that it advertises. A
-	// member that dials shows no certificate. So every node that can reach the peer port is
-	// accepted, as without TLS; use JoinToken to keep other nodes out. If one member sets
-	// SystemRoots, all members must.
+	// SystemRoots uses the operating system's trusted CAs instead of CAFile. Each member needs a server certificate for
+	// the name or address that it advertises. Members present no client certificate, so any node that can reach the
+	// peer port is accepted, as without TLS; use JoinToken to keep other nodes out. If one member sets SystemRoots, all
+	// members must.
 	SystemRoots bool
 
 	// ClientCertFile and ClientKeyFile replace CertFile and KeyFile on connections that this

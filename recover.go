@@ -57,9 +57,8 @@ type Inspection struct {
 	// doesn't contain yet. If it is above 0, Members is outdated, and the voters listed there can't elect a leader.
 	MissedGenerations uint64 `json:"missed_generations,omitempty"`
 
-	// Outdated describes the evidence that a ForceNew on another member has excluded this
-	// member from the cluster, or that its disk was put back to an older state. It is empty if
-	// there is no such evidence.
+	// Outdated, if not empty, explains why this member appears outdated: either ForceNew on another member excluded it
+	// from the cluster, or its disk was rolled back.
 	Outdated string `json:"outdated,omitempty"`
 	Unfit    string `json:"unfit,omitempty"` // why no cluster can be re-formed around this member; "" if one can
 
@@ -75,8 +74,8 @@ type Inspection struct {
 	// recovered from this member's data.
 	BestCopy bool `json:"best_copy,omitempty"`
 
-	// CompleteAsOf is a time, by this member's clock, before which it has every acknowledged write. A recovery from this
-	// member loses at most the later writes. The time is measured while Policy.VoterZones is set, and zero if unknown.
+	// CompleteAsOf is a time on this member's clock. The member has every write acknowledged before then, so a recovery
+	// from it can lose only later writes. The time is measured while Policy.VoterZones is set, and is zero if unknown.
 	CompleteAsOf time.Time `json:"complete_as_of,omitzero"`
 }
 
@@ -128,8 +127,8 @@ func (r *Inspection) CompareLog(o *Inspection) int {
 	return end.Compare(cluster.LogEnd{Generation: o.Generation, Term: o.LastTerm, Index: o.LastIndex})
 }
 
-// VoterZonesAfter returns the zones that vote after [Recover] was called with opt on this member, or nil if the cluster
-// has no voter zones. It returns ErrConfig if opt.VoterZones is invalid, or is needed to decide.
+// VoterZonesAfter returns the voter zones that would result from calling [Recover] with opt on this member, or nil if
+// the cluster has none. It returns ErrConfig if opt.VoterZones is invalid, or is required but not set.
 func (r *Inspection) VoterZonesAfter(opt RecoverOptions) ([]string, error) {
 	zones, err := (*recovery.Report)(r).VoterZonesAfter(opt.Survivors, opt.VoterZones)
 	return zones, classify(err)
@@ -156,8 +155,9 @@ func Inspect(dir string) (Inspection, error) {
 	return Inspection(r), classify(err)
 }
 
-// Inspect is like the function [Inspect] for a node that runs, or waits for a repair. Members and Committed are those
-// of the last applied entry, but Members also has the nodes that later entries add. Errors: ErrData, ErrStopped.
+// Inspect is like the function [Inspect], but for a node that is running or awaiting repair. Members and Committed
+// reflect the last applied entry, except that Members includes nodes added by later entries. Errors: ErrData,
+// ErrStopped.
 func (n *Node) Inspect(ctx context.Context) (Inspection, error) {
 	if n.run.inspectDamaged != nil && n.run.second.Load() == nil {
 		r, err := n.run.inspectDamaged()
@@ -180,10 +180,9 @@ type ForceNewOptions struct {
 	// Cluster is the expected name of the cluster, which protects against a wrong directory.
 	// Default: any.
 	Cluster string
-	// Outdated lets ForceNew accept the directory of a member that an earlier ForceNew
-	// excluded (see ErrOldGeneration). Use it if the earlier call kept the wrong member. That
-	// member is then excluded in turn. It also accepts a disk that was put back to an older
-	// state (see ErrRolledBack), for the case that no other member has more data.
+	// Outdated lets ForceNew use a member that an earlier ForceNew excluded (see ErrOldGeneration). Set it if the
+	// earlier call kept the wrong member; the wrongly kept member is then excluded in turn. Outdated also allows a
+	// rolled-back disk (see ErrRolledBack), which is useful when no other member has more data.
 	Outdated bool
 }
 
@@ -236,22 +235,23 @@ func Recover(dir string, opt RecoverOptions) (Reformation, error) {
 	return Reformation{Inspection(out.Report), out.Kept, out.Unknown, out.Lost, out.Before, out.LostEnd}, classify(err)
 }
 
-// Rejoin prepares the data directory of a node that has stopped with ErrOldGeneration. At its next start, with its usual
-// Config, the node joins the re-formed cluster under a new ID. It never founds a cluster.
+// Rejoin prepares the data directory of a node that has stopped with ErrOldGeneration. When the node is next started
+// with its usual Config, it joins the re-formed cluster under a new ID. It never founds a cluster.
 //
-// Rejoin moves the node's data to a folder in dir, which muster never deletes, and returns its path. To read the writes
-// that the cluster lacks, pass that path to [OpenRemains], and replay the entries after [Inspection.SharedIndex]. The
-// path is "" if the node has no such writes, and joins by itself.
+// The node may hold writes that the cluster has lost, so Rejoin moves the data to a subdirectory of dir and returns the
+// path. muster never deletes that subdirectory. To read the lost writes, pass the path to [OpenRemains] and replay the
+// entries after [Inspection.SharedIndex]. The path is "" if the node holds no such writes and will rejoin
+// automatically.
 //
-// After an error or a crash, call Rejoin again. Errors: ErrData, and those of the disk.
+// After an error or a crash, call Rejoin again. Errors: ErrData, and disk errors.
 func Rejoin(dir string) (kept string, err error) {
 	kept, err = recovery.Rejoin(dir, recovery.Options{})
 	return kept, classify(err)
 }
 
 // recoveryTime returns the current time, from which a restored or re-formed cluster derives its first Raft term. It
-// sleeps briefly first. In a test with virtual time, the clock may not have moved since the previous recovery, and the
-// new term would then not exceed the terms used since.
+// sleeps briefly first, so that the clock advances between two recoveries even in virtual time. Otherwise the new term
+// might not exceed the terms already used.
 func recoveryTime(c clock.Clock) time.Time {
 	time.Sleep(time.Millisecond)
 	return c.Now()

@@ -122,8 +122,8 @@ func (r *Remains) Lost(after uint64) (lost []IndexRange) {
 	return lost
 }
 
-// Replay passes the commands of the entries in the range (after, last] to apply, in batches, as a node does to
-// Apply of its state machine. It skips lost entries. As for [ForceNew], all entries count as committed.
+// Replay passes the commands in the index range (after, last] to the apply function in batches, just as a node feeds
+// its state machine. It skips lost entries. As with [ForceNew], all entries count as committed.
 func (r *Remains) Replay(
 	ctx context.Context, after, last uint64, apply func(through uint64, entries []statemachine.Entry) error,
 ) error {

@@ -23,9 +23,8 @@ func (n *Node) Repairs() (found, repaired uint64) {
 	return r.Found, r.Repaired
 }
 
-// running holds the runtime of a [Node]: the internal node to which its methods delegate. If the data directory can
-// be repaired only with the help of other members, running first holds an idle placeholder, and the real runtime
-// after the repair.
+// running holds the internal node to which a [Node] delegates. During a repair that needs other members, that node is
+// an idle placeholder (first). The real node (second) replaces it after the repair.
 type running struct {
 	first   *node.Node
 	second  atomic.Pointer[node.Node] // set before first ends, or never
@@ -34,8 +33,8 @@ type running struct {
 	keyring *trust.Keyring // nil without a token
 	dir     *datadir.Dir
 
-	// inspectDamaged describes the data directory as it was before a repair that needs other members. It is nil if
-	// there is no such repair.
+	// inspectDamaged reports on the data directory as it was before the repair. It is set only for a repair that needs
+	// other members.
 	inspectDamaged func() (recovery.Report, error)
 }
 
@@ -68,8 +67,8 @@ func (s *starting) startRepair(nc node.Config) *Node {
 		if err != nil {
 			s.undo()
 		}
-		// Publish the repaired node before this function returns, which ends the placeholder node that runs the repair.
-		// Otherwise Done would report that the node has stopped, and Close could miss the repaired node.
+		// Publish the repaired node now, because the placeholder node stops when this function returns. Otherwise Done
+		// would report that the node has stopped, and Close could miss the repaired node.
 		n.run.second.Store(second)
 		return err
 	})

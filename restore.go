@@ -29,13 +29,13 @@ type RestoreOptions struct {
 	Name    string // name of the member, as in Config. Default: the host name
 	Cluster string // name of the new cluster, as in Config. Default "muster", or with RestoreFrom the old name
 
-	// Source identifies the content of the snapshot, for example by its checksum. Nodes found a
-	// cluster together only if it is equal, so equal values must mean equal states. Default: a
-	// checksum of the files that the callback writes. Set it if their bytes vary between calls.
+	// Source identifies the snapshot's content, for example by a checksum. Only nodes with the same Source can found a
+	// cluster together, so equal values must mean equal states. Default: a checksum of the files that the callback
+	// writes. Set Source if those files aren't byte-for-byte reproducible.
 	Source string
-	// Seeds holds the peer addresses of all nodes of the new cluster, separated by commas. If
-	// the node is started without Config.Seeds and Config.Discovery, it uses these seeds instead
-	// of founding a cluster alone, even with Config.Single.
+	// Seeds is a comma-separated list of the peer addresses of all nodes in the new cluster. The node uses it if it is
+	// started with neither Config.Seeds nor Config.Discovery. It then won't found a cluster alone, even with
+	// Config.Single.
 	Seeds string
 }
 
@@ -95,7 +95,7 @@ func Retire(dir, name string) (moved bool, err error) {
 	return moved, classify(err)
 }
 
-// check returns the options for a restore to dir with the default name filled in, or an ErrConfig.
+// check validates opt for a restore to dir, and returns it with the default name filled in. Errors match ErrConfig.
 func (opt RestoreOptions) check(dir string) (recovery.Founder, error) {
 	out := recovery.Founder{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds)}
 	var faults []error

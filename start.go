@@ -83,8 +83,8 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	return n, nil
 }
 
-// logBytesWithoutData is how many bytes of log a member without data, such as a witness, writes at most between two
-// snapshots. It is also the size of that member's log files.
+// logBytesWithoutData applies to members without data, such as witnesses. It is both their log file size and the
+// maximum number of bytes logged between two snapshots.
 const logBytesWithoutData = 1 << 20
 
 // slowStart is the duration after which a start that has not finished is logged.
@@ -212,13 +212,14 @@ func (s *starting) start() (*Node, error) {
 	return &Node{run: run, addr: nc.Self.PeerAddr}, nil
 }
 
-// accept returns an error if a node with this state must not start with the configuration.
+// accept checks that the node's saved state is compatible with its configuration, and stores the state in s.
 func (s *starting) accept(state *member.State) error {
 	if state.Reform != nil && s.cfg.Role != state.NodeRole && s.cfg.Role.MayBecome(state.NodeRole) {
 		s.cfg.Role = state.NodeRole
 		s.cfg.Logger.Warn(wording.Expand("{--role} is ignored: this member votes, because the cluster was re-formed from it"))
 	}
-	// This runs before the log and the state machine are opened, so a program that lacks a feature changes neither.
+	// Check before opening the log and the state machine, so that a program without a required feature can't modify
+	// them.
 	err := cmp.Or(state.CheckWitnessToken(s.cfg.witnessToken().ID), state.CheckFeatures(s.cfg.features()), state.CheckRole(s.cfg.Role))
 	if err != nil {
 		return err
@@ -301,7 +302,7 @@ func mode(cfg Config) formation.Mode {
 	return formation.Static
 }
 
-// withPortOf returns addr, at which l listens, with the port that l really has.
+// withPortOf returns addr with its port replaced by the port that l is bound to.
 func withPortOf(addr string, l net.Listener) string {
 	host, _, err := net.SplitHostPort(addr)
 	_, port, err2 := net.SplitHostPort(l.Addr().String())

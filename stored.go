@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/setting"
 )
 
-// useStored replaces the cluster name and the peer address in the runtime's configuration nc by those from the data
-// directory, as Config.KeepClusterName and Config.Readvertise ask.
+// useStored overrides nc with values from the data directory: the cluster name if Config.KeepClusterName is set, and
+// the peer address that Config.Readvertise chooses.
 func (s *starting) useStored(nc *node.Config) {
 	if s.cfg.KeepClusterName {
 		var pin member.Pin

@@ -26,9 +26,9 @@ func NewToken(ttl time.Duration) string {
 	return trust.NewToken(time.Now().Add(ttl).Add(time.Second - 1)) // a token stores whole seconds
 }
 
-// NewWitnessToken returns a random witness token, for [Authority.AddToken] and then the witness's [Config.Token]. With
-// it one node can join, once, as the witness w. That node can vote, but gets no data and no secret, and can change
-// nothing. It opens no connection: the members dial w.Addr. Errors: ErrConfig.
+// NewWitnessToken returns a random token that lets one node join, once, as the witness w. Register the token with
+// [Authority.AddToken], and then set it as the witness's [Config.Token]. The witness can vote, but receives no data or
+// secrets and can change nothing. It never dials out; the members connect to w.Addr. Errors: ErrConfig.
 func NewWitnessToken(w pki.Witness) (string, error) {
 	var faults []error
 	fault := func(format string, args ...any) { faults = append(faults, wording.Errorf(format, args...)) }

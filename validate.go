@@ -32,7 +32,7 @@ func (c Config) Validate() error {
 	return configError(faults)
 }
 
-// noStartMode reports whether the configuration doesn't say how to found or join a cluster.
+// noStartMode reports whether c lacks the settings needed to found or join a cluster.
 func (c Config) noStartMode() bool {
 	return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 && c.witnessToken().ID == ""
 }
@@ -95,14 +95,14 @@ func (c Config) faults(fs fsys.FS) []error {
 }
 
 const (
-	// maxExpect is the maximum of Config.Expect. A node must be able to track twice that many discovered nodes, and
-	// package formation limits how many it tracks.
+	// maxExpect is the upper limit for Config.Expect. Package formation tracks a bounded number of discovered nodes,
+	// and needs room for twice the expected number.
 	maxExpect = 32
 	// minToken is the minimum length of a join token in bytes. A shorter one could be brute-forced from recorded
 	// traffic.
 	minToken = 16
-	// maxName and maxList are the maximum lengths in bytes of a name or an address, and of a list
-	// of them. Those of all members together must fit in one message and in a snapshot's manifest.
+	// maxName limits a name or an address, and maxList a list of them, in bytes. The limits ensure that all members'
+	// names and addresses fit in one message and in a snapshot manifest.
 	maxName = 1 << 10
 	maxList = 64 << 10
 	// maxHeartbeat and maxElectionTimeout keep the multiples of these durations from overflowing.
@@ -133,8 +133,7 @@ func (c Config) checkPaths(fs fsys.FS, fault func(string, ...any)) {
 	}
 }
 
-// pathFault explains an error of Stat if it shows that nothing can be created at the path. It returns "" for other
-// errors.
+// pathFault says why a path is unusable, given an error from Stat. It returns "" if the path might still be created.
 func pathFault(err error) string {
 	switch {
 	case errors.Is(err, os.ErrNotExist): // on Windows, that includes ENOTDIR
@@ -156,8 +155,8 @@ func (c Config) checkNames(fault func(string, ...any)) {
 	checkText(fault, "{--zone}", c.Zone, maxName)
 }
 
-// checkText calls fault unless s can be stored and sent to other members. The parameter what names
-// the setting in the message.
+// checkText reports a fault if s is longer than limit bytes or is not valid UTF-8. Such a setting can't be stored or
+// sent to other members.
 func checkText(fault func(string, ...any), what wording.Name, s string, limit int) {
 	switch {
 	case len(s) > limit:

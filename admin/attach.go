@@ -74,9 +74,9 @@ func (r *Routes) ReadOnly(node *muster.Node) http.Handler {
 	})
 }
 
-// ReadWrite is like [Routes.ReadOnly], but its handler also accepts the POST requests that change the
-// cluster, except from pages of other web sites. Whoever reaches the handler can remove members, and add
-// tokens with which nodes join. So put authentication in front of it, or serve it at an address that only operators reach.
+// ReadWrite is like [Routes.ReadOnly], but also accepts the POST requests that change the cluster. Cross-site POSTs
+// from browsers are refused. Anyone who can reach the handler can remove members and add tokens that let nodes join, so
+// put it behind authentication, or serve it at an address that only operators can reach.
 func (r *Routes) ReadWrite(node *muster.Node) http.Handler {
 	protection := http.NewCrossOriginProtection()
 	protection.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -42,8 +42,8 @@ type Certificate struct {
 type Revocation struct {
 	Done    string              `json:"done"` // what was done, for people
 	Revoked pki.CertificateInfo `json:"revoked"`
-	// Certificates and Tokens list the credentials that were obtained with the revoked certificate, and that stay
-	// valid: certificates by serial number, and cluster tokens by ID.
+	// Certificates (serial numbers) and Tokens (cluster token IDs) list the credentials that were obtained with the
+	// revoked certificate. They remain valid.
 	Certificates []string `json:"certificates,omitempty"`
 	Tokens       []string `json:"tokens,omitempty"`
 }
@@ -254,7 +254,7 @@ func (h *Handler) revokeAll(ctx context.Context, _ *http.Request, a *muster.Auth
 	return Done{Done: done + h.silentMembers(ctx)}, nil
 }
 
-// silentMembers returns a sentence, to be appended to another, that names the members that may not know of a
+// silentMembers returns a message suffix naming the unresponsive members, which may have missed a certificate
 // revocation. It returns "" if all members respond.
 func (h *Handler) silentMembers(ctx context.Context) string {
 	var names []string

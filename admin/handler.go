@@ -50,8 +50,8 @@ type Config struct {
 	// RequestType is the type of the requests that the members' handlers send each other. Register
 	// [Handler.Answer] for it in the node's [muster.RequestMux], as the example of [NewHandler] does.
 	RequestType byte
-	// PeerTimeout is how long the handler waits for another member. Default: 1 s. It is doubled between a member
-	// inside the policy's voter zones and one outside.
+	// PeerTimeout is how long the handler waits for another member. It is doubled if only one of the two members is in
+	// the policy's voter zones. Default: 1 s.
 	PeerTimeout time.Duration
 	// Fallback returns an HTTP client for a member whose release is too old to report its status over the peer
 	// connections. Default: that member's figures are missing from responses.
@@ -104,7 +104,7 @@ func NewHandler(cfg Config) *Handler {
 // A Func handles a request. Its result is sent as JSON, or its error as an [Error].
 type Func func(ctx context.Context, r *http.Request) (any, error)
 
-// Handle adds a route, with a pattern of [http.ServeMux]. The context of f ends after Config.Timeout.
+// Handle registers f for an [http.ServeMux] pattern. The context passed to f expires after Config.Timeout.
 func (h *Handler) Handle(pattern string, f Func) {
 	h.handle(pattern, func(ctx context.Context, r *http.Request) (any, error) {
 		ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)

@@ -78,7 +78,7 @@ func (h *Handler) remove(ctx context.Context, r *http.Request) (any, error) {
 	return Done{Done: fmt.Sprintf("%s (%s) was removed", m.Name, m.ID), ID: m.ID}, nil
 }
 
-// Promote lets the learner with the given name or ID vote. See [muster.Node.Promote].
+// Promote makes the learner with the given name or ID a voter. See [muster.Node.Promote].
 func (c *Client) Promote(ctx context.Context, member string) (Done, error) {
 	return c.Post(ctx, "/v1/members/"+url.PathEscape(member)+"/promote", nil)
 }

@@ -46,7 +46,7 @@ func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) 
 	return json.Marshal(response)
 }
 
-// ask requests a path from another member. An error that the member responds with is an [*Error].
+// ask sends a request for path to another member. An error response is returned as an [*Error].
 func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) (body T, err error) {
 	timeout := h.cfg.PeerTimeout
 	if st := h.node.Status(); st.InOtherRegion(m.Zone) {
@@ -84,8 +84,8 @@ func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) 
 	return response.Body, err
 }
 
-// noAnswer returns a short error for a request to addr that got no response. It doesn't wrap err:
-// the request changes nothing, so its outcome is never unknown.
+// noAnswer returns a short error for an unanswered request to addr. It doesn't wrap err, which might say that the
+// outcome is unknown. That would be misleading, because the request is read-only.
 func noAnswer(addr string, timeout time.Duration, err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%w at %s within %s", errNoAnswer, addr, timeout)
@@ -98,8 +98,8 @@ func noAnswer(addr string, timeout time.Duration, err error) error {
 	return fmt.Errorf("%w at %s: %s", errNoAnswer, addr, strings.TrimPrefix(err.Error(), muster.ErrUnreachable.Error()+": "+addr+": "))
 }
 
-// askAll sends a GET request for a path to all other members concurrently, and calls the function own for the local
-// member. The results are in the order of st.Members. The function id extracts the sender from a response.
+// askAll fetches path from all members concurrently, and returns the results in the order of st.Members. The local
+// result comes from own(). The id callback extracts a response's sender, to check that the right member responded.
 func askAll[T any](
 	ctx context.Context, h *Handler, st *cluster.Status, path string, own func() T, id func(T) cluster.NodeID,
 ) ([]T, []error) {

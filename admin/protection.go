@@ -39,7 +39,7 @@ type ProtectedNode interface {
 	MovingToTLS() bool
 }
 
-// NodeProtection returns how the peer port of a node that was started with cfg is protected now.
+// NodeProtection reports how the node's peer port is currently protected. cfg is the node's startup configuration.
 func NodeProtection(cfg muster.Config, node ProtectedNode) PortProtection {
 	if !node.MovingToTLS() {
 		return PeerProtection(cfg, node.Authority())

@@ -67,7 +67,7 @@ type MemberLine struct {
 	DiskStalled  int64 `json:"disk_stalled_ms,omitempty"`
 	ApplyStalled int64 `json:"apply_stalled_ms,omitempty"`
 
-	// Inactive is for how many milliseconds the leader has seen no response or no progress.
+	// Inactive is how long, in milliseconds, the member has been unresponsive or stalled, as seen by the leader.
 	Inactive int64 `json:"inactive_ms,omitempty"`
 
 	// Lag is an upper bound on how stale the member's data is: the smaller of the values that the member and the leader

@@ -62,7 +62,8 @@ func trust(ctx context.Context, _ *http.Request, a *muster.Authority) (any, erro
 	return describeTrust(t), err
 }
 
-// Authorities returns the authorities, newest first. Unlike [Client.Trust], every user may call it. It needs a quorum.
+// Authorities returns the certificate authorities, newest first. Unlike [Client.Trust], it is open to all users. It
+// needs a quorum.
 func (c *Client) Authorities(ctx context.Context) ([]Authority, error) {
 	return Get[[]Authority](ctx, c, "/v1/trust/authorities")
 }

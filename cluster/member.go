@@ -94,12 +94,12 @@ func (m Member) KnownAs() NodeID {
 	return cmp.Or(m.Alias, m.ID)
 }
 
-// Awaits reports whether m is a learner whose promotion has not been requested. The etcd
-// API sets IsLearner only for such members, and for read replicas.
+// Awaits reports whether m is a learner that is waiting for an operator to request its promotion. The etcd API sets
+// IsLearner only for these members and for read replicas.
 func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
 
-// Renewed returns a copy of m with the name, addresses and zone taken from the argument,
-// which is the member's latest description of itself. A read replica may also become a data node.
+// Renewed returns a copy of m, updated with the name, addresses and zone that the member has reported. The report may
+// also turn a read replica into a data node.
 //
 // Deprecated: Only muster itself can use it: it applies a change that muster has logged.
 func (m Member) Renewed(reported Member) Member {
@@ -198,8 +198,7 @@ type Membership struct {
 	KeyringVersion uint64 `json:"keyring_version,omitempty"`
 }
 
-// Rejoin says which of the members that were dropped in a recovery from a lost quorum return automatically, as new
-// members.
+// Rejoin determines which members may rejoin automatically, as new members, after a quorum recovery has dropped them.
 //
 // Deprecated: Only muster itself can use it: it is a part of [Membership].
 type Rejoin struct {

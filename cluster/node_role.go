@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// NodeRole says what a node stores, and whether it may vote. It is a setting of the node. In contrast, [Role] says
-// whether a member votes now, which the cluster decides.
+// NodeRole is a node setting that determines what the node stores and whether it may vote. By contrast, [Role] is
+// assigned by the cluster, and says whether a member currently votes.
 //
-// Ask a role what it can do, with methods such as [NodeRole.StoresData], rather than compare it with a constant: a
-// later release may add roles. A role that this release doesn't know counts as one that stores data and never votes.
+// Use methods such as [NodeRole.StoresData] instead of comparing with the constants, because later releases may add
+// roles. An unknown role is treated as storing data and never voting.
 type NodeRole string
 
 const (
@@ -33,9 +33,10 @@ type capabilities struct {
 
 const featureNodeRoles Feature = "muster/node-roles"
 
-// nodeRoles is the table of roles. A new role needs a new feature, so that earlier releases stay out of its cluster.
+// nodeRoles lists the capabilities of each role. A new role must come with a new feature, which keeps earlier releases
+// out of clusters that use the role.
 //
-// Access to the cluster's secrets is not a column: it depends on the token with which a member has joined. See
+// Access to the cluster's secrets depends on the token a member joined with, not on its role. See
 // [Member.WitnessToken].
 var nodeRoles = [...]capabilities{
 	{role: DataNode, storesData: true, mayVote: true},
@@ -111,14 +112,14 @@ func (r NodeRole) String() string {
 // IsWitness reports whether m has the role [Witness]. To find out whether m has the data, use [NodeRole.StoresData].
 func (m Member) IsWitness() bool { return m.NodeRole == Witness }
 
-// Degraded describes a cluster whose witness confirms writes in place of data members that are down or behind. Such
-// writes are on fewer disks than usual. A cluster is also degraded while fewer voters with data work than
-// [Policy.MinCopies], and if a removal or a restore has left all data on one disk.
+// Degraded describes a cluster that stores writes on fewer disks than usual. This happens when a witness acknowledges
+// writes in place of data members that are down or lagging, when fewer than [Policy.MinCopies] data-holding voters are
+// working, or when a removal or a restore has left all data on one disk.
 type Degraded struct {
 	// Copies is the number of voters that store each write.
 	Copies int `json:"copies"`
-	// Lacking lists the voters that may lack acknowledged writes, sorted. They can't become the leader
-	// while they do. A follower knows only whether it is one of them itself.
+	// Lacking is the sorted list of voters that may lack acknowledged writes. They can't become leader until they catch
+	// up. A follower knows only whether it is on the list itself.
 	Lacking []NodeID `json:"lacking,omitempty"`
 	// Refused is set if writes are refused, because Copies is below [Policy.MinCopies].
 	Refused bool `json:"refused,omitempty"`

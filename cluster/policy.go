@@ -17,8 +17,8 @@ import (
 // Policy is the membership policy: how many voters the cluster should have, where, and when a silent member is
 // replaced. It is stored in the log, so that every leader follows it. A zero field means the default.
 type Policy struct {
-	// TargetVoters is the desired number of voters, an odd number. The default
-	// is 5, or 3 with fewer than five members, or 1 with fewer than three.
+	// TargetVoters is the desired number of voters, an odd number. The default is 1 for up to two members, 3 for three
+	// or four members, and 5 otherwise.
 	TargetVoters int `json:"target_voters,omitempty"`
 	// Floor is the minimum number of voters. No automatic change and no removal may go below
 	// it. The default is TargetVoters if that is set, and otherwise the number of voters with which
@@ -61,10 +61,11 @@ type Policy struct {
 	// read replicas, and has no effect while TargetVoters is set. Unlike the other fields, it is
 	// not stored in the log: set it in the configuration of every node.
 	AllVote bool `json:"-"`
-	// ListedOnly adds only nodes that the member list shows, as etcd does: a node that was announced,
-	// or has the name of a member. The seeds with which a restored cluster was founded count as
-	// listed until a member is removed. ListedOnly applies in addition to Join, if the leader or the
-	// new node sets it. It has no effect while Join is [JoinOpen]. It is not stored in the log.
+	// ListedOnly lets a node join only if it is already in the member list, as in etcd: it must have been announced, or
+	// have a member's name. In a restored cluster, the founding seeds also count as listed until a member is removed.
+	//
+	// The check applies on top of Join if either the leader or the joining node sets ListedOnly, except while Join is
+	// [JoinOpen]. The field is not stored in the log.
 	ListedOnly bool `json:"-"`
 }
 
@@ -205,8 +206,7 @@ func (p *Policy) Get(key string) string {
 	return ""
 }
 
-// Edited returns a copy of p with the settings in edits changed, or an error
-// that lists all faults of the edits and of the resulting policy.
+// Edited returns a copy of p with edits applied. The error lists every problem with the edits or the new policy.
 func (p Policy) Edited(edits map[string]string) (Policy, error) {
 	p.LeaderZones, p.VoterZones = slices.Clone(p.LeaderZones), slices.Clone(p.VoterZones)
 	var faults []error

@@ -61,8 +61,8 @@ type Glance struct {
 	Applied   uint64 // log index, read after Committed
 	Previewed uint64 // highest committed index whose commands were passed to statemachine.Previewer
 
-	// Leaderless is how long Self has known no leader, in whole heartbeat intervals but at least 1 ms. It is 0
-	// while Self knows a leader or is no member. A stalled disk doesn't count as the loss of the leader.
+	// Leaderless is how long Self has been without a leader, in whole heartbeat intervals but at least 1 ms. It is 0 if
+	// Self has a leader or is not a member. A stalled disk doesn't count as losing the leader.
 	Leaderless time.Duration
 
 	// Duplicate is set if Self's cluster was founded by mistake: one of its founders had lost its disk, and is still a
@@ -95,8 +95,8 @@ type MemberStatus struct {
 	DiskStalled  int64 `json:"disk_stalled_ms,omitempty"`
 	ApplyStalled int64 `json:"apply_stalled_ms,omitempty"`
 
-	// Inactive is how long the member has not responded or made no progress, in milliseconds.
-	// It is set on the leader only, and is 0 if the member is Active.
+	// Inactive is how long the member has been unresponsive or has failed to make progress, in milliseconds. Only the
+	// leader sets it. It is 0 if the member is Active.
 	Inactive int64 `json:"inactive_ms,omitempty"`
 	// DueToVote is set for a learner that will be promoted as soon as it has caught up, to replace a voter that was
 	// removed or lost its disk. Until then, stopping another voter may cost the quorum.

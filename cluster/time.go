@@ -5,7 +5,7 @@ import "time"
 // Time is the current time, with the result of comparing the members' clocks.
 type Time struct {
 	Now time.Time
-	// Confirmed reports that at least two clocks, and most of those that could be read, are within a second of Now.
+	// Confirmed is true if a majority of the clocks that were read, and at least two, are within a second of Now.
 	Confirmed bool
 	// Dissent is how far Now may be off when clocks disagree: it is the time of a disagreeing clock minus Now. That
 	// clock is another member's, or this node's own before a recent jump. Dissent is 0 if Confirmed is set, or if no

@@ -28,8 +28,8 @@ func (e TwoClusters) Text() string {
 // LogsDiffer reports that members have different committed entries, as after a disk was put back
 // to an older state. This member takes no part in the cluster until an operator re-forms it.
 type LogsDiffer struct {
-	// Keep is the name of the member from whose data the cluster should be recovered. A member with more of the lost
-	// writes may be found later, so check the current reason [CodeConflictLogsDiffer] before recovering.
+	// Keep names the best known member to recover the cluster from. A better one may be found later, so check the
+	// current [CodeConflictLogsDiffer] reason before recovering.
 	Keep string `json:"keep"`
 }
 

@@ -218,9 +218,8 @@ func (e PeerRefused) Text() string {
 	return fmt.Sprintf("refused %s: %s", e.Addr, e.Reason)
 }
 
-// SnapshotSending reports the progress of a snapshot that is sent to another
-// member. It is sent at the start, at the end, and after each tenth of the
-// data, but at most once a second.
+// SnapshotSending reports the progress of a snapshot transfer to another member. The event is emitted at the start, at
+// the end, and after each tenth of the data, but at most once a second.
 type SnapshotSending struct {
 	To    cluster.NodeID `json:"to"`
 	Name  string         `json:"name,omitempty"` // name of the receiver
@@ -243,8 +242,7 @@ func (e SnapshotSending) Text() string {
 	return fmt.Sprintf("snapshot at index %d to %s: %d of %d bytes", e.Index, nameOr(e.Name, e.To), e.Sent, e.Total)
 }
 
-// SnapshotReceiving reports the progress of a snapshot that this member
-// receives, as often as [SnapshotSending].
+// SnapshotReceiving reports the progress of an incoming snapshot, at the same interval as [SnapshotSending].
 type SnapshotReceiving struct {
 	From  cluster.NodeID `json:"from"`
 	Name  string         `json:"name,omitempty"` // name of the sender

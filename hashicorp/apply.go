@@ -30,8 +30,8 @@ func Apply(ctx context.Context, node *muster.Node, data []byte) (Result, error) 
 // ApplyLog is like [Apply], and also passes log.Extensions to the FSM. It ignores all fields but Data and Extensions.
 func ApplyLog(ctx context.Context, node *muster.Node, log raft.Log) (Result, error) {
 	if log.AppendedAt = node.CommandTime(ctx); log.AppendedAt.IsZero() {
-		// The time is unknown while no earlier command exists and no quorum has confirmed this node's clock. Wait until
-		// the node is ready, and ask again.
+		// No command time is available yet: there is no earlier command, and no quorum has confirmed this node's clock.
+		// Wait until the node is ready, and try again.
 		if err := node.Ready(ctx); err != nil {
 			return Result{}, err
 		}

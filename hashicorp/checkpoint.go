@@ -28,8 +28,8 @@ const (
 	noSnapshot   = -2 // the log entries apply to an empty FSM
 )
 
-// writeCheckpoint writes a snapshot file to dir, which consists of h and the output of body. The parameter through is
-// the snapshot's index in muster's log.
+// writeCheckpoint writes a snapshot file to dir for the given muster log index. The file holds h, followed by whatever
+// the callback writes.
 func writeCheckpoint(ctx context.Context, dir string, through uint64, h header, body func(io.Writer) error) error {
 	file := statemachine.InMemory(&stream{save: func(w io.Writer) error {
 		b, _ := binary.Append([]byte(checkpointMagic), binary.BigEndian, h) // the size of h is fixed
@@ -63,7 +63,7 @@ type checkpoint struct {
 	rest     io.Reader
 }
 
-// readCheckpoint verifies the checkpoint in dir and passes it to use.
+// readCheckpoint verifies the checkpoint in dir and passes it to the callback.
 func readCheckpoint(dir string, through uint64, use func(checkpoint) error) error {
 	return statemachine.InMemory(&stream{load: func(r io.Reader) error {
 		magic := make([]byte, len(checkpointMagic))
@@ -83,8 +83,8 @@ func readCheckpoint(dir string, through uint64, use func(checkpoint) error) erro
 	}}).Restore(dir, through)
 }
 
-// nextLogs returns up to n more of the log entries that follow the FSM's snapshot in the file, or none at the end of
-// the file. It first skips any unread part of the snapshot.
+// nextLogs returns the next log entries in the file, at most n, or none at EOF. The entries follow the FSM's snapshot,
+// so any unread part of the snapshot is skipped.
 func (c checkpoint) nextLogs(n int) (logs []*raft.Log, err error) {
 	if c.SnapshotSize == onlySnapshot {
 		return nil, nil

@@ -53,7 +53,7 @@ func Command(ctx context.Context, args []string, out io.Writer) error {
 
 func usageError(err error) error { return fmt.Errorf("%w: %w\n%s", muster.ErrConfig, err, usage) }
 
-// parse parses the flags, and calls member for each argument of the form ID=VALUE after them.
+// parse parses the flags, and passes each remaining ID=VALUE argument to the member callback.
 func parse(flags *flag.FlagSet, args []string, member func(id raft.ServerID, value string)) error {
 	if err := flags.Parse(args); err != nil {
 		return usageError(err)
@@ -113,8 +113,8 @@ func exportCommand(ctx context.Context, flags *flag.FlagSet, args []string, out 
 	if err != nil {
 		return err
 	}
-	// Require -bolt or -wal rather than guess a path. The export stores the Raft term at that path. If the
-	// hashicorp/raft program opened another one, it would silently start without the term.
+	// Require -bolt or -wal rather than guess where to store the Raft term. After a wrong guess, the hashicorp/raft
+	// program would silently start without the term.
 	if *backup == "" || (*bolt == "") == (*wal == "") || !filepath.IsLocal(*bolt+*wal) {
 		return usageError(errors.New("-backup is required, and either -bolt or -wal with a path within -dir"))
 	}

@@ -101,7 +101,7 @@ func (h *history) snapshotIndex() uint64 {
 	return h.snapshots[0].Index
 }
 
-// entry returns an entry of the most up-to-date log, from any member that has that log.
+// entry reads the entry at index from any member whose log is the most up to date.
 func (h *history) entry(ctx context.Context, index uint64) (log *raft.Log, err error) {
 	for _, m := range h.members {
 		if log == nil && m.last == h.members[0].last {
@@ -153,12 +153,12 @@ func (h *history) voters() (voters []*member, quorum int, err error) {
 	return voters, all/2 + 1, nil
 }
 
-// dropUncommitted moves h.end, the last entry to import, back past the entries that a majority of the voters lack. It
-// stops at the index of the latest configuration (the parameter configured), because an earlier set of voters may have
-// committed the entries up to there.
+// dropUncommitted excludes from the import the trailing entries that a majority of the voters lack, by lowering h.end.
+// It never goes below the index of the latest configuration, because a different set of voters may have committed the
+// entries up to there.
 //
-// An entry that exactly half of the voters lack is kept. For example, two of four voters may have committed it while a
-// configuration with only three voters was in effect, even if that configuration was later overwritten.
+// An entry held by exactly half of the voters is kept. For example, two of four voters may have committed it under a
+// three-voter configuration that was later overwritten.
 func (h *history) dropUncommitted(ctx context.Context, voters []*member, quorum int, configured uint64) error {
 	for h.end.index > max(configured, h.snapshotIndex()) {
 		lacking := 0
@@ -185,7 +185,7 @@ func (h *history) dropUncommitted(ctx context.Context, voters []*member, quorum 
 	return nil
 }
 
-// findBase chooses the newest intact snapshot after which one member has all entries up to h.end.
+// findBase sets h.base to the newest intact snapshot from which some member's log continues to h.end.
 func (h *history) findBase(ctx context.Context) error {
 	for _, s := range h.snapshots {
 		size, err := s.copyTo(ctx, io.Discard)
@@ -207,10 +207,9 @@ func (h *history) findBase(ctx context.Context) error {
 	return nil
 }
 
-// avoidEmptyBase is called if the snapshot chosen for the import is empty, which may mean that the FSM doesn't really
-// implement snapshots. If a member still has the whole log, that log is imported instead of the snapshot. Otherwise a
-// warning is added to h.damage. An FSM that gets the whole log still restores zero bytes first, which clears its
-// state if it does implement snapshots.
+// avoidEmptyBase handles an import whose base snapshot is empty, a sign that the FSM may not implement snapshots. It
+// switches to the complete log if a member still has one, and otherwise adds a warning to h.damage. Even with the
+// complete log, the FSM first restores an empty snapshot, which clears the state of an FSM that does implement them.
 func (h *history) avoidEmptyBase(ctx context.Context) {
 	if h.findLog(ctx, entryID{}) == nil {
 		h.base = nil

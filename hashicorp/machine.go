@@ -23,9 +23,9 @@ type Options struct {
 	// MaxBatch is the maximum number of entries in a call of ApplyBatch, like MaxAppendEntries of raft.Config. Default 64.
 	MaxBatch int
 
-	// NoSnapshotRestoreOnStart is for an FSM that keeps its state on disk, as in raft.Config. A start then doesn't
-	// restore a snapshot that this member's FSM has written or restored before. The commands after the snapshot are
-	// still applied again. The first start after Import or muster.RestoreFrom always restores the snapshot.
+	// NoSnapshotRestoreOnStart is for an FSM that keeps its state on disk, as in raft.Config. If it is set, startup
+	// skips restoring a snapshot that this member's FSM has already written or restored. The commands after the
+	// snapshot are still replayed. The first start after Import or muster.RestoreFrom always restores the snapshot.
 	NoSnapshotRestoreOnStart bool
 
 	// AllowEmptySnapshots accepts snapshots of zero bytes, for an FSM that encodes its empty state that way. By
@@ -67,7 +67,7 @@ func (p position) time() time.Time {
 	return time.Unix(0, p.UnixNano).UTC()
 }
 
-// NewMachine returns the machine for one call of muster.Start. opt may be nil.
+// NewMachine returns a state machine that wraps fsm. Each call of muster.Start needs a new one. opt may be nil.
 func NewMachine(fsm raft.FSM, opt *Options) *Machine {
 	m := &Machine{fsm: fsm}
 	if opt != nil {
@@ -219,9 +219,9 @@ func (m *Machine) Restore(dir string, through uint64) error {
 
 // noteCheckpoint records that the snapshot in dir was written or restored.
 func (m *Machine) noteCheckpoint(dir string, through uint64, h header) {
-	// Record whether the FSM really implements Persist, or has a stub that writes nothing. A snapshot with content
-	// rules out a stub. So does any snapshot taken after the first command, because Checkpoint would have rejected a
-	// stub's empty output.
+	// Record whether the FSM's Persist is known to be real, rather than a stub that writes nothing. A non-empty
+	// snapshot proves it. So does any snapshot taken after the first command, because Checkpoint would have rejected a
+	// stub's output.
 	m.persists = m.persists || h.SnapshotSize > 0 || h.SnapshotSize == onlySnapshot && h.At.Index > 0
 	m.setKnown(through)
 	m.linkLast(dir, h)

@@ -58,7 +58,7 @@ func NewRaft(node *muster.Node) *Raft {
 	return r
 }
 
-// lead runs for the duration of each term that this member leads.
+// lead is called each time this member becomes the leader, and returns when it loses leadership.
 func (r *Raft) lead(ctx context.Context, number uint64) {
 	calls, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r.led.Store(&term{number, calls})
@@ -137,12 +137,12 @@ func (r *Raft) VerifyLeader(ctx context.Context) error {
 // barrierKey is the context key under which Barrier stores the current Raft term.
 type barrierKey struct{ node *muster.Node }
 
-// Barrier is like [Raft.VerifyLeader], but also waits for all earlier calls of [Raft.Apply], and for commands in the
-// log that are not committed yet. It writes nothing to the log.
+// Barrier is like [Raft.VerifyLeader], but also waits for all earlier calls to [Raft.Apply], and for any uncommitted
+// commands in the log. It writes nothing to the log.
 //
-// It returns a copy of ctx that limits Apply, ApplyLog and VerifyLeader of r to the current term, or ctx after an error.
-// Use that context for a command that depends on a read of the FSM. Otherwise this member could lose and regain the
-// leadership after the read, and the command would follow writes that the read has not seen.
+// The returned context restricts r's Apply, ApplyLog and VerifyLeader methods to the current term. Use it for a command
+// that depends on a read of the FSM. Otherwise this member could lose and regain leadership after the read, and the
+// command would follow writes that the read did not see. On error, Barrier returns ctx unchanged.
 func (r *Raft) Barrier(ctx context.Context) (context.Context, error) {
 	r.mu.Lock()
 	earlier := maps.Clone(r.inFlight)
@@ -224,9 +224,8 @@ func (r *Raft) awaitTerm(ctx context.Context) (*term, error) {
 	}
 }
 
-// asLeader runs call while this member leads, and returns the term and one of the errors that [Raft] lists. The context
-// of call carries the term, and the node appends a proposal with that context only in that term. So it is safe if
-// leadership moves while call runs.
+// asLeader runs the callback as the leader, and returns the term and one of the errors listed under [Raft]. Losing
+// leadership midway is safe: proposals made with the callback's context are appended in that term or not at all.
 func (r *Raft) asLeader(ctx context.Context, call func(context.Context, *term) error) (*term, error) {
 	t, err := r.awaitTerm(ctx)
 	if err == nil {

@@ -127,7 +127,7 @@ func (m *member) entry(ctx context.Context, index uint64) (*raft.Log, error) {
 	return log, nil
 }
 
-// has reports whether the log contains an entry.
+// has reports whether m's log contains the entry with the given index and term.
 func (m *member) has(ctx context.Context, id entryID) (bool, error) {
 	log, err := m.entry(ctx, id.index)
 	if errors.Is(err, raft.ErrLogNotFound) {

@@ -16,9 +16,8 @@ import (
 // lastDir is the subdirectory of the machine's directory that has hard links to the last checkpoint.
 const lastDir = "last-snapshot"
 
-// linkLast makes hard links to the checkpoint in dir, so that it can still be copied after the node has moved or
-// deleted dir. The links are used only until the node stops, so they need no sync. After an error there is no
-// checkpoint to copy.
+// linkLast hard-links the checkpoint in dir, so that it can be reused after the node moves or deletes dir. The links
+// aren't synced, because they are not used after a restart. If linking fails, the checkpoint is simply not reused.
 func (m *Machine) linkLast(dir string, h header) {
 	m.last = nil
 	links := filepath.Join(m.dir, lastDir)

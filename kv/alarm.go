@@ -121,8 +121,7 @@ func (a *applier) checkAlarms(c *command) error {
 	return nil
 }
 
-// These constants estimate the bytes that a lease, or a key and its value, need in
-// addition to their content. The values are etcd's.
+// Estimated storage overhead in bytes, per lease and per key-value pair. The values match etcd's.
 const (
 	leaseOverhead = 64
 	kvOverhead    = 256

@@ -102,7 +102,7 @@ func (a *applier) checkPermission(c *command) error {
 	return nil
 }
 
-// mayRunAuth is checkPermission for a command of [EncodeAuth].
+// mayRunAuth returns an error if the caller may not run c, a command encoded by [EncodeAuth].
 func mayRunAuth(users *Auth, c *command) error {
 	if _, login := c.request.(*pb.InternalAuthenticateRequest); !login {
 		return users.MayAdminister(c.caller)

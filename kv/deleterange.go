@@ -96,8 +96,8 @@ type detachedLeases struct {
 	leases map[int64]struct{}
 }
 
-// detach detaches a deleted key from its lease. During a large range delete it only adds
-// the lease to d, and leaves the work to detachRanges.
+// detach removes a deleted key from its lease. In a large range delete, it only records the lease in d, so that
+// detachRanges can remove the keys later.
 func (a *applier) detach(d *detachedLeases, key []byte, lease int64) {
 	if lease == 0 {
 		return

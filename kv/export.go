@@ -104,7 +104,7 @@ func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*E
 	return e, nil
 }
 
-// writeExport writes the store to out in etcd's format. It calls prepared before the first write.
+// writeExport writes the store to out in etcd's format, after passing the export's size and revision to the callback.
 func (s *Store) writeExport(
 	ctx context.Context, out *io.PipeWriter, versions *reorder.Versions, prepared func(size, revision int64),
 ) error {

@@ -158,7 +158,7 @@ func (s *Store) withSnapshot(f func(*engine.Database, *pebble.Snapshot, *engine.
 	return f(h.Database, sn, st)
 }
 
-// history says which key versions at the compacted revision a scan includes.
+// history selects which key versions a scan includes at the compacted revision.
 type history bool
 
 const (
@@ -226,8 +226,8 @@ func scanVersionsBetween(
 	return nil
 }
 
-// iteratorBytes is how much scanVersions reads with one iterator. An iterator keeps all tables on disk
-// that existed when it was opened, so a slow reader could otherwise double the size of the store.
+// iteratorBytes is how much scanVersions reads before it reopens its iterator. An open iterator pins old SSTables, so
+// without this limit a slow reader could double the store's size on disk.
 const iteratorBytes = 8 << 20
 
 // hashVersions writes to h the key versions that can be read at revision rev or before. r is a view of d. The scan is

@@ -45,7 +45,7 @@ func (j storeJournal) ViewForScan(ctx context.Context, read func(context.Context
 	return err
 }
 
-// use reads the state of the backup journal, and calls read with v.
+// use loads the backup journal's state into v, and passes v to the read callback.
 func (v *journalView) use(ctx context.Context, read func(context.Context, journal.View) error) error {
 	stored, err := journaldb.Read(v.snapshot)
 	if err != nil {
@@ -103,7 +103,7 @@ func (v *journalView) Versions(ctx context.Context, visit func(etcdsnap.Change) 
 	return h.Sum32(), nil
 }
 
-// percentBefore estimates the share of the key versions that come before key. It is below 100.
+// percentBefore estimates the percentage of the stored key versions that sort before key, from 0 to 99.
 func (v *journalView) percentBefore(key []byte) int {
 	lower, upper := mvcc.VersionBounds()
 	before, beforeErr := v.database.DB.EstimateDiskUsage(lower, mvcc.AppendPrefix(nil, key))

@@ -29,11 +29,9 @@ type Lease struct {
 	Remaining int64 // remaining seconds when the leader last recorded them; 0: not recorded since the last renewal
 }
 
-// LeaseFollower is notified of changes of leases, in the order of the commands. The
-// changes are visible to readers at the time of the call, except that
-// LeasesReplaced is called shortly before. The calls are made one at a time, by the
-// goroutine that calls Apply or by FollowLeases, while a lock is held: they must
-// not block, and must not call the store.
+// LeaseFollower is notified of lease changes in log order. Each change is already visible to readers when it is
+// reported; only LeasesReplaced is called just beforehand. The methods are called one at a time, from the goroutine
+// that calls Apply or from FollowLeases. A lock is held, so they must not block or call the store.
 type LeaseFollower interface {
 	LeaseGranted(Lease)
 	LeaseNoted(Lease) // Remaining was recorded
@@ -246,8 +244,8 @@ func (l *leases) publish() {
 	l.changes = l.changes[:0]
 }
 
-// addChangedKey records that the current Apply call has attached a key to the lease id,
-// or detached a key. attachment is the Pebble key of the record that links the two.
+// addChangedKey records that the current Apply call has attached a key to the given lease, or detached it. The
+// attachment argument is the Pebble key of the record that links key and lease.
 func (l *leases) addChangedKey(id int64, attachment string) {
 	if l.changedKeys == nil {
 		l.changedKeys = map[int64][]string{}
@@ -255,8 +253,8 @@ func (l *leases) addChangedKey(id int64, attachment string) {
 	l.changedKeys[id] = append(l.changedKeys[id], attachment)
 }
 
-// changedKeysOf returns the Pebble keys of the lease's key attachments that the current Apply call has added or
-// removed, sorted and without duplicates.
+// changedKeysOf returns the Pebble keys of the lease's attachment records that changed in the current Apply call,
+// sorted and deduplicated.
 func (l *leases) changedKeysOf(id int64) []string {
 	keys := l.changedKeys[id]
 	if len(keys) == 0 {

@@ -86,7 +86,7 @@ func (a *applier) attached(id int64, visit func(key []byte) error) error {
 	})
 }
 
-// checkpoint records the remaining time of leases for the leader of term. See
+// checkpoint stores the leases' remaining TTLs, as reported by the leader of the given term. See
 // [EncodeLeaseCheckpoint].
 func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*pb.LeaseCheckpointResponse, error) {
 	leases := &a.cached.leases

@@ -109,8 +109,7 @@ func (a *applier) checkMigration(c *command) error {
 // since the command was built.
 var errStaleStep = errors.New("the store or the migration has changed meanwhile; try again")
 
-// fits reports whether a migration command is valid for the store's current revision and the stored state of its
-// migration from etcd.
+// fits reports whether step can be applied, given the store's current revision and migration state.
 func (a *applier) fits(step *migrationstate.Step) bool {
 	r := a.cached.migration
 	switch {

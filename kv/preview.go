@@ -56,7 +56,7 @@ type previewList struct {
 // gap is a range of Raft log indexes whose unapplied commands may be missing from a previewList. The zero gap is empty.
 type gap struct{ first, last uint64 }
 
-// overlaps reports whether g contains an index that is greater than applied and at most through.
+// overlaps reports whether g overlaps the index range (applied, through].
 func (g gap) overlaps(applied, through uint64) bool {
 	return max(g.first, applied+1) <= min(g.last, through)
 }
@@ -178,8 +178,8 @@ func upTo(commands []previewed, index uint64) int {
 	return sort.Search(len(commands), func(i int) bool { return commands[i].index > index })
 }
 
-// mayMigrate reports whether a store in the state st could accept a command that migrates leases or users from etcd.
-// That requires a store that a migration has made read-only, or to which no key was written; see applier.fits.
+// mayMigrate reports whether a store in state st could accept leases or users migrated from etcd. The store must be
+// either read-only for a migration, or new, with no key ever written; see applier.fits.
 func mayMigrate(st *engine.State) bool { return st.Migration.ReadOnly() || st.Current <= 1 }
 
 // LeaseOutlook is the predicted state of a lease after this member has applied its log.
@@ -189,8 +189,8 @@ type LeaseOutlook struct {
 	Certain bool // false if only applying the log can show the outcome
 }
 
-// LeaseOutlook predicts the state of a lease after the commands that are in the log but not applied yet. The log must
-// have been committed up to the given index before the call.
+// LeaseOutlook predicts the state of a lease once the log's unapplied commands have been applied. The second argument
+// is a log index that must already be committed.
 func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 	commands, missing := s.preview.leases.commands()
 	if missing.overlaps(s.engine.State().Applied, math.MaxUint64) {
@@ -286,8 +286,8 @@ type AuthOutlook struct {
 	allLoggedOut uint64            // the last command that invalidates all earlier tokens, or 0
 }
 
-// Login returns the user of a login token that an unapplied command in the log grants, if the token is still valid. The
-// token is that of [Tokens.Grant].
+// Login looks up a token among the logins that are in the log but not yet applied. It returns the user if the token is
+// still valid. The token is the one that [Tokens.Grant] receives.
 func (o AuthOutlook) Login(token string) (user string, ok bool) {
 	index, err := strconv.ParseUint(token[strings.LastIndexByte(token, '.')+1:], 10, 64)
 	if err != nil || index == 0 {
@@ -328,8 +328,8 @@ type cachedAuthOutlook struct {
 	last  uint64 // the serial number of the command
 }
 
-// AuthOutlook predicts the users, roles and login tokens after the unapplied commands in the log up to the index
-// through. If the store has applied that index, the result is its current state.
+// AuthOutlook predicts what the users, roles and login tokens will be once the log is applied up to the given index. If
+// it already is, the result is the current state.
 func (s *Store) AuthOutlook(through uint64) AuthOutlook {
 	// Fetch the list of unapplied logins first, and then that of unapplied changes to users. Both lists may grow
 	// meanwhile. In the other order, a login could be seen without a change that precedes it in the log.
@@ -392,8 +392,8 @@ func predictAuth(st *engine.State, commands []previewed) AuthOutlook {
 		if next.Revision() != o.Auth.Revision() {
 			o.revisions = append(o.revisions, c.serial)
 		}
-		// Record whose earlier logins are invalid after this command. Enabling authentication or adding a user counts
-		// too: a login that comes earlier in the log will be refused, and must not appear valid afterwards.
+		// Record which users this command logs out. Enabling authentication and adding a user also count as logouts: a
+		// login that precedes them in the log will be refused, and must not appear valid afterwards.
 		if next.Enabled() != o.Auth.Enabled() {
 			o.allLoggedOut = c.serial
 		} else if add, ok := c.request.(*pb.AuthUserAddRequest); ok {

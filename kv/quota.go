@@ -25,7 +25,7 @@ var (
 	ErrQuotaNotFound = status.Error(codes.NotFound, "muster: the prefix has no quota")
 )
 
-// Quota limits the keys with a prefix. It counts them as [Usage] does, without the history.
+// Quota limits the number and total size of the keys under a prefix. As in [Usage], history doesn't count.
 type Quota struct {
 	Prefix            string
 	MaxKeys, MaxBytes int64 // 0: no limit
@@ -140,7 +140,7 @@ func (a *applier) storeQuota(i int, r prefixquota.Record) {
 	a.setUnversioned(mvcc.QuotaKey(r.Prefix), r.Append(nil))
 }
 
-// setQuota executes a command of [EncodeQuota].
+// setQuota applies a command encoded by [EncodeQuota].
 func (a *applier) setQuota(q etcdsnap.Quota) error {
 	switch i, found := a.quotas.Find(q.Prefix); {
 	case q.Unlimited() && !found:
@@ -162,9 +162,8 @@ func (a *applier) setQuota(q etcdsnap.Quota) error {
 	return nil
 }
 
-// addQuotaCount executes a command from [Store.CountQuota]: it adds the keys that already existed when a quota was set
-// to the quota's usage. It does nothing if they were added before, or if the quota has been set again at a later
-// revision.
+// addQuotaCount applies a command from [Store.CountQuota], which charges a new quota for the keys that predate it. It
+// does nothing if those keys are already counted, or if the quota was set again at a later revision.
 func (a *applier) addQuotaCount(count *prefixquota.Record) {
 	i, found := a.quotas.Find(count.Prefix)
 	if !found {

@@ -16,9 +16,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
-// A large command writes its changes in several Pebble batches, and can't be refused after the first. So a command's
-// effect on the quotas is computed twice: in advance, to check it, and key by key during execution, to update the
-// usage.
+// A large command spans several Pebble batches, and can't be refused once the first is written. So a command's effect
+// on the quotas is computed twice: up front to check the limits, and key by key during execution to update the usage.
 
 // IsQuotaExceeded reports whether a write was refused because of a [Quota]. It also recognizes the error after gRPC
 // has carried it to a client.
@@ -45,7 +44,7 @@ func checkGrowth(r *prefixquota.Record, growth prefixquota.Amount) error {
 	return cmp.Or(err, refusal.Err())
 }
 
-// amountOf returns what a key adds to the usage of a quota, given its newest version.
+// amountOf returns how much a key's newest version counts against a quota.
 func amountOf(key []byte, newest *mvcc.Change) prefixquota.Amount {
 	if newest.Deleted() {
 		return prefixquota.Amount{}
@@ -53,7 +52,7 @@ func amountOf(key []byte, newest *mvcc.Change) prefixquota.Amount {
 	return prefixquota.OfKey(key, newest.ValueLen())
 }
 
-// currentAmount returns what a key adds to the usage of a quota now.
+// currentAmount returns how much key currently counts toward a quota.
 func (a *applier) currentAmount(key []byte) (prefixquota.Amount, error) {
 	newest, _, err := a.latest(key, false)
 	return amountOf(key, &newest), err
@@ -76,7 +75,7 @@ func (a *applier) checkPutQuotas(p *put) error {
 	return err
 }
 
-// putEffect is the effect of a whole transaction on a key that it puts.
+// putEffect holds the quota usage of a key before and after a transaction that puts the key.
 type putEffect struct {
 	key           []byte
 	before, after prefixquota.Amount
@@ -109,7 +108,7 @@ func (a *applier) checkTxnQuotas(ops []*pb.RequestOp) error {
 	return nil
 }
 
-// putEffects returns the effect of ops on each key that they put and that a quota covers, sorted by key.
+// putEffects returns the net effect of ops on each quota-covered key that they put, sorted by key.
 func (a *applier) putEffects(ops []*pb.RequestOp) (puts []putEffect, _ error) {
 	for _, op := range ops {
 		if d := op.GetRequestDeleteRange(); d != nil {
@@ -139,8 +138,8 @@ func findPut(puts []putEffect, key []byte) (i int, found bool) {
 	return slices.BinarySearchFunc(puts, key, func(p putEffect, key []byte) int { return slices.Compare(p.key, key) })
 }
 
-// checkGrowthAfterDeletes is like checkGrowth, but first subtracts from growth the keys that ops delete. It skips the
-// keys in puts, which growth already accounts for. It stops reading keys as soon as the growth is allowed.
+// checkGrowthAfterDeletes is like checkGrowth, but gives credit for the keys that ops delete. Keys listed in puts are
+// skipped, because they are already accounted for. The scan stops as soon as the net growth fits the quota.
 func (a *applier) checkGrowthAfterDeletes(
 	r *prefixquota.Record, growth prefixquota.Amount, ops []*pb.RequestOp, puts []putEffect,
 ) error {

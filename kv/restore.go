@@ -76,8 +76,8 @@ func EditSnapshot(fs vfs.FS, dir string, edit func(s *Store, applied uint64) err
 	})
 }
 
-// ReadSnapshot calls read with a store that is open on dir, which [Import], [Load] or [Store.Checkpoint] has written.
-// read must neither apply commands nor close the store.
+// ReadSnapshot opens the snapshot in dir as a store, and passes it to the callback, which must not apply commands or
+// close the store. dir must have been written by [Import], [Load] or [Store.Checkpoint].
 func ReadSnapshot(fs vfs.FS, dir string, read func(*Store) error) error {
 	s := newTemporary(fs)
 	return s.engine.WithSnapshot(dir, func(d *engine.Database) error {

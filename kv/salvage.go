@@ -28,7 +28,7 @@ type Loss = intact.Loss
 //	Kept     int64 // revision of the older version that the key has instead; 0: the key is missing
 type LostKey = intact.LostKey
 
-// KeyRange holds the keys from its field First to its field Last, including both. A nil Last means no limit.
+// KeyRange is the inclusive range of keys [First, Last]. A nil Last means no upper bound.
 type KeyRange = intact.KeyRange
 
 // Stopped is a store that is not open, or a snapshot of one. It may be damaged.

@@ -50,7 +50,7 @@ type Counts struct {
 	Grants, Revocations   uint64 // of leases; an expiry counts as a revocation
 }
 
-// opCounters are updated by readers and by the applier.
+// opCounters counts the store's operations. Both readers and the applier update it.
 type opCounters struct{ ranges, puts, deletes, txns, putBytes, grants, revocations atomic.Uint64 }
 
 // Counts returns how many operations of each kind the store has executed.
@@ -115,9 +115,9 @@ func (s *Store) Size() (total, used int64) {
 	return total, used
 }
 
-// sizes returns the two results of [Store.Size], and held, the bytes of compacted history that are kept only for
-// backups. Those bytes don't count towards the storage quota. They are left out of total as well as used, because
-// etcd's tools and alerts compare total with that quota.
+// sizes is like [Store.Size], but also returns the size of the compacted history that is held only for backups. That
+// history doesn't count toward the storage quota. It is excluded even from the total, because etcd's tools and alerts
+// compare the total with the quota.
 func (s *Store) sizes() (total, used, held int64) {
 	s.measure(func(d *engine.Database, m *pebble.Metrics) {
 		pending := d.Unflushed.Load()

@@ -37,9 +37,9 @@ type Store struct {
 	measuring     chan struct{} // has a value while Usage runs
 }
 
-// recentBytes is the size up to which the cache of recently written keys evicts nothing, even keys that are flushed to
-// disk. It is enough for about 25,000 Kubernetes keys. Most of those are flushed between two updates, so without this
-// minimum most updates would miss the cache.
+// recentBytes is how large the cache of recently written keys grows before it starts to evict flushed keys. It fits
+// about 25,000 Kubernetes keys. A key is usually flushed before its next update, so evicting keys as soon as they are
+// flushed would make most updates miss the cache.
 const recentBytes = 3 << 20
 
 // New returns a store that is not open yet.

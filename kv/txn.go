@@ -14,9 +14,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/query"
 )
 
-// branch holds the operations of a transaction that its compares have chosen, and
-// those of the transactions nested in it. All compares are evaluated before any
-// operation is executed.
+// branch is the branch of a transaction that its compares selected, along with the selected branches of nested
+// transactions. All compares are evaluated before any operation runs.
 type branch struct {
 	succeeded bool
 	ops       []*pb.RequestOp
@@ -97,8 +96,7 @@ func satisfies(it *mvcc.Change, c *pb.Compare) bool {
 	return true // unknown operator: true, as in etcd
 }
 
-// operations returns the operations of the branch in the order of execution, with
-// those of nested transactions in their place.
+// operations returns the branch's operations in execution order, with nested transactions flattened.
 func (b branch) operations() []*pb.RequestOp {
 	if len(b.nested) == 0 {
 		return b.ops
@@ -236,11 +234,9 @@ func lastWriteDeletes(ops []*pb.RequestOp, key []byte) bool {
 	return false
 }
 
-// checkPreviousSize returns an error if the previous values that the operations return
-// (prev_kv) would be too large for one reply. Every member checks this, including those
-// that don't reply, so that all come to the same result. Single-key operations are
-// counted only if there are more than limits.uncheckedKeys: the request size limit bounds
-// their values, and the extra read would slow down puts.
+// checkPreviousSize returns an error if the previous values requested with prev_kv would not fit in one response. All
+// members run the check, so that they reach the same result. To spare puts an extra read, single-key operations are
+// ignored unless there are more than limits.uncheckedKeys; the request size limit already bounds each value.
 func (a *applier) checkPreviousSize(ops []*pb.RequestOp) error {
 	var ranges, keys []keyrange.Span
 	for _, op := range ops {

@@ -129,7 +129,7 @@ func (r *Recorder) Collector(node Node) prometheus.Collector {
 	return &collector{recorder: r, node: node}
 }
 
-// memberLabel returns the ID by which clients know a member, as etcd writes it.
+// memberLabel returns a member's client-visible ID in hex, as etcd formats it.
 func memberLabel(st *cluster.Status, id cluster.NodeID) string {
 	if m, ok := st.Member(id); ok {
 		id = m.KnownAs()

@@ -46,8 +46,7 @@ func (c *Cluster) Agree(ctx context.Context) {
 	}
 }
 
-// sameIndex reports whether all running members have applied the same index, and all entries
-// that they know to be committed.
+// sameIndex reports whether all running members have the same applied index, and none is behind its commit index.
 func (c *Cluster) sameIndex() bool {
 	c.t.Helper()
 	var first uint64
@@ -67,9 +66,9 @@ func (c *Cluster) sameIndex() bool {
 	return true
 }
 
-// guardMachine returns the machine to pass to the node of m. If Agree can compare the state of m, guardMachine wraps
-// the machine in a lock (m.guard), so that the test can read the state. It also sets m.group, which is equal for
-// members whose states are comparable.
+// guardMachine returns the state machine to give to m's node. If Agree can compare its state, the machine is wrapped in
+// a lock (m.guard), so that the test can read it safely. guardMachine also sets m.group; only members of the same group
+// are compared.
 func (c *Cluster) guardMachine(m *Member, cfg muster.Config) (machine statemachine.Machine) {
 	version := fmt.Sprint(cfg.AppVersion, slices.Sorted(slices.Values(cfg.Features)))
 	_, hashes := m.Machine.(statemachine.Hasher)
@@ -88,8 +87,8 @@ func (c *Cluster) guardMachine(m *Member, cfg muster.Config) (machine statemachi
 	return machine
 }
 
-// compareStates returns an error if the states of running members differ. It returns false if
-// the machines are in use or at different indexes.
+// compareStates checks that all running members have the same state. It returns false if it can't compare them, because
+// the state machines are busy or at different indexes.
 func (c *Cluster) compareStates() (compared bool, err error) {
 	groups := map[string][]*Member{}
 	for _, name := range c.Running() {
@@ -142,14 +141,14 @@ func (c *Cluster) describeStates(members []*Member) (states []string, err error)
 	return states, nil
 }
 
-// describeHash describes the state of a machine that is a Hasher.
+// describeHash returns m's state hash as text. m must be a Hasher.
 func describeHash(m statemachine.Machine) (string, error) {
 	sum, err := m.(statemachine.Hasher).Hash()
 	return fmt.Sprintf("hash %016x", sum), err
 }
 
-// describeSaves describes the states of machines in memory by the output of Save. It returns nil if
-// the outputs are equal, or if the output of one machine varies between calls and so proves nothing.
+// describeSaves describes each member's in-memory state by a digest of its Save output. It returns nil if the digests
+// are equal, or if they are meaningless because a machine's output varies from call to call.
 func (c *Cluster) describeSaves(members []*Member) []string {
 	seeded := containsType(memoryType(members[0].Machine), isSeed)
 	var first [2][]string // with and without the order of the bytes; nil if it shows no difference
@@ -182,7 +181,7 @@ func (c *Cluster) describeSaves(members []*Member) []string {
 	return first[1]
 }
 
-// save summarises a checkpoint of the member's machine.
+// save writes a temporary checkpoint of m's state machine, and returns a summary of it.
 func (c *Cluster) save(m *Member) (saved, error) {
 	dir, err := os.MkdirTemp(c.dir, "state-of-")
 	if err != nil {

@@ -35,8 +35,7 @@ type clockReport struct {
 	Hash       hashedLog
 }
 
-// hashedLog is the hash of a machine that has applied the test log. It is zero for a machine
-// that is no Hasher.
+// hashedLog is a state machine's hash after applying the test log. It is zero if the machine doesn't implement Hasher.
 type hashedLog struct {
 	Commands [sha256.Size]byte
 	State    uint64
@@ -106,8 +105,8 @@ func (w *harness) askSecondProcess(timeout time.Duration) (report clockReport, e
 
 // atDifferentTimes applies the test log in synctest bubbles whose clocks show different times.
 func (w *harness) atDifferentTimes() clockReport {
-	// Use the machine once outside a bubble: its packages may start goroutines at their first use, and
-	// these must not belong to a bubble.
+	// Run the machine once outside a synctest bubble. Its packages may start goroutines on first use, and those
+	// goroutines must not belong to a bubble.
 	w.record(1, withCommands)
 	report := clockReport{Hash: w.hashLog()}
 
@@ -124,9 +123,9 @@ func (w *harness) atDifferentTimes() clockReport {
 	}
 	early, late := runs[0], runs[1]
 	report.Difference = w.difference(early[0], late[0])
-	// For a state machine on disk, also compare the files written under the two clocks. Blame a difference on the clock
-	// only if repeated runs under one clock write equal files, and runs without commands do so under both. Otherwise
-	// the files may just contain random data or a timestamp.
+	// For an on-disk state machine, also compare the files written under the two clocks. Files may contain harmless
+	// random data or timestamps, so rule those out first: repeated runs under the same clock must write equal files,
+	// and runs without commands must write equal files under both clocks.
 	constant := func(all []trace) bool {
 		return !slices.ContainsFunc(all, func(t trace) bool { return !sameBytes(all[0], t) })
 	}
@@ -157,8 +156,8 @@ func onDisk(t trace) bool {
 // oneAtATime applies the test log up to an index, with one call for each entry.
 func oneAtATime(s *subject, through uint64) { s.apply(through, 1, true) }
 
-// recordWithPauses lets more and more time pass between two entries. This finds a machine that
-// measures durations, for example to let keys expire.
+// recordWithPauses applies the test log with growing pauses between entries. This exposes state machines that depend on
+// elapsed time, for example to expire keys.
 func (w *harness) recordWithPauses() (t trace) {
 	// Stop pausing after 200 ms of real time. A long virtual pause takes real time if the state machine has a ticker.
 	var late atomic.Bool

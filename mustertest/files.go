@@ -29,7 +29,7 @@ func contents(dir string) (map[string][]byte, error) {
 	return out, err
 }
 
-// writeContents writes a result of contents to dir.
+// writeContents writes the files, which are keyed by relative path, into dir.
 func writeContents(dir string, files map[string][]byte) error {
 	for name, b := range files {
 		if !filepath.IsLocal(name) {

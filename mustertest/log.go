@@ -129,12 +129,13 @@ func (s *savedLog) readDir(path string, through uint64) (err error) {
 	return cmp.Or(err, log.Close())
 }
 
-// ReplayLog opens the new machine m, and replays a file that [Cluster.SaveLog] has written. It then compares the state
-// with the saved hashes, as a member does after an upgrade. Then it restores m from the saved final state, which must
-// equal the replayed one. That also checks a migration, and parts that are now hashed in another way.
+// ReplayLog opens the new machine m and replays a file written by [Cluster.SaveLog]. It checks the resulting state
+// against the saved hashes, as a member does after an upgrade. It then restores m from the saved final state, which
+// must equal the replayed one. This second check covers state migrations, and parts of the state whose hashing has
+// changed.
 //
-// The error names the command that the machine refuses, or the parts of the state that differ. ReplayLog logs the parts
-// that have no hash. A missing or damaged file ends the test. The machine is closed when the test ends.
+// The error names the command that the machine refused, or the parts of the state that differ. Parts without a hash are
+// logged. A missing or damaged file ends the test. The machine is closed when the test ends.
 func ReplayLog(t testing.TB, path string, m statemachine.Machine) error {
 	t.Helper()
 	var saved savedLog

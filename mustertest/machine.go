@@ -20,14 +20,11 @@ type MachineTest struct {
 	// of the state. The default is the text "command i".
 	Command func(i int) []byte
 
-	// State describes the state of an open machine. The descriptions of two
-	// machines must be equal if and only if their states are. The results of
-	// commands, as printed by fmt, and the hash of a [statemachine.Hasher] are
-	// compared too.
+	// State returns a description of an open machine's state. Two descriptions must be equal if and only if the states
+	// are. TestMachine also compares command results, as formatted by fmt, and the hash of a [statemachine.Hasher].
 	//
-	// Without State and a hash, TestMachine compares checkpoints, as far as it
-	// can tell that they depend on nothing but the state. That works for most
-	// machines in memory, but finds few faults of a machine on a database.
+	// If there is neither State nor a hash, TestMachine compares checkpoints, provided that they appear to be
+	// deterministic. That works for most in-memory machines, but finds few bugs in machines backed by a database.
 	State func(m statemachine.Machine) (string, error)
 }
 
@@ -91,7 +88,7 @@ func (w *harness) scratch(f func()) {
 // machine.
 type violation struct{ error }
 
-// fail ends the test of a contract rule with an error.
+// fail aborts the current check, and reports that the state machine violates its contract.
 func fail(format string, args ...any) { panic(violation{fmt.Errorf(format, args...)}) }
 
 // check calls fail if err is not nil.
@@ -231,7 +228,7 @@ func (s *subject) same(o *subject, what string) {
 	}
 }
 
-// describe describes the state by MachineTest.State and by the hash. It returns "" if neither exists.
+// describe returns the output of MachineTest.State and the machine's hash, omitting whichever is unavailable.
 func (s *subject) describe() string {
 	var parts []string
 	if s.w.State != nil {
@@ -249,8 +246,7 @@ func (s *subject) state() string {
 	return state
 }
 
-// sameFuture applies the rest of the log to both machines and compares the
-// results.
+// sameFuture checks that s and o produce the same results and state when they apply the rest of the log.
 func (s *subject) sameFuture(o *subject, what string) {
 	s.results, o.results = nil, nil
 	s.apply(lastIndex, 3, true)

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// require ends the test of a contract rule without an error, unless s implements the interface T.
+// require returns s's state machine as a T. It skips the current check if the machine doesn't implement T.
 func require[T any](s *subject) T {
 	x, ok := s.Machine.(T)
 	if !ok {
@@ -20,7 +20,7 @@ func require[T any](s *subject) T {
 	return x
 }
 
-// checkMachine logs the warnings of a [statemachine.Checker], and returns its error.
+// checkMachine calls m.Check if m is a [statemachine.Checker]. It logs the warnings and returns the error.
 func checkMachine(t testing.TB, m statemachine.Machine) error {
 	t.Helper()
 	checker, ok := m.(statemachine.Checker)
@@ -184,8 +184,8 @@ func (w *harness) verify(c captured, what string) {
 	got.sameFuture(want, what)
 }
 
-// captureRestores checks that a point-in-time view from Capture can be restored if it is written at once. It first
-// takes and abandons other views, because a node may close a view without writing it, or cancel the write.
+// captureRestores checks that a view from Capture, written out immediately, can be restored. It first abandons two
+// other views, as a node might: one without writing it, and one by canceling the write.
 func (w *harness) captureRestores() {
 	s := w.fresh(firstIndex + 2)
 	cancelled, cancel := context.WithCancel(context.Background())

@@ -24,7 +24,7 @@ type point struct {
 // because a later command may overwrite a difference.
 var traceIndexes = []uint64{firstIndex + 2, half, lastIndex}
 
-// record applies the test log to n new machines in turn, as the members of a cluster do.
+// record applies the test log to n new machines in lockstep, and returns a trace of each one's results and states.
 func (w *harness) record(n int, advance func(s *subject, through uint64)) []trace {
 	machines, traces := make([]*subject, n), make([]trace, n)
 	for i := range machines {
@@ -49,7 +49,7 @@ func withCommands(s *subject, through uint64) { s.apply(through, lastIndex, true
 // withoutCommands advances a machine to an index, as if the log held no commands.
 func withoutCommands(s *subject, through uint64) { s.applyEntries(through, nil) }
 
-// point returns the current state of the machine.
+// point captures the state machine's current index and state for later comparison.
 func (s *subject) point() point {
 	p := point{index: s.through, state: s.describe()}
 	if p.state == "" {
@@ -79,8 +79,8 @@ func sameBytes(a, b trace) bool {
 	return slices.EqualFunc(a.saved(), b.saved(), func(x, y saved) bool { return x.counts == y.counts })
 }
 
-// difference describes the first difference between the results and states recorded in two test runs, or returns "".
-// It doesn't compare the checkpoints of a machine on disk.
+// difference compares the results and states of two test runs, and describes the first mismatch or returns "". It
+// compares checkpoints only for in-memory state machines.
 func (w *harness) difference(a, b trace) string {
 	for i, x := range a.results {
 		if x != b.results[i] {
@@ -104,7 +104,7 @@ const differentCheckpoints = "the checkpoints hold different data (set MachineTe
 // repeatable checks that the same commands always produce the same state. It uses many state machines, because two
 // often iterate over a small map in the same order by chance.
 func (w *harness) repeatable() {
-	// A machine that is slow to open gets fewer runs.
+	// Limit the total time, because a state machine may be slow to open.
 	const minRuns, diskLimit, memoryLimit = 16, 2 * time.Second, 20 * time.Second
 	limit := diskLimit
 	if s := w.fresh(0); memoryType(s.Machine) != nil {
@@ -129,9 +129,9 @@ func (w *harness) repeatable() {
 	}
 }
 
-// textsDiffer reports whether the test runs a and b left an on-disk state machine in different states, judging by its
-// checkpoints. It returns false unless the files are text, because database files can differ for equal states. empty is
-// an earlier run without commands, used to detect text files that differ in every run.
+// textsDiffer reports whether the checkpoints of test runs a and b show different on-disk states. It compares only text
+// files, because database files can differ for equal states. empty is a control run without commands, which reveals
+// files that differ on every run.
 func (w *harness) textsDiffer(a, b, empty trace) bool {
 	if slices.ContainsFunc(a.saved(), func(s saved) bool { return s.inMemory || !s.text }) || sameBytes(a, b) {
 		return false
@@ -140,12 +140,12 @@ func (w *harness) textsDiffer(a, b, empty trace) bool {
 	for i, x := range a.points {
 		differ = differ || w.checkpointsDiffer(x.dir, b.points[i].dir, x.index)
 	}
-	// The files may differ only in an instance ID or a timestamp. To rule that out, check that two runs without
-	// commands write equal files.
+	// The difference might be just an instance ID or a timestamp. Rule that out by checking that two runs without
+	// commands write identical files.
 	return differ && sameBytes(empty, w.record(1, withoutCommands)[0])
 }
 
-// reloaded is a closed machine that has restored a checkpoint and written it again.
+// reloaded is a state machine that has restored a checkpoint, written a new one, and been closed.
 type reloaded struct {
 	*subject
 	saved
@@ -186,9 +186,9 @@ type variation struct {
 	equality int
 }
 
-// checkpointsDiffer reports whether two checkpoints at an index hold different states. It has several ways to compare
-// them (see equalities), and uses only those that find no difference when one checkpoint is restored and written
-// again many times.
+// checkpointsDiffer reports whether two checkpoints taken at the same index hold different states. It tries each
+// comparison in equalities. To avoid false alarms, it trusts a comparison only if each checkpoint still equals itself
+// after many rounds of restoring and saving.
 func (w *harness) checkpointsDiffer(a, b string, index uint64) (differ bool) {
 	if mustReadSaved(a).exact == mustReadSaved(b).exact {
 		return false

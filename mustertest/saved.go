@@ -20,9 +20,8 @@ const samples = 128
 
 // saved summarises the content of a checkpoint.
 //
-// Equal states may have different checkpoints: a machine may write a map in any order, or add
-// the time. Different summaries therefore show different states only if each summary stays
-// the same when the checkpoint is written again and again.
+// Equal states can produce different checkpoints, because a machine may write a map in any order or add a timestamp. So
+// differing summaries prove that the states differ only if each is stable across repeated checkpoints.
 type saved struct {
 	exact    [sha256.Size]byte
 	counts   [256]int // how often each byte occurs, which is independent of the order of records
@@ -68,8 +67,8 @@ func memoryType(m statemachine.Machine) reflect.Type {
 	return nil
 }
 
-// isSeed reports whether t may be the seed of a hash table, as in sync.Map. Such a table has
-// an order that is constant, but different in each instance.
+// isSeed reports whether a value of type t may be a hash seed, as in sync.Map. A seeded table's iteration order is
+// stable, but differs between instances.
 func isSeed(t reflect.Type) bool {
 	return t.Kind() == reflect.Uintptr || t == reflect.TypeFor[maphash.Seed]()
 }
@@ -77,7 +76,7 @@ func isSeed(t reflect.Type) bool {
 // isChan reports whether t is a channel.
 func isChan(t reflect.Type) bool { return t.Kind() == reflect.Chan }
 
-// containsType reports whether t, or a type that t is built from, matches.
+// containsType reports whether match returns true for t or for any type nested in t.
 func containsType(t reflect.Type, match func(reflect.Type) bool) bool {
 	seen := map[reflect.Type]bool{}
 	for todo := []reflect.Type{t}; len(todo) > 0; todo = todo[1:] {

@@ -30,7 +30,7 @@ func (c *Cluster) SaveSnapshot(ctx context.Context, path string) {
 	}
 }
 
-// writeFile creates or replaces a file, unless write fails.
+// writeFile atomically creates or replaces a file with the callback's output. On error, the file is left unchanged.
 func writeFile(path string, write func(io.Writer) error) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err

@@ -24,8 +24,8 @@ type Source func(usage x509.ExtKeyUsage) (Credentials, error)
 type Credentials struct {
 	// Certificate is the member's own certificate chain with its private key. It is required.
 	Certificate tls.Certificate
-	// Roots holds the authorities that sign the certificates of the other side. It is required
-	// on a port that asks for certificates: nil never stands for the system's authorities there.
+	// Roots holds the CAs that verify the other side's certificates. It is required on a port that asks for
+	// certificates, because such a port never falls back to the system roots.
 	Roots *x509.CertPool
 	// Revoked lists certificates that are refused, such as the RevokedCertificateEntries of
 	// an [x509.RevocationList]. Only their serial numbers are compared.

@@ -11,8 +11,8 @@ import (
 type Trust struct {
 	// Version rises with each change of the authorities, cluster tokens and certificates. It is 0 before the first.
 	Version uint64
-	// Exclusive reports whether only nodes with a cluster token or a certificate of the cluster can connect. It is
-	// false while a running cluster moves to the token.
+	// Exclusive reports whether nodes need a cluster token or a cluster-issued certificate to connect. It is false
+	// while a running cluster is still switching to token authentication.
 	Exclusive bool
 	// Authorities holds the certificates with which clients verify the cluster, newest first.
 	// There are two during a rotation, and none before the cluster has created the first.
@@ -43,9 +43,9 @@ type Witness struct {
 // Certificates lists the client certificates of a cluster that have not expired.
 type Certificates struct {
 	Certificates []CertificateInfo `json:"certificates"` // oldest first
-	// Incomplete reports that the list may lack certificates, because release 0.3.0, which doesn't record the
-	// certificates it issues, has created an authority or changed the cluster tokens. A certificate from that release
-	// is listed only once it has been used.
+	// Incomplete is set if the list may be missing certificates. Release 0.3.0 doesn't record the certificates it
+	// issues, so they are listed only after their first use. This applies if that release created an authority or
+	// changed the cluster tokens.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 
@@ -67,10 +67,10 @@ type CertificateInfo struct {
 
 // Terms describes a client certificate that is to be issued.
 type Terms struct {
-	// User is the common name. It must be empty if Proxy is set, and only then.
+	// User is the certificate's common name. Exactly one of User and Proxy must be set.
 	User string
-	// Proxy asks for a certificate without a common name, as etcd's grpc-proxy needs it. Such a certificate stands for
-	// no user, and can't obtain certificates or cluster tokens.
+	// Proxy requests a certificate without a common name, which etcd's grpc-proxy requires. Such a certificate
+	// identifies no user, and can't be used to obtain certificates or cluster tokens.
 	Proxy bool
 	// TTL is how long the certificate, and each renewal, is valid.
 	TTL time.Duration
@@ -96,14 +96,13 @@ func (c CertificateInfo) Obtained(o Origin) bool {
 type Origin struct {
 	// By is "token ID", "certificate SERIAL", "user NAME" or "anonymous". It is empty if the caller is unknown.
 	By string `json:"by,omitempty"`
-	// Member and Address are set if a caller without credentials obtained this certificate or cluster token, either
-	// directly or by way of another certificate or token. They are the ID of the member that served that caller, and
-	// the address at which it did. Otherwise both are empty.
+	// Member and Address are set only if this certificate or cluster token can be traced back to an unauthenticated
+	// request, possibly through other credentials. They are the ID and the local address of the member that served it.
 	Member  string `json:"member,omitempty"`
 	Address string `json:"address,omitempty"`
-	// Via names the users other than root whose certificates were used to obtain this one, directly or indirectly,
-	// while authentication was disabled. When it is enabled, the certificate or cluster token is revoked unless all of
-	// them have the role root; otherwise Via is cleared. The names are escaped as in a URL, and separated by commas.
+	// Via lists the non-root users whose certificates were used, directly or indirectly, to obtain this credential
+	// while authentication was disabled. Enabling authentication clears Via if all these users have the root role, and
+	// revokes the credential otherwise. The names are URL-escaped and comma-separated.
 	Via string `json:"via,omitempty"`
 }
 
@@ -116,8 +115,8 @@ func (o Origin) Users() (names []string) {
 	return names
 }
 
-// Anonymous reports whether a certificate or cluster token was obtained, directly or indirectly, by an unauthenticated
-// caller. It is then revoked when o.Address no longer admits such callers.
+// Anonymous reports whether a certificate or cluster token can be traced back to an unauthenticated caller. Such a
+// credential is revoked once o.Address starts to require authentication.
 func (o Origin) Anonymous() bool { return o.Address != "" }
 
 // Users is a point-in-time view of the users that client certificates authenticate. *kv.Auth implements it.
@@ -126,6 +125,6 @@ type Users interface {
 	Enabled() bool
 	// Users returns the names of all users, sorted.
 	Users() []string
-	// HasRole reports whether the user exists and has the role. The role "root" may obtain credentials.
+	// HasRole reports whether the user exists and has the role. Users with the "root" role may obtain credentials.
 	HasRole(user, role string) bool
 }

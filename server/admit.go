@@ -82,7 +82,8 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 	}
 	restricted := req.Permission == route.Root || req.Permission == route.Certificate || req.Permission == route.User
 	if restricted {
-		// Read the body first, so that a client can't pass the checks now and send it after losing its permission.
+		// Read the body before checking permissions. Otherwise a client could pass the checks, lose its permission, and
+		// only then send the body.
 		if err := readBody(r, req); err != nil {
 			e := admin.Error{Code: admin.CodeInvalid, Message: "read the body: " + err.Error(), Outcome: admin.DidNotHappen}
 			admin.WriteJSON(w, http.StatusBadRequest, e)
@@ -195,8 +196,7 @@ func (s *Server) callerOf(r *http.Request) admin.Caller {
 	return c
 }
 
-// readBody reads as much of the body of r as a handler may use, and stores it in req. The handler still gets the
-// whole body.
+// readBody copies up to admin.MaxBodyBytes of r's body into req. The handler can still read the whole body from r.
 func readBody(r *http.Request, req *route.Request) (err error) {
 	req.Body, err = io.ReadAll(io.LimitReader(r.Body, admin.MaxBodyBytes))
 	r.Body = struct {
@@ -206,7 +206,7 @@ func readBody(r *http.Request, req *route.Request) (err error) {
 	return err
 }
 
-// refuseNonRoot writes the error response for a request that failed the check for root or a logged-in user with err.
+// refuseNonRoot responds with err to a request whose caller is not root or not logged in.
 func refuseNonRoot(w http.ResponseWriter, r *http.Request, err error) {
 	message := ""
 	if r.Header.Get("Authorization") == "" {

@@ -13,8 +13,8 @@ import (
 // TLS. A running cluster has such listeners while it adopts a cluster token. Credentials obtained that way are revoked
 // once the listener stops admitting anonymous callers.
 
-// admitsAnonymous reports whether a caller without credentials acts as root at a local address, while
-// authentication is disabled.
+// admitsAnonymous reports whether the listener at the given local address accepts clients without credentials. Such
+// clients act as root while authentication is disabled.
 func (s *Server) admitsAnonymous(local string) bool {
 	return slices.ContainsFunc(s.clients, func(e *endpoint) bool {
 		guarded := e.tls && !e.plainToo && (s.cfg.clusterTLS() || s.cfg.TLS.ClientAuth)
@@ -32,8 +32,8 @@ func accepts(listener, local string) bool {
 // anonymousInterval is the time between two calls of [muster.Authority.RevokeAnonymous].
 const anonymousInterval = 200 * time.Millisecond
 
-// revokeAnonymous revokes the certificates and cluster tokens that anonymous callers have obtained at addresses that no
-// longer admit them, until ctx ends.
+// revokeAnonymous runs until ctx ends. When an address stops admitting anonymous callers, it revokes the certificates
+// and cluster tokens that such callers obtained there.
 func (s *Server) revokeAnonymous(ctx context.Context) {
 	for s.authority != nil {
 		open := s.admitsAnonymous

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// A self-signed certificate is valid for one year, as in etcd. If less than
-// minAutoTLSLife is left when the server starts, it creates a new one.
+// A self-signed certificate is valid for one year, as in etcd. At startup, the server replaces a certificate that
+// expires within minAutoTLSLife.
 const (
 	autoTLSLife    = 365 * 24 * time.Hour
 	minAutoTLSLife = 30 * 24 * time.Hour

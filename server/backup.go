@@ -38,8 +38,8 @@ type Backup struct {
 	// Grace is how long an expired backup file is kept before it is deleted, not counting the cluster's downtime. If it
 	// is negative, expired files are deleted at once. Default: 24 h.
 	Grace time.Duration
-	// MaxLoss is the time within which a write is backed up. If it is negative, only full backups
-	// are taken. Default: 10 s.
+	// MaxLoss is the maximum delay before a write is backed up. If it is negative, only full backups are taken.
+	// Default: 10 s.
 	MaxLoss time.Duration
 	// MaxPendingBytes limits how much compacted history the members keep for later upload while the backup target is
 	// unavailable. Above the limit, that history is dropped and the backups have a gap. Default: 1 GiB.

@@ -23,7 +23,7 @@ import (
 // request between members; lower values are reserved for the server.
 const firstProgramRequest = 0x80
 
-// callbacks holds the receivers of the node's and the store's callbacks, which may be called before the server exists.
+// callbacks holds the state that the node's and the store's callbacks use. They can run before the Server exists.
 type callbacks struct {
 	requests    muster.RequestMux
 	changes     service.Changes
@@ -44,7 +44,7 @@ func (c *callbacks) committed(took time.Duration) {
 	}
 }
 
-// addTo wraps the callbacks in the configuration of a node.
+// addTo installs the server's callbacks in cfg, wrapping any that the program has set.
 func (c *callbacks) addTo(cfg *muster.Config) {
 	c.nodeMetrics = nodemetrics.Attach(cfg)
 	if cfg.PeerHTTP == nil {
@@ -71,7 +71,7 @@ func (c *callbacks) addTo(cfg *muster.Config) {
 	}
 }
 
-// markNewCluster makes the node store an initial history retention setting when it founds an empty cluster.
+// markNewCluster adds an event hook that records the initial history retention when the node founds an empty cluster.
 func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
 	next := node.OnEvent
 	node.OnEvent = func(e event.Event) {

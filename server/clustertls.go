@@ -82,8 +82,8 @@ var dnsName = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*\.?$`)
 // isHost reports whether host is an IP address or a DNS name that a certificate can list.
 func isHost(host string) bool { return net.ParseIP(host) != nil || dnsName.MatchString(host) }
 
-// newGate returns the checker of client credentials for the addresses whose certificate the cluster issues, or nil if
-// there are no such addresses.
+// newGate returns the gate that checks client credentials on listeners with a cluster-issued certificate, or nil if
+// there are no such listeners.
 func (s *Server) newGate() *gate.Gate {
 	if !s.cfg.clusterTLS() {
 		return nil

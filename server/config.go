@@ -76,10 +76,10 @@ type Config struct {
 	// handler must check its callers itself. Requests may arrive before Start returns.
 	HTTPHandlers map[string]http.Handler
 
-	// Registerer gets the metrics of /metrics while the server runs, except those of the Go runtime
-	// and the process. Start returns [muster.ErrConfig] if it has such metrics already. To have several
-	// servers in one registry, give each its own value of a label with [prometheus.WrapRegistererWith].
-	// Default: the metrics are only served at /metrics.
+	// Registerer is an additional registry for the metrics served at /metrics, excluding Go runtime and process
+	// metrics. They stay registered while the server runs. Start returns [muster.ErrConfig] if they are already
+	// registered. To share a registry among servers, give each a distinct label value with
+	// [prometheus.WrapRegistererWith]. Optional.
 	Registerer prometheus.Registerer
 	// Metrics is "basic" or "extensive". Extensive metrics include histograms of the
 	// duration of gRPC calls. Default: basic.
@@ -88,7 +88,7 @@ type Config struct {
 	Tracing Tracing
 	// Audit configures the audit log. Default: none.
 	Audit Audit
-	// Backup configures the cluster's backups. Default: they stay as `muster backup set` has left them.
+	// Backup configures the cluster's backups. Default: keep the settings made with `muster backup set`.
 	Backup Backup
 	// Etcd configures how the server takes over the data directory of an etcd member that it replaces.
 	Etcd Etcd
@@ -139,9 +139,9 @@ type HTTP struct {
 	// none. With Node.Token, pages of other web sites can send no request at all, and "*"
 	// does not include pages that use the browser's client certificate.
 	CORS []string
-	// HostWhitelist lists the host names that HTTP requests in plain text may be sent
-	// to. Default: any; but with Node.Token, browsers may use only IP addresses, the names
-	// of the member's addresses and machine, and TLS.Names.
+	// HostWhitelist lists the host names allowed in plain-text HTTP requests. By default any name is allowed. With
+	// Node.Token, the default limits browsers to IP addresses, TLS.Names, and the host names of the member's addresses
+	// and machine.
 	HostWhitelist []string
 }
 
@@ -196,10 +196,9 @@ type Limits struct {
 	// MaxResponseBytes is the maximum memory for a single response. A request that needs more is refused. With 0 or
 	// less there is no maximum.
 	MaxResponseBytes int64
-	// QuotaBytes is the maximum size of this member's store. When it is reached, the
-	// alarm NOSPACE is raised, and no member accepts puts until the alarm is cleared.
-	// With 0 or less there is no quota. The alarm is also raised before the disks of a
-	// quorum are full.
+	// QuotaBytes is the maximum size of this member's store; 0 or less means no quota. Reaching it raises the NOSPACE
+	// alarm, and all members refuse puts until the alarm is cleared. The alarm is also raised when a quorum of the
+	// members is about to run out of disk space.
 	QuotaBytes int64
 }
 
@@ -207,7 +206,7 @@ type Limits struct {
 // log, which must fit in one message between members.
 const MaxRequestBytes = etcdflags.MaxRequestBytes // 32 MiB
 
-// AutoCompaction deletes old revisions. Period and Revisions exclude each other. The zero value
+// AutoCompaction configures the deletion of old revisions. Set at most one of Period and Revisions. The zero value
 // keeps all revisions.
 type AutoCompaction struct {
 	// Period is the time for which revisions are kept. As in etcd, compaction runs once
@@ -216,9 +215,9 @@ type AutoCompaction struct {
 	// Revisions is the number of revisions that are kept. As in etcd, compaction runs
 	// every five minutes.
 	Revisions int64
-	// Initial applies auto-compaction only to a cluster that was created empty and with this setting. An older,
-	// restored, imported or migrated cluster keeps its history. Use it for a default that existing installations also
-	// receive.
+	// Initial limits auto-compaction to clusters that started out empty with this setting already in place. Older,
+	// restored, imported and migrated clusters keep their history. Use it to ship a default without affecting existing
+	// installations.
 	Initial bool
 }
 
@@ -300,7 +299,7 @@ func (c Config) monitoredCertificates() map[string]string {
 	}
 }
 
-// validate returns an error for settings that package muster doesn't check.
+// validate checks the server's own settings. Package muster checks the node's.
 func (c Config) validate() error {
 	if bits.UintSize == 32 && c.storesData() { // the store is not tested with 32 bits
 		return invalid("a 32-bit build of muster runs only a witness: a member with data needs a 64-bit system")

@@ -117,8 +117,8 @@ func (s *port) countCustomCall(ctx context.Context, req any, info *grpc.UnarySer
 	return next(ctx, req)
 }
 
-// await waits until the embedding program's requests have finished or ctx ends, but at most for the timeout: an HTTP
-// request may be a stream without end.
+// await waits until the embedding program's requests finish, ctx ends, or the timeout expires. The timeout is needed
+// because an HTTP request may stream forever.
 func (c *custom) await(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

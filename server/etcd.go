@@ -79,8 +79,8 @@ func ConfigFromEtcdFile(ctx context.Context, path string) (Config, error) {
 	return c, nil
 }
 
-// etcdFlags returns copies of the `muster serve` flags to which etcd's settings are translated, bound to the fields of
-// c. A test checks that these copies give the same configuration as the command's own flags.
+// etcdFlags returns the `muster serve` flags that etcd's settings translate to, bound to the fields of c. They
+// duplicate the command's own flag definitions; a test checks that both give the same configuration.
 func (c *Config) etcdFlags() *pflag.FlagSet {
 	n, peer, tls, trace := &c.Node, &c.Node.PeerTLS, &c.TLS, &c.Tracing
 	// Set the defaults, because package etcdflags falls back to a flag's default if its value is invalid.

@@ -39,7 +39,7 @@ func (g GRPC) withDefaults() GRPC {
 	return g
 }
 
-// http2 converts g to the HTTP/2 settings of package http, which has no minimum time between pings.
+// http2 converts g to net/http's HTTP/2 settings. The minimum ping interval has no equivalent there.
 func (g GRPC) http2() *http.HTTP2Config {
 	return &http.HTTP2Config{
 		MaxConcurrentStreams: int(min(g.MaxConcurrentStreams, math.MaxInt32)), // package http replaces larger values by its default
@@ -109,8 +109,8 @@ func (s *Server) hasBegun(ctx context.Context) error {
 	}
 }
 
-// grpcHealth implements grpc.health.v1 for the whole server, which is the service with an empty name. It says SERVING
-// while /readyz finds nothing that keeps the member from serving.
+// grpcHealth implements grpc.health.v1 for the server as a whole (the empty service name). It reports SERVING as long
+// as /readyz considers the member able to serve.
 type grpcHealth struct {
 	healthpb.UnimplementedHealthServer
 	serving         func() bool

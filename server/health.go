@@ -54,8 +54,8 @@ type check struct {
 	run  func(ctx context.Context) error
 }
 
-// liveChecks returns the checks of /livez. They fail only if a restart of the process
-// could help, so not while the member waits for other members.
+// liveChecks returns the checks of /livez. They fail only if restarting the process could help. Waiting for other
+// members is not a failure.
 func (s *Server) liveChecks() []check {
 	return []check{{"process", func(context.Context) error { return s.node.Err() }}}
 }
@@ -75,8 +75,8 @@ func (s *Server) readyChecks() (checks []check) {
 	return checks
 }
 
-// checkHealth returns an error if the member can't serve requests, or if a test read fails. counts selects which of the
-// conditions that prevent serving are considered.
+// checkHealth returns an error if an obstacle keeps the member from serving, or if a test read fails. It ignores
+// obstacles for which the counts function returns false.
 func (s *Server) checkHealth(ctx context.Context, serializable bool, counts func(obstacle) bool) error {
 	if err := s.obstacles().first(counts); err != nil {
 		return err

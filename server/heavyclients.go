@@ -31,7 +31,8 @@ const minQueueDelay = 50 * time.Millisecond
 // namesRule is the access rule for seeing the names of users and keys in `muster why`.
 var namesRule = route.Rule{Permission: route.Root, State: route.SinceStart}
 
-// clientReason is a `muster why` entry about a client, with and without user and key names. Members exchange it.
+// clientReason is a `muster why` entry about a client, as sent between members. It has two versions: one names the user
+// and the keys, and the other hides them.
 type clientReason struct {
 	Public event.Reason `json:"public"` // names only the host
 	Named  event.Reason `json:"named"`  // also names the user and the keys
@@ -68,8 +69,8 @@ func (s *Server) queues() []queue {
 // clientReasons returns this member's `muster why` entries that contain user or key names, which only root may see.
 func (s *Server) clientReasons() []clientReason {
 	reasons := s.heavyClients()
-	// Add the entry that says which keys fill the store, unless the members' data or logs conflict. The entry advises
-	// deleting or compacting, which could then destroy the only copy of a write.
+	// Report which keys fill the store, unless the members' data or logs conflict. The report advises deleting or
+	// compacting, which during a conflict could destroy the only copy of a write.
 	if public, named, ok := s.largest.Why(); ok && !slices.ContainsFunc(s.node.Why(), func(r event.Reason) bool {
 		return r.Code == event.CodeAlarmCorrupt || diagnose.IsConflict(r)
 	}) {

@@ -63,9 +63,8 @@ func (s *Server) newHTTP(h http.Handler) *http.Server {
 // requests.
 type tlsState struct{}
 
-// grpcHandler serves gRPC calls on connections that package http serves, and passes other
-// requests on. gRPC calls need no cross-origin check: a browser would first send a CORS
-// preflight request, which is refused.
+// grpcHandler serves gRPC calls that arrive through net/http, and passes other requests to the next handler. The gRPC
+// calls need no cross-origin check, because a browser's CORS preflight request would be refused.
 type grpcHandler struct {
 	*Server
 	next http.Handler

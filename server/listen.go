@@ -193,8 +193,7 @@ func (c *Config) enableTLS(
 // configFunc returns the configuration for one handshake.
 type configFunc = func(*tls.ClientHelloInfo) (*tls.Config, error)
 
-// withClock returns a function like config, whose handshakes check the certificates of clients against the given wall
-// clock.
+// withClock wraps config so that handshakes use the given clock to validate client certificates.
 func withClock(config configFunc, wall clock.Clock) configFunc {
 	return func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c, err := config(hello)

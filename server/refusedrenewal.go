@@ -38,7 +38,7 @@ func refuseAfterFirstRenewal(srv any, stream grpc.ServerStream, info *grpc.Strea
 	return err
 }
 
-// renewalStream is a keep-alive stream that signals its first request.
+// renewalStream wraps a lease keep-alive stream, and closes a channel when the first request arrives.
 type renewalStream struct {
 	grpc.ServerStream
 	received chan struct{} // closed when the first call of ServerStream.RecvMsg has returned

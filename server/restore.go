@@ -33,7 +33,7 @@ type RestoreOptions struct {
 	Missing func(what string)
 }
 
-// finish reports the missing data of a restore, and returns the results of [Restore].
+// finish reports any missing data to the o.Missing callback, and converts r to the result of [Restore].
 func (o RestoreOptions) finish(r restore.Result, err error) (muster.Restoration, error) {
 	if err == nil && o.Missing != nil {
 		for _, what := range r.Missing {

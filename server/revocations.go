@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// revocations connects the cluster's certificates and tokens with the users in the store.
+// revocations decides which certificates and tokens are revoked, taking the store's users and roles into account.
 type revocations struct {
 	*muster.Authority
 	store *kv.Store
@@ -22,9 +22,9 @@ func (r revocations) Review(ctx context.Context) error {
 	return r.Authority.Review(ctx, func() pki.Users { return r.store.Auth() })
 }
 
-// CheckRevoked implements gate.Revocations. A certificate also counts as revoked if whoever obtained it is no longer
-// authorized, although [muster.Authority.Review] has yet to revoke it. This check includes commands that are in the log
-// but not applied yet, such as one that enables authentication.
+// CheckRevoked implements gate.Revocations. It treats a certificate as revoked as soon as its requester loses
+// authorization, without waiting for [muster.Authority.Review]. It also considers unapplied commands in the log, such
+// as one that enables authentication.
 func (r revocations) CheckRevoked(ctx context.Context, cert *x509.Certificate) (bool, error) {
 	revoked, err := r.Authority.CheckRevoked(ctx, cert)
 	return revoked || r.Unauthorized(cert, r.store.AuthOutlook(math.MaxUint64).Common), err

@@ -117,7 +117,8 @@ func (r *redirect) isJoining() bool {
 	return !g.ClusterID.IsZero() && g.Applied == 0 && g.Leader != g.Self
 }
 
-// awaitVerdict waits for the decision whether to redirect clients, on a member whose disk is full or about to fill up.
+// awaitVerdict waits briefly for the decision on whether to redirect clients. It is called when the disk is full or
+// nearly so.
 func (r *redirect) awaitVerdict(ctx context.Context) {
 	v := r.verdict.Load()
 	if v.cause != nil || len(r.s.node.Status().Members) < 2 {
@@ -159,8 +160,8 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 		}
 	})()
 	err := next(srv, etcdapi.StreamWithContext{ServerStream: stream, Ctx: ctx})
-	// If the stream has timed out while this node is joining a cluster, replace the error with one that sends the
-	// client to another member. etcd's client would not retry a lease renewal after a timeout.
+	// etcd's client doesn't retry a lease renewal after a timeout. So if the stream timed out while this node is still
+	// joining, return an error that makes the client try another member.
 	if rule == route.KeepWithData && status.Code(err) == codes.Unavailable && r.isJoining() {
 		return cannotServe(errJoining)
 	}
@@ -173,11 +174,11 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 	return cannotServe(errors.New("it was behind the others"))
 }
 
-// awaitMove waits until the stream of ctx should be ended, so that its client moves to another member. It returns false
-// if the stream ends first.
+// awaitMove blocks until it is time to end a stream so that its client moves to another member. It returns false if the
+// stream's context ends first.
 //
-// For etcd's Go client, which reopens a watch by itself, it returns at once. Other clients may not reopen theirs, so
-// for them it first gives this member some time to recover.
+// It returns immediately for etcd's Go client, which reopens watches automatically. Other clients may not, so awaitMove
+// first gives this member some time to recover.
 func (r *redirect) awaitMove(ctx context.Context) bool {
 	for !isGoClient(ctx) && !r.s.node.Glance().Duplicate {
 		v := r.verdict.Load()

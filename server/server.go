@@ -400,8 +400,8 @@ func (s *Server) Alive(ctx context.Context) error { return s.node.Alive(ctx) }
 // node remains a member.
 func (s *Server) Stop(ctx context.Context) error {
 	s.leaving.Store(true)
-	// Transfer the leadership before refusing requests, so that clients see no delay. A slow transfer continues after
-	// the pending requests have finished.
+	// Transfer leadership before refusing requests, so that clients see no delay. If the transfer takes too long,
+	// node.Stop resumes it after the pending requests have drained.
 	first, cancel := ctx, context.CancelFunc(func() {})
 	if deadline, ok := ctx.Deadline(); ok {
 		first, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
@@ -461,5 +461,5 @@ func (s *Server) Why() []event.Reason { return s.node.Why() }
 // port speaks TLS. It is empty with Config.NoClientPort.
 func (s *Server) ClientAddr() string { return s.advertise }
 
-// PeerAddr returns the address for other members.
+// PeerAddr returns the address at which other members reach this one.
 func (s *Server) PeerAddr() string { return s.node.PeerAddr() }

@@ -60,7 +60,7 @@ func (all obstacles) first(counts func(obstacle) bool) error {
 // metric muster_serving and the redirection of clients all use this list. It does not block.
 func (s *Server) obstacles() obstacles {
 	all := s.obstaclesOf(s.node.Status())
-	// Report the member as unhealthy for as long as it redirects clients. After the cause has gone, that continues
+	// Report the member as unhealthy while it redirects clients. A member that has recovered keeps redirecting them
 	// until the next periodic check.
 	if s.redirect.sendsAway() && all.first(isLocal) == nil {
 		err := errors.New("it has just recovered, and still sends its clients to the other members")
@@ -69,8 +69,8 @@ func (s *Server) obstacles() obstacles {
 	return all
 }
 
-// obstaclesOf is like [Server.obstacles] for a given status, but ignores whether clients are still redirected to other
-// members. redirect uses it to decide that.
+// obstaclesOf returns the conditions that keep a member with status st from serving. Unlike [Server.obstacles], it
+// doesn't count an ongoing client redirect, because its result decides whether to redirect.
 func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	add := func(o obstacle) {
 		if o.err != nil {
@@ -157,9 +157,9 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	return out
 }
 
-// makesUnready reports whether clients should use another member because of o. It is false for the alarm NOSPACE, which
-// affects all members alike, and during which clients must still connect to free space. It is also false if the
-// cluster's policy refuses writes.
+// makesUnready reports whether clients should switch to another member because of o. The NOSPACE alarm doesn't count:
+// it affects all members, and clients must still connect in order to delete data. Nor does a cluster policy that
+// refuses writes.
 func (o obstacle) makesUnready() bool {
 	return o.check != pb.AlarmType_NOSPACE.String() && o.check != checkCopies
 }

@@ -18,10 +18,10 @@ import (
 var errUserCertificate error = wording.Error("it belongs to a user, and the same authority signs for clients and members; " +
 	"if it is a member's certificate, list the members' names in {--peer-cert-allowed-cn}")
 
-// guardSharedAuthority tightens node.PeerTLS if one certificate authority signs for both clients and members, so that
-// a client could connect to the peer port. While reading the store needs credentials, a new node then joins only with
-// an operator's approval. A client could still pose as an existing member, so the peer port also refuses the
-// certificates of users without the role root.
+// guardSharedAuthority keeps clients off the peer port if one CA signs both client and member certificates. It adds two
+// restrictions to node.PeerTLS. First, as long as reading the store requires credentials, a new node needs an
+// operator's approval to join. Second, the certificates of users without the root role are refused, so that those users
+// can't pose as existing members.
 func (c *Config) guardSharedAuthority(node *muster.Config, store *kv.Store, cb *callbacks) {
 	own := c.sharedPeerCredentials()
 	if own == nil {
@@ -47,8 +47,8 @@ func (c *Config) guardSharedAuthority(node *muster.Config, store *kv.Store, cb *
 	}
 }
 
-// sharedPeerCredentials returns the credentials of the peer port if a client's certificate is enough to
-// connect to that port, and otherwise nil.
+// sharedPeerCredentials returns the peer port's credentials if that port would also accept the certificates of ordinary
+// clients. Otherwise it returns nil.
 func (c *Config) sharedPeerCredentials() *certs.Handshake {
 	p := c.Node.PeerTLS
 	restricted := c.Node.JoinToken != "" || len(p.AllowedCNs)+len(p.AllowedHostnames) > 0
@@ -64,7 +64,7 @@ func (c *Config) sharedPeerCredentials() *certs.Handshake {
 	if c.TLS.Auto { // its own certificate may not exist yet, and only its authorities matter here
 		clients.Files.Cert, clients.Files.Key, clients.Files.ClientCert = p.CertFile, p.KeyFile, ""
 	}
-	// If the certificates can't be loaded, assume to be safe that clients and members share a CA.
+	// If the certificates can't be loaded, play it safe and assume that clients and members share a CA.
 	if loaded, err := clients.Load(x509.ExtKeyUsageServerAuth); err == nil && !peers.SharesAuthority(loaded) {
 		return nil
 	}

@@ -20,8 +20,8 @@ import (
 // renewed certificate needs no restart. Open connections stay open.
 type TLS struct {
 	CertFile, KeyFile string // the server's certificate
-	// ClientCertFile and ClientKeyFile are the certificate for requests to the client
-	// ports of members of release 0.2.0 or earlier. Default: CertFile and KeyFile.
+	// ClientCertFile and ClientKeyFile are the certificate that this member presents on other members' client ports. It
+	// is used only with members running release 0.2.0 or earlier. Default: CertFile and KeyFile.
 	ClientCertFile, ClientKeyFile string
 	// Auto creates a self-signed certificate in the data directory. Connections are
 	// encrypted, but clients can't verify the server.
@@ -29,15 +29,13 @@ type TLS struct {
 	// Source supplies the certificate, the authorities and the revoked certificates from
 	// memory. It replaces Auto and all files, which must not be set.
 	Source pki.Source
-	// Names are further host names and IP addresses by which clients reach this member, such as
-	// those of a load balancer. They are added to the certificate of Auto or of the cluster.
+	// Names lists additional host names and IP addresses of this member, such as a load balancer's. They are added to
+	// the server certificate if Auto generates it or the cluster issues it.
 	Names []string
 
-	// CAFile holds the certificates of the authorities that sign the certificates of
-	// clients and of other members' client ports.
+	// CAFile holds the CA certificates used to verify clients and the client ports of other members.
 	CAFile string
-	// ClientAuth refuses clients without a certificate that an authority of CAFile or
-	// Source has signed.
+	// ClientAuth requires clients to present a certificate signed by a CA from CAFile or Source.
 	ClientAuth bool
 	// CRLFile lists revoked certificates of clients (X.509, PEM or DER).
 	CRLFile string

@@ -25,8 +25,8 @@ type Tracing struct {
 	ServiceName string
 	// InstanceID identifies this member in traces. Default: the name of the node.
 	InstanceID string
-	// SamplingRate is how many of a million requests are traced. It applies to requests
-	// without a trace context; for the others, the caller decides. Default: 0, as in etcd.
+	// SamplingRate is the number of requests traced per million. If a request carries a trace context, the caller's
+	// sampling decision applies instead. Default: 0, as in etcd.
 	SamplingRate int
 }
 
@@ -45,7 +45,7 @@ func (t Tracing) validate() error {
 	return nil
 }
 
-// newTracer returns a tracer that builds spans from the timestamps that the node records in times. log may be nil.
+// newTracer returns a tracer that builds spans from the node's timeline. The logger may be nil.
 func (t Tracing) newTracer(
 	ctx context.Context, node tracing.Node, times *timeline.Timeline, log *slog.Logger,
 ) (*tracing.Tracer, error) {

@@ -29,8 +29,7 @@ func (c Config) waitingBytes() int64 {
 	return cmp.Or(c.Node.MaxPendingBytes, max(min(debug.SetMemoryLimit(-1)/8, most), least, 3*int64(c.commandBytes())))
 }
 
-// relay takes the context of a gRPC handler. If the JSON gateway made that gRPC call for an HTTP request, relay
-// returns the gateway's side of the call. Otherwise it returns nil.
+// relay returns the JSON gateway's side of the current gRPC call, or nil if the call did not come from the gateway.
 func (s *Server) relay(ctx context.Context) etcdapi.Relay {
 	if c := s.gateway.Call(ctx); c != nil {
 		return c

@@ -51,8 +51,7 @@ type dataNode struct{ member }
 // Status implements service.Node.
 func (n dataNode) Status() *cluster.Status { return n.member.Status().WithoutWitnesses() }
 
-// checkRequester returns an error if the sender of a request between members stores no data, and the response may
-// contain keys.
+// checkRequester keeps keys away from members that store no data, by refusing all their requests except status queries.
 func (s *Server) checkRequester(from cluster.NodeID, request []byte) error {
 	m, _ := s.node.Status().Member(from)
 	if !m.NodeRole.StoresData() && (len(request) == 0 || request[0] != service.AdminRequest) {
@@ -95,7 +94,7 @@ func (s *Server) refusesWithoutStore(w http.ResponseWriter, r *http.Request, rul
 	return true
 }
 
-// serveNoStoreError responds that the request must be sent to another member.
+// serveNoStoreError tells the client to use another member, because this one has no store.
 func serveNoStoreError(w http.ResponseWriter, r *http.Request) {
 	message, code := muster.ErrWitness.Error()+"; ask another member", http.StatusMisdirectedRequest
 	if r.URL.Path == "/v1/leave" { // another member would remove itself
@@ -104,8 +103,8 @@ func serveNoStoreError(w http.ResponseWriter, r *http.Request) {
 	admin.WriteJSON(w, code, admin.Error{Code: admin.CodeWitness, Message: message, Outcome: admin.DidNotHappen})
 }
 
-// noUsers implements gate.HTTPUsers for a member without data. It admits each valid certificate of the cluster, and no
-// password.
+// noUsers implements gate.HTTPUsers for a member that stores no data, and so knows no users. It accepts any valid
+// certificate issued by the cluster, and rejects all passwords.
 type noUsers struct{}
 
 func (noUsers) KnowsUsers() bool                         { return true }

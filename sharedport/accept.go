@@ -112,8 +112,8 @@ func (p *Port) addPending(c net.Conn) {
 	})
 }
 
-// route reads the first bytes of c, which name the Raft group that the dialler wants. e is the element of c in
-// p.pending. It reports whether it has moved c to the backlog of a group. If not, it tells the dialler why.
+// route reads the Raft group's name from c's preamble, moves c to that group's accept backlog, and reports whether it
+// succeeded. A refused dialler is told why. e is c's element in p.pending.
 func (p *Port) route(c net.Conn, e *list.Element) bool {
 	group, err := readPreamble(c)
 	other, isOther := errors.AsType[protocolError](err)
@@ -136,7 +136,7 @@ func (p *Port) route(c net.Conn, e *list.Element) bool {
 	return false
 }
 
-// enqueue moves c from p.pending to the backlog of the group, if it can. The group's Accept sends the reply.
+// enqueue tries to move c from p.pending to the group's accept backlog. On success, Accept later replies to the dialer.
 func (p *Port) enqueue(group string, c net.Conn, e *list.Element) status {
 	p.mu.Lock()
 	defer p.mu.Unlock()

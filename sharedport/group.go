@@ -18,7 +18,7 @@ type groupNetwork struct {
 	group string
 }
 
-// Listen implements muster.Network. It refuses any address but that of the port, because the node would advertise it.
+// Listen implements muster.Network. addr must be the shared port's address, or the node would advertise a wrong one.
 func (n groupNetwork) Listen(addr string) (net.Listener, error) {
 	p := n.port
 	if err := checkName(n.group); err != nil {

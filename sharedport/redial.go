@@ -14,10 +14,10 @@ import (
 // before it replaces a crashed leader.
 const redialPause = 2 * time.Millisecond
 
-// redial is one attempt to connect that several Raft groups wait for.
+// redial is a connection attempt shared by several Raft groups.
 //
-// After a process has ended, each node dials it 50 times per election timeout. With hundreds of groups, separate
-// attempts would take the CPU time that the elections need.
+// When a peer process dies, each group's node redials it 50 times per election timeout. With hundreds of groups,
+// separate attempts would starve the elections of CPU time.
 type redial struct {
 	due     chan struct{} // closed when the attempt may begin; no caller joins it afterwards
 	begun   atomic.Bool
@@ -25,9 +25,9 @@ type redial struct {
 	refusal error         // nil if the attempt had any other result
 }
 
-// dial connects to addr. If addr has just refused a connection, all callers wait briefly, and only one of them dials.
-// If that attempt is refused too, all return its error, which is current because the attempt began after their calls.
-// Otherwise each of the others dials its own connection.
+// dial connects to addr. After a refused connection, callers back off briefly and then share a single attempt. If that
+// is refused too, they all return its error, which can't be stale because the attempt began after their calls.
+// Otherwise the remaining callers dial their own connections.
 func (p *Port) dial(ctx context.Context, addr string) (net.Conn, error) {
 	p.mu.Lock()
 	r := p.redials[addr]

@@ -50,11 +50,11 @@ type Saver interface {
 // when it replays its log, to notice an Apply that has changed. A new application version may
 // change the hash, so after an upgrade a difference is only logged, unless the machine is a [Summarizer].
 type Hasher interface {
-	// Hash returns a hash of the state as of the last Apply. Equal states must have equal hashes,
-	// whether they were built by Apply or restored from a snapshot.
+	// Hash returns a hash of the state as of the last Apply. Equal states must have equal hashes, whether they were
+	// built by Apply or restored from a snapshot.
 	//
-	// No command is applied until Hash returns. A large state should therefore update its hash
-	// with each change, or be captured: if the result of Capture is a Hasher too, the node calls
-	// its Hash instead, concurrently with Apply.
+	// No command is applied until Hash returns. A machine with a large state should therefore maintain its hash
+	// incrementally, or implement Capture. If Capture returns a Hasher, the node hashes that instead, concurrently with
+	// Apply.
 	Hash() (uint64, error)
 }

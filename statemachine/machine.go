@@ -47,13 +47,10 @@ type Machine interface {
 	// the state, or 0 if the state is empty.
 	Open(dir string) (applied uint64, err error)
 
-	// Apply applies the commands of whole Raft entries, in order. Their indexes
-	// are above all that were applied before. Apply returns one result per
-	// entry, in the same order. The machine must store through atomically with
-	// the effects of the commands; it is at least the Index of the last entry.
-	// entries is empty if only entries without commands were committed. Apply
-	// need not sync anything to disk: after a crash, the log is applied again
-	// from the index that Open returns.
+	// Apply applies the commands of whole Raft entries in order, and returns one result per entry. The indexes are
+	// higher than any applied before. The machine must store the new applied index (through) atomically with the
+	// commands' effects; it is at least the Index of the last entry. The slice is empty if the committed entries held
+	// no commands. Apply need not sync to disk: after a crash, the log is replayed from the index that Open returns.
 	Apply(through uint64, entries []Entry) ([]Result, error)
 
 	// Checkpoint writes a copy of the state, as of the last Apply, to dir, an
@@ -111,8 +108,8 @@ type Sized interface {
 // Waiter is implemented by machines that wait while the disk is full, instead
 // of returning an error.
 type Waiter interface {
-	// WaitsForRoom returns the error caused by the full disk while the machine
-	// waits, and nil otherwise. It may be called at any time.
+	// WaitsForRoom returns the disk-full error if the machine is waiting for disk space, and nil otherwise. It may be
+	// called at any time.
 	WaitsForRoom() error
 
 	// Interrupt makes all current and future waits return an error. It is

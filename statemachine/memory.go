@@ -256,8 +256,8 @@ func isEmptyDir(dir string) bool {
 	return err == nil && len(list) == 0
 }
 
-// verifyMemory checks the checksum of the file. It returns the index and the
-// part that Save wrote.
+// verifyMemory verifies f's checksum. It returns the log index in the header, and a reader for the data that Save
+// wrote.
 func verifyMemory(f *os.File) (index uint64, body io.Reader, err error) {
 	info, err := f.Stat()
 	if err != nil {

@@ -1,8 +1,8 @@
 package statemachine
 
-// Summarizer is implemented by a [Hasher] that says how its hash was computed, and hashes the parts of its state
-// separately. A member can then check the replay of its log after the application version or the types of the
-// state have changed, and can name the part that differs.
+// Summarizer is an optional interface for a [Hasher]. It identifies the hashing method, and hashes each part of the
+// state separately. This lets a member verify its log replay even after the application version or the state's types
+// have changed, and name the part that differs.
 type Summarizer interface {
 	// Summarize returns a function that hashes the state as of the last Apply. The node calls Summarize between two
 	// calls of Apply. It calls the function once, possibly while further commands are applied, so the function must not
@@ -36,12 +36,12 @@ type HashPart struct {
 	Unknown bool `json:"unknown,omitzero"`
 	// Versioned is true if another application version may compute Sum differently under the same Method.
 	Versioned bool `json:"versioned,omitzero"`
-	// NewPartsEmpty is true if the elements of Parts that an upgrade has added, such as new struct fields, must still
-	// be empty after old commands are replayed. An element is new if its name is not in the summary saved earlier.
+	// NewPartsEmpty requires that parts added by an upgrade, such as new struct fields, remain empty after old commands
+	// are replayed. A part is new if the previously saved summary lacks its name.
 	NewPartsEmpty bool `json:"-"`
 }
 
-// Checker is implemented by a [Machine] or a [Memory] that can find faults in the definition of its state.
+// Checker is implemented by a [Machine] or a [Memory] that can validate how its state is defined.
 type Checker interface {
 	// Check returns an error if snapshots of the state can't be verified. A node starts anyway and reports the error in
 	// Node.Why, but tests of package mustertest fail. Warnings are only logged. Check must always return the same

@@ -21,9 +21,8 @@ type Verifier interface {
 	// Verify checks the files of the current state for damage.
 	Verify(pace func(n int) error) error
 
-	// VerifyCheckpoint checks that Restore(dir, through) would find a complete checkpoint. It
-	// need not read the content of other files than the listed ones, whose paths are relative
-	// to dir. It must not change dir. It may be called before Open.
+	// VerifyCheckpoint checks that Restore(dir, through) would find a complete checkpoint. It only has to read the
+	// listed files, whose paths are relative to dir. It must not modify dir. It may be called before Open.
 	VerifyCheckpoint(dir string, through uint64, files []string, pace func(n int) error) error
 
 	// Damaged returns a channel that receives an error when the machine finds damage by

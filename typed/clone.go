@@ -15,8 +15,8 @@ import (
 // cloningMachine is a machine whose state has a Clone method.
 type cloningMachine[S, C, R any] struct{ *machine[S, C, R] }
 
-// cloneCheck records that Clone has returned a copy that differs from the state. From then on, Capture encodes the
-// original state instead of a copy.
+// cloneCheck records whether the state's Clone method has ever returned a faulty copy. If so, Capture encodes the
+// original state instead.
 type cloneCheck struct {
 	failed bool
 	took   time.Duration // time for the last save within Capture
@@ -24,11 +24,10 @@ type cloneCheck struct {
 }
 
 const (
-	// cloneSample is how many elements of the state are compared with its clone, as a spot check before hashing the
-	// clone.
+	// cloneSample is the number of elements that are spot-checked against the original state before a clone is hashed.
 	cloneSample = 5000
-	// quickSave applies if the state's Clone method is faulty, so that Capture has to encode the state itself. If that
-	// last took longer than quickSave, Capture skips it until the node really asks for a snapshot.
+	// quickSave limits the cost of a faulty Clone method, which forces Capture to encode the state instead of cloning
+	// it. If the last encoding took longer than quickSave, Capture encodes again only when the node needs a snapshot.
 	quickSave = 100 * time.Millisecond
 )
 
@@ -94,12 +93,12 @@ func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
 	return err == nil
 }
 
-// saveNow encodes the state into a buffer, and returns a function that writes the buffer. Capture uses it if the
-// state's Clone method is faulty.
+// saveNow encodes the state into a buffer, and returns a function that writes the buffer. Capture falls back to it if
+// the state's Clone method is faulty.
 //
-// The work may be wasted: if a wrapper hides the machine's Summarize method, the node also calls Capture just to hash
-// the state. So saveNow skips the encoding if it was slow last time. If the node does want a snapshot, the returned
-// function fails, and the next call of saveNow encodes the state.
+// The node may call Capture only to hash the state, if a wrapper hides the machine's Summarize method. To avoid wasted
+// work, saveNow skips the encoding if it was slow last time. The returned function then fails if called, and forces the
+// next saveNow to encode.
 func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
 	check := &m.clones
 	if check.took > quickSave && !check.wanted.Load() {

@@ -51,8 +51,7 @@ func (t *sessionTable[R]) last(id uint64, slot int) slotRecord[R] {
 	return slotRecord[R]{}
 }
 
-// add records the outcome of a command under the replica that submitted it (see session), so that a retry gets the
-// same outcome.
+// add records a command's outcome in the submitting replica's session, so that a retry gets the same outcome.
 func (t *sessionTable[R]) add(e *envelope, o outcome[R]) {
 	s := t.byID[e.session]
 	if s == nil {
@@ -105,8 +104,8 @@ func (k keyRecord) hash() uint64 {
 	return exact.Mix(exact.Mix(binary.BigEndian.Uint64(k.key[:]), k.digest), exact.Mix(k.seq, k.added))
 }
 
-// keyTable holds the idempotency keys, oldest first. Elements of its slices never change, so a copy of the struct is
-// not affected by later commands, except for the map in the field positions, which the copy shares.
+// keyTable holds the idempotency keys, oldest first. Its slice elements are immutable, so later commands don't affect a
+// shallow copy. The exception is the positions map, which the copy shares.
 type keyTable struct {
 	records   []keyRecord
 	outcomes  [][]byte // of the last len(outcomes) records
@@ -142,10 +141,10 @@ func (t *keyTable) outcome(i int) []byte {
 	return nil
 }
 
-// expire removes the idempotency keys that are older than window at the replicated time now.
+// expire removes the idempotency keys that are older than window, as of the given replicated time.
 func (t *keyTable) expire(now int64, window time.Duration) {
-	// Age the idempotency keys by at most maxStep per call, so that a clock that jumps forward can't expire them all.
-	// Each jump still ages them by maxStep. Keeping them 2*maxStep longer than the window makes up for two jumps.
+	// Limit how much the idempotency keys age per call, so that a forward clock jump can't expire them all. A jump
+	// still ages them by maxStep, so keep them an extra 2*maxStep to tolerate two jumps.
 	maxStep := uint64(window / 8)
 	t.elapsed += min(uint64(now-t.lastTime), maxStep)
 	t.lastTime = now
@@ -154,7 +153,7 @@ func (t *keyTable) expire(now int64, window time.Duration) {
 	}
 }
 
-// add adds an idempotency key that is not in the table, and removes keys and outcomes above the limits.
+// add inserts a new idempotency key, and then evicts old keys and outcomes to stay within maxKeys and maxBytes.
 func (t *keyTable) add(record keyRecord, stored []byte, maxKeys, maxBytes int) {
 	if len(stored) > maxBytes {
 		stored = nil

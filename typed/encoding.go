@@ -20,8 +20,8 @@ type Codec interface {
 	Unmarshal(data []byte, v any) error
 }
 
-// coder encodes the values of one type with the program's own encoding, or as JSON. The older format (1) of commands
-// and snapshots always uses these encodings.
+// coder encodes values of one type with the program's [Codec], or as JSON if there is none. Commands and snapshots in
+// the older format 1 are always encoded this way.
 type coder struct {
 	codec Codec // nil: JSON
 
@@ -30,7 +30,7 @@ type coder struct {
 	plain bool // exact.Digest covers the whole value
 }
 
-// newCoder returns the coder for t, or an error if values of t would lose data.
+// newCoder returns the coder for t, or an error if values of type t can't be encoded without loss.
 func newCoder(t reflect.Type, codec Codec) (coder, error) {
 	c := coder{codec: codec, Report: exact.Inspect(t)}
 	c.plain = c.Refused == nil && !c.BeyondJSON
@@ -90,8 +90,8 @@ func (c coder) decode(data []byte, v any, s exact.Strictness) (err error) {
 // encodeWithoutLoss encodes v, and returns an error unless the result decodes to a value that has all the data of v.
 func encodeWithoutLoss[T any](c coder, v *T) ([]byte, error) {
 	data, err := c.encode(v)
-	// Skip the check by decoding if the type always encodes without loss. The exception is output that contains \ufffd,
-	// which json.Marshal writes in place of invalid UTF-8.
+	// Skip the round-trip check if the type always encodes losslessly, unless the output contains \ufffd, which
+	// json.Marshal substitutes for invalid UTF-8.
 	if err != nil || !c.Fallible && !bytes.Contains(data, []byte(`\ufffd`)) {
 		return data, err
 	}

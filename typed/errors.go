@@ -22,10 +22,10 @@ var (
 	// submitted and applied the command, this member stops, because their states would differ.
 	ErrUnknownCommand = errors.New("unknown command")
 
-	// ErrPanicked means that the apply function panicked. The members log the stack and continue
-	// with the state as the function left it, because a command that stopped one member would stop
-	// all, at every start. As with ErrUnknownCommand, this member stops only if a later application version
-	// has changed the state differently. Such an error is also an ErrRejected.
+	// ErrPanicked means that the apply function panicked. Such an error also matches ErrRejected. Each member logs the
+	// stack and carries on with whatever state the function left behind. Stopping would take down every member, again
+	// after each restart. As with ErrUnknownCommand, a member stops only if a later application version has applied the
+	// command differently.
 	ErrPanicked = errors.New("the apply function panicked")
 
 	// ErrKeyReused means that the idempotency key was used for a different command before. The

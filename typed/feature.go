@@ -86,9 +86,8 @@ func (f *formatChoice) requireSoon() {
 	})
 }
 
-// chooseFormat makes sure that all members can decode the command e. It is called while the cluster is not known to
-// require [Feature], the binary encoding. It either changes e to JSON (format 1), or makes the cluster require
-// Feature.
+// chooseFormat ensures that all members can decode e. It either re-encodes e as JSON (format 1), or enables the binary
+// encoding ([Feature]) for the whole cluster. It is called only until Feature is known to be enabled.
 func (r *Replica[S, C, R]) chooseFormat(ctx context.Context, e *envelope, command *C) error {
 	m := r.machine
 	if m.applied.Load() == 0 {

@@ -37,11 +37,11 @@ const (
 	kindDismiss   = 6
 )
 
-// awaitsReportFlag marks a command whose result is not returned until a later log entry has told members with an older
-// application version whether the command failed.
+// awaitsReportFlag marks a command whose result is withheld until its outcome is reported. The report is a later log
+// entry that tells members on an older application version whether the command failed.
 //
-// The flag is the top bit of the entry's kind byte, which is then followed by a zero byte. muster 0.3.0 reads these two
-// bytes as a uvarint, and so sees the kind without the flag.
+// The flag is the top bit of the entry's kind byte, and a zero byte follows when it is set. muster 0.3.0 reads these
+// two bytes as a uvarint, and so sees the kind without the flag.
 const awaitsReportFlag = 0x80
 
 // envelope is a command with the data that the members need to apply it exactly once.
@@ -54,8 +54,8 @@ type envelope struct {
 	version int   // application version that the cluster required at that time
 	time    int64 // that member's clock, in nanoseconds since 1970
 
-	// retryAfter is 0 unless this entry retries a command whose earlier attempt may have been applied. It is then a
-	// lower bound for the position of that attempt among all applied commands (Info.Seq).
+	// retryAfter is set when this entry retries a command whose outcome is unknown. If the earlier attempt was applied,
+	// its Info.Seq is at least retryAfter.
 	retryAfter uint64
 
 	session uint64 // see session
@@ -142,7 +142,7 @@ func appendUvarints(b []byte, numbers ...uint64) []byte {
 	return b
 }
 
-// appendBytes appends the length of data, and data.
+// appendBytes appends data to b with a length prefix.
 func appendBytes[T string | []byte](b []byte, data T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(data))), data...)
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// These limit how many map and slice elements of the state are hashed: unlimited applies if the state has a Clone
-// method, and pauseBudget if it has none, since hashing then blocks commands.
+// Limits on the number of map and slice elements to hash. A state with a Clone method has no limit. Without Clone,
+// hashing blocks commands, so pauseBudget applies.
 const unlimited, pauseBudget = exact.Unlimited, exact.PauseBudget
 
 // resultHashes holds hashes of the results of commands, and of which commands were rejected. A replay must give the

@@ -47,8 +47,7 @@ type machine[S, C, R any] struct {
 	failureHashes *rate.Limiter
 }
 
-// errForgotten is the result of a retried command if the table that detects duplicates may no longer hold its earlier
-// attempts.
+// errForgotten is returned for a retry so late that the deduplication table may have dropped the earlier attempts.
 var errForgotten = fmt.Errorf("%w: the retry came after the cluster had forgotten commands of that time", muster.ErrUnknownOutcome)
 
 // Apply implements statemachine.Memory. The result of a command is an outcome or a *heldEntry.
@@ -91,7 +90,7 @@ func (m *machine[S, C, R]) applyEntry(e *envelope) (statemachine.Result, error) 
 	m.command = zero
 	undecoded := m.decodeCommand(e, &m.command)
 	if undecoded != nil && e.program <= m.opt.AppVersion {
-		// Stop this member. Skipping the command would make the states differ, because its submitter applies it.
+		// Stop this member. The member that proposed the command will apply it, so skipping it would make them diverge.
 		return nil, m.notUnderstood("a command", e.program, undecoded)
 	}
 	m.mu.Lock()
@@ -103,8 +102,8 @@ func (m *machine[S, C, R]) applyEntry(e *envelope) (statemachine.Result, error) 
 	return o, nil
 }
 
-// applyOnce applies m.command unless it is a retry of a command that was already applied. undecoded is the error from
-// decoding the command: if it is not nil, applyOnce rejects the command instead.
+// applyOnce applies m.command unless it is a retry of a command that was already applied. If it is passed a decoding
+// error, it rejects the command instead.
 func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	c := &m.contents
 	c.time, c.version = max(c.time, e.time), max(c.version, e.version)

@@ -25,12 +25,12 @@ type Migration struct {
 	earlier  *Migration // converts to the type from; may be nil
 }
 
-// Migrate returns a migration for [Options.Migration]. A snapshot that a program with the application version v or
-// a lower one has written is decoded as an Old, and convert fills an empty state from that. An error of convert
-// refuses the snapshot.
+// Migrate returns a migration for [Options.Migration]. It applies to snapshots written by application version v or
+// lower. Such a snapshot is decoded into an Old and passed to convert, which fills in an empty state. If convert
+// returns an error, the snapshot is rejected.
 //
 // Each member converts its own snapshot, and then applies the rest of its log with the new apply function. So convert
-// must be deterministic, and must give the state that the new function would have built from the same commands.
+// must be deterministic, and must produce the state that the new function would have built from the same commands.
 func Migrate[Old, S any](v int, convert func(old *Old, state *S) error) *Migration {
 	return &Migration{version: v, from: reflect.TypeFor[Old](), to: reflect.TypeFor[S](), convert: func(old, state any) (err error) {
 		defer exact.Recover(&err)
@@ -50,7 +50,7 @@ func (m *Migration) Then(next *Migration) *Migration {
 	return &chained
 }
 
-// check returns an error unless m converts to the given type, from versions below the given one. m may be nil.
+// check verifies that m produces the given type, and that its source version is in [0, below). m may be nil.
 func (m *Migration) check(to reflect.Type, below int, codec Codec) error {
 	switch {
 	case m == nil:
@@ -67,8 +67,7 @@ func (m *Migration) check(to reflect.Type, below int, codec Codec) error {
 	return m.earlier.check(m.from, m.version, codec)
 }
 
-// covers reports whether m converts a snapshot, given the application version of the program that saved it (writer).
-// m may be nil.
+// covers reports whether m applies to snapshots written by the given application version. m may be nil.
 func (m *Migration) covers(writer int) bool { return m != nil && writer <= m.version }
 
 // migrate decodes the state of an earlier version, and converts it.

@@ -17,8 +17,8 @@ type outcome[R any] struct {
 	err error  // if not nil, it is returned in place of what is stored
 }
 
-// These bytes begin the encoding of a command's result or error, which is stored to answer retries. An empty encoding
-// means that the result is lost.
+// A command's result or error is stored so that retries can be answered. These constants are the first byte of the
+// stored form. An empty stored form means that the result is lost.
 const (
 	storedResult    = 1 // followed by the result from its coder
 	storedRejection = 2 // followed by the texts and values of the rejection, each with its length

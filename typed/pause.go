@@ -15,15 +15,15 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// errPaused is returned for snapshots and hashes while the machine waits to learn whether a command that failed here
-// also failed in a later application version; see report.go. The answer comes later in the log, so Apply can't block,
-// and queues the following commands in memory instead. Results and linearizable reads are delayed meanwhile, because
-// the state may be wrong.
+// errPaused is returned for snapshots and hashes while the machine is paused. It pauses when a command from a later
+// application version fails, until it learns whether the command failed in that version too; see report.go. The answer
+// arrives through the log, so Apply queues further commands in memory instead of blocking. Results and linearizable
+// reads wait meanwhile, because the state may be wrong.
 
 var errPaused = unsavable(errors.New("this member waits to learn whether a later version of the program has applied a command"))
 
-// dispute describes a command from a later application version that has failed on this member. The member pauses until
-// it learns whether the command fails in that version too.
+// dispute describes a command that failed on this member but was proposed by a newer version of the application. The
+// member pauses until it learns whether the command also fails on the newer version.
 type dispute struct {
 	failure      failure
 	awaitsReport bool  // see envelope
@@ -34,15 +34,15 @@ type dispute struct {
 	lastHeld *heldEntry   // at the time of the first query
 }
 
-// pause holds the log entries that are queued while this member waits to learn whether a command that failed here also
-// failed in a later application version; see dispute.
+// pause holds the log entries that queue up behind a failed command. They wait until this member learns whether the
+// command also failed in a later application version; see dispute.
 type pause struct {
 	held    []*heldEntry // the first is the disputed command, which has its result
 	answers []report     // the reports and dismissals; they may be about held commands
 }
 
-// heldEntry is a log entry whose result must wait. A command has failed on this member, which doesn't know yet whether
-// the command also failed on the members that run a newer application version; see dispute.
+// heldEntry is a log entry whose result is held back after a command failed on this member. It waits until the member
+// learns whether that command also failed on members with a newer application version; see dispute.
 type heldEntry struct {
 	envelope envelope
 	done     chan struct{} // closed when the next two fields are final
@@ -79,13 +79,13 @@ func (m *machine[S, C, R]) isDisputed(seq uint64) bool {
 // slices are hashed. Members compare these hashes.
 const failureBudget = 1000
 
-// failureHashRate limits how often per second the state is hashed after failed commands. Members with an older
-// application version use these hashes to check their own state. The limit applies only while there is no such member,
-// when the hashes matter only for a later downgrade.
+// failureHashRate is the maximum number of state hashes per second after failed commands. The limit is lifted while any
+// member runs an older application version, because such a member needs the hashes to check its own state. At other
+// times, only a later downgrade would use them.
 const failureHashRate = 200
 
 // noteRejection records that the last command was rejected. If members with a later application version may have
-// accepted it, the machine stops applying commands until it knows; see dispute.
+// accepted it, the machine pauses until it learns their outcome; see dispute.
 func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
 	f := failure{seq: m.contents.seq, cause: r.cause}
 	disputed := e.program > m.opt.AppVersion && r.cause != causeError
@@ -103,8 +103,8 @@ func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
 	}
 }
 
-// hold queues a log entry while the machine is paused, waiting to learn whether a command that failed here also
-// failed on members with a newer application version. result is set only for that failed command.
+// hold queues a log entry while the machine is paused. The machine pauses after a failed command, to learn whether it
+// also failed on members with a newer application version. The result argument is set only for that command.
 func (m *machine[S, C, R]) hold(e envelope, result statemachine.Result) *heldEntry {
 	e.command = bytes.Clone(e.command)
 	h := &heldEntry{envelope: e, done: make(chan struct{}), result: result}
@@ -116,8 +116,8 @@ func (m *machine[S, C, R]) hold(e envelope, result statemachine.Result) *heldEnt
 var errDismissed = errors.New("this member has applied a command that older members have rejected while it was unreachable; " +
 	"run the older program on it, or empty its data directory; give such commands a MinVersion")
 
-// applyReport applies a log entry that states, asks or decides whether a command failed on members with another
-// application version; see report. An error means that this member must stop.
+// applyReport applies a query, report or dismissal entry. Members on different application versions use these entries
+// to agree on whether a command failed; see report. An error means that this member must stop.
 func (m *machine[S, C, R]) applyReport(e *envelope) error {
 	x := decodeReport(e)
 	known := x.first <= m.contents.seq && !m.isDisputed(x.first)
@@ -176,9 +176,8 @@ func (m *machine[S, C, R]) resume() (err error) {
 	}
 }
 
-// endPause stops waiting to learn whether a failed command also failed in a newer application version; see dispute. Log
-// entries are still queued at this point only if a snapshot has replaced the state. Their callers get
-// muster.ErrUnknownOutcome, and retry.
+// endPause ends the pause that began with a disputed command; see dispute. Entries are still queued only if a snapshot
+// has replaced the state. Their callers get muster.ErrUnknownOutcome, and retry.
 func (m *machine[S, C, R]) endPause() {
 	for _, h := range m.pause.held {
 		h.result, h.err = nil, muster.ErrUnknownOutcome

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// Print writes a saved state to w as JSON, without the program's types. It implements the command "muster snapshot
-// print". saved is the data that statemachine.InMemory passes to Load for a replica's checkpoint, not a whole file.
+// Print writes a saved state to w as JSON, without needing the program's Go types. It implements "muster snapshot
+// print". The reader must supply only the data that statemachine.InMemory passes to Load, not a whole checkpoint file.
 func Print(w io.Writer, saved io.Reader) error {
 	c := newContents[struct{}, struct{}]()
 	s, err := c.read(saved, 0)

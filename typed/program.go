@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// program holds the arguments of New, and the coders and properties that are derived from the types.
+// program describes the application: the arguments passed to New, and the coders and properties of its state, command
+// and result types.
 type program[S, C, R any] struct {
 	apply func(*S, C, Info) (R, error)
 	opt   Options // with defaults
@@ -71,7 +72,8 @@ func (p *program[S, C, R]) Check() (warnings []string, err error) {
 	return slices.Concat(p.states.Ignored, p.commands.Ignored, p.results.Ignored, p.states.Unhashed), p.states.Unproven
 }
 
-// checkMethod returns an error if t has the named method with a wrong signature, so that it would never be called.
+// checkMethod returns an error if t has the named method but with the wrong signature. Such a method would be silently
+// ignored.
 func checkMethod(t reflect.Type, name string, called bool, want string) error {
 	if _, has := reflect.PointerTo(t).MethodByName(name); has && !called {
 		return fmt.Errorf("the method %s of %v must have the signature %s", name, t, want)
@@ -96,8 +98,8 @@ func minVersion[C any](command *C) int {
 	return 0
 }
 
-// encodeCommand sets the command of e, in the encoding that e.exact selects.
-// Members stop at a command that they can't decode, so such a command must never get into the log.
+// encodeCommand encodes command into e.command, in the format selected by e.exact. It rejects a command that can't be
+// decoded again, because such a command would stop every member.
 func (p *program[S, C, R]) encodeCommand(e *envelope, command *C) (err error) {
 	if !e.exact {
 		e.command, err = encodeWithoutLoss(p.commands, command)
@@ -110,7 +112,7 @@ func (p *program[S, C, R]) encodeCommand(e *envelope, command *C) (err error) {
 	return nil
 }
 
-// decodeCommand decodes the command of e into a zero value.
+// decodeCommand decodes e's command into *command, which must be the zero value.
 func (p *program[S, C, R]) decodeCommand(e *envelope, command *C) error {
 	strictness := exact.TrustMethods
 	if e.program > p.opt.AppVersion {
@@ -122,8 +124,8 @@ func (p *program[S, C, R]) decodeCommand(e *envelope, command *C) error {
 	return p.commands.decode(e.command, command, strictness)
 }
 
-// digest returns the hash by which a command is compared with an earlier one under the same idempotency key. If
-// possible it hashes the value, because the encoding changes when a later version adds a field.
+// digest hashes a command, so that commands with the same idempotency key can be compared. Where possible it hashes the
+// value rather than the encoding, which changes when a later version adds a field.
 func (p *program[S, C, R]) digest(command *C, encoded []byte) uint64 {
 	if p.commands.plain {
 		if digest, err := exact.Digest(command); err == nil {
@@ -138,8 +140,8 @@ func (p *program[S, C, R]) tooOld(what string, needed int) error {
 	return fmt.Errorf("%s needs application version %d, but this program has version %d; upgrade it", what, needed, p.opt.AppVersion)
 }
 
-// notUnderstood returns the error for a command or a snapshot that this program can't decode or apply.
-// writer is the application version that has written it, and err is the cause.
+// notUnderstood returns the error for a command or snapshot that this program can't decode or apply. It takes the
+// writer's application version and the underlying error.
 func (p *program[S, C, R]) notUnderstood(what string, writer int, err error) error {
 	advice := "upgrade this member"
 	if writer <= p.opt.AppVersion {

@@ -17,8 +17,8 @@ type rejection struct {
 	values []string // those errors that can be encoded, each after its valuePrefix
 }
 
-// valuePrefix returns the prefix that marks a stored string as an encoded error value of type t, as opposed to an
-// error's text. muster 0.3.0 doesn't know the prefix, and reads the value as the text of another wrapped error.
+// valuePrefix returns the prefix that distinguishes an encoded error value of type t from an error message. Release
+// 0.3.0 doesn't know the prefix, and treats the value as the message of one more wrapped error.
 func valuePrefix(t reflect.Type) string { return "\x00value " + t.String() + "\x00" }
 
 // maxTexts limits the number of wrapped errors that a rejection records.
@@ -75,8 +75,8 @@ func (r *rejection) store() []byte {
 	return b
 }
 
-// loadRejection decodes a stored error of the apply function, given the result of rejection.store without its first
-// byte.
+// loadRejection decodes an error that the apply function returned. data is the output of rejection.store, minus the
+// first byte.
 func loadRejection(data []byte) error {
 	r := exact.NewInput(data, nil)
 	copied := rejection{texts: []string{string(r.Bytes())}}

@@ -31,9 +31,9 @@ type Info struct {
 	// of the others is not used; see [muster.Node.CommandTime]. If all clocks were wrong, see [Replica.ResetTime].
 	Time time.Time
 
-	// Version is the highest application version that the cluster required when this command or
-	// an earlier one was submitted. All members support it. A new version of the program must
-	// apply commands as the previous one did, until Version has reached the new version.
+	// Version is the application version in effect for this command: the highest that the cluster required when this or
+	// any earlier command was submitted. All members support it. An upgraded program must keep applying commands the
+	// old way until Version reaches the program's own version.
 	Version int
 }
 
@@ -45,9 +45,8 @@ type Options struct {
 	// Migration converts the snapshots of earlier versions of the program; see [Migrate].
 	Migration *Migration
 
-	// KeyWindow is how long an idempotency key is remembered at least, unless MaxKeys newer keys
-	// arrive earlier. A clock that jumps forward once or twice, by any amount, doesn't shorten it.
-	// Default 24 hours.
+	// KeyWindow is the minimum time for which an idempotency key is remembered, unless MaxKeys newer keys evict it. One
+	// or two forward clock jumps, of any size, don't shorten it. Default 24 hours.
 	KeyWindow time.Duration
 	// MaxKeys is the maximum number of remembered idempotency keys. Each takes about 150 bytes of memory, whatever its
 	// length, plus the size of its result. Default 100,000.
@@ -58,13 +57,13 @@ type Options struct {
 
 	// AppVersion must equal muster.Config.AppVersion. [Start] sets it.
 	AppVersion int
-	// Logger gets panics of the apply function, and warnings. [Start] uses muster.Config.Logger
-	// by default, and [New] logs nothing.
+	// Logger logs warnings, and panics in the apply function. If it is nil, [Start] uses muster.Config.Logger, and
+	// [New] logs nothing.
 	Logger *slog.Logger
 }
 
-// Replica is one member's copy of a replicated state of type S, which commands of type C change,
-// with results of type R. Its methods may be called concurrently, on any member.
+// Replica is one member's copy of a replicated state. S is the state type, C the command type and R the result type.
+// Its methods may be called concurrently, on any member.
 type Replica[S, C, R any] struct {
 	machine *machine[S, C, R]
 	adapted statemachine.Machine
@@ -78,9 +77,8 @@ type Replica[S, C, R any] struct {
 	slots int // number of slots, free or in use
 }
 
-// Start starts a node, as [muster.Start] does, with a state that apply changes. The package's
-// documentation has the rules for apply and its types. opt may be nil. To stop the replica,
-// stop its [Replica.Node].
+// Start is like [muster.Start], but builds the state machine from the function apply. The package documentation gives
+// the rules for that function and its types. opt may be nil. To stop the replica, stop its [Replica.Node].
 func Start[S, C, R any](
 	ctx context.Context, cfg muster.Config, apply func(*S, C, Info) (R, error), opt *Options,
 ) (*Replica[S, C, R], error) {
@@ -141,10 +139,9 @@ func newDetached[S, C, R any](apply func(*S, C, Info) (R, error), opt Options, w
 // [statemachine.Capturer] if the state has a Clone method.
 func (r *Replica[S, C, R]) Machine() statemachine.Machine { return r.adapted }
 
-// Encode returns a command as the replica's machine expects it, for the field Command of
-// mustertest.MachineTest. i is the number of the command, starting with 0. The command has the
-// replica's application version, and a time of i minutes after the start of the year 2000. Encode is
-// for tests only: it panics if the command can't be encoded, and its result must not be proposed.
+// Encode encodes the i'th test command, counting from 0, for use in mustertest.MachineTest.Command. The result carries
+// the replica's application version and a timestamp i minutes into the year 2000. Encode is for tests only: it panics
+// if the command can't be encoded, and its result must not be proposed.
 func (r *Replica[S, C, R]) Encode(i int, command C) []byte {
 	m := r.machine
 	e := envelope{
@@ -161,9 +158,9 @@ func (r *Replica[S, C, R]) Encode(i int, command C) []byte {
 	return e.encode()
 }
 
-// Attach gives a replica from [New] the node that was started with its machine. Methods that
-// need the node wait for Attach. It panics if the replica has another node already: each start
-// of a node needs a new replica.
+// Attach connects a replica created by [New] to the node that runs its state machine. Methods that need the node block
+// until Attach is called. Attach panics if the replica already has a different node: each start of a node needs a new
+// replica.
 func (r *Replica[S, C, R]) Attach(node *muster.Node) {
 	switch {
 	case node == nil:
@@ -191,9 +188,9 @@ func (r *Replica[S, C, R]) waitForNode(ctx context.Context) (*muster.Node, error
 	}
 }
 
-// Read calls read with a state that contains every command that was applied on any member before
-// the call: the read is linearizable. Without a leader, Read waits until ctx ends. After an error,
-// read was not called. The rules of [Replica.ReadStale] apply to read.
+// Read performs a linearizable read: the state passed to the callback includes every command that any member applied
+// before the call. Without a leader, Read waits until ctx ends. If it returns an error, the callback has not run. The
+// callback must follow the rules of [Replica.ReadStale].
 func (r *Replica[S, C, R]) Read(ctx context.Context, read func(state *S)) error {
 	if err := r.catchUp(ctx); err != nil {
 		return err
@@ -224,13 +221,11 @@ func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// ReadStale calls read with this member's state at once. It needs no other member, and the
-// state may be arbitrarily old. It contains the commands that were submitted to this replica
-// successfully. On a witness, the state is always empty.
+// ReadStale calls read with this member's local state, without contacting other members. The state may be arbitrarily
+// stale, but reflects every command that was successfully submitted to this replica. On a witness, it is always empty.
 //
-// No command is applied until read returns, so read should be quick, and must not call the
-// replica or its node. It must not change the state. It must copy the maps, slices and pointed-to
-// values that are used after it returns.
+// No command is applied while the callback runs, so it should be quick, and must not call the replica or its node. It
+// must not modify the state, and must copy any maps, slices and pointed-to values that it wants to keep.
 func (r *Replica[S, C, R]) ReadStale(read func(state *S)) {
 	r.machine.mu.RLock()
 	defer r.machine.mu.RUnlock()

@@ -46,9 +46,8 @@ const (
 	causePanic   = 2
 )
 
-// agrees reports whether two versions of a program can be assumed to have the same state after both failed on a
-// command: either the causes or the hashes of the states are equal. Failing is not enough, because neither an error nor
-// a panic undoes changes to the state.
+// agrees reports whether two program versions failed on a command in the same way: with the same cause or the same
+// resulting state hash. Otherwise their states may differ, because a failed command is not rolled back.
 func (f failure) agrees(other failure) bool {
 	return f.seq == other.seq && (f.cause == other.cause || f.state == other.state && f.state != 0)
 }
@@ -84,8 +83,8 @@ const (
 	maxQueries    = 10 // that are committed before a member gives up
 )
 
-// sendReports proposes the log entries that tell or ask members with other application versions whether a command has
-// failed; see report. It returns when the node has stopped.
+// sendReports proposes [report] entries until the node stops. They let members with different application versions
+// agree on whether a command failed.
 func (m *machine[S, C, R]) sendReports(node *muster.Node) {
 	ctx := context.Background()
 	for err := error(nil); err == nil; {
@@ -128,9 +127,9 @@ func (m *machine[S, C, R]) query(ctx context.Context, node *muster.Node, d *disp
 		}
 		return
 	}
-	// No member has said whether the command failed for it too, so propose to reject the command. Its submitter may
-	// have crashed and left more such commands in the log. Those that were already there at the first query have waited
-	// just as long, so reject them at once if they also fail here.
+	// No member has responded, so propose rejecting the command. Its submitter may have crashed and left more failing
+	// commands in the log. Reject those immediately too if they predate the first query, since they have waited just as
+	// long.
 	for last := d.lastHeld; d != nil && d.awaitsReport && !last.isDone() && propose(kindDismiss); {
 		d = m.disputed.Load()
 	}
@@ -148,9 +147,9 @@ type versionCheck struct {
 	lowest   atomic.Int64 // at the last check that has reached all members
 }
 
-// mayHaveOlder reports whether a member may run an application version below own, according to the last background
-// check, and starts a new check if one is due. A stale result may slow commands down or stop an older member, but loses
-// no data.
+// mayHaveOlder reports whether some member may run an older application version than this one. It uses a cached result,
+// which it refreshes in the background. A stale result may slow commands down or stop an older member, but loses no
+// data.
 func (v *versionCheck) mayHaveOlder(node *muster.Node, own int) bool {
 	if !v.checking.Load() && !v.checking.Swap(true) {
 		go func() {

@@ -105,7 +105,8 @@ func writeAll(w io.Writer, parts ...[]byte) error {
 	return nil
 }
 
-// appendHead appends all of a snapshot but the application's state. It passes each stored outcome through convert.
+// appendHead appends the part of a snapshot that precedes the application's state. It passes each stored command
+// outcome through convert.
 func (p *program[S, C, R]) appendHead(b []byte, c *contents[S, R], convert func([]byte) []byte) []byte {
 	b = appendUvarints(b, uint64(p.opt.AppVersion), uint64(c.version), c.seq, uint64(c.time))
 	b = appendUvarints(b, c.sessions.forgotten, uint64(len(c.sessions.byID)))
@@ -135,7 +136,8 @@ func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) (data []byte
 	}
 	if err != nil {
 		if p.states.codec == nil {
-			// Errors of package json don't name the field. MarshalCommand rejects the same values, and does name it.
+			// Package json's errors don't name the offending field. MarshalCommand rejects the same values, with a
+			// better error.
 			_, withPath := exact.MarshalCommand(state)
 			err = cmp.Or(withPath, err)
 		}
@@ -165,7 +167,7 @@ func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rule
 	return p.compareStates(state, decoded, rules)
 }
 
-// compareStates rebuilds the derived fields of decoded as Load would, and returns an error unless it then equals state.
+// compareStates checks that a decoded state equals the original, after rebuilding its derived fields as Load would.
 func (p *program[S, C, R]) compareStates(state, decoded *S, rules exact.Rules) error {
 	err := p.states.rebuild(decoded)
 	if err == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster"
 )
 
-// slot gives increasing numbers to commands, so that retries are recognised. One call of Submit uses it at a time; see
+// slot numbers commands sequentially, so that retries can be detected. Only one Submit call uses a slot at a time; see
 // session.
 type slot struct {
 	index  int
@@ -55,7 +55,7 @@ func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeo
 		return result, false, err
 	}
 	s.parent = nil // the next attempt must not reuse the ended context
-	// The attempt's own timeout has canceled the context, not the caller, so remove context.Canceled from the error.
+	// Strip context.Canceled from the error: the cancellation came from this attempt's timeout, not from the caller.
 	for _, known := range nodeErrors {
 		if errors.Is(err, known) {
 			return nil, isTemporary(known), known

@@ -63,9 +63,8 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 	}
 	result, err := m.result(o)
 	if e.awaitsReport || e.program > e.version && (errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrPanicked)) {
-		// Before returning, wait until a log entry tells members with an older application version the command's
-		// outcome. Without that entry, they may reject the command. So if the wait fails, a rejection can still be
-		// returned, but a success becomes an unknown outcome.
+		// Members with an older application version may reject the command until a log entry tells them its outcome, so
+		// wait for that entry. If the wait fails, a rejection still stands, but a success becomes an unknown outcome.
 		if reportErr := m.reports.await(ctx, r.Node(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
 			return zero, unknownOutcome(ctx, reportErr)
 		}
@@ -107,8 +106,7 @@ func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, co
 	return r.chooseFormat(ctx, e, command)
 }
 
-// require makes the cluster require at least the application version needed, and returns the
-// version that it requires.
+// require raises the cluster's required application version to at least the given one, and returns the result.
 func (r *Replica[S, C, R]) require(ctx context.Context, needed int) (int, error) {
 	node, own := r.Node(), r.machine.opt.AppVersion
 	required := node.RequiredVersion()
@@ -136,15 +134,15 @@ func notProposed(ctx context.Context, err error) error {
 }
 
 // unknownOutcome returns the error for a command that may have been applied before err occurred. It doesn't wrap err,
-// which would say that the command was not applied.
+// because callers that match err would conclude that the command was not applied.
 func unknownOutcome(ctx context.Context, err error) error {
 	return withContext(ctx, fmt.Errorf("%w: %s", muster.ErrUnknownOutcome, err.Error()))
 }
 
 // propose proposes e repeatedly, until this member has applied e or another command with the same idempotency key.
 func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (outcome[R], error) {
-	// next is the lowest sequence number (Info.Seq) under which the command can be applied; retries carry it. An
-	// earlier command with the same idempotency key may have a lower number, but then the check below returns.
+	// Compute a lower bound on the command's sequence number (Info.Seq), to send with retries. If a command with the
+	// same idempotency key was applied before that point, the check below returns its outcome.
 	next := r.machine.applied.Load() + 1
 	if e.kind == kindKey {
 		if o, ok := r.machine.findKey(e); ok && !r.machine.isDisputed(o.seq) {
@@ -172,9 +170,8 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (o
 		if timedOut && errors.Is(err, muster.ErrUnknownOutcome) {
 			timeout = wait.Backoff(timeout, firstTimeout, maxTimeout)
 		}
-		// Count how often ErrNotLeader occurs in a row although a leader is reachable, in order to give up. It means
-		// that ctx comes from Node.Lead and its term is over. Waiting for ctx to end is not enough, because the caller
-		// may have used context.WithoutCancel.
+		// Give up if ErrNotLeader keeps occurring while a leader is reachable. That means ctx comes from Node.Lead and
+		// its term is over. Such a ctx may never end, because the caller may have used context.WithoutCancel.
 		if !timedOut && errors.Is(err, muster.ErrNotLeader) && reachesLeader(ctx, node) {
 			refusals++
 		} else {
@@ -238,7 +235,7 @@ func (p *retryPause) sleep(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// withContext returns an error that matches err, and the error of ctx if ctx has ended. It returns nil for nil.
+// withContext wraps err together with ctx.Err() if ctx has ended. It returns nil if err is nil.
 func withContext(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil || errors.Is(err, ctx.Err()) {
 		return err

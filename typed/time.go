@@ -33,7 +33,8 @@ func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
 
 func isAhead(replicated, now int64) bool { return replicated-int64(time.Minute) > now }
 
-// resetTime applies a log entry from [Replica.ResetTime]: it sets the replicated time back to now if it is far ahead.
+// resetTime applies a [Replica.ResetTime] entry. If the replicated clock is far ahead of the given time, it is set back
+// to that time.
 func (m *machine[S, C, R]) resetTime(now int64) {
 	if c := &m.contents; isAhead(c.time, now) { // not if another member has reset the time meanwhile
 		c.time, c.keys.lastTime = now, now

@@ -20,8 +20,8 @@ const (
 	maxReportedFailures = 128     // in one report
 )
 
-// reports tracks the command outcomes that this member can report to members with an older application version, and
-// those that it still has to report. It is not replicated.
+// reports holds command outcomes for members that run an older application version, and tracks which outcomes have yet
+// to be reported to them. It is not replicated.
 type reports struct {
 	work      chan struct{} // wakes sendReports
 	dismissed atomic.Bool   // a command was dismissed, so sendReports must take a snapshot
@@ -33,9 +33,9 @@ type reports struct {
 	unreported []uint64                 // the commands that older members may still dismiss, in ascending order
 }
 
-// save encodes, for a snapshot, the commands whose outcomes are not yet published to members with an older application
-// version: their count, their sequence numbers, and all failures since the first of them. A member that loads the
-// snapshot needs them to notice if the older members reject a command that it has accepted.
+// save encodes the unreported commands for a snapshot: their count, their sequence numbers, and all failures since the
+// first one. A command is unreported until its outcome is published to the members with an older application version. A
+// member that loads the snapshot needs this data to notice if they reject a command that it has accepted.
 func (r *reports) save() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,8 +87,8 @@ func (r *reports) addFailure(f failure) {
 	}
 }
 
-// finish marks the commands from first to last as no longer needing their outcomes published to older members, and
-// wakes the callers that wait for that. The caller holds mu.
+// finish records that the outcomes of the commands in [first, last] no longer need reporting to older members, and
+// wakes their waiters. The caller must hold r.mu.
 func (r *reports) finish(first, last uint64) {
 	r.unreported = slices.DeleteFunc(r.unreported, func(seq uint64) bool { return first <= seq && seq <= last })
 	for seq, done := range r.wanted {
@@ -99,17 +99,15 @@ func (r *reports) finish(first, last uint64) {
 	}
 }
 
-// logged records that the Raft log now has an entry that tells members with an older application version which
-// commands have failed.
+// logged records that the report x is in the Raft log, so the command outcomes that it covers need no further report.
 func (r *reports) logged(x *report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.finish(x.first, x.last)
 }
 
-// contradicts is called when members with an older application version reject a command because nobody told them its
-// outcome. It reports whether that conflicts with this member's state: this member has accepted the command, and no
-// entry in the log says so.
+// contradicts reports whether this member has accepted the given command without reporting that in the log. It is
+// called when members with an older application version have dismissed the command for lack of such a report.
 func (r *reports) contradicts(dismissed uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -122,9 +120,9 @@ func (r *reports) between(first, last uint64) []failure {
 	return later[:sort.Search(len(later), func(i int) bool { return later[i].seq > last })]
 }
 
-// want schedules a report: a log entry that tells members with an older application version whether a command has
-// failed. This member must have applied the command, and not be waiting for such a report itself. The returned
-// channel is closed when the log has the report. It is nil if this member doesn't know the outcome.
+// want schedules a log entry that reports whether command seq failed, for members running an older application version.
+// It returns a channel that is closed once the report is in the log, or nil if this member doesn't know the outcome.
+// This member must have applied the command, and must not be waiting for a report itself.
 func (r *reports) want(seq uint64) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,9 +138,9 @@ func (r *reports) want(seq uint64) <-chan struct{} {
 
 var errNoReport = errors.New("a snapshot has replaced the command before older members had learned its outcome")
 
-// await waits until a log entry tells members with an older application version the outcome of the command seq. It
-// returns errNoReport if this member forgets the outcome meanwhile, as when it loads a snapshot: the snapshot may come
-// from an older member that has rejected the command.
+// await waits until the outcome of command seq is reported in the log, for members running an older application
+// version. It returns errNoReport if this member loses track of the outcome first. That happens when it loads a
+// snapshot, which may come from an older member that rejected the command.
 func (r *reports) await(ctx context.Context, node *muster.Node, seq uint64) error {
 	done := r.want(seq)
 	if done == nil {
@@ -159,8 +157,8 @@ func (r *reports) await(ctx context.Context, node *muster.Node, seq uint64) erro
 	return nil
 }
 
-// next returns the next log entry that this member should propose to tell members with an older application version
-// which commands have failed. It returns nil if none is needed.
+// next returns the next report to propose, or nil if none is needed. A report tells members with an older application
+// version which commands have failed.
 func (r *reports) next() *report {
 	r.mu.Lock()
 	defer r.mu.Unlock()

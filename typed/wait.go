@@ -94,8 +94,8 @@ func (m *machine[S, C, R]) wakeWaiters(result R, rejected *rejection) {
 	}
 }
 
-// anyCommand is the internal topic for which [Replica.Wait] waits, and which every command wakes. If a program used the
-// same string with WaitFor, its callers would only be woken more often.
+// anyCommand is the topic that [Replica.Wait] uses, and every command wakes it. A collision with a program's WaitFor
+// topic would only cause extra wake-ups.
 const anyCommand = "\x00any command"
 
 // signal wakes the callers that wait for the same topic.
@@ -133,7 +133,7 @@ func (w *waiters) remove(topic string, s *signal) {
 	}
 }
 
-// wake wakes the callers that wait for a topic, and reports whether others still wait.
+// wake wakes the callers waiting on topic, and reports whether any other topic has waiters.
 func (w *waiters) wake(topic string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

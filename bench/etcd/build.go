@@ -25,7 +25,7 @@ func buildEtcdutl(ctx context.Context, module, out string) error {
 	return testproc.Build(ctx, module, out, "go.etcd.io/etcd/etcdutl/v3")
 }
 
-// build builds the servers that were not given as flags.
+// build compiles each server whose binary was not specified by a flag.
 func (s settings) build(ctx context.Context, dir string) error {
 	for _, name := range s.systems {
 		sys, err := systemOf(name)

@@ -119,7 +119,7 @@ func (s settings) spread(all []*testproc.Member, leader int, sample *measure.Sam
 		}
 		return to
 	}
-	// Connect to every member, even for a single client, which uses the connections in turn.
+	// Connect to every member even if there is only one client. That client rotates through the connections.
 	n := max(len(all), min(s.conns, sample.Clients))
 	to := make([]*testproc.Member, n)
 	for i := range to {

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/bench/internal/kubeload"
 )
 
-// sampledKeys matches the objects that the load causes. The control plane's own objects are left out, because
-// they hold certificates and the name of the host.
+// sampledKeys matches the keys of objects created by the workload. It excludes the control plane's own objects, which
+// contain certificates and the host name.
 var sampledKeys = regexp.MustCompile(
 	`^/registry/(configmaps|deployments|endpointslices|events|leases/[^/]+|minions|pods|replicasets|services/[^/]+)/` +
 		`(` + kubeload.NamespacePrefix + `|` + kubeload.NodePrefix + `)`)
@@ -37,7 +37,8 @@ func recordObjects(ctx context.Context, store *clientv3.Client, file string) err
 	return os.WriteFile(file, encoder.EncodeAll(sampleOf(resp.Kvs, host), nil), 0o644)
 }
 
-// sampleOf concatenates the values that may be published. It masks the host's name in the scheduler's events.
+// sampleOf builds a data sample by concatenating the values in kvs that are safe to publish. It masks the host name in
+// Kubernetes scheduler events.
 func sampleOf(kvs []*mvccpb.KeyValue, host string) (sample []byte) {
 	for _, kv := range kvs {
 		if sampledKeys.Match(kv.Key) && !bytes.HasSuffix(kv.Key, []byte("/kube-root-ca.crt")) {

@@ -41,8 +41,8 @@ type costLoad struct {
 	prepare prepareFunc
 }
 
-// storeLoads returns the loads on a store with the given number of keys. The reads come
-// before the loads that change the keys.
+// storeLoads returns the workloads for a store with the given number of keys. The first one fills the store, and the
+// read-only ones run before any key is overwritten.
 func storeLoads(keys, largeValues int) []costLoad {
 	o := pods(keys)
 	large := objects{prefix: "/large/", keys: min(largePuts, largeValues), valueBytes: largeValue}
@@ -155,7 +155,7 @@ func (l costLoad) run(ctx context.Context, r *rig, srv *servers, sample *measure
 	return err
 }
 
-// skip returns a function that calls do with the operation number increased by first.
+// skip wraps do so that operation numbers start at first instead of 0.
 func skip(do measure.Do, first int) measure.Do {
 	return func(ctx context.Context, worker, n int) error { return do(ctx, worker, first+n) }
 }

@@ -85,8 +85,8 @@ func expireLeases(ctx context.Context, r *rig, srv *servers, sample *measure.Sam
 	return expect(err, 0, left)
 }
 
-// renewAtOnce renews the leases on one stream, without waiting for responses. Granting the leases took a while, but
-// this is so fast that they then all expire at nearly the same time.
+// renewAtOnce renews all leases in one burst, so that they expire at nearly the same time even though granting them
+// took a while. It uses one stream and doesn't wait for responses.
 func renewAtOnce(ctx context.Context, c *clientv3.Client, ids []clientv3.LeaseID) error {
 	g, ctx := errgroup.WithContext(ctx)
 	stream, err := pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)

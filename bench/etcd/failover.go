@@ -49,8 +49,8 @@ func killLeaders(ctx context.Context, r *rig, srv *servers, sample *measure.Samp
 	return nil
 }
 
-// killLeader kills the leader for the n-th time, and returns the time until a put through a
-// follower succeeds. Then it starts the killed member again.
+// killLeader runs failover trial n: it kills the leader, measures the time until a put through a follower succeeds, and
+// restarts the killed member.
 func killLeader(ctx context.Context, srv *servers, n int) (time.Duration, error) {
 	probes, err := dial(srv.members) // old connections would wait before they reconnect
 	defer closeAll(probes)

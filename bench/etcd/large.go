@@ -128,8 +128,8 @@ func (l largeStore) update(ctx context.Context, sample *measure.Sample) error {
 	return l.record(ctx, l.srv, sample, func() (measure.Window, error) { return u.run(ctx, largeRate, l.duration) })
 }
 
-// onFollower returns a benchmark step that calls f with the follower that serves no watch, while updates are sent to
-// the other members. The step writes no CPU profiles, since f may stop a process.
+// onFollower returns a benchmark step that runs f on one follower while the other members receive updates. It picks the
+// follower that has no watches. The step writes no CPU profiles, since f may stop a process.
 func onFollower(f func(largeStore, context.Context, *testproc.Member) error) largeFunc {
 	return func(l largeStore, ctx context.Context, sample *measure.Sample) error {
 		u, err := l.updater(ctx)
@@ -155,7 +155,7 @@ func (l largeStore) restart(ctx context.Context, m *testproc.Member) error {
 	return l.startAndWait(ctx, m)
 }
 
-// replace gives the member an empty disk, and has it join again.
+// replace wipes the member's disk and rejoins it to the cluster.
 func (l largeStore) replace(ctx context.Context, m *testproc.Member) (err error) {
 	m.Kill()
 	if err := os.RemoveAll(m.Dir); err != nil {
@@ -198,7 +198,7 @@ func (l largeStore) startAndWait(ctx context.Context, m *testproc.Member) error 
 	})
 }
 
-// check returns an error unless the member has all keys, and the first version of an overwritten key.
+// check verifies that the member has all keys, and can still read the first version of an overwritten key.
 func (l largeStore) check(ctx context.Context, m *testproc.Member) error {
 	conns, err := dial([]*testproc.Member{m})
 	defer closeAll(conns)

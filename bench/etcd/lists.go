@@ -100,9 +100,8 @@ func listAtOnce(ctx context.Context, m *testproc.Member, o objects) error {
 	return errors.Join(expectRange(resp, o.keys, o.keys, o.key(0), o.key(o.keys-1)), expectValues(resp, o.valueBytes, o.valueBytes))
 }
 
-// watchMemory returns the server's peak resident memory when done is closed, or as soon as
-// the peak is above bound. It returns an error if this process, which buffers the responses,
-// uses more than twice the bound.
+// watchMemory polls the server's peak RSS until done is closed or the peak exceeds bound, and returns the peak. It
+// returns an error if this process, which buffers the responses, uses more than twice the bound.
 func watchMemory(usage func() (measure.Usage, error), bound int64, done <-chan struct{}) (int64, error) {
 	for finished := false; ; {
 		select {

@@ -90,8 +90,8 @@ func (o objects) fill(ctx context.Context, c *clientv3.Client) error {
 	return err
 }
 
-// read sends the n-th range request for all keys of o. It returns an error unless the response has the right count, and
-// holds the given number of keys from the start of the range, each with a value of valueBytes.
+// read sends range request number n, which covers all of o. It checks the response's count, the number of keys
+// returned, the first and last key, and the size of the values.
 func (o objects) read(ctx context.Context, c *clientv3.Client, n, keys, valueBytes int, opts ...clientv3.OpOption) error {
 	resp, err := c.Get(ctx, o.prefix, append(opts, clientv3.WithRange(o.end(n)))...)
 	if err != nil {
@@ -140,7 +140,7 @@ func expectRange(resp *clientv3.GetResponse, count, keys int, first, last string
 	return nil
 }
 
-// expectValues returns an error unless all values of resp have between minBytes and maxBytes.
+// expectValues checks that every value in resp is between minBytes and maxBytes long.
 func expectValues(resp *clientv3.GetResponse, minBytes, maxBytes int) error {
 	for _, kv := range resp.Kvs {
 		if len(kv.Value) < minBytes || len(kv.Value) > maxBytes {
@@ -219,7 +219,7 @@ func (o objects) randomGets(ctx context.Context, c *clientv3.Client) (task, erro
 	}), o.fill(ctx, c)
 }
 
-// get reads key number i, whose value must have between o.valueBytes and maxBytes.
+// get reads key number i, and checks that the value's size is between o.valueBytes and maxBytes.
 func (o objects) get(ctx context.Context, c *clientv3.Client, i, maxBytes int) error {
 	key := o.key(i)
 	resp, err := c.Get(ctx, key)

@@ -138,7 +138,7 @@ func (s *servers) allocations() (sum float64, err error) {
 	return sum, nil
 }
 
-// waitAlive calls ready until it succeeds, a process ends, or ctx does.
+// waitAlive polls ready until it returns nil. It fails if a server process exits or ctx ends first.
 func (s *servers) waitAlive(ctx context.Context, ready func() error) error {
 	var ps []*testproc.Process
 	for _, m := range s.members {

@@ -18,13 +18,13 @@ const (
 	queueLength = 10 // items that remain in the queue
 )
 
-// queue describes the keys of a work queue and of a lock after long use without a compaction. deletes is the number of
-// deleted keys that each has left in the history.
+// queue models a work queue and a lock that have been used for a long time without compaction. The deletes field is the
+// number of tombstones that each has left behind.
 type queue struct{ deletes int }
 
 func queueKey(i int) string { return fmt.Sprintf("%s%08d", queuePrefix, i) }
 
-// fill creates the history of deleted keys, and then the queue's remaining items, unless those exist already.
+// fill builds up a history of deleted keys, and then writes the queue's items. It does nothing if they already exist.
 func (q queue) fill(ctx context.Context, c *clientv3.Client) error {
 	if resp, err := c.Get(ctx, queueKey(q.deletes)); err != nil || len(resp.Kvs) > 0 {
 		return err

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// updated describes the keys and values that the loads with fixed rates update.
+// updated describes the objects that the fixed-rate workloads update.
 var updated = objects{prefix: "/registry/pods/", keys: 20_000, valueBytes: 4 << 10}
 
 var writeRates = measure.WriteColumns(measure.P50, measure.P99, measure.P999, measure.Failed, measure.CPUPerOp,

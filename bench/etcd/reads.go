@@ -52,7 +52,7 @@ func expect(err error, keys int, resp *clientv3.GetResponse) error {
 	return err
 }
 
-// fill puts n keys for the reads, unless they exist.
+// fill writes the n keys that the read benchmarks use, unless they already exist.
 func fill(ctx context.Context, r *rig, n int) error {
 	resp, err := r.conns[0].Get(ctx, readKey(0), clientv3.WithRange(readKey(n)), clientv3.WithCountOnly())
 	if err != nil || resp.Count == int64(n) {

@@ -17,8 +17,8 @@ import (
 // suite is a group of loads that are run together.
 type suite struct {
 	name string // for -only
-	// fresh starts new servers for each measurement. Otherwise adjacent loads with equal
-	// clusters share their servers within a round.
+	// fresh gives each measurement new servers. Otherwise, consecutive workloads in a round share servers if they use
+	// the same cluster configuration.
 	fresh bool
 	once  bool // one round, whatever -rounds says
 	loads []load
@@ -39,7 +39,7 @@ type load struct {
 	only    string // the one system that has this load; "": all
 	// start prepares a steady load for n clients.
 	start func(ctx context.Context, r *rig, n int) (job, error)
-	// run, if not nil, is called instead of start, and does its own measuring. The field takes estimates its duration.
+	// run, if not nil, is called instead of start, and does its own measuring. Its estimated duration is in takes.
 	run   runFunc
 	takes time.Duration
 }
@@ -47,8 +47,7 @@ type load struct {
 // runFunc measures a load, and stores the results in the sample.
 type runFunc = func(context.Context, *rig, *servers, *measure.Sample) error
 
-// scenario returns a workload for three members that is measured by calling run. run gets one connection to each
-// member, in the order of the members.
+// scenario returns a three-member workload that the run function measures. It gets one connection per member, in order.
 func scenario(name, unit string, takes time.Duration, run runFunc) load {
 	return load{name: name, unit: unit, targets: []string{toAll}, clients: []int{1}, takes: takes, run: run}
 }
@@ -73,7 +72,7 @@ type rig struct {
 // connections, so that each worker uses all members equally.
 func (r *rig) conn(worker, n int) *clientv3.Client { return r.conns[(worker+n)%len(r.conns)] }
 
-// own returns the same connection for all operations of a worker.
+// own returns the connection assigned to a worker.
 func (r *rig) own(worker int) *clientv3.Client { return r.conns[worker%len(r.conns)] }
 
 func (s settings) allSuites() []suite {

@@ -42,7 +42,7 @@ type keyState struct {
 	uncertain bool // an update has failed, and may be applied at any time
 }
 
-// newUpdater returns an updater of the objects, which must exist. It watches them through watcher until ctx ends.
+// newUpdater returns an updater for the existing objects o. It watches them with the watcher client until ctx ends.
 func newUpdater(ctx context.Context, o objects, conns []*clientv3.Client, watcher *clientv3.Client) (*updater, error) {
 	u := &updater{
 		objects:  o,

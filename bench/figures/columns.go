@@ -54,7 +54,7 @@ func medians(r *measure.Report, c measure.Column) string {
 	return number(muster) + " / " + number(etcd)
 }
 
-// withRatio formats the medians and their ratio, for a metric of which less is better.
+// withRatio formats the medians and their ratio, for a metric where lower is better.
 func withRatio(r *measure.Report, c measure.Column) string {
 	compared, ok := r.Compare("muster", "etcd", r.Clients()[0], c.Of)
 	if !ok || compared.System == 0 || compared.Peer == 0 {

@@ -68,7 +68,7 @@ func (p *process) kill() {
 	_ = p.cmd.Wait()
 }
 
-// bench holds the state of the benchmark while it measures one number of groups.
+// bench holds the state of one benchmark run, with a fixed number of groups.
 type bench struct {
 	settings
 	size    size
@@ -77,7 +77,7 @@ type bench struct {
 	results column
 }
 
-// measureSize returns the results up to the first step that fails. Its files are in a new directory in dir.
+// measureSize runs the benchmark at one size, in a subdirectory of dir. On failure it returns the results so far.
 func measureSize(ctx context.Context, s settings, size size, dir string) (column, error) {
 	b := &bench{settings: s, size: size, dir: filepath.Join(dir, "data")}
 	b.results.add("groups", "%d", size.Groups)
@@ -134,7 +134,7 @@ func sum(responses []response, figure func(response) int64) (total float64) {
 	return total
 }
 
-// cores returns how many cores all processes have used during a step.
+// cores returns the total CPU usage of all processes during a step, in cores.
 func cores(responses []response) (total float64) {
 	for _, r := range responses {
 		total += r.Cores

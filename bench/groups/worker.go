@@ -180,7 +180,7 @@ func (w *worker) write(req request) (measure.Window, error) {
 	}, measure.Self)
 }
 
-// waitForLeaders waits until each node knows a leader outside the killed process, whose address is given.
+// waitForLeaders waits until every node has a leader whose address is not that of the killed process.
 func (w *worker) waitForLeaders(ctx context.Context, killed string) error {
 	hasLeader := func(n *muster.Node) bool {
 		s := n.Status()
@@ -213,7 +213,7 @@ func (w *worker) terms() (total int64) {
 	return total
 }
 
-// withProfiles calls work. Unless prefix is empty, it writes a CPU profile of the call and then a heap profile.
+// withProfiles runs work, and writes profiles to prefix.cpu and prefix.heap. An empty prefix disables profiling.
 func withProfiles(prefix string, work func() error) error {
 	if prefix == "" {
 		return work()

@@ -18,7 +18,7 @@ func startMusterCapturing(ctx context.Context, opt options) (cluster, error) {
 	})
 }
 
-// startMusterNoCapture starts a cluster whose members apply nothing while they write a snapshot.
+// startMusterNoCapture starts a cluster whose members stop applying commands while they write a snapshot.
 func startMusterNoCapture(ctx context.Context, opt options) (cluster, error) {
 	return startMuster(ctx, opt, func(cfg muster.Config, _ int, s *state) (*muster.Node, error) {
 		return muster.Start(ctx, cfg, statemachine.InMemory(musterMemory{s}))

@@ -12,8 +12,8 @@ import (
 // scan it, and a large state doesn't make collections slow.
 type page [16 << 10]byte
 
-// state is the state machine of all systems: an array of pages that are copied on write.
-// Calls of its methods must not overlap.
+// state is the state machine that every benchmarked library uses: an array of copy-on-write pages. It is not safe for
+// concurrent use.
 type state struct {
 	pages  []*page
 	shared []bool // whether a copy of the state may refer to the page

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// suite is a set of measurements with one table.
+// suite is a set of measurements that are reported in one table.
 type suite struct {
 	title   string
 	systems []string   // measured unless -systems is set
@@ -121,8 +121,8 @@ func (s cellSpec) measureSnapshots(ctx context.Context, c cluster, propose measu
 	return w, err
 }
 
-// waitForSnapshot waits until a member's count of snapshots exceeds before, and its disk holds a complete snapshot that
-// is at least as large as the state. It requests the snapshot if the library needs a request.
+// waitForSnapshot waits until a member has a new, complete snapshot on disk, at least as large as the state. The last
+// argument is its previous snapshot count. If the library takes snapshots only on request, it requests one.
 func (s cellSpec) waitForSnapshot(ctx context.Context, c cluster, member, before int) error {
 	if r, ok := c.(snapshotRequester); ok {
 		if err := sleep(ctx, s.Duration*time.Duration(member+1)/members); err != nil {

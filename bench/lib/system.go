@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// cluster is three members of one system, all in this process, over TCP on
-// loopback, each with its own directory, syncing every write it acknowledges.
+// cluster is a three-member cluster of the system under test. The members run in this process and use loopback TCP.
+// Each has its own directory, and syncs every write before acknowledging it.
 type cluster interface {
 	// Propose returns nil once the leader has committed the command and its
 	// state machine has applied it. It is called by many goroutines. ctx must have a deadline.

@@ -23,7 +23,7 @@ func (c *binaryCommand) UnmarshalBinary(data []byte) error {
 	return nil
 }
 
-// typedCommand is the constraint for both kinds of commands.
+// typedCommand matches the benchmark's two command types, with and without binary marshaling methods.
 type typedCommand interface{ ~struct{ Data []byte } }
 
 func startTypedDefault(ctx context.Context, opt options) (cluster, error) {
@@ -72,8 +72,8 @@ func (c *typedCluster[C]) Propose(ctx context.Context, command []byte) error {
 // field state is nil until the first command.
 type typedState struct{ state *state }
 
-// use points s at own, the state machine whose counters the benchmark reads. If s was decoded from a snapshot, its
-// content is moved to own first.
+// use makes s wrap the given state, whose counters the benchmark reads. Any content that s has decoded from a snapshot
+// is moved there first.
 func (s *typedState) use(own *state) {
 	if s.state != nil && s.state != own {
 		own.pages, own.shared = s.state.pages, s.state.shared
@@ -90,7 +90,7 @@ func (s *typedState) Clone() *typedState {
 	return &typedState{s.state.capture()}
 }
 
-// Hash replaces the default hash, which would encode the state and so count as a snapshot.
+// Hash overrides the default hash, which encodes the state. The benchmark would count that as a snapshot.
 func (s *typedState) Hash() (uint64, error) {
 	if s.state == nil {
 		return 0, nil

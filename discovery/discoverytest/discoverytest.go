@@ -112,7 +112,7 @@ func testBeginsBroken(t *testing.T, s Subject) {
 	r.end()
 }
 
-// testTwice calls Find again, as a node does that is restarted in the same process.
+// testTwice checks that Find can be called a second time, as happens when a node restarts within the same process.
 func testTwice(t *testing.T, s Subject) {
 	for range 2 {
 		r := start(t.Context(), t, s)

@@ -95,7 +95,7 @@ func (r *run) check(addrs []string, err error) {
 	}
 }
 
-// until waits until ok returns true after the provider has reported a result. It calls ok with mu held.
+// until waits for ok to return true, rechecking whenever the provider reports a result. It calls ok with mu held.
 func (r *run) until(what string, ok func() bool) {
 	r.t.Helper()
 	limit := time.After(Patience)
@@ -138,7 +138,7 @@ func (r *run) mend(s Subject) {
 	r.untilFound(s.Want)
 }
 
-// end ends the context and checks that Find returns without a goroutine left.
+// end cancels the context, and checks that Find returns and leaks no goroutines.
 func (r *run) end() {
 	r.t.Helper()
 	r.cancel()

@@ -26,8 +26,7 @@ import (
 // DefaultPort is the default port for peers.
 const DefaultPort = 2380
 
-// Service is the prefix of the names of SRV records. A port of a Kubernetes service has
-// such a record if the port is named muster-peer.
+// Service is the name prefix of the SRV records. Kubernetes creates such a record for a service port named muster-peer.
 const Service = "_muster-peer._tcp"
 
 // Resolver looks up names. [net.Resolver] implements it.
@@ -46,9 +45,8 @@ type Provider struct {
 	// SRV looks up SRV records instead of A and AAAA records.
 	SRV bool
 
-	// Resolver to use. The default is Go's own resolver, with the DNS servers and the hosts file
-	// of the system. [net.DefaultResolver] may also use other sources of names, but then Find
-	// may have to wait for the C library before it can return.
+	// Resolver performs the lookups. The default is the pure Go resolver, which uses the system's DNS servers and hosts
+	// file. [net.DefaultResolver] can consult other name services too, but may block Find in a C library call.
 	Resolver Resolver
 	// Pace of the lookups. Default 1 s to 30 s.
 	Pace Pace

@@ -24,7 +24,7 @@ import (
 	"github.com/musterhq/muster/discovery/internal/look"
 )
 
-// Service is the service that nodes announce in the domain local.
+// Service is the DNS-SD service type that nodes announce in the "local" domain.
 const Service = "_muster._tcp"
 
 // Keys of the TXT record.

@@ -14,11 +14,11 @@ const (
 	maxRetry      = 30 * time.Second // longest pause after a query could not be sent
 )
 
-// repeat calls ask until ctx ends, as often as RFC 6762, section 5.2, allows: after 20 to 120 ms,
-// then after pace.Min, and then after pauses that at least double each time, up to pace.Max. It
-// starts again when changed reports that the network has changed.
+// repeat sends queries until ctx ends, on the schedule of RFC 6762, section 5.2. The first query is sent after 20 to
+// 120 ms. The pauses then start at pace.Min and at least double each time, up to pace.Max. The schedule restarts when
+// the network changes.
 //
-// ask returns the time at which it sent the query, or the zero time if it could not.
+// The ask callback sends one query and returns the time of sending, or the zero time on failure.
 func repeat(ctx context.Context, pace look.Pace, changed func() bool, ask func() time.Time) {
 	for ctx.Err() == nil {
 		_ = wait.Sleep(ctx, 20*time.Millisecond+rand.N(100*time.Millisecond))
@@ -30,16 +30,14 @@ func repeat(ctx context.Context, pace look.Pace, changed func() bool, ask func()
 				retry = wait.Backoff(retry, pace.Min, min(pace.Max, maxRetry))
 				continue
 			}
-			// Wait 5 % longer than the pause between queries requires, because the operating system may have sent the
-			// last query late.
+			// Add 5% to the required pause between queries, in case the operating system sent the last query late.
 			again = changesBefore(ctx, asked.Add(pause+pause/20), changed)
 			pause = wait.Backoff(time.Since(asked), pace.Min, pace.Max)
 		}
 	}
 }
 
-// changesBefore sleeps until the given time or until ctx ends. Meanwhile it polls changed, and
-// returns true as soon as changed does.
+// changesBefore polls the callback, and reports whether it returns true before the deadline passes or ctx ends.
 func changesBefore(ctx context.Context, until time.Time, changed func() bool) bool {
 	for time.Now().Before(until) && ctx.Err() == nil {
 		if wait.Sleep(ctx, min(time.Until(until), linksInterval)) == nil && changed() {

@@ -90,7 +90,7 @@ func (s *session) query(ctx context.Context, progress func([]string)) ([]string,
 	return found, asked, nil
 }
 
-// text returns a value of the TXT record, or "".
+// text returns the value for key in i's TXT record, or "".
 func text(i mdns.ServiceInstance, key string) string {
 	for _, t := range i.Text {
 		if t.Key == key {
@@ -160,7 +160,7 @@ func (s *session) close() {
 	s.conn = nil
 }
 
-// listen opens UDP port 5353 for IPv4 and IPv6. One of the two may be nil.
+// listen opens UDP port 5353 for IPv4 and IPv6. One of the two connections may be nil.
 func listen() (*ipv4.PacketConn, *ipv6.PacketConn, error) {
 	var c4 *ipv4.PacketConn
 	var c6 *ipv6.PacketConn

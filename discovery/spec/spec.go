@@ -1,4 +1,4 @@
-// Package spec creates the providers of this module from text, such as dns:muster.default.svc.
+// Package spec creates discovery providers from strings such as "dns:muster.default.svc".
 package spec
 
 import (

@@ -22,8 +22,8 @@ const (
 	dbFile       = "store.db"
 	restoredFile = "restored.db" // becomes dbFile when it is complete
 
-	// mapBytes is the address space for the file; it uses no memory. To map more, bbolt has to wait
-	// for all read transactions, so Apply would stop until a snapshot is written.
+	// mapBytes is the address space reserved for mapping the file; it uses no memory. It is large because bbolt waits
+	// for all read transactions before remapping, which would block Apply while a snapshot is being written.
 	mapBytes = min(64<<30, math.MaxInt/4)
 
 	// syncBytes is how much of a file is written between two syncs. On many file systems a sync of

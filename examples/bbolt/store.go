@@ -155,7 +155,7 @@ func (s *store) Hash() (uint64, error) {
 	return h.hash, err
 }
 
-// Capture begins a read transaction, whose state later calls of Apply don't change.
+// Capture begins a read transaction, which is unaffected by later calls of Apply.
 func (s *store) Capture() (statemachine.Captured, error) {
 	tx, err := s.db.Begin(false)
 	return capture{tx}, err

@@ -127,7 +127,7 @@ func (s *State) Clone() *State {
 	return &State{maps.Clone(s.Jobs), slices.Clone(s.Queue), maps.Clone(s.Workers)}
 } // glue
 
-// MinVersion says that version 2 of this program has introduced the command cancel.
+// MinVersion returns the program version that c requires. The "cancel" command was added in version 2.
 func (c Command) MinVersion() int { return map[string]int{"cancel": 2}[c.Op] } // glue
 
 // scheduler is the service on one member.

@@ -1,4 +1,4 @@
-// Package address reads network addresses as people write them.
+// Package address parses user-supplied network addresses.
 package address
 
 import (

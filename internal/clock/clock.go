@@ -24,7 +24,7 @@ type Reading struct {
 	Took     time.Duration // the clock may have shown Wall up to this long before At
 }
 
-// Read reads another member's clock with a request. It returns the zero Reading if the request fails.
+// Read calls request to get another member's time, and measures the round trip. On error it returns the zero Reading.
 func Read(request func() (time.Time, error)) Reading {
 	began := time.Now()
 	wall, err := request()

@@ -90,7 +90,7 @@ func Judge(members []cluster.MemberStatus, hashes map[cluster.NodeID]uint64) Ver
 	return v
 }
 
-// Majority returns the value for which more than half of the given number of voters have voted, if there is one.
+// Majority returns the value, if any, that appears in votes more than voters/2 times.
 func Majority[T comparable](votes []T, voters int) (value T, ok bool) {
 	count := map[T]int{}
 	for _, vote := range votes {

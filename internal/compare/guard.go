@@ -15,9 +15,9 @@ import (
 // ErrWrong is returned by a member that refuses to copy its data, because the data differs from the majority's.
 var ErrWrong = errors.New("this member's state differs from that of the majority")
 
-// Guard keeps a wrong member, one whose data differs from the majority's, from spreading that data. New and lagging
-// members copy the leader's data, so the data of a wrong leader could become the majority's. A wrong member therefore
-// gives up leadership, and the node calls [Guard.Check] before it sends a snapshot or writes a backup.
+// Guard keeps a member whose data differs from the majority's (a "wrong" member) from spreading that data. New and
+// lagging members copy the leader, so a wrong leader could corrupt a majority. A wrong member therefore gives up
+// leadership, and the node calls [Guard.Check] before it sends a snapshot or writes a backup.
 type Guard struct {
 	wrong   atomic.Pointer[[]cluster.NodeID]
 	changed chan struct{}

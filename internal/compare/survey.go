@@ -22,8 +22,8 @@ func AskAll(ctx context.Context, st *cluster.Status, own uint64, timeout time.Du
 	return s.await(own, timeout, func(Verdict) bool { return false })
 }
 
-// Survey finds out whether this member's hash is right. A hash may cost a member a read of its whole store, so a
-// Survey first asks only as many members as a majority needs.
+// Survey checks this member's hash against those of other members. Computing a hash may require reading the whole
+// store, so a Survey starts by asking just enough members for a majority.
 type Survey struct {
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -37,14 +37,14 @@ type Survey struct {
 	hashes    map[cluster.NodeID]uint64
 }
 
-// response is the hash of a member. The zero value means that no member was left to ask.
+// response is the state hash reported by one member. The zero value means that there are no more members to ask.
 type response struct {
 	from cluster.NodeID
 	hash uint64
 }
 
-// StartSurvey begins to ask other members, while the caller computes its own hash. A member to which this one has
-// failed to connect counts as silent. The caller must call Close.
+// StartSurvey starts requesting other members' hashes, so that the caller can compute its own meanwhile. Followers
+// known to be unreachable count as not responding. The caller must call Close.
 func StartSurvey(ctx context.Context, st *cluster.Status, hashOf HashFunc) *Survey {
 	s := newSurvey(ctx, st, func(ctx context.Context, id cluster.NodeID) (uint64, bool) {
 		if m, _ := st.Member(id); !m.Connected && m.Err != "" && id != st.Leader {
@@ -130,8 +130,8 @@ func (s *Survey) ask(n int) {
 	}
 }
 
-// await waits for the requests in flight or for the timeout, and compares the hashes that have arrived. It returns
-// early once the function enough accepts the verdict so far.
+// await collects hashes until all requests complete or the timeout expires, and returns the result of comparing them.
+// It stops early if the callback returns true for the verdict so far.
 func (s *Survey) await(own uint64, timeout time.Duration, enough func(Verdict) bool) Verdict {
 	s.hashes[s.st.Self.ID] = own
 	for expired := time.After(timeout); s.inFlight > 0 && !enough(Judge(s.st.Members, s.hashes)); s.inFlight-- {

@@ -9,8 +9,8 @@ import (
 // retryInterval is the time between two attempts to open a file.
 const retryInterval = 50 * time.Millisecond
 
-// Retry calls f, which opens a file. If f fails because the process has no descriptor left, Retry frees some with
-// [Pool.Relieve] and calls f again. It returns that error only if no member is running, as during a start or a stop.
+// Retry calls f, which opens a file. While the process is out of file descriptors, Retry frees some with [Pool.Relieve]
+// and tries again. It gives up only if no member is running, as during startup or shutdown.
 func Retry(f func() error) error {
 	for {
 		if err := f(); !Process.Relieve(err) {
@@ -32,9 +32,9 @@ func Open[T any](open func() (T, error)) (result T, err error) {
 // relief is the number of connections that one call of Relieve closes.
 const relief = 16
 
-// Relieve frees descriptors if err says that none is left. It closes some connections of clients, and keeps clients
-// from using those descriptors for a while. It reports whether the caller should try again. It does nothing and
-// returns false for other errors, if no member is running, and if p is nil.
+// Relieve handles an error caused by running out of file descriptors, and reports whether the caller should retry. It
+// closes some client connections, and withholds the freed descriptors from clients for a while. It does nothing and
+// returns false if err has another cause, no member is running, or p is nil.
 func (p *Pool) Relieve(err error) bool {
 	if p == nil || !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
 		return false

@@ -32,11 +32,11 @@ type Pool struct {
 // Process is the file descriptor pool of this process. It follows changes of the limit.
 var Process = New(systemLimit)
 
-// New returns a file descriptor pool for a simulated process, whose limit is the result of the given function.
+// New returns a file descriptor pool for a simulated process. The pool calls limit to get the descriptor limit.
 func New(limit func() int) *Pool { return &Pool{limit: limit} }
 
-// For returns the file descriptor pool that limits the connections of l. It returns nil if they use no descriptors of
-// p, as with a listener in memory in a real process. A nil p stands for [Process].
+// For returns the pool that limits l's connections. That is p, or [Process] if p is nil. The Process pool covers only
+// real sockets, so for an in-memory listener For returns nil in its place.
 func (p *Pool) For(l net.Listener) *Pool {
 	if p != nil && p != Process {
 		return p
@@ -75,7 +75,7 @@ const (
 // Tables returns how many sstables a store may keep open. The maximum is Pebble's default.
 func (p *Pool) Tables() int { return min(max(p.limit()/8, 8), 1000) }
 
-// CopyTables is like Tables for a temporary copy of a store, such as a snapshot that is being verified.
+// CopyTables returns the limit on open sstables for a temporary copy of a store, such as a snapshot being verified.
 func (p *Pool) CopyTables() int { return max(p.Tables()/4, 4) }
 
 // room returns how many connections of a kind may be open. The caller holds p.mu.
@@ -108,7 +108,7 @@ type Shortage struct {
 	Exhausted bool // the process has had no descriptor left
 }
 
-// Shortage reports which shares of the file descriptors are used up, or were during the last ten seconds.
+// Shortage reports which kinds of connections are short of file descriptors, now or in the last ten seconds.
 func (p *Pool) Shortage() Shortage {
 	p.mu.Lock()
 	defer p.mu.Unlock()

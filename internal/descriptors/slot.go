@@ -39,9 +39,8 @@ type Slot struct {
 // health probes and CLI commands.
 func spare(room int) int { return min(max(room/8, 16), room/2, 256) }
 
-// grace returns how long a connection may be idle before it may be closed to make room for another. The result is about
-// a millisecond per connection slot. So even if all slots are taken, about a thousand new connections a second can be
-// accepted.
+// grace returns how long an idle connection is safe from eviction: 1 ms per connection slot, but between 20 and 250 ms.
+// This lets a full pool still accept about a thousand new connections per second.
 func grace(places int) time.Duration {
 	return min(max(time.Duration(places)*time.Millisecond, 20*time.Millisecond), 250*time.Millisecond)
 }
@@ -54,12 +53,12 @@ const (
 	admitInterval = 5 * time.Millisecond
 )
 
-// Admit returns a file descriptor slot for an accepted connection. If the share for its kind is used up, Admit closes
-// another connection, and waits for a short time if none can be closed yet. If ctx ends first, it closes conn and
-// returns an error. A nil pool returns a nil Slot.
+// Admit returns a file descriptor slot for an accepted connection. If all slots of that kind are taken, Admit evicts
+// another connection, waiting briefly if none can be evicted yet. If ctx ends first, it closes conn and returns an
+// error. A nil pool returns a nil Slot.
 //
-// Admit closes a connection only if it has never sent a request, or if it is one of the newest and has no stream. So
-// clients that connected before the shortage keep their connections, and new connections replace each other.
+// A connection can be evicted if it has never sent a request, or if it is among the newest and has no open stream.
+// Clients that connected before the shortage thus keep their connections, while new connections displace each other.
 func (p *Pool) Admit(ctx context.Context, kind Kind, conn io.Closer) (*Slot, error) {
 	if p == nil {
 		return nil, nil
@@ -78,8 +77,8 @@ func (p *Pool) Admit(ctx context.Context, kind Kind, conn io.Closer) (*Slot, err
 	}
 }
 
-// tryAdmit returns a new file descriptor slot if there is room. Otherwise it tries to release another slot, and returns
-// that slot as replaced. The caller must close its connection and try again.
+// tryAdmit returns a new file descriptor slot if there is room. Otherwise it tries to evict a slot, and returns that as
+// its second result. The caller must then close the evicted slot's connection and retry.
 func (p *Pool) tryAdmit(kind Kind, conn io.Closer) (slot, replaced *Slot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -100,9 +99,9 @@ func (p *Pool) choose(kind Kind) *Slot {
 	places := p.room(kind)
 	newest := places
 	if kind == Client {
-		// Protect established clients: among the connections that have sent a request, only the newest few may be
-		// closed. If streams occupy all regular slots, the other clients share the slots reserved for short-lived
-		// connections, and the older half of those is protected.
+		// Protect established clients: of the connections that have sent a request, evict only the newest few. If
+		// streams fill all regular slots, the remaining clients share the spare slots, and only the newer half may be
+		// evicted.
 		places = spare(places)
 		newest = min(places, max(p.slots[kind].Len()-p.streaming-places/2, 1))
 	}
@@ -183,9 +182,8 @@ func (s *Slot) EndRequest() {
 	}
 }
 
-// BeginStream is like BeginRequest for a request that may never end, such as a watch. The connection is then not closed
-// to make room until EndStream is called. If that would use a descriptor that is kept for short-lived connections,
-// BeginStream returns an error instead.
+// BeginStream is like BeginRequest, but for a long-lived request such as a watch. It protects the connection from
+// eviction until EndStream. It fails if the remaining descriptors are reserved for short-lived connections.
 func (s *Slot) BeginStream() error {
 	if s == nil {
 		return nil

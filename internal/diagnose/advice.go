@@ -7,11 +7,10 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// Reconcile corrects, in place, the advice for operators in this member's diagnostics and in those of its peers.
+// Reconcile cross-checks the diagnostics of this member and its peers, and corrects their advice in place.
 //
-// A member that can't reach a peer does not know whether the peer is down, and may advise giving it up. If another
-// member's report shows that the peer runs, that advice is replaced by the advice to repair the network or the peer's
-// disk.
+// A member that can't reach a peer may advise the operator to treat the peer as lost. If another report shows that the
+// peer is running, Reconcile advises repairing the network or the peer's disk instead.
 func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey) {
 	running := map[cluster.NodeID]bool{status.Self.ID: true}
 	for _, w := range survey.Members {
@@ -31,8 +30,8 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 	}
 }
 
-// adviseDisk replaces the advice about a member that runs, but seems absent to the leader
-// because it can't write to its disk.
+// adviseDisk handles a member that seems to be down only because it can't write to its disk. Wherever reports mention
+// its absence, adviseDisk changes the advice to point to the disk.
 func adviseDisk(member event.MemberReport, reports []event.MemberReport) {
 	for _, w := range reports {
 		for i, r := range w.Reasons {
@@ -43,8 +42,8 @@ func adviseDisk(member event.MemberReport, reports []event.MemberReport) {
 	}
 }
 
-// addRunning adds to running the members that a connectivity report proves to be alive: the report's sender, and the
-// peers that are in contact with the sender. The report may be nil.
+// addRunning marks the sender of a connectivity report as running, along with the peers that it is in contact with. The
+// report may be nil.
 func addRunning(running map[cluster.NodeID]bool, report *cluster.Reach) {
 	if report == nil {
 		return
@@ -59,8 +58,8 @@ func addRunning(running map[cluster.NodeID]bool, report *cluster.Reach) {
 	}
 }
 
-// adviseRepair changes the advice to "repair the network" for members that are running, but have no working connection
-// with the member named reporter, from which the reasons come.
+// adviseRepair updates reasons to recommend fixing the network where a member is running but unreachable. reporter is
+// the name of the member that produced the reasons.
 func adviseRepair(status *cluster.Status, reporter string, reasons []event.Reason, running map[cluster.NodeID]bool) {
 	disconnected := map[cluster.NodeID]bool{}
 	for _, r := range reasons {

@@ -57,12 +57,12 @@ func reason[F any](code, text, wayOut string) F {
 	})
 }
 
-// advice is like [reason], but the function returns an [Advice].
+// advice is like [reason], but builds a function that returns an [Advice].
 func advice[F any](text string) F {
 	return function[F](text, func(a *arguments) any { return Advice(a.fill(wording.Expand(text))) })
 }
 
-// function returns a function of type F that passes its arguments to body.
+// function builds a function of type F that calls body. The arguments are named after the template's placeholders.
 func function[F any](template string, body func(*arguments) any) F {
 	names := placeholders(template)
 	return reflect.MakeFunc(reflect.TypeFor[F](), func(in []reflect.Value) []reflect.Value {

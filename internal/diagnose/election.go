@@ -99,18 +99,18 @@ func lostVoters(s *State) (names []string) {
 	return names
 }
 
-// otherNodeThere reports whether another node than p responds at p's address.
+// otherNodeThere reports whether a different node now responds at p's address.
 func otherNodeThere(p Peer) bool { return p.Refusal != nil && p.Refusal.Code == wire.RefusedNotMe }
 
-// lostData reports whether the node at p's address lacks the data of p.
+// lostData reports whether p seems to have restarted with a wiped or rolled-back disk.
 func lostData(s *State, p Peer) bool {
 	switch {
 	case p.Refusal == nil:
 		return false
 	case otherNodeThere(p):
-		// A different node responds at p's address. Take it for p with a wiped disk only if it is a learner or is in no
-		// cluster. A voter may just have swapped addresses with p, and an unknown member may belong to a cluster that
-		// works without this node.
+		// A different node responds at p's address. Assume that p was wiped only if that node is a learner or has no
+		// cluster. A voter may simply have swapped addresses with p, and an unknown member may be part of a cluster
+		// that is running without this node.
 		there, _ := s.Membership.Member(p.Refusal.From.NodeID)
 		return p.Refusal.Member.IsZero() || there.Role == cluster.Learner
 	}
@@ -196,8 +196,8 @@ func votesSeen(e cluster.Election, self cluster.NodeID) map[cluster.NodeID]clust
 	return votes
 }
 
-// splitReason returns a reason if several candidates have votes and none of them can still get
-// a majority. votes holds the candidate of each voter.
+// splitReason diagnoses a split vote: several candidates have votes, but none can reach a majority. The votes map says
+// whom each voter voted for.
 func splitReason(votes map[cluster.NodeID]cluster.NodeID, term uint64, voters int, name func(cluster.NodeID) string) []event.Reason {
 	count := map[cluster.NodeID]int{}
 	for _, c := range votes {
@@ -218,8 +218,8 @@ func splitReason(votes map[cluster.NodeID]cluster.NodeID, term uint64, voters in
 	return []event.Reason{VoteSplit(term, strings.Join(parts, ", "), voters/2+1)}
 }
 
-// whyLeaderNotHeard returns a reason for each member that has known no leader for some time,
-// although another member knows one.
+// whyLeaderNotHeard returns a diagnosis for each member that has been leaderless for a while, even though another
+// member sees a leader.
 func whyLeaderNotHeard(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
 	var leader cluster.NodeID
 	term := uint64(0)

@@ -68,8 +68,8 @@ type pair struct {
 	toB, toA direction
 }
 
-// whyLinks returns the reasons for connections between members that don't work. A member that
-// is not known to run gets one reason for all its connections.
+// whyLinks diagnoses broken connections between members. A member that may be down gets a single reason, rather than
+// one per connection.
 func whyLinks(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
 	var pairs []pair
 	bad := map[cluster.NodeID]int{} // number of broken connections of each member that may be down
@@ -120,8 +120,7 @@ func (p pair) works() bool {
 	return (p.toB.works || !p.toB.known) && (p.toA.works || !p.toA.known)
 }
 
-// anyRefusal reports whether one of the members a and b refuses the other's connections, according to their reports in
-// seen.
+// anyRefusal reports whether the reachability reports show a refused connection between a and b, in either direction.
 func anyRefusal(a, b cluster.NodeID, seen map[cluster.NodeID]*cluster.Reach) bool {
 	is := func(r *cluster.Reach, peer cluster.NodeID) bool {
 		if r == nil {
@@ -158,8 +157,7 @@ func (p pair) whyOneWay() event.Reason {
 	return About(from.ID, from.PeerAddr, why)
 }
 
-// whyUnreachable returns one reason that names all members that can't reach the given
-// member.
+// whyUnreachable explains that a member is unreachable, and lists the members that fail to reach it.
 func whyUnreachable(gone cluster.Member, pairs []pair) event.Reason {
 	var by []string
 	var err string

@@ -16,7 +16,7 @@ const (
 	noTLS      = "no connection with {node}: {cause}"
 )
 
-// Advice that loses data if the operator follows it.
+// Advice texts for recovery steps that discard data.
 const (
 	// Without --join-only, a node with an empty directory may found a second cluster.
 	emptyAndJoin  = "an empty data directory and {--join-only}"
@@ -26,8 +26,8 @@ const (
 		"before. Or start {name} with " + emptyAndJoin
 	forceNew = "run `muster recover force-new --data-dir DIR --cluster {cluster name}` on it, start it, and start each " +
 		"of the others with " + emptyAndJoin
-	// reform is the advice for recovering from a lost quorum. It names no member to keep, because a member doesn't know
-	// the others' logs; the command compares them.
+	// reform is the advice for recovering from a lost quorum. It leaves the choice of the best member to `muster
+	// recover quorum`, because no member knows the others' logs.
 	reform = "start each member that still has its data, also learners, and run `muster recover quorum --cluster {cluster name}`" +
 		" (without that flag, it is a dry run), which compares them and re-forms the cluster from the best one" +
 		"; writes that it lacks are lost"

@@ -5,7 +5,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// The reasons for which a node has not joined a cluster yet.
+// Reasons why a node has not joined a cluster yet.
 var (
 	NoClusterFound = reason[func(addresses []string, clusterName string) Reason](event.CodeNoClusterFound,
 		"none of {addresses} is in a cluster named \"{cluster name}\", and this node was started only to join",

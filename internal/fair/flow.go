@@ -79,8 +79,8 @@ func RequestOf(ctx context.Context) *Request {
 // First returns a context whose commands are treated as internal to the member, and so take priority over clients'.
 func First(ctx context.Context) context.Context { return context.WithValue(ctx, RequestKey{}, nil) }
 
-// Yield pauses a long read if fair queuing gives the processor to other requests first, and returns the error of ctx.
-// The read should call it often, and must hold no lock that another read needs.
+// Yield lets other requests run ahead of a long read if it is their turn, and then returns ctx.Err(). A long read
+// should call it often, and must not hold a lock that other reads need.
 func Yield(ctx context.Context) error {
 	if r := RequestOf(ctx); r != nil {
 		r.Yield()

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Waiting describes the requests that are waiting now.
+// Waiting summarizes the queued requests: how many there are, the longest wait, and the heaviest client.
 type Waiting struct {
 	Requests int
 	Longest  time.Duration // how long the oldest has waited

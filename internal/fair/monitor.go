@@ -7,7 +7,7 @@ type Monitor struct {
 	waiting atomic.Pointer[func() Waiting]
 }
 
-// Attach sets the function that describes the node's queue. It does nothing if m is nil.
+// Attach registers the callback that reports the requests waiting in the node's queue. It is a no-op if m is nil.
 func (m *Monitor) Attach(waiting func() Waiting) {
 	if m != nil {
 		m.waiting.Store(&waiting)

@@ -27,12 +27,12 @@ type Waiter[T any] struct {
 	place *list.Element
 }
 
-// Queue orders waiting requests so that clients are served equal costs. A client's share is divided among its
-// prefixes, level by level, and a prefix's share among its connections. So more prefixes or connections don't
-// increase a client's share.
+// Queue orders waiting requests so that each client gets an equal share, measured by request cost. A client's share is
+// divided among its key prefixes, level by level, and a prefix's share among its connections. Using more prefixes or
+// connections therefore doesn't increase a client's share.
 //
-// The algorithm is self-clocked fair queuing (Golestani, 1994) on each level. It keeps no state for a flow that has
-// no waiting request. The zero value is an empty queue. A Queue is not safe for concurrent use.
+// The algorithm is self-clocked fair queuing (Golestani, 1994) on each level. It keeps no state for a flow that has no
+// waiting request. The zero value is an empty queue. A Queue is not safe for concurrent use.
 type Queue[T any] struct {
 	root  group[T]
 	turns uint64 // counts up, to break ties
@@ -65,7 +65,7 @@ type group[T any] struct {
 	index         int // in parent.order
 }
 
-// keyOf returns the key of the child of g to which f belongs.
+// keyOf returns the key in g.children for the flow f.
 func (g *group[T]) keyOf(f *Flow) groupKey {
 	switch {
 	case g.parent == nil && f.User != "":

@@ -21,9 +21,9 @@ func CostOf(commands, bytes int) time.Duration {
 	return time.Duration(commands)*commandCost + time.Duration(bytes)*byteCost
 }
 
-// Target is the time that commands should spend in the log, from their proposal until they are applied. It is Delay
-// plus Bases times the base time, which is the time of one command in an idle cluster. So a cluster with slow syncs or
-// a distant quorum keeps its large batches.
+// Target is the desired latency from proposing a command to applying it. It equals Delay + Bases*base, where base is
+// the latency of one command in an idle cluster. The second term lets a cluster with slow syncs or distant members keep
+// its batches large.
 type Target struct {
 	Delay time.Duration
 	Bases int
@@ -41,7 +41,7 @@ const (
 	// baseRounds is the number of consecutive, lightly loaded measurement rounds from which the latency of an idle
 	// cluster is estimated.
 	baseRounds = 4
-	// maxSlowdown is the largest assumed ratio of commands' real duration to their estimated cost; see
+	// maxSlowdown is the largest factor by which commands are assumed to exceed their estimated time; see
 	// [Window.IsSmall].
 	maxSlowdown = 10
 )
@@ -101,8 +101,8 @@ type Share struct {
 	grown      bool // see round
 }
 
-// WasCrowded reports whether the command of s is large, and other commands of more than about half its size were
-// committed while it was in the log.
+// WasCrowded reports whether s belongs to a large command that had to share the log: while it was in flight, other
+// commands totaling more than about half its size were committed.
 func (w *Window) WasCrowded(s Share) bool {
 	return s.cost > spareCost && CostOf(0, w.committed.bytes-s.applied.bytes) > s.cost*3/2
 }
@@ -119,7 +119,7 @@ func (w *Window) SyncTime() time.Duration { return min(w.syncs[0], w.syncs[1]) }
 // BaseTime returns the estimated latency of one command in an idle cluster; see [Target].
 func (w *Window) BaseTime() time.Duration { return max(w.base, w.SyncTime(), w.Distance) }
 
-// HasRoom reports whether another command may be proposed. That command may exceed the remaining capacity.
+// HasRoom reports whether the window has any capacity left. If so, one more command of any cost may be proposed.
 func (w *Window) HasRoom(t Target) bool {
 	if w.current.load == 0 || w.used < t.Least {
 		return w.used < max(CostOf(t.Growth, 0), t.Least)
@@ -140,13 +140,13 @@ func (w *Window) IsSmall() bool {
 	return float64(w.used)*float64(r.allLoad)*maxSlowdown < float64(r.load)*float64(r.took)
 }
 
-// hasMinimalRoom reports whether a queued command may be proposed however small the window is. That is the case if the
-// regular commands in flight cost no more than those that bypassed the queue through [Window.TakeSpare]. So one command
-// always fits, and the queue can't be starved.
+// hasMinimalRoom reports whether a queued command may be proposed regardless of the window size. To prevent starvation,
+// the queue may always have as much cost in flight as the commands that bypass it with [Window.TakeSpare]. So at least
+// one command fits.
 func (w *Window) hasMinimalRoom() bool { return w.used <= w.total-w.used }
 
-// Take reserves room for a command that is proposed at the time now, and stores the reservation in s. unapplied is the
-// number of committed commands that are not applied yet.
+// Take reserves room in the window for a command that is being proposed, and stores the reservation in s. unapplied is
+// the number of commands that are committed but not yet applied.
 func (w *Window) Take(s *Share, cost time.Duration, unapplied int, now time.Time) {
 	w.take(s, &w.used, cost, unapplied, now, !w.hasMinimalRoom() && w.used > cost)
 }
@@ -184,10 +184,10 @@ func (w *Window) Release(s Share) {
 	w.total -= s.cost
 }
 
-// Synced records that this member has written and synced the given number of bytes in the time took.
+// Synced records how long this member took to write and sync the given number of bytes.
 func (w *Window) Synced(bytes int, took time.Duration) {
-	// Estimate the sync time as took minus the write time, which is assumed to be one to four times CostOf the bytes.
-	// Keep the previous estimate if it lies in the resulting range.
+	// Estimate the sync time as the total time minus the write time. The write time is assumed to be one to four times
+	// CostOf(0, bytes), which gives a range; clamp the previous estimate to that range.
 	cost := CostOf(0, bytes)
 	w.syncs = [2]time.Duration{max(min(w.syncs[0], took-cost), took-4*cost, 0), w.syncs[0]}
 }
@@ -200,16 +200,16 @@ func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	took, w.oldest = max(took, 1), s.Taken
 	r := &w.current
 	if s.load >= r.load {
-		// The speed is load divided by time, and the load includes the earlier commands in flight. So measure the time
-		// from when those were proposed, if that is longer. Results arrive in batches, so most of them may in fact have
-		// been applied before this command began, and dividing by took would overstate the speed.
+		// Speed is load divided by time. The load includes earlier commands in flight, so the time must go back to when
+		// they were proposed. This command's latency alone would overstate the speed: results arrive in batches, so
+		// most of the earlier commands may have been applied before it began.
 		r.load, r.took = s.load, max(took, s.loadAge)
 	}
 	commands := w.committed.commands - s.applied.commands
 	allLoad := max(CostOf(commands, w.committed.bytes-s.applied.bytes), s.load)
-	// Estimate an idle cluster's latency: subtract from took the time spent on all commands that were committed
-	// meanwhile. Only their sizes are known, so assume that they cost on average at least as much as this command.
-	// Double the cost, because a command is sent, written and applied one step after another.
+	// Estimate the idle latency as the measured latency minus the cost of all commands committed meanwhile. Only their
+	// sizes are known, so assume that on average they cost at least as much as this command. Double the cost, because
+	// sending, writing and applying a command don't overlap.
 	alike := time.Duration(commands) * s.cost
 	base := max(took-2*max(allLoad, alike), 1)
 	allLoad = max(allLoad, min(alike, time.Duration(w.members)*s.load))
@@ -228,8 +228,8 @@ func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 func (w *Window) endRound() {
 	r := w.current
 	w.rounds, w.last, w.current = w.rounds+1, r, round{}
-	// Only a lightly loaded round shows the idle latency: this member's window was at its minimum, and the other
-	// members did not have much more in flight.
+	// Skip the round unless the load was light enough to measure idle latency. The load is light if this member's
+	// window stayed at its minimum, and the other members had little more in flight than this one.
 	if r.load == 0 || r.grown || r.allLoad > time.Duration(max(w.members, 1))*(r.load+spareCost) {
 		w.nextBase, w.lightRounds = 0, 0
 		return

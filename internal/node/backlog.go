@@ -30,11 +30,11 @@ import (
 // The window aims at one of these three latency targets. A command counts as a client's if its context has a
 // [fair.Request].
 var (
-	// usualTarget is the default latency target, which only keeps the state machine from falling behind. It is half of
-	// maxBacklog, because the window may overestimate the speed by a factor of two.
+	// usualTarget is the default latency target, just tight enough to keep the state machine from falling behind. It is
+	// half of maxBacklog, because the estimated apply rate may be twice the real one.
 	usualTarget = fair.Target{Delay: maxBacklog / 2, Bases: 4, Growth: 32}
-	// floodTarget is the latency target for clients' commands while the pending ones exceed floodCost. It costs little
-	// throughput, and limits the delay of another client's first request.
+	// floodTarget is the latency target for client commands while the backlog exceeds floodCost. It gives up a little
+	// throughput so that a newly arriving client doesn't wait long behind the flood.
 	floodTarget = fair.Target{Delay: 30 * time.Millisecond, Bases: 8, Growth: 32}
 	// sharedTarget is the tightest latency target. It makes batches small, which costs throughput, so it applies to
 	// clients' commands only while a client with few requests competes with a long queue of others.
@@ -47,16 +47,16 @@ const (
 	// floodCost is the estimated processing time of pending commands above which a member counts as flooded. It equals
 	// 600 small commands, or 1.2 MB.
 	floodCost = 12 * time.Millisecond
-	// modestRatio defines a light user: a client or a member with this many times fewer commands than the others.
+	// modestRatio defines a light user: a client or member whose load is at most 1/modestRatio of the competing load.
 	modestRatio = 4
-	// recently is how long the latency target stays lowered after a refused command, or a request from a light user.
+	// recently is how long the latency target stays low after a command is refused or a light user sends a request.
 	recently = time.Second
 	// minWait is how long a command must have been queued before it can fail with ErrOverloaded. If its deadline comes
 	// sooner, the cause is a short timeout rather than overload.
 	minWait = 10 * time.Millisecond
 )
 
-// backlog keeps the commands of this member out of the log until the cluster can apply them soon.
+// backlog holds back this member's proposals until the cluster has the capacity to apply them promptly.
 type backlog struct {
 	batches   batchSize
 	live      *live.State
@@ -80,7 +80,7 @@ type backlog struct {
 
 const noTimeout = math.MaxInt64
 
-// caller is a call of Propose that waits until the limit on in-flight commands admits it.
+// caller is a Propose call that is waiting because too many commands are in flight.
 type caller struct {
 	fair.Waiter[*caller] // its cost is 0 unless it is a client's
 
@@ -98,8 +98,8 @@ func (b *backlog) unapplied() int {
 	return int(b.queued.Load()) + int(max(b.live.Committed.Load(), passed)-passed)
 }
 
-// target returns the time that a command may spend in the log. r is nil unless a client has sent the command. timeout
-// is the time from its arrival to its deadline.
+// target returns a command's latency target: how long it may spend in the log. The request r is nil unless a client
+// sent the command. The timeout is measured from the command's arrival.
 func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) fair.Target {
 	t := usualTarget
 	switch {
@@ -121,9 +121,8 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 			t.Bases--
 		}
 	}
-	// The window grows only once per disk sync, so on a slow disk a burst of commands would time out in the queue. To
-	// avoid that, always admit clients' commands up to a total processing time of one sync. Skip this if the code above
-	// has lowered t.Growth.
+	// The window grows only once per disk sync, so on a slow disk a burst of commands would time out in the queue. So
+	// let the window hold at least one sync's worth of client commands, unless t.Growth was lowered above.
 	if r != nil && t.Growth > sharedTarget.Growth {
 		t.Least = b.window.SyncTime()
 	}
@@ -133,19 +132,19 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 // longWait returns the queueing time above which the node counts as overloaded.
 func (b *backlog) longWait() time.Duration { return 3 * b.window.Time(floodTarget) }
 
-// noteModest records that a client or member with few commands is competing with a heavy load, which lowers the latency
-// target for a while. The load counts as heavy if the first queued proposal is older than the duration wait.
+// noteModest records a request from a client or member with few commands. If the first queued proposal has waited
+// longer than the given duration, the load counts as heavy, and the latency target is lowered for a while.
 func (b *backlog) noteModest(now time.Time, wait time.Duration) {
 	if first := b.callers.First(); first != nil && now.Sub(first.Since) > wait {
 		b.modestAt = now
 	}
 }
 
-// admit waits until a command of the given size may be proposed, and sets share, which the caller must release. r is
-// nil unless a client has sent the command.
+// admit waits until a command of the given size may be proposed. It stores the reserved capacity in *share, which the
+// caller must release. r is nil unless the command comes from a client.
 //
-// Thousands of goroutines may wait here, and their stacks barely fit 8 KiB. So the functions on the way pass large
-// values by pointer.
+// Thousands of goroutines may wait here, and their stacks barely fit in 8 KiB, so the functions on this call path pass
+// large values by pointer.
 func (b *backlog) admit(ctx context.Context, r *fair.Request, size int, share *fair.Share) error {
 	since, timeout, cost := time.Now(), time.Duration(noTimeout), r.CommandCost(size)
 	if deadline, ok := ctx.Deadline(); ok {
@@ -170,7 +169,7 @@ func (b *backlog) admit(ctx context.Context, r *fair.Request, size int, share *f
 	return err
 }
 
-// enqueue admits c, or adds it to the queue. It returns how long before its deadline c must be in the log.
+// enqueue admits or queues c. A queued command must enter the log at least the returned margin before its deadline.
 func (b *backlog) enqueue(c *caller) (margin time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -233,8 +232,8 @@ func (b *backlog) leave(c *caller, err error) error {
 	return err
 }
 
-// lateErr returns ErrOverloaded for a queued proposal whose deadline is near. It returns nil if the delay is not caused
-// by other commands, but for example by a missing quorum.
+// lateErr returns ErrOverloaded for a queued proposal that is about to time out because of other commands. It returns
+// nil if the delay has another cause, such as a lost quorum.
 func (b *backlog) lateErr(c *caller) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

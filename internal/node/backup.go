@@ -16,8 +16,8 @@ import (
 // writeGrace is how long a cancelled backup waits for a Write in flight.
 const writeGrace = 250 * time.Millisecond
 
-// Backup writes a snapshot with everything that was committed before the call to w. It returns
-// the description of the snapshot and the number of bytes written; see muster.Node.Backup.
+// Backup writes to w a snapshot of everything committed before the call. It returns the snapshot's metadata and size in
+// bytes; see muster.Node.Backup.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, size int64, err error) {
 	if n.callbacks.inApplier() {
 		return meta, 0, outcome.ErrInApplier
@@ -67,7 +67,7 @@ func (n *Node) intactSnapshot(ctx context.Context, index uint64) (*snapshot.Snap
 		if err = cmp.Or(err, fault); !n.scrubber.SuspectSnapshot(err) {
 			return snap, err
 		}
-		// Wait for a snapshot with a higher index, with which the scrubber now replaces the damaged one.
+		// The scrubber is now replacing the damaged snapshot. Wait for the replacement, which has a higher index.
 		index = snap.Index + 1
 	}
 }

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// A batch ends after about maxBatchTime, but not before it has minBatch commands. A caller gets its result only at
-	// the end of a batch, and a closing node waits for it.
+	// Batches are kept short, because callers and shutdown both wait for the whole batch. A batch is limited to about
+	// maxBatchTime, but may always hold minBatch commands.
 	maxBatchTime = 500 * time.Millisecond
 	minBatch     = 16
 )

@@ -30,9 +30,9 @@ type callbacks struct {
 	atTick   uint64        // batches at the last tick; owned by the event loop
 	alarm    atomic.Pointer[alarm]
 
-	// misused is set once the state machine has called a method, such as Propose, that waits for the state machine
-	// itself. The first such call is detected only after it has begun; later ones are refused at the start. Otherwise a
-	// command that Apply proposes could make Apply propose another, without end.
+	// misused is set once the state machine has called a method that waits for the state machine, such as Propose. The
+	// first such call is detected only when it is already under way. Later calls are refused up front, so that Apply
+	// can't propose commands in an endless loop.
 	misused atomic.Bool
 }
 
@@ -48,8 +48,8 @@ func (c *callbacks) newAlarm() *alarm {
 	return &alarm{ctx.Done(), cancel}
 }
 
-// checkApplier wakes the callers that wait for a proposal or a read if the state machine is still applying the same
-// batch as at the last tick. One of them may be the state machine itself, which would otherwise deadlock.
+// checkApplier wakes all callers blocked on a proposal or read if the same batch has been running since the last tick.
+// One of those callers may be the state machine itself, which would otherwise deadlock.
 func (c *callbacks) checkApplier() {
 	batches := c.batches.Load()
 	if batches == c.atTick && c.applying.Load() {
@@ -91,9 +91,8 @@ func (c *callbacks) inApplier() bool {
 	return true
 }
 
-// checkCaller returns an error if a request that waits for the cluster must not begin. If the node
-// is about to found a cluster alone, checkCaller waits for that, so that a program can use such a node
-// as soon as it has started.
+// checkCaller checks that the caller may start a blocking request. If the node is about to found a single-node cluster,
+// checkCaller waits for the founding, so that the node is usable right after it starts.
 func (n *Node) checkCaller(ctx context.Context) error {
 	if n.callbacks.inApplier() {
 		return outcome.ErrInApplier
@@ -101,8 +100,8 @@ func (n *Node) checkCaller(ctx context.Context) error {
 	return n.checkRequest(ctx)
 }
 
-// checkRequest returns an error if a proposal or read must not begin. It is a cheaper form of checkCaller, for requests
-// that then wait with awaitRequest, which detects calls from within the state machine.
+// checkRequest returns an error if a proposal or read must not start. It is cheaper than checkCaller, because it relies
+// on a later awaitRequest to detect calls made from within the state machine.
 func (n *Node) checkRequest(ctx context.Context) error {
 	if n.callbacks.misused.Load() && n.callbacks.inApplier() {
 		return outcome.ErrInApplier

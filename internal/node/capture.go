@@ -53,7 +53,7 @@ func (cs *captures) Wait() {
 	}
 }
 
-// Use calls use in a new goroutine, and then closes state. It stops the node if use fails.
+// Use runs the callback in a new goroutine, and closes state afterwards. An error from the callback stops the node.
 func (cs *captures) Use(state io.Closer, use func() error) {
 	cs.start(state, func(context.Context) error {
 		if err := use(); err != nil {
@@ -63,7 +63,7 @@ func (cs *captures) Use(state io.Closer, use func() error) {
 	})
 }
 
-// start calls use in a new goroutine, and then closes state.
+// start runs the callback in a new goroutine, and closes state when the callback returns.
 func (cs *captures) start(state io.Closer, use func(context.Context) error) *capture {
 	ctx, cancel := context.WithCancelCause(cs.live.Context())
 	c := &capture{cancel: cancel, done: make(chan struct{})}

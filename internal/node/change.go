@@ -24,9 +24,8 @@ func (n *Node) changeOnce(ctx context.Context, c wire.Change) wire.ChangeReply {
 	return n.awaitReply(ctx, func(reply func(wire.ChangeReply)) { n.m.Change(c, reply) })
 }
 
-// awaitReply runs the given function on the event loop, and returns the value that is
-// passed to the reply callback, during that call or later. If ctx ends or the node
-// stops first, it returns a reply that says so.
+// awaitReply runs a function on the event loop and waits for its reply, which may arrive asynchronously. If ctx ends or
+// the node stops first, awaitReply returns a timeout or "stopped" reply instead.
 func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeReply))) wire.ChangeReply {
 	answer := make(chan wire.ChangeReply, 1)
 	if !n.call(func() { ask(func(r wire.ChangeReply) { answer <- r }) }) {
@@ -124,8 +123,8 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 	return err
 }
 
-// requireVoterZones makes the cluster require support for voter zones, which needs a response from every member. After
-// that, the leader stores its configured zones in the policy. It runs on nodes that configure voter zones.
+// requireVoterZones enables the voter zones feature, so that the leader can store its configured zones in the policy.
+// It retries until every member has confirmed support. It runs on nodes that configure voter zones.
 func (n *Node) requireVoterZones() {
 	for warned := false; n.live.Wait(n.ctx, func(v *member.View) bool { return v.Status.Leader != 0 }) == nil; warned = true {
 		ctx, cancel := context.WithTimeout(n.ctx, 3*member.CallTimeout)
@@ -229,7 +228,7 @@ func (n *Node) changeMember(ctx context.Context, s wire.Step) (index uint64, err
 	return reply.Index, nil
 }
 
-// newID returns a random ID for an announced member.
+// newID returns a random ID for a member that is added before it has started.
 func newID() cluster.NodeID {
 	var i cluster.Incarnation
 	_, _ = rand.Read(i[:]) // never fails: crypto/rand ends the program instead

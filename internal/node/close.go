@@ -14,13 +14,12 @@ import (
 	"github.com/musterhq/muster/internal/storage/raftlog"
 )
 
-// closeLimits is how long closing may take before it counts as stalled, as a multiple of
-// stallLimit. A state machine may have much to finish.
+// closeLimits is how long closing may take before it counts as stalled, in multiples of stallLimit. It is generous,
+// because the state machine may have a lot of work to finish.
 const closeLimits = 30
 
-// writeLimits is how long a closing node waits for log writes, as a multiple of
-// stallLimit. It allows for three syncs of up to stallLimit each: one for a pending
-// write, and two to close the log.
+// writeLimits is how long a closing node waits for log writes, as a multiple of stallLimit. It covers three slow syncs
+// (one for a pending write, two to close the log), plus a margin.
 const writeLimits = 4
 
 // end waits until the node has to stop. It then closes everything, emits the Stopped event and

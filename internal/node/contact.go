@@ -25,8 +25,8 @@ func (n *Node) LastContact() time.Time {
 	return c.at
 }
 
-// noteContact updates the time of the last contact with a leader, if a received message is from a leader that is not
-// known to be deposed. The leader itself updates that time at each tick. It is called on the event loop.
+// noteContact records the time of the last contact with a leader. An append or heartbeat from the current or a later
+// term counts as contact; on the leader itself, so does each tick. It runs on the event loop.
 func (n *Node) noteContact(received []inbound, ticked bool) {
 	g := n.Glance()
 	fromLeader := func(m *raftpb.Message) bool {

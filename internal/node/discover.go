@@ -42,7 +42,7 @@ func (n *Node) discover() {
 	}
 }
 
-// discovered replaces the addresses of one source, and passes those of all sources to the member.
+// discovered stores a discovery source's latest addresses, and gives the member the combined list from all sources.
 func (n *Node) discovered(from *source, addrs []string) {
 	from.listed = addrs
 	var all []string

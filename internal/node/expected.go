@@ -23,8 +23,8 @@ func (n *Node) age() time.Duration {
 }
 
 // isOlderThan reports whether this node's data directory is known to be older than the peer's. It compares ages rather
-// than creation times, so the clocks need not agree. It subtracts a second from this node's age, which may be that much
-// too high.
+// than creation times, so the clocks need not agree. It leaves a one-second margin, because this node's age may be
+// overestimated by that much.
 func (n *Node) isOlderThan(peer wire.Hello) bool {
 	return peer.Age > 0 && (n.age()-time.Second).Milliseconds() > peer.Age
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/internal/node/outcome"
 )
 
-// HandOver prepares the cluster for the stop of this node: it transfers leadership to another voter, and passes this
-// node's vote on. It returns when that is done or impossible, when ctx ends, or after [replica.StopTimeouts] election
-// timeouts. Failures are only logged, because the node can stop anyway.
+// HandOver prepares the cluster for this node's shutdown by handing its leadership and its voter role to other members.
+// It returns when that is done or impossible, when ctx ends, or after [replica.StopTimeouts] election timeouts.
+// Failures are only logged, because the node can stop anyway.
 func (n *Node) HandOver(ctx context.Context) {
 	if n.checkCaller(ctx) != nil {
 		return
@@ -97,7 +97,7 @@ func (n *Node) lostLeadership(old cluster.NodeID) bool {
 	return old == n.cfg.Self.NodeID && n.live.View().Status.Leader == 0
 }
 
-// leads reports whether this node leads a cluster with other voters.
+// leads reports whether this node is the leader and is not the only voter.
 func (n *Node) leads(v *member.View) bool {
 	return v.InCluster() && v.Status.Leader == n.cfg.Self.NodeID && len(v.Membership.Voters()) > 1
 }

@@ -48,9 +48,8 @@ func withoutStaleBeats(in []inbound) []inbound {
 	return in
 }
 
-// superseded reports whether m is a heartbeat or heartbeat response that a later
-// message makes unnecessary. *seen describes the later messages. A heartbeat or
-// response that is still needed is added to *seen.
+// superseded reports whether m is a heartbeat or heartbeat response made redundant by a later one. Messages must be
+// passed newest first; *seen tracks those kept so far.
 func superseded(seen *[]beat, from cluster.NodeID, m *raftpb.Message) bool {
 	typ := m.GetType()
 	if typ != raftpb.MsgHeartbeat && typ != raftpb.MsgHeartbeatResp {

@@ -10,13 +10,13 @@ import (
 	"github.com/musterhq/muster/internal/node/outcome"
 )
 
-// errReplaced is the cause with which the placeholder node of [StartIdle] ends once the data directory is repaired.
+// errReplaced is the error that stops the placeholder node from [StartIdle] once the data directory is repaired.
 var errReplaced = fmt.Errorf("%w: its repair has just finished", outcome.ErrNotMember)
 
-// StartIdle starts a placeholder node that responds to the program's calls while the function repair mends the data
-// directory. The node is in no cluster, uses neither files nor the network, and ends when repair returns. repair calls
-// report to say what it waits for. If repair returns nil, the node emits no Stopped event, because another node has
-// taken its place.
+// StartIdle starts a placeholder node that answers the program's calls while the data directory is being repaired. The
+// node is in no cluster, and uses neither files nor the network. It runs the repair function, and stops when that
+// returns. The function can call report to say what it is waiting for. After a successful repair, no Stopped event is
+// emitted, because a real node has taken over.
 func StartIdle(cfg Config, repair func(ctx context.Context, report func(event.Reason)) error) *Node {
 	cfg.Listeners = nil
 	n := newNode(cfg)

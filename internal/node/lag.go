@@ -47,7 +47,7 @@ func (l *lag) addTo(s *cluster.Status) {
 	s.Zones = cluster.Zones(s.Members)
 }
 
-// lagRecord converts c, the time up to which this node has all writes, to a record with a wall-clock time.
+// lagRecord converts c, which says how current this node's log is, to a LagRecord with a wall-clock time.
 func (n *Node) lagRecord(c replica.Complete) member.LagRecord {
 	return member.LagRecord{
 		Self:       n.cfg.Self.NodeID,
@@ -57,8 +57,8 @@ func (n *Node) lagRecord(c replica.Complete) member.LagRecord {
 	}
 }
 
-// keepLagSaved saves the time up to which this node has all writes, until the node ends. A voter does so only when it
-// stops, because the additional syncs would delay commits.
+// keepLagSaved records on disk up to what time this node has all writes. A learner saves this periodically. A voter
+// saves it only at shutdown, because the extra syncs would delay commits.
 func (n *Node) keepLagSaved() {
 	var saved replica.Complete
 	for ended := false; !ended; {

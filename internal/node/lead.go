@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/node/outcome"
 )
 
-// termKey is the key under which a context holds the term that its proposals are limited to.
-// It names the node, because a program may pass the context to a node of another cluster.
+// termKey is the context key for the term to which proposals are restricted. The key includes the node, because a
+// program may pass the same context to a node of another cluster.
 type termKey struct{ node *Node }
 
 // Lead calls work once in each term in which this node leads; see muster.Node.Lead.
@@ -31,8 +31,8 @@ func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uin
 func (n *Node) leadTerm(ctx context.Context, term uint64, work func(context.Context, uint64)) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	// Store the term in the context, because the cancellation comes a moment after the term has ended. A command
-	// proposed in that moment would otherwise be forwarded to the next leader.
+	// Tag the context with the term. The context is canceled only shortly after the term ends, and without the tag, a
+	// command proposed in between would be forwarded to the next leader.
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, termKey{n}, term))
 	defer cancel()
 	watching.Go(func() {

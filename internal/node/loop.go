@@ -77,7 +77,7 @@ func (n *Node) recoverLogPanic() {
 	}
 }
 
-// step passes the results of log writes and applies, and the received messages, to the member.
+// step feeds the member its inputs: finished log writes, finished apply jobs and incoming messages.
 func (n *Node) step(in inputs) {
 	for _, j := range in.appended {
 		n.m.Appended(j)

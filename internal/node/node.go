@@ -77,7 +77,7 @@ type Config struct {
 
 	PeerHTTP func(request io.Reader, response io.Writer) bool // see muster.Config; may be nil
 
-	// RefusedError and AnswerError create the errors of these names, which package muster defines.
+	// RefusedError and AnswerError construct a muster.RefusedError and a muster.AnswerError.
 	RefusedError func(code, reason string) error
 	AnswerError  func(from cluster.NodeID, text string) error
 }

@@ -106,7 +106,7 @@ func (x *memberOnLoop) ReplaceDocuments() { x.await(x.m.ReplaceDocuments) }
 func (x *memberOnLoop) ReplaceSnapshot()  { x.await(x.m.Snapshots.Replace) }
 func (x *memberOnLoop) ReplaceLog()       { x.await(x.m.Snapshots.ReplaceLog) }
 
-// await calls begin on the event loop, and waits until done is called or the node stops.
+// await runs the callback on the event loop, and blocks until its done function is called or the node stops.
 func (x *memberOnLoop) await(begin func(done func())) {
 	done := make(chan struct{})
 	(*Node)(x).call(func() { begin(func() { close(done) }) })

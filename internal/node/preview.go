@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// This file processes log entries before they are applied, because one slow command can delay applying for a long time.
+// This file previews log entries ahead of the applier, which a single slow command can hold up for a long time.
 
 // preview is what the node knows about the entries of its log that are not applied.
 type preview struct {
@@ -44,14 +44,14 @@ type pendingCommit struct {
 	index uint64 // of the command in this node's log, or 0
 }
 
-// loggedKeyring is a change of the keyring in the log. It may be refused when it is applied.
+// loggedKeyring is a keyring update that is in the log, but may still be rejected when it is applied.
 type loggedKeyring struct {
 	*wire.KeyringUpdate
 	index uint64
 	open  func() *trust.Keyring // decrypts the change, once
 }
 
-// committedKeyring is a committed change of the keyring that will be accepted when it is applied.
+// committedKeyring is a keyring change that is committed, and is known to succeed once it is applied.
 type committedKeyring struct {
 	loggedKeyring
 	generation uint64
@@ -60,19 +60,18 @@ type committedKeyring struct {
 // ReadAhead waits until every command that was committed before the call is either applied, or was shown to the state
 // machine in advance (see [statemachine.Previewer]); see muster.Node.ReadAhead.
 func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
-	// If some unapplied commands could not be shown to the state machine in advance, the read must wait until they are
-	// applied.
+	// If the state machine could not preview all unapplied commands, the read must wait until they are applied.
 	return n.awaitRead(ctx, !n.preview.incomplete.Load())
 }
 
-// addStored inspects the unapplied entries that are in the log at startup. snapshot is the index up to which the
-// membership is known, and opened is the index up to which the state machine has applied the log.
+// addStored previews the log's unapplied entries at startup. It takes two indexes: that of the snapshot, which supplied
+// the membership, and the state machine's applied index.
 func (p *preview) addStored(log *raftlog.Log, snapshot, opened uint64) {
 	after := max(snapshot, opened)
 	p.opened = opened
 	if p.own != nil {
-		// Scan from the snapshot on to find keyring changes. The keyring is part of the membership, which is replayed
-		// from the snapshot even if the state machine is further ahead.
+		// Start scanning at the snapshot, even if the state machine is further ahead. Keyring changes are part of the
+		// membership, which is always replayed from the snapshot.
 		after = snapshot
 	} else if p.machine == nil {
 		return
@@ -89,10 +88,10 @@ func (p *preview) addStored(log *raftlog.Log, snapshot, opened uint64) {
 	}
 }
 
-// addEntries records that entries have replaced the log from the index first on, and passes their commands to the
-// state machine. It is called on the event loop.
+// addEntries handles new log entries, which overwrite any entries with an index >= first. It lets the state machine
+// preview their commands. It runs on the event loop.
 func (p *preview) addEntries(first uint64, entries []*raftpb.Entry) {
-	// Forget the overwritten entries first. Otherwise they would count as committed when their replacements are.
+	// Drop the overwritten entries first, or committing their replacements would mark them as committed too.
 	p.dropFrom(first)
 	defer p.publishKeyrings()
 	for _, e := range entries {
@@ -149,11 +148,11 @@ func (p *preview) addGap(first, last uint64) {
 	}
 }
 
-// advanceCommit publishes the commit index, which tells the state machine which of the commands that it has seen in
-// advance are committed; see [statemachine.Previewer] and cluster.Glance.Previewed. New entries must be shown to the
-// state machine first, or it would take the commands that they overwrite for committed.
+// advanceCommit publishes the commit index, so that the state machine knows which previewed commands are committed; see
+// [statemachine.Previewer] and cluster.Glance.Previewed. New entries must be previewed first, or the commands that they
+// overwrite would appear committed.
 //
-// The parameter held is the index of a received snapshot that waits for the applier, or 0.
+// If a received snapshot is waiting for the applier, held is its index; otherwise held is 0.
 func (p *preview) advanceCommit(held uint64) {
 	committed := p.live.Committed.Load()
 	p.committed.Store(committed)
@@ -178,9 +177,9 @@ func (p *preview) expectCommit(seq uint64) {
 // awaitsSnapshot reports whether a received snapshot is not installed yet.
 func (p *preview) awaitsSnapshot() bool { return p.live.Applied.Load() < p.snapshot }
 
-// finishCommits wakes the callers of Commit whose commands are now committed. It doesn't wait until raft hands out
-// these entries to be applied, because raft holds entries back while the state machine is behind. It is called on the
-// event loop, after addEntries has got the log up to the commit index.
+// finishCommits wakes the callers of Commit whose commands are now committed. It goes by the commit index, because raft
+// withholds committed entries while the state machine is behind. It runs on the event loop, after all committed entries
+// have been passed to addEntries.
 func (n *Node) finishCommits() {
 	if n.preview.awaitsSnapshot() {
 		return // the callers could not predict the state at their commands
@@ -212,8 +211,8 @@ func (n *Node) finishCommits() {
 	}
 }
 
-// commitKeyrings makes the committed changes of the keyring available to keyring.Keeper, so that the revocation of a
-// certificate doesn't wait for the applier. It is called on the event loop, while the view is up to date.
+// commitKeyrings passes committed keyring changes to keyring.Keeper, so that a certificate revocation takes effect
+// without waiting for the applier. It runs on the event loop, when p.live.View is up to date.
 func (p *preview) commitKeyrings() {
 	applied := p.live.Applied.Load()
 	if p.awaitsSnapshot() {

@@ -30,9 +30,9 @@ type mark struct {
 // position.
 const markInterval = 3 * time.Second
 
-// withMarks returns p with the two samples (time and bytes transferred) from which the speed of a snapshot transfer is
-// computed. The samples are carried over from the first argument, the previous progress. Every markInterval, a new
-// sample replaces the older one. Sampling starts over for another snapshot, or if the byte count has gone down.
+// withMarks returns p with updated marks, the two samples from which the transfer speed is computed. It carries the
+// samples over from the previous progress, and replaces the older one every markInterval. It starts over if the
+// snapshot has changed or the byte count has decreased.
 func (p progress) withMarks(was progress, now time.Time) progress {
 	p.marks = was.marks
 	switch {

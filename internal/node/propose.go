@@ -89,8 +89,8 @@ func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err e
 	return last, nil
 }
 
-// checkCommand returns an error if cmd must not be proposed. It is called before the event loop sees the command, so
-// each error means that the command has not happened.
+// checkCommand returns an error if cmd must not be proposed. It runs before the event loop sees cmd, so an error
+// guarantees that the command had no effect.
 func (n *Node) checkCommand(ctx context.Context, cmd []byte) error {
 	if err := n.checkRequest(ctx); err != nil {
 		return err
@@ -110,7 +110,7 @@ func (n *Node) checkCommand(ctx context.Context, cmd []byte) error {
 	return nil
 }
 
-// replicate implements Propose, and Commit if early is true.
+// replicate implements both Propose (early is false) and Commit (early is true).
 func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemachine.Result, error) {
 	if err := n.checkCommand(ctx, cmd); err != nil {
 		return nil, err
@@ -275,7 +275,8 @@ func (n *Node) cancelProposal(p *proposal) {
 	if n.waiters.get(p.seq) != p {
 		return // p is finished, or the applier is about to finish it
 	}
-	// The command is certain never to be applied only if the replica has neither proposed nor forwarded it.
+	// Canceling succeeds only if the replica has not yet proposed or forwarded the command. Otherwise it may still be
+	// applied.
 	if n.m.CancelProposal(p.seq) {
 		n.waiters.take(p.seq)
 		p.Finish(nil, errGivenUp)

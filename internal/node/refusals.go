@@ -37,10 +37,10 @@ const (
 	// maxRefusals is the maximum number of entries in refusals. It limits the memory that
 	// unknown nodes can use.
 	maxRefusals = 256
-	// refusalExpiry is how long a refusal is reported after the last attempt.
+	// refusalExpiry is how long a refused connection is still reported after the last attempt to connect.
 	refusalExpiry = 5 * time.Minute
-	// tlsRefusalExpiry replaces refusalExpiry for TLS errors. A node that still has such an
-	// error tries again every few seconds, so an older one was probably fixed.
+	// tlsRefusalExpiry is like refusalExpiry, but for TLS errors. An affected node retries every few seconds, so an
+	// error that has not recurred was probably fixed.
 	tlsRefusalExpiry = 10 * time.Second
 )
 

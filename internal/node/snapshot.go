@@ -32,8 +32,8 @@ type streams struct {
 	receiveErr *failure                   // why the last snapshot could not be received; nil: it was
 }
 
-// sendAttempts is how often this node tries to send a snapshot before it reports a failure to
-// raft. Each attempt continues where the last one stopped.
+// sendAttempts is how many times this node tries to send a snapshot before reporting a failure to raft. Each attempt
+// resumes where the previous one stopped.
 const sendAttempts = 10
 
 // Stream implements member.Network.

@@ -31,9 +31,8 @@ var errCutOff = fmt.Errorf("%w that this member can follow: its disk has stalled
 // stallLimit returns the time after which a write counts as stalled.
 func (n *Node) stallLimit() time.Duration { return replica.StallLimit(n.live.ElectionTimeout) }
 
-// loopStalled returns how long the event loop has been blocked, or 0 if it works. The event
-// loop uses the disk rarely: it reads old log entries, and saves the node's state when the
-// node joins or leaves a cluster.
+// loopStalled returns how long the event loop has been stalled, or 0 if it is not. A hung disk can stall it, because it
+// reads old log entries, and saves the node's state on joining or leaving a cluster.
 func (n *Node) loopStalled() time.Duration {
 	if d := n.ticked.elapsed(); d >= n.stallLimit() && n.ctx.Err() == nil {
 		return d

@@ -43,11 +43,11 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 	}
 }
 
-// awaitSnapshot returns a snapshot with at least the given index, and has one taken if necessary. The event loop
-// first passes the snapshot to hold, which is responsible for releasing it.
+// awaitSnapshot returns a snapshot at or after the given index, triggering a new one if necessary. It first passes the
+// snapshot to the hold callback, which runs on the event loop and is responsible for releasing it.
 //
-// awaitSnapshot returns ErrDiskFull if an attempt finds no space, and the state machine's error if two attempts
-// can't save the state. An attempt that began before the call doesn't count, because it has seen an earlier state.
+// It returns ErrDiskFull if a snapshot attempt runs out of space, and the state machine's error if saving the state
+// fails twice. Attempts that began before the call are ignored, because they saw an older state.
 func (n *Node) awaitSnapshot(
 	ctx context.Context, index uint64, hold func(snap *snapshot.Snapshot, release func()),
 ) (*snapshot.Snapshot, error) {

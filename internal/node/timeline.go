@@ -13,8 +13,7 @@ import (
 // tracer records the times of writes and reads for traces. Its methods do nothing if timeline is nil.
 type tracer struct{ timeline *timeline.Timeline }
 
-// request returns where the times of a proposal or read are recorded, or nil if the call is
-// not traced.
+// request returns the timing record for the proposal or read in ctx, or nil if the call is not traced.
 func (tr *tracer) request(ctx context.Context) *timeline.Request {
 	if tr.timeline == nil {
 		return nil

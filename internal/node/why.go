@@ -65,7 +65,7 @@ func (n *Node) state(v *member.View) *diagnose.State {
 	return s
 }
 
-// checkMachine logs the faults that the state machine finds in its own definition, and keeps the error for Why.
+// checkMachine runs the state machine's self-check, if it has one. It logs any problems and saves the error for Why.
 func (n *Node) checkMachine() {
 	checker, ok := n.cfg.Disk.Machine.(statemachine.Checker)
 	if !ok {

@@ -24,8 +24,8 @@ func (n *Node) appender() {
 			start := time.Now()
 			written, err := w.RunBatch(jobs)
 			n.writing.stop()
-			// Stop the node instead of retrying. The kernel may have dropped the data, and a second sync could still
-			// succeed.
+			// Stop the node instead of retrying. The kernel may have dropped the data, and a second sync could falsely
+			// report success.
 			if err != nil {
 				n.live.Stop(err)
 				return
@@ -50,7 +50,7 @@ func (n *Node) restore(snap *snapshot.Snapshot) error {
 	return err
 }
 
-// applier calls the state machine until the node ends.
+// applier runs the queued jobs on the state machine until the node stops.
 func (n *Node) applier(a *member.Applier) {
 	// This field needs no lock: other goroutines read it only after they have seen the flag n.callbacks.applying set.
 	n.callbacks.applier = live.GoroutineID()

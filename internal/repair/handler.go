@@ -46,11 +46,11 @@ func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 		r.uncovered.Store(true)
 		return &wire.Refusal{Code: wire.RefusedUnknown, Reason: "its cluster was re-formed without this node's log"}
 	case forMember:
-		// Refuse to act as a member. The cluster must commit this node's new ID without the damaged disk, because that
-		// proves that the other members have every committed entry.
+		// Refuse to act as a member. The others must commit this node's new ID on their own, which proves that they
+		// have every committed entry.
 		return &wire.Refusal{Code: wire.RefusedRepairing, Reason: busyRepairing}
 	case !inbound && !ours:
-		// Don't repair from another cluster, or from a member excluded by a re-forming: its data has another history.
+		// Don't repair from another cluster, or from a member left out of a quorum recovery: its history may differ.
 		return &wire.Refusal{Code: wire.RefusedUnknown, Reason: "it is not a working member of this node's cluster"}
 	}
 	return nil

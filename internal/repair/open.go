@@ -253,15 +253,16 @@ func (d *Disk) acceptLog(last uint64) error {
 	return nil
 }
 
-// openMachineEarly opens the state machine to learn its index, unless that was tried before or its files must be
-// discarded.
+// openMachineEarly opens the state machine to learn its index. It does nothing if opening was already attempted, or if
+// the machine's files are to be discarded.
 func (d *Disk) openMachineEarly() {
 	if d.Machine == nil && d.machineErr == nil && !d.Repairs.Record().Repair.DiscardMachine {
 		d.machineErr = d.tryOpenMachine()
 	}
 }
 
-// openSnapshots opens a store that verifies snapshots with the state machine, if that is a Verifier.
+// openSnapshots opens the snapshot store. If the state machine implements Verifier, the store uses it to check
+// snapshots.
 func (d *Disk) openSnapshots(path string) (*snapshot.Store, error) {
 	var check snapshot.Check
 	if v, ok := d.opt.Machine.(statemachine.Verifier); ok {
@@ -289,7 +290,7 @@ func (d *Disk) openMachine() error {
 			return err
 		}
 	}
-	// Check the snapshot first. If nothing can replace the state machine's files, they stay in place for an operator.
+	// Verify the snapshot before moving the state machine's files aside. If it is unusable, leave them for an operator.
 	if !d.NeedsPeers() {
 		if err := d.checkSnapshot(); err != nil {
 			return err
@@ -364,9 +365,9 @@ func (d *Disk) checkPeersFile() error {
 	return d.Repairs.SetAside(datadir.PartPeers)
 }
 
-// require handles a damaged part of the data directory. If it can rebuild the part from the member's other files, it
-// does so and returns errRepaired. Otherwise it records that the repair needs n, a snapshot or a new identity, from
-// other members. If no other member can help, it returns cause with advice for the operator.
+// require arranges the repair of a damaged part of the data directory. If the member's other files suffice, it rebuilds
+// the part and returns errRepaired. Otherwise it records what the other members must provide: a snapshot or a new
+// identity, as given by n. If no member can help, it returns cause with advice for the operator.
 func (d *Disk) require(n need, part datadir.Part, cause error) error {
 	provenAlone, err := d.repairFromOwnFiles(part, cause)
 	if err != nil {

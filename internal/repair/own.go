@@ -27,8 +27,8 @@ var (
 // five such parts: identity, state, log, manifest and snapshot.
 const maxOwnRepairs = 5
 
-// repairFromOwnFiles returns errRepaired if it has repaired the damaged part, and nil if the member's other files
-// don't suffice. alone reports whether those files show that there is no other member.
+// repairFromOwnFiles tries to rebuild the damaged part from the member's other files. It returns errRepaired on
+// success, and nil if the files don't suffice. alone reports whether they show that this is the only member.
 func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, err error) {
 	r, err := reconstruct.Read(d.Dir)
 	if reconstruct.IsDamage(err) {
@@ -148,7 +148,7 @@ func (d *Disk) snapshotMachine(r *reconstruct.Remains, begin func() error) (snap
 
 // rewriteLog replaces the log with its intact suffix, if a snapshot or the state machine covers all earlier entries.
 func (d *Disk) rewriteLog(r *reconstruct.Remains, begin func() error) error {
-	// A member with peers must not forget a vote, or an entry that it has acknowledged.
+	// Give up if the end of the log may be lost. A member with peers must never forget a vote or an acknowledged entry.
 	if r.OpenEnd || !r.Alone && (r.LostEnd || r.Log.StaleHard || r.Log.Torn) {
 		return errNotEnough
 	}
@@ -156,7 +156,7 @@ func (d *Disk) rewriteLog(r *reconstruct.Remains, begin func() error) error {
 	if d.machineErr != nil && !errors.Is(d.machineErr, statemachine.ErrDamaged) {
 		return d.machineErr
 	}
-	// continues reports whether all entries after index are intact, so that a snapshot at index can replace the rest.
+	// continues reports whether the log is intact after index, so that it can be replayed onto a snapshot at index.
 	continues := func(index uint64) bool { return r.Log.Reach(index, raftlog.Intact) >= r.Last }
 	var base snapshot.Meta
 	var err error

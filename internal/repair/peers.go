@@ -136,7 +136,8 @@ func (r *remote) learn(addrs ...string) {
 	r.addrs = r.addrs[max(len(r.addrs)-maxAddrs, 0):]
 }
 
-// round asks each member once for a snapshot or to add this node's new ID. It reports whether the disk is repaired.
+// round makes one repair attempt: it asks each member either to send a snapshot or to add this node under its new ID.
+// It reports whether the disk is repaired.
 func (r *remote) round(ctx context.Context) (done bool, err error) {
 	members, notes := r.findMembers(ctx)
 	if r.uncovered.Load() {
@@ -172,8 +173,8 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 	for _, addr := range members {
 		joined, err := r.join(ctx, addr)
 		if err == nil {
-			// The cluster has committed the addition of the new ID without this node's help, so its leader has every
-			// committed entry. Only now is it safe to give up the old log.
+			// The cluster has committed this node's new ID without the node's help, so the leader has every committed
+			// entry. Only now is it safe to discard the old log.
 			s := r.successor
 			id := datadir.Identity{Incarnation: s.Self.Incarnation, Name: s.Self.Name, Epoch: s.Epoch, Boots: s.Boots}
 			return true, r.disk.replaceIdentity(id, joined)
@@ -210,7 +211,7 @@ func (r *remote) hasMoreThan(peer wire.Hello) bool {
 // damage describes the damage that is being repaired.
 func (r *remote) damage() string { return r.disk.Repairs.Record().Repair.Damage.Err }
 
-// progress returns one text that says how the other members last responded to this node's requests for a repair.
+// progress summarizes the other members' latest responses to this node's repair requests.
 func progress(notes []string) string {
 	return cmp.Or(strings.Join(notes[max(len(notes)-maxNotes, 0):], "; "), "no other member has connected yet")
 }
@@ -263,8 +264,8 @@ func refusalCode(err error) wire.RefusalCode {
 	return ""
 }
 
-// checkStillMember returns an error if the cluster would refuse this node even with an intact
-// disk. Damage must not bring back a member that an operator has removed, or a copied disk.
+// checkStillMember returns an error if the cluster would refuse this node even with an intact disk. A repair must not
+// readmit a member that was removed or that runs on a copied disk.
 func (r *remote) checkStillMember(ctx context.Context, members []string) error {
 	if r.disk.Identity.Incarnation.IsZero() {
 		return nil

@@ -10,14 +10,14 @@ import (
 // Overridden is the warning that a member logs if a setting stored in the cluster overrides its configuration.
 const Overridden = "the cluster's setting overrides this member's configuration"
 
-// Overrides warns of the settings in which a cluster overrides a member's configuration, once for each
-// change. The zero value is ready for use. It is not safe for concurrent use.
+// Overrides logs a warning when a cluster setting overrides the member's configuration, once per change of the setting.
+// The zero value is ready to use. It is not safe for concurrent use.
 type Overrides struct {
 	seen map[string]string // the stored value of each setting at the last call
 }
 
-// Resolve returns the value of a setting that is in effect, and warns if that is not the configured value.
-// An empty value means that the setting is not configured, or not stored.
+// Resolve returns a setting's effective value. A stored value overrides the configured one, and Resolve warns if they
+// differ. An empty string means unset.
 func (o *Overrides) Resolve(log *slog.Logger, name, configured, stored string) string {
 	if configured == "" {
 		return stored
@@ -32,7 +32,8 @@ func (o *Overrides) Resolve(log *slog.Logger, name, configured, stored string) s
 	return cmp.Or(stored, configured)
 }
 
-// CheckPolicy warns of each overridden setting of a policy. [cluster.Policy.Or] returns the policy that is in effect.
+// CheckPolicy warns about each configured setting that the stored policy overrides. For the effective policy, see
+// [cluster.Policy.Or].
 func (o *Overrides) CheckPolicy(log *slog.Logger, configured, stored *cluster.Policy) {
 	for _, key := range cluster.PolicyKeys() {
 		switch value := configured.Get(key); {

@@ -18,8 +18,8 @@ func Portable(edits map[string]string) map[string]string {
 	return edits
 }
 
-// PortableAssumptions is like [Portable] for the hypothetical events that `muster plan` is given, such as "fail n1, set
-// dead-after=1d".
+// PortableAssumptions rewrites the durations in a `muster plan` scenario, such as "fail n1, set dead-after=1d", so that
+// every release can parse them. See [Portable].
 func PortableAssumptions(text string) string {
 	parts := strings.Split(text, ",")
 	for i, part := range parts {

@@ -13,7 +13,7 @@ import (
 // therefore can't preempt them, so each must be short.
 const maxCall = 256 << 10
 
-// Wrap returns a connection that behaves like c. If c is not a TCP connection, Wrap returns c itself.
+// Wrap returns a connection that behaves like c, but makes cheaper system calls. It returns non-TCP connections as is.
 func Wrap(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
@@ -81,7 +81,7 @@ func (d *direction) transfer(c net.Conn, b []byte) (int, error) {
 	return n, nil
 }
 
-// try continues the transfer. It returns false if it has to wait until the socket is ready.
+// try continues the pending read or write without blocking. It returns false if the socket is not ready.
 func (d *direction) try(fd uintptr) bool {
 	for len(d.rest) > 0 {
 		n, errno := call(d.trap, fd, d.rest[:min(len(d.rest), maxCall)])

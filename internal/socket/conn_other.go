@@ -4,5 +4,5 @@ package socket
 
 import "net"
 
-// Wrap returns c, because only Linux has stable system calls.
+// Wrap returns c unchanged. The optimization uses raw system calls, which are a stable interface only on Linux.
 func Wrap(c net.Conn) net.Conn { return c }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TCP is the network of the operating system, as members use it to reach each other.
+// TCP connects members over the operating system's network.
 type TCP struct{}
 
 // keepAlive holds the TCP keep-alive settings. They detect a vanished peer on

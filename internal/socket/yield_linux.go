@@ -18,11 +18,11 @@ var wakeUp = sync.OnceValues(func() (syscall.RawConn, *os.File) {
 	return raw, w
 })
 
-// Yield is like [runtime.Gosched], but also lets the goroutines run whose sockets have become ready.
+// Yield is like [runtime.Gosched], but also gives goroutines with ready sockets a chance to run.
 //
-// The runtime polls the sockets when a processor has nothing to run, and otherwise only every 10 ms. A goroutine that
-// calls Gosched stays runnable, so it never causes a poll. Yield instead waits for a byte that it has written to a
-// pipe, which only a poll reports.
+// The runtime polls the network when a processor is idle, and otherwise only every 10 ms. Gosched leaves the caller
+// runnable, so it never triggers a poll. Yield instead writes a byte to a pipe and blocks until the network poller
+// reports it.
 func Yield() {
 	r, w := wakeUp()
 	if r == nil {

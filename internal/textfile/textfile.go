@@ -49,8 +49,8 @@ func Decode(b []byte) (string, error) {
 	return plainSpaces(UnixLines(string(b))), nil
 }
 
-// plainSpaces replaces no-break, figure and ideographic spaces, which word processors
-// insert, by ASCII spaces. It does not change text between quotation marks on one line.
+// plainSpaces converts the Unicode spaces that word processors insert (no-break, figure and ideographic) to ASCII
+// spaces. Single-line quoted strings are left alone.
 func plainSpaces(text string) string {
 	if !strings.ContainsAny(text, otherSpaces) {
 		return text

@@ -61,7 +61,7 @@ func (s *Steps) Find(index uint64) (Step, bool) {
 	return Step{}, false
 }
 
-// Request receives details of one proposal or linearizable read. The fields are atomic
+// Request holds tracing details that the node fills in for one proposal or linearizable read. The fields are atomic
 // because the node may still set them after the call has timed out.
 type Request struct {
 	// Index is the index of the log entry that holds the proposed command, or the index
@@ -74,8 +74,8 @@ type Request struct {
 
 type requestKey struct{}
 
-// WithRequest returns a context for Propose or ReadIndex that makes the node fill in r.
-// Only a node that was started with a Timeline does so.
+// WithRequest returns a context that makes Propose or ReadIndex fill in r. It has no effect unless the node was started
+// with a Timeline.
 func WithRequest(ctx context.Context, r *Request) context.Context {
 	return context.WithValue(ctx, requestKey{}, r)
 }

@@ -54,7 +54,7 @@ func (u *Unit) Times(n int64) string {
 	return fmt.Sprintf("%d %ss", n, u.Name)
 }
 
-// DurationInWords returns d in the largest unit of which it is a multiple. One day is written as 24 hours.
+// DurationInWords spells out d in the largest unit that needs no rounding, except that one day is "24 hours".
 func DurationInWords(d time.Duration) string {
 	i := slices.IndexFunc(units, func(u Unit) bool { return d%u.Length == 0 && (d != u.Length || d < day) })
 	return units[i].Times(int64(d / units[i].Length))
@@ -118,8 +118,8 @@ func IsGoDuration(text string) bool {
 	return err == nil
 }
 
-// FormatDuration returns d exactly, as "1h" rather than "1h0m0s". It uses no unit above the hour, so that every
-// release reads the result.
+// FormatDuration formats d compactly and without rounding: "1h" rather than "1h0m0s". The largest unit is the hour, so
+// that every release can parse the result.
 func FormatDuration(d time.Duration) string {
 	switch {
 	case d == 0:

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// sizePrefixes are the prefixes of the units of a size, in ascending order.
+// sizePrefixes lists the unit prefixes for sizes, in ascending order.
 const sizePrefixes = "KMGTP"
 
 // sizeForm matches a size in upper case. Its groups are the number, the prefix, and the I of a binary unit.
@@ -46,7 +46,7 @@ func ParseSize(text string) (int64, error) {
 	return bytes.Int64(), nil
 }
 
-// FormatSize returns n exactly, in the largest binary unit of which it is a multiple, such as 1536KiB or 1000.
+// FormatSize formats n bytes in the largest binary unit that needs no rounding, as in "1536KiB" or "1000".
 func FormatSize(n int64) string {
 	unit := ""
 	for i := 0; i < len(sizePrefixes) && n != 0 && n%1024 == 0; i++ {

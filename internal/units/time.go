@@ -51,7 +51,7 @@ var (
 	number    = regexp.MustCompile(`^(\d{4}|\d\d?)(?:st|nd|rd|th|\.)?$`)
 )
 
-// cleanTime removes the quotes and other characters that come with a time copied from a log or a message.
+// cleanTime strips quotes and other clutter from a timestamp that was pasted from a log or a message.
 func cleanTime(text string) string {
 	text = strings.TrimPrefix(oneSpace(lookAlikes.Replace(text)), "time=")
 	text = strings.Trim(text, ` "'‘’“”[]`)
@@ -137,7 +137,7 @@ func (f *timeFields) read(text string) error {
 	return nil
 }
 
-// readWord reads a part of the date or of the zone.
+// readWord parses one word of a date or time zone into f.
 func (f *timeFields) readWord(word string) error {
 	lower := strings.ToLower(word)
 	// A name of a month or a day may be shortened to three letters or more.
@@ -189,7 +189,7 @@ func unclearDate(a, b int, year string) error {
 	return fmt.Errorf("the order of day and month differs between countries; write %s", strings.Join(dates, " or "))
 }
 
-// time returns the time that the fields describe.
+// time converts the parsed fields to a time.Time. A missing date, year or zone is taken from now.
 func (f *timeFields) time(now time.Time) (time.Time, error) {
 	location, err := f.zone.location(now.Location())
 	if err != nil {
@@ -227,11 +227,11 @@ func setOnce[T comparable](field *T, value T) error {
 	return nil
 }
 
-// atoi returns the value of a few digits, or 0 for "".
+// atoi parses a short string of decimal digits. It returns 0 for "".
 func atoi(digits string) int {
 	n, _ := strconv.Atoi(digits)
 	return n
 }
 
-// nanoseconds returns the value of the digits after a decimal point.
+// nanoseconds converts the fractional digits of a second to nanoseconds.
 func nanoseconds(digits string) int { return atoi((digits + "000000000")[:9]) }

@@ -63,8 +63,7 @@ func (z *zoneFields) location(local *time.Location) (*time.Location, error) {
 	return location, nil
 }
 
-// resolve returns the time at which the clocks in a location show the date and time of day of wall.
-// wall must be in UTC.
+// resolve interprets a wall-clock date and time, passed as a UTC value, as local time in the given location.
 func (z *zoneFields) resolve(wall time.Time, location *time.Location) (time.Time, error) {
 	// Try the UTC offsets of the day before and the day after. They differ near a change of daylight saving time.
 	var all, valid []time.Time

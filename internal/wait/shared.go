@@ -17,8 +17,8 @@ type sharedCall[T any] struct {
 	result T // set before done is closed
 }
 
-// Do calls f, unless an earlier call is still running, and returns the result. It reports false if the
-// call has not returned within the timeout.
+// Do calls f and returns its result. If an earlier call is still running, Do waits for that result instead. It returns
+// false on timeout.
 func (s *Shared[T]) Do(timeout time.Duration, f func() T) (result T, ok bool) {
 	s.mu.Lock()
 	c := s.running

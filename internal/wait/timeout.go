@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-// Timeouts creates contexts for requests that nearly always end long before their timeout. Such a context behaves like
-// one of [context.WithTimeout], but starts its timer only when its method Done is called. Hot paths call the function
-// [Done] instead, and save the cost of the timer.
+// Timeouts creates cheap contexts for requests that rarely time out. They behave like those from [context.WithTimeout],
+// but start a timer only when their Done method is called. Hot paths avoid the timer by calling the package function
+// [Done] instead.
 type Timeouts struct {
 	Timeout time.Duration
 
 	period atomic.Pointer[period]
 }
 
-// period is a time span shorter than the timeout of a [Timeouts]. A context created during the period can't time out
-// before the period ends. Until then, all such contexts share one channel instead of having a timer each.
+// period lets the contexts that a [Timeouts] creates at about the same time share one channel, instead of having a
+// timer each. A period is shorter than the timeout, so none of its contexts can time out before it ends.
 type period struct {
 	end   time.Time
 	ended chan struct{}
@@ -49,7 +49,7 @@ func Done(ctx context.Context) (done, recheck <-chan struct{}) {
 	return ctx.Done(), nil
 }
 
-// lazyTimeout is the context of [Timeouts.With].
+// lazyTimeout is the context that [Timeouts.With] returns. It starts a timer only when one is needed.
 type lazyTimeout struct {
 	parent   context.Context //nolint:containedctx // it is a context itself
 	deadline time.Time
@@ -61,8 +61,8 @@ type lazyTimeout struct {
 	stopTimer context.CancelFunc
 }
 
-// early reports whether c is not cancelled, has no timer and can't have timed out yet, so that only its parent can have
-// ended it.
+// early reports whether only the parent context needs checking: c is not cancelled, has no timer, and can't have timed
+// out yet.
 func (c *lazyTimeout) early() bool {
 	select {
 	case <-c.recheck:

@@ -141,8 +141,8 @@ var calls = []struct{ command, call string }{
 	{"`muster token new` prints", "muster.NewToken returns"},
 	{"`muster token create` prints", "muster.NewToken with Authority.AddToken creates"},
 
-	// These entries name both the Go call and the CLI command. The command shows the arguments, and works if the
-	// program uses package admin or server.
+	// These entries keep the CLI command next to the Go call. The command shows which arguments to pass, and can be run
+	// as is if the program uses package admin or server.
 	{"run `muster plan`", "call Node.Plan or run `muster plan`"},
 	{"run `muster remove ", "call Node.Remove or run `muster remove "},
 	{"with `muster remove ", "with Node.Remove or `muster remove "},

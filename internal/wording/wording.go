@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 )
 
-// Program is a kind of program that runs nodes.
+// Program identifies the kind of program that hosts a node, so that messages can be worded for its users.
 type Program int32
 
 // The kinds of programs.
@@ -29,8 +29,8 @@ var current atomic.Int32
 // SetProgram states which program this process is. The muster command calls it before it does anything else.
 func SetProgram(p Program) { current.Store(int32(p)) }
 
-// Expand replaces each setting in template, such as {--seeds}, by the flag or Config field that the running program has
-// for it. The template must not contain a user's text.
+// Expand replaces each placeholder in template, such as {--seeds}, with the running program's name for that setting: a
+// flag or a Config field. The template must not contain user input.
 func Expand(template string) string { return Program(current.Load()).Expand(template) }
 
 // Expand replaces each setting in template, such as {--seeds}, by the flag or Config field that program p has for it.
@@ -57,10 +57,10 @@ func OwnFlag(name string) string {
 // Name is a template that names a setting, such as "{--seeds}". It is expanded when it is printed.
 type Name string
 
-// String returns the name that the running program has for the setting.
+// String returns the setting's name as the running program spells it.
 func (n Name) String() string { return Expand(string(n)) }
 
-// Error is an error whose text is a template. Use it for package-level variables, which are
+// Error is an error whose text is a template that is expanded on use. It suits package-level variables, which are
 // initialized before [SetProgram] is called.
 type Error string
 

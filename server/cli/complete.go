@@ -59,7 +59,7 @@ var flagValues = map[string]string{
 	"top --sort":                   strings.Join(top.Orders(), " "),
 }
 
-// argumentValues is like flagValues, for each argument of a command.
+// argumentValues lists the completions for each command's positional arguments, in the same format as flagValues.
 var argumentValues = map[string][]string{
 	"backup diff":            {"<holds>", "<holds>"},
 	"backup release":         {"<holds>"},
@@ -122,7 +122,7 @@ func addCompletions(p *process.Process, cmd *cobra.Command) {
 	}
 }
 
-// complete returns the shell completions for the part of typed after its last comma or equals sign.
+// complete returns shell completions for the word being typed. It completes only the part after the last "," or "=".
 func complete(p *process.Process, cmd *cobra.Command, values, typed string) (words []string, then cobra.ShellCompDirective) {
 	// Offer only names without shell metacharacters: other users choose the names, and the shell may expand them.
 	plain := regexp.MustCompile(`^[\pL\pN_./:@+=,-]+$`)

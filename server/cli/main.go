@@ -43,7 +43,7 @@ func Main() {
 // run executes a command line of muster.
 func run(p *process.Process, args []string) exit.Code { return execute(p, rootCommand, args) }
 
-// execute executes a command line of the program whose root command newRoot returns.
+// execute builds a root command with newRoot and runs it with args.
 func execute(p *process.Process, newRoot func(*process.Process) *cobra.Command, args []string) exit.Code {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

@@ -33,9 +33,8 @@ var etcdctlCommands = map[string]string{
 	"move-leader": "see `muster help transfer`",
 }
 
-// checkCommand returns an error if args name an unknown command or help topic, or a group of
-// commands without one of them. Package cobra would print the help in these cases, and report
-// success. checkCommand also returns the last command that it has recognised.
+// checkCommand returns an error if args name an unknown command or help topic, or lack a required subcommand. In these
+// cases cobra would print the help and report success. It also returns the last command that it recognized.
 func checkCommand(root *cobra.Command, args []string) (*cobra.Command, error) {
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
@@ -79,7 +78,7 @@ func eachCommand(cmd *cobra.Command, f func(*cobra.Command)) {
 // isGroup reports whether cmd only holds other commands.
 func isGroup(cmd *cobra.Command) bool { return cmd.HasSubCommands() && !cmd.Runnable() }
 
-// unknownCommand returns the error for a name that is no command of parent.
+// unknownCommand returns the error for a name that is not a subcommand of parent.
 func unknownCommand(parent *cobra.Command, name string) error {
 	err := fmt.Errorf("unknown command %q for %q", name, parent.CommandPath())
 	if instead, ok := etcdctlCommands[name]; ok && !parent.HasParent() {

@@ -117,7 +117,7 @@ func printUsage(cmd *cobra.Command) error {
 // runInDemo runs a command that was typed in the demo. The environment is not passed on: its
 // endpoints and credentials are for another cluster.
 func runInDemo(ctx context.Context, out io.Writer, args []string) {
-	// Make `put KEY -`, which reads standard input, store a literal dash.
+	// `put KEY -` reads its value from standard input. Supply "-" there, so that it stores a literal dash.
 	p := &process.Process{In: strings.NewReader("-"), Out: out, Err: out}
 	root := rootCommand(p)
 	root.SetArgs(args)

@@ -30,7 +30,7 @@ func WithConfig(change func(*server.Config)) Option {
 	return func(c *Cluster) { c.serverChanges = append(c.serverChanges, change) }
 }
 
-// WithClientConfig calls change with the configuration of each client, for example to set TLS.
+// WithClientConfig applies the given function to each client's configuration, for example to enable TLS.
 func WithClientConfig(change func(*clientv3.Config)) Option {
 	return func(c *Cluster) { c.clientChanges = append(c.clientChanges, change) }
 }

@@ -18,13 +18,13 @@ type plan struct {
 	reminders []string
 }
 
-// A step is a check with the first file that selected it.
+// A step is a check to run, together with the first changed file that triggered it.
 type step struct {
 	check
 	cause string
 }
 
-// A packageSet maps the directories of packages to the first file that selected each.
+// A packageSet maps each selected package's directory to the first changed file that caused its selection.
 type packageSet map[string]string
 
 func (s packageSet) add(cause string, dirs ...string) {
@@ -50,7 +50,7 @@ func pick(t tree, files []string, linter string) plan {
 	for _, file := range files {
 		p.addFile(file)
 	}
-	// Packages come first, because their checks find most mistakes soonest.
+	// Run the package tests first, because they are the quickest way to find most mistakes.
 	p.steps = slices.Concat(p.testSteps(), p.lintSteps(linter), slices.DeleteFunc(slices.Clone(p.steps),
 		func(s step) bool { return p.tested[s.dir] != "" })) // some tests of a package that is tested as a whole
 	if p.has(fullCheck) {
@@ -59,7 +59,7 @@ func pick(t tree, files []string, linter string) plan {
 	return p.plan
 }
 
-// covered reports whether a package or a rule says how to check file.
+// covered reports whether the file belongs to a package or matches a rule, so that its checks are known.
 func covered(t tree, file string) bool {
 	return t.owner(file) != "" || slices.ContainsFunc(rules, func(r rule) bool { return r.covers(file) })
 }
@@ -106,7 +106,7 @@ func (p *picker) addFile(file string) {
 	}
 }
 
-// addReaders adds the tests that name file, such as those that follow the steps on a page.
+// addReaders adds the tests that refer to the given file, such as tests that run the steps of a documentation page.
 func (p *picker) addReaders(cause, file string) {
 	for _, dir := range slices.Sorted(maps.Keys(p.tree)) {
 		tests := p.tree[dir].readersOf(file)
@@ -184,7 +184,7 @@ func (p *picker) lintSteps(linter string) []step {
 	return steps
 }
 
-// perModule returns a step for each module with packages in set. It appends those packages to the module's command.
+// perModule groups the packages in set by module, and returns one step per module that runs its command on them.
 func (p *picker) perModule(set packageSet, commandFor func(module string) check) []step {
 	dirs := map[string][]string{}
 	for _, dir := range slices.Sorted(maps.Keys(set)) {

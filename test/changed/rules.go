@@ -9,9 +9,9 @@ type rule struct {
 	code  string // patterns that match only source files, and no tests
 	files string // patterns that match any file; such a file needs no package to be covered
 
-	// suite is a directory of tests that are slow or need other programs, so that only this rule's checks run them. The
-	// rule matches the files in the directory, and the files that its tests mention. If only a package that the tests
-	// import has changed, they are checked with go vet instead of being run.
+	// suite is a directory of tests that only this rule runs, because they are slow or need other programs. The rule
+	// matches the files in the directory and any files that the tests mention. A change to a package that the tests
+	// import only triggers go vet.
 	suite string
 
 	tests  string // packages to test, including their slow tests
@@ -31,7 +31,7 @@ var (
 	fullCheck = command("make check")
 	fuzz      = partOfFull("make fuzz") // for each package with a fuzz target
 
-	// moduleTargets has the checks that test all packages of a module.
+	// moduleTargets maps each module to the check that tests all its packages.
 	moduleTargets = map[string]check{
 		"hashicorp":       partOfFull("make hashicorp-test"),
 		"test/containers": partOfFull("make containers-test"),
@@ -209,18 +209,18 @@ var rules = []rule{
 
 const regions = "**/*regions.go internal/core/membership/*zone*.go"
 
-// command returns the check for a command line whose words contain no spaces. It may begin with NAME=value.
+// command returns a check that runs line, split at spaces with no quoting. The line may begin with NAME=value.
 func command(line string) check { return check{args: strings.Fields(line)} }
 
 // partOfFull returns a check that `make check` includes.
 func partOfFull(line string) check { return check{args: strings.Fields(line), inFull: true} }
 
-// installed returns a check that needs programs of .ci/install.
+// installed returns a check that needs the given programs from .ci/install.
 func installed(line, programs string) check {
 	return check{args: strings.Fields(line), programs: programs}
 }
 
-// asRoot returns a check that needs root, and programs of .ci/install.
+// asRoot returns a check that must run as root and needs the given programs from .ci/install.
 func asRoot(line, programs string) check {
 	return check{args: strings.Fields(line), programs: programs, root: true}
 }

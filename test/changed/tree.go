@@ -18,7 +18,7 @@ import (
 // modulePath is the import path of the repository's root. The paths of the other modules follow their directories.
 const modulePath = "github.com/musterhq/muster"
 
-// A tree holds the Go packages of all modules, by their directories. All paths start at the repository's root.
+// A tree maps directories to Go packages, across all modules. Paths are relative to the repository root.
 type tree map[string]*goPackage
 
 type goPackage struct {
@@ -92,7 +92,8 @@ func (p *goPackage) addFile(file string, source []byte) {
 
 var testName = regexp.MustCompile(`^(Test|Fuzz)`)
 
-// addTestDecl records the paths that a declaration in a test file names, relative to its directory or to the root.
+// addTestDecl records which files a declaration in a test file may read. It treats each string literal as a path
+// relative to dir or to the repository root.
 func (p *goPackage) addTestDecl(dir string, decl ast.Decl) {
 	var test string
 	if f, ok := decl.(*ast.FuncDecl); ok && testName.MatchString(f.Name.Name) && f.Name.Name != "TestMain" {
@@ -124,7 +125,7 @@ func (p *goPackage) readersOf(file string) []string {
 	return slices.Compact(tests)
 }
 
-// owner returns the directory of the package that has file as source, test data or embedded file, or "".
+// owner returns the directory of the package that owns a source, testdata or embedded file, or "" if none does.
 func (t tree) owner(file string) string {
 	for dir := file; dir != "."; {
 		dir = path.Dir(dir)

@@ -80,9 +80,9 @@ func (st *runner) stopAll() {
 	st.did("stop all of them (SIGTERM)")
 }
 
-// checkWiped records a fault if a wiped node in ns reports a cluster ID other than id, or
-// serves a read that lacks acknowledged keys. The parameter all is the number of
-// acknowledged keys. If write is true, checkWiped also tries a put on each node.
+// checkWiped checks that the wiped nodes ns have not formed a cluster of their own. It takes the expected cluster ID
+// and the number of acknowledged keys, and records a fault if a node reports another ID or serves a read with keys
+// missing. If write is true, it also tries a put on each node.
 func (st *runner) checkWiped(id uint64, all int, write bool, ns ...*node) {
 	for _, n := range ns {
 		if st.hasExited(n) {
@@ -105,8 +105,8 @@ func (st *runner) checkWiped(id uint64, all int, write bool, ns ...*node) {
 	}
 }
 
-// checkSurvivor reports whether n is still in the cluster with the given ID and has every
-// acknowledged key. The parameter all is the number of acknowledged keys.
+// checkSurvivor reports whether n is still in the given cluster and has every acknowledged key. The last argument is
+// the number of those keys.
 func (st *runner) checkSurvivor(n *node, id uint64, all int) bool {
 	if st.hasExited(n) {
 		return false

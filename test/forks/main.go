@@ -74,7 +74,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	return 0
 }
 
-// parse accepts flags before and after the name of the system.
+// parse parses the command line. Flags may come before or after the argument "muster" or "etcd".
 func parse(args []string, errOut io.Writer) (options, error) {
 	var o options
 	set := flag.NewFlagSet("forks", flag.ContinueOnError)

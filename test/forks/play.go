@@ -18,8 +18,7 @@ import (
 // timeout limits each wait for an event that a scenario expects.
 const timeout = time.Minute
 
-// pace holds how long a scenario observes the cluster before concluding that nothing goes
-// wrong.
+// pace says how long a scenario watches the cluster for failures.
 type pace struct {
 	watching time.Duration // while members are missing
 	settling time.Duration // after the last one has come back

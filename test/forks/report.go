@@ -114,8 +114,7 @@ func (t *recorder) fault(format string, args ...any) {
 	}
 }
 
-// end sets the scenario's verdict: Wrong if a fault was recorded, and otherwise Right, with
-// the arguments as the explanation.
+// end sets the scenario's verdict. It is Wrong if a fault was recorded, and otherwise Right, for the given reasons.
 func (t *recorder) end(because ...string) {
 	t.verdict(Right, because...)
 	if len(t.faults) > 0 {

@@ -20,7 +20,7 @@ const (
 	etcdSystem   system = "etcd"   // with the flags that its documentation gives for a static cluster
 )
 
-// etcd is built in its own module, with the dependencies of its release.
+// The etcd release to test. It is built in a separate module, so that it uses its own dependency versions.
 const (
 	etcdModule  = "go.etcd.io/etcd/server/v3"
 	etcdVersion = "v3.7.3"
@@ -51,7 +51,7 @@ func (s system) version(ctx context.Context, binary string) (string, error) {
 	return first, err
 }
 
-// args returns the flags of a node that founds a cluster with the listed nodes, in their order.
+// args returns the flags with which self founds a cluster of the listed nodes. It preserves the order of the list.
 func (s system) args(self *node, listed []*node) []string {
 	var members []*testproc.Member
 	for _, n := range listed {

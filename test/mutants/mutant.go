@@ -33,8 +33,8 @@ type mutant struct {
 	edits     []edit
 }
 
-// killer is a check that must fail when the mutant is applied: go test with these
-// arguments, or the simulator with at most this number of seeds.
+// killer is a check that must fail on the mutant. Its args are go test arguments, or the simulator's maximum seed
+// count.
 type killer struct {
 	layer string // one of layers
 	hangs bool   // a test that hangs counts as failed
@@ -146,7 +146,7 @@ func (m *mutant) parseEdits(part string) error {
 	return nil
 }
 
-// apply returns the contents of the edited files by path.
+// apply applies the mutant's edits in memory, and returns the new file contents, keyed by path.
 func (m *mutant) apply(root string) (map[string]string, error) {
 	files := map[string]string{}
 	for _, e := range m.edits {

@@ -19,8 +19,7 @@ import (
 // RolloutPeriod is the time between two rollouts of one Deployment. There are as many Deployments as nodes.
 const RolloutPeriod = 200 * time.Second
 
-// rolloutTimeout is how long a rollout may take. It needs a few seconds for each pod, unless the control plane
-// has fallen behind.
+// rolloutTimeout is how long a rollout may take. A rollout normally needs a few seconds per pod.
 const rolloutTimeout = time.Minute
 
 // object is a JSON object.
@@ -79,7 +78,7 @@ func (l *Load) Stop() {
 	l.group.Wait()
 }
 
-// createNamespace waits for the namespace's service account, without which the API server refuses pods.
+// createNamespace creates a namespace and waits for its default service account, which pods can't be created without.
 func (l *Load) createNamespace(name string) {
 	l.call("POST", "/api/v1/namespaces", object{"metadata": object{"name": name}}, nil)
 	ctx, cancel := context.WithTimeout(l.ctx, 3*time.Minute)
@@ -99,8 +98,8 @@ func (l *Load) apply(a *app, method, suffix string) {
 	a.generation = stored.Metadata.Generation
 }
 
-// Roll gives the Deployments new images in turn, for the duration d. Then it waits for the last rollouts, so that
-// a slower store does the same work. It returns an error if a request has failed, or if the load has fallen behind.
+// Roll rolls out new images to one Deployment after another for duration d. It then waits for the rollouts to finish,
+// so that fast and slow stores do the same work. It fails if a request fails or the load falls behind schedule.
 func (l *Load) Roll(d time.Duration) (rollouts int, err error) {
 	begin, renewals := time.Now(), l.renewals.Load()
 	interval := RolloutPeriod / time.Duration(len(l.apps))

@@ -49,7 +49,7 @@ func (l *Load) startNode(n node, phase float64) {
 	})
 }
 
-// every starts a goroutine that calls f once in each period, at the given fraction of it.
+// every starts a goroutine that calls f once per period, at an offset of phase*period.
 func (l *Load) every(period time.Duration, phase float64, f func()) {
 	due := time.Now().Truncate(period).Add(time.Duration(phase * float64(period)))
 	l.group.Go(func() {

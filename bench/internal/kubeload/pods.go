@@ -57,7 +57,7 @@ func (l *Load) watchPods() error {
 	})
 }
 
-// runPod sends a kubelet's requests for the whole life of a pod. The pod terminates when wanted ends.
+// runPod sends the requests that a kubelet makes over a pod's lifetime. The pod terminates when the context is done.
 func (l *Load) runPod(wanted context.Context, p pod) {
 	r := seeded(p.Metadata.UID)
 	pause := func() { l.sleep(time.Duration(500+r.IntN(1000)) * time.Millisecond) }

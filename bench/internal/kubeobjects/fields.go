@@ -22,15 +22,15 @@ var varintBytes = func() string {
 	return string(all[:])
 }()
 
-// field is a range of the recorded Kubernetes objects that varies between objects, such as a UID.
+// field is the byte range of a variable value, such as a UID, in the recorded Kubernetes objects.
 type field struct {
 	start, end int
 	alphabet   string
 	checksum   uint32 // of the recorded text
 }
 
-// vary overwrites text, the content of f, with random characters, keeping dashes and dots. Equal content and an equal
-// seed give the same result, so that a name or UID that occurs twice in a Kubernetes object still does so.
+// vary overwrites text, the content of f, with random characters, keeping dashes and dots. The result is determined by
+// the content and the seed, so two occurrences of a name or UID in a Kubernetes object stay equal.
 func (f field) vary(text []byte, seed uint64) {
 	state := mix(seed ^ uint64(f.checksum))
 	for i, c := range text {

@@ -30,8 +30,8 @@ func (a About) String() string {
 		a.When.Format(time.RFC3339), a.Commit, a.Go, a.OS, a.CPU, a.CPUs, a.DataDir, a.Sync.Round(time.Microsecond), a.Settings)
 }
 
-// Describe describes this machine. It measures an fdatasync in dir, a temporary
-// directory on the disk to be measured.
+// Describe returns information about this machine, including its fdatasync latency. dir must be a temporary directory
+// on the disk under test.
 func Describe(dir, settings string) (About, error) {
 	sync, err := timeSync(dir)
 	if err != nil {

@@ -37,7 +37,7 @@ var (
 	MemberDisk = mebibytes("member's disk", func(w Window) int64 { return w.MemberDisk })
 )
 
-// The columns for the work of a Kubernetes control plane.
+// Columns for the Kubernetes control plane workload.
 var (
 	Rollouts = Column{"rollouts", "%.0f", func(w Window) float64 { return float64(w.Rollouts) }}
 	Writes   = Column{"writes", "%.0f", func(w Window) float64 { return float64(w.Writes) }}

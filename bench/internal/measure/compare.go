@@ -8,7 +8,7 @@ type Comparison struct {
 	Ratio        float64 // median of the rounds' ratios of the system to the peer
 }
 
-// Clients returns the numbers of clients with which the load was measured.
+// Clients returns the client counts at which the load was measured.
 func (r *Report) Clients() (numbers []int) {
 	for _, c := range r.cells() {
 		numbers = append(numbers, c.clients)
@@ -16,7 +16,7 @@ func (r *Report) Clients() (numbers []int) {
 	return slices.Compact(numbers)
 }
 
-// Compare compares a system with a peer at a number of clients. It returns false if no round has measured both.
+// Compare compares two systems at the given client count. It returns false if no round measured both.
 func (r *Report) Compare(system, peer string, clients int, metric func(Window) float64) (Comparison, bool) {
 	for _, c := range r.cells() {
 		if ratios := r.ratiosOf(c, system, peer, metric); c.clients == clients && len(ratios) > 0 {

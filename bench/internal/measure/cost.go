@@ -61,8 +61,8 @@ func (w Work) Run(ctx context.Context) ([]time.Duration, error) {
 	return took, err
 }
 
-// Cost does the work and measures it. The servers must be idle at the start. Their CPU time
-// is counted until they have been idle again for the duration quiet.
+// Cost runs w and measures its resource usage. The servers must be idle at the start. Their CPU time is counted until
+// they have been idle again for the given quiet period.
 func (w Work) Cost(ctx context.Context, quiet time.Duration, usage func() (Usage, error)) (Window, error) {
 	var e edges
 	var err error
@@ -88,7 +88,7 @@ func (w Work) Cost(ctx context.Context, quiet time.Duration, usage func() (Usage
 // Go's scavenger use up to 2 %.
 const idleShare = 0.03
 
-// maxBusy limits the wait for servers to become idle. The background work of every workload ends sooner.
+// maxBusy is how long to wait for the servers to become idle. It is longer than any workload's background work.
 const maxBusy = 15 * time.Minute
 
 // WaitIdle waits until the servers have been idle for the duration quiet. It fails after maxBusy.

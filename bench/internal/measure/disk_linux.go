@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sectorBytes is the unit of the kernel's counters, whatever the sectors of the device are.
+// sectorBytes is the unit of the kernel's I/O counters, regardless of the device's real sector size.
 const sectorBytes = 512
 
 // DeviceBytes syncs the file system of dir, and returns how many bytes all processes have written to its

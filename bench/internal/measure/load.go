@@ -61,8 +61,8 @@ func Run(ctx context.Context, p Plan, do Do, usage func() (Usage, error)) (Windo
 	return collect(workers, window), nil
 }
 
-// countOps returns a wrapper that counts the calls of do, and a function that blocks until
-// the given number of calls have finished or ctx ends.
+// countOps wraps an operation to count its calls. The returned wait function blocks until the count of finished calls
+// reaches total, or ctx ends.
 func countOps(ctx context.Context, do Do, total int64) (counted Do, wait func() error) {
 	var finished atomic.Int64
 	reached := make(chan struct{})
@@ -90,8 +90,8 @@ type edges struct {
 	ownCPUBefore, ownCPUAfter time.Duration
 }
 
-// observe waits for the warm-up, sets counting to true until waitForEnd returns, and
-// returns the resource usage before and after that period.
+// observe measures the period from the end of the warm-up until waitForEnd returns. It sets the counting flag during
+// that period, and returns the resource usage at both ends.
 func observe(ctx context.Context, warmUp time.Duration, waitForEnd func() error, counting *atomic.Bool, usage func() (Usage, error)) (e edges, err error) {
 	if err = wait.Sleep(ctx, warmUp); err != nil {
 		return

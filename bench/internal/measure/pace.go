@@ -18,9 +18,9 @@ type Pace struct {
 	Timeout   time.Duration // of one operation, with its retries
 }
 
-// Run runs the load until wait returns, and then completes the operations that are overdue. It retries an operation
-// that fails, and counts each failure in Window.Errors. Run fails if wait fails. If an operation has not succeeded
-// within p.Timeout, Run cancels the context of wait and fails too.
+// Run generates load until the wait callback returns, and then finishes any overdue operations. Failed operations are
+// retried and counted in Window.Errors. Run fails if the callback fails. It also fails, canceling the callback's
+// context, if an operation doesn't succeed within p.Timeout.
 func (p Pace) Run(ctx context.Context, do Do, wait func(context.Context) error) (Window, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -9,9 +9,8 @@ import (
 	"text/tabwriter"
 )
 
-// WriteRates writes the median rate of each system, with one column for each number of clients.
-// For each system that is not in r.Peers it adds the ratio to the peer with the highest median
-// rate in that column. A last part shows how many operations there were for each snapshot.
+// WriteRates writes a table of each system's median rate, with one column per client count. Further rows compare our
+// systems with the fastest competitor in r.Peers, and give the number of operations per snapshot.
 func (r *Report) WriteRates(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	row := func(name string, value func(cell) string) {
@@ -39,8 +38,8 @@ func (r *Report) WriteRates(w io.Writer) error {
 	return flush(t, w, nil)
 }
 
-// WriteTails writes the rate, the highest latencies and the snapshots of each system. For each
-// system that is not in r.Peers it adds the ratios to each peer.
+// WriteTails writes a table of each system's throughput, tail latencies and snapshot counts. It also compares the
+// latencies of the systems under test with those of r.Peers.
 func (r *Report) WriteTails(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "%s\nsystem\tworst ms\tp99.9 ms\tp99 ms\tp50 ms\t%s/s\tretries\tsnapshots of each member, by round\n", r.Title, r.Unit)
@@ -68,7 +67,7 @@ func (r *Report) WriteTails(w io.Writer) error {
 	return flush(t, w, []*Report{r})
 }
 
-// ours returns the systems that are not in r.Peers.
+// ours returns the muster variants among r.Systems, leaving out the other projects listed in r.Peers.
 func (r *Report) ours() []string {
 	return slices.DeleteFunc(slices.Clone(r.Systems), func(s string) bool { return slices.Contains(r.Peers, s) })
 }

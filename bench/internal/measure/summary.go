@@ -35,7 +35,8 @@ func WriteCosts(w io.Writer, reports []*Report) error {
 	return flush(t, w, reports)
 }
 
-// writeCost writes a row of WriteCosts. smaller is the report for the next smaller size, and may have no samples.
+// writeCost writes r's row of the WriteCosts table. The row compares r with the report for the next smaller size, which
+// may be empty.
 func (r *Report) writeCost(t io.Writer, smaller *Report) {
 	fmt.Fprintf(t, "%s\t%s\t%s", r.Title, r.Size, r.Unit)
 	for _, s := range r.Systems {

@@ -31,7 +31,7 @@ type Window struct {
 	MemberPeak  int64   `json:"member_peak_bytes,omitempty"` // the highest RSS of one serving process
 	MemberDisk  int64   `json:"member_disk_bytes,omitempty"` // the largest data directory, when the window closed
 
-	// The requests per second of a second client that sends as many as it can.
+	// Flood is the request rate, per second, of a second client that sends as fast as it can.
 	Flood      float64 `json:"flood_per_second,omitempty"`
 	FloodAlone float64 `json:"flood_alone_per_second,omitempty"` // without the measured client
 
@@ -40,7 +40,7 @@ type Window struct {
 	Writes   int64 `json:"writes,omitempty"` // new revisions of the store
 }
 
-// Latencies returns the statistics for a measured period of the given length, from the latencies of its operations.
+// Latencies computes the statistics of a measurement window from its length and its operations' latencies.
 func Latencies(took []time.Duration, length time.Duration) Window {
 	return collect([]worker{{took: took}}, edges{length: length})
 }

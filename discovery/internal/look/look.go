@@ -39,7 +39,7 @@ func (p Pace) WithDefaults(def Pace) Pace {
 // Report is the type of the function that a provider's Find calls.
 type Report func(addrs []string, err error)
 
-// Repeat calls look until ctx ends, with pauses in between, and reports each result.
+// Repeat runs the lookup function periodically until ctx ends, and reports each result.
 func (p Pace) Repeat(ctx context.Context, report Report, look func(context.Context) ([]string, error)) {
 	var last Result
 	pause := p.Min
@@ -90,8 +90,8 @@ func Found(addrs []string, err error) Result {
 	return f
 }
 
-// Report passes the addresses to report, and then the error in a second call. If the
-// lookup failed without finding an address, only the error is reported.
+// Report calls the callback with the addresses, and then again with the error, if any. If the lookup failed and found
+// no addresses, only the error is reported.
 func (f Result) Report(report Report) {
 	if len(f.addrs) > 0 || f.err == nil {
 		report(f.addrs, nil)
@@ -112,7 +112,7 @@ func (f Result) similar(g Result) bool {
 	return f.valid == g.valid && slices.Equal(f.addrs, g.addrs) && (f.err == nil) == (g.err == nil)
 }
 
-// Addr returns the address of a peer as host:port. It accepts the forms of package address.
+// Addr normalizes a peer address to host:port. It accepts the syntax of [address.Parse].
 func Addr(written string) (string, error) {
 	a, err := address.Parse(written)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// AppendLog appends l to b in the default encoding of raft-wal: index, term and type as uvarints, data and extensions
-// each after its length, and the time.
+// AppendLog appends l to b in raft-wal's default encoding: the index, term and type as uvarints, the length-prefixed
+// data and extensions, and the time.
 func AppendLog(b []byte, l *raft.Log) []byte {
 	for _, n := range [...]uint64{l.Index, l.Term, uint64(l.Type)} {
 		b = binary.AppendUvarint(b, n)

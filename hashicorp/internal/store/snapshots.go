@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Snapshots is the part of a raft.SnapshotStore that reads.
+// Snapshots is the read-only subset of raft.SnapshotStore.
 type Snapshots interface {
 	List() ([]*raft.SnapshotMeta, error)
 	Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error)

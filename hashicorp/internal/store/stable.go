@@ -43,7 +43,7 @@ func (s *StableWriter) SetUint64(key []byte, n uint64) error {
 	return errors.Join(err, db.Close(), SyncDir(filepath.Dir(path)))
 }
 
-// SyncDir makes the names of the files in dir durable. Windows has no call for that.
+// SyncDir makes the entries of dir durable. It does nothing on Windows, which can't sync a directory.
 func SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil

@@ -1,8 +1,9 @@
 // Package store reads the files of raft-boltdb, raft-wal and raft.FileSnapshotStore without changing them. It also
 // creates the stable store for an export.
 //
-// It uses none of the three. The last two write to a directory when they open it. raft-wal also skips most of its
-// checksums, and one of its dependencies redirects package log. raft-boltdb v2.3.1 doesn't compile with raft v1.8.0.
+// It parses the files itself instead of using those libraries. raft-wal and FileSnapshotStore write to any directory
+// that they open. raft-wal also skips most of its checksums, and one of its dependencies redirects the standard logger.
+// raft-boltdb v2.3.1 doesn't compile with raft v1.8.0.
 package store
 
 import (
@@ -23,7 +24,7 @@ const TermKey = "CurrentTerm"
 // ErrInUse means that a process has a store open for writing.
 var ErrInUse = errors.New("the store is in use; stop its process first")
 
-// Log is the part of a raft.LogStore that reads.
+// Log is the read-only subset of raft.LogStore.
 type Log interface {
 	LastIndex() (uint64, error)
 	GetLog(index uint64, log *raft.Log) error

@@ -87,9 +87,8 @@ func distinct(ids []wire.Identity) []wire.Identity {
 	return out
 }
 
-// resolveNames looks up founders by name or by data directory ID (Incarnation). If several
-// founders have used a name and some of them don't respond, the name selects only those,
-// because the operator is naming lost founders.
+// resolveNames looks up the founders that an operator has declared lost, by name or by data directory ID (Incarnation).
+// If a name matches both live and unresponsive founders, only the unresponsive ones are returned.
 func (f *Formation) resolveNames(gone []string) ([]wire.Identity, error) {
 	var resolved []wire.Identity
 	for _, name := range gone {
@@ -116,8 +115,8 @@ func (f *Formation) livePeer(x wire.Identity) *peer {
 	return f.findPeer(func(p *peer) bool { return p.live && sameIncarnation(p.hello.Self, x) })
 }
 
-// checkGone returns a *wire.Nack unless the founders that the operator has named as
-// lost are exactly the founders that don't respond, and abandoning them is safe.
+// checkGone validates the operator's list of lost founders. It returns a *wire.Nack if the list is not exactly the set
+// of unresponsive founders, or if abandoning them is unsafe.
 func (f *Formation) checkGone(named []wire.Identity) error {
 	for _, x := range f.affectedFounders() {
 		f.learn(x.PeerAddr) // the seeds may have changed since

@@ -69,8 +69,8 @@ func (f *Formation) isAlias(addr string) bool {
 	return slices.Contains(f.cfg.Aliases, addr) || f.findPeer(has) != nil
 }
 
-// awaited reports whether founding in Dynamic mode must wait for p: p doesn't respond, and its address is a seed or a
-// discovered address of this node or of a responding peer. A peer may have discovered more than this node.
+// awaited reports whether p is an unresponsive peer that delays founding in Dynamic mode. Such a peer must have a seed
+// address or a discovered address. Addresses listed by live peers count too, as they may have discovered more.
 func (f *Formation) awaited(p *peer) bool {
 	listsIt := func(o *peer) bool { return o.live && slices.Contains(o.silent, p.addr) }
 	return f.silent(p) && (f.listed(p) || f.findPeer(listsIt) != nil)
@@ -91,10 +91,8 @@ func (f *Formation) configuredAddrs() []string {
 	return addrs
 }
 
-// makeRoom reports whether another address can be added. If the limit is
-// reached, it first removes the address that has been silent for the longest
-// and has never responded, because discovery may keep finding new addresses
-// while old ones go stale.
+// makeRoom reports whether another address can be added, evicting a stale one if the list is full. Of the addresses
+// that have never responded, it evicts the one that has been failing longest.
 func (f *Formation) makeRoom() bool {
 	if len(f.peers) < len(f.cfg.Seeds)+maxLearned {
 		return true

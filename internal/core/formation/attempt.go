@@ -110,9 +110,9 @@ func (f *Formation) resetWaits(q requestKind) {
 	}
 }
 
-// attemptOutdated reports whether the founders have changed since the current attempt to found a cluster began. In
-// Static mode, or once the Accept round has begun, that means that a node with another data directory or role has
-// responded at a founder's address. Otherwise it means that selecting the founders again gives a different list.
+// attemptOutdated reports whether the founders have changed since the current founding attempt began. Normally it
+// selects the founders again and compares the lists. In Static mode, or once the Accept round has begun, it only checks
+// whether the node at a founder's address now has a different data directory or role.
 func (f *Formation) attemptOutdated() bool {
 	if f.cfg.Mode != Static && f.attempt.genesis == nil {
 		now, _ := f.founders()

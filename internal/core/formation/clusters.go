@@ -27,8 +27,8 @@ func (f *Formation) clusters() []cluster.ClusterID {
 }
 
 // provenGenesis returns the encoded [wire.Genesis] of an existing cluster that lists this node as a founder, or nil.
-// Usually that is the proposal that this node accepted last. If that proposal can no longer be committed, it may be an
-// earlier proposal, as reported by a member of the cluster.
+// The result is usually this node's last accepted proposal. If that can no longer be committed, the result may be an
+// earlier proposal that a member reports.
 func (f *Formation) provenGenesis() []byte {
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() {
 		return nil
@@ -60,9 +60,8 @@ func (f *Formation) acceptedIsDead() bool {
 	}) != nil
 }
 
-// rolledBack reports whether a cluster has this node as a voter although its
-// disk knows nothing of that cluster. If it joined, it could vote twice in one
-// term (Raft thesis, section 3.8: votes must survive restarts).
+// rolledBack reports whether this node's disk appears to have been rolled back: a cluster lists the node as a voter,
+// but the disk has no record of that cluster. If the node joined, it could vote twice in one term (Raft thesis, 3.8).
 func (f *Formation) rolledBack() bool {
 	// A stored successful join response means that the cluster lists this node as a voter; see handleJoinReply. A node
 	// becomes a voter only after storing entries. This disk has none, so it must have lost them.

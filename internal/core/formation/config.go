@@ -14,7 +14,7 @@ const (
 	// Static founds a cluster together with the nodes at the seed addresses, or
 	// joins the cluster of one of them.
 	Static Mode = iota + 1
-	// Single founds a cluster of one node, unless an existing cluster dials this node as one of its members.
+	// Single founds a one-node cluster, unless an existing cluster lists this node as a member and dials it.
 	Single
 	// JoinOnly never takes part in founding a cluster. The node asks the members at its seed addresses to add it.
 	JoinOnly
@@ -79,10 +79,11 @@ type Config struct {
 	Aliases []string
 	// Nonce is 16 random bytes, which the caller generates anew each time the node starts.
 	Nonce []byte
-	// Term is the value that this node proposes for [wire.Genesis.Term].
+	// Term is the initial Raft term that this node proposes for a cluster restored from a backup; see
+	// [wire.Genesis.Term].
 	Term uint64
-	// TickMillis is the length of a tick in milliseconds; 0 means 100. It is used only to
-	// print durations in diagnostic messages.
+	// TickMillis is the length of a tick in milliseconds; 0 means 100. It is used to convert between ticks and
+	// durations.
 	TickMillis int
 }
 

@@ -25,11 +25,10 @@ type Durable struct {
 	// Backup identifies the backup that this node was restored from or, for a member, that
 	// its cluster was founded from. It is "" if there is none. See restored.go.
 	Backup string `json:"backup,omitempty"`
-	// Met lists the nodes restored from a backup that this node has been in contact with before it became a member.
-	// The slice is never modified.
+	// Met lists the backup-restored nodes that this node saw before it became a member. The slice is never modified.
 	Met []wire.Identity `json:"met_restored,omitempty"`
-	// Evidence lists the observations, made before this node became a member, that show that its cluster already
-	// exists. They keep it from founding another; see evidence.go. The slice is never modified.
+	// Evidence lists the signs of an existing cluster that this node saw before becoming a member. They keep the node
+	// from founding a second cluster; see evidence.go. The slice is never modified.
 	Evidence []Evidence `json:"cluster_evidence,omitempty"`
 }
 

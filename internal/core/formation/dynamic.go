@@ -7,10 +7,9 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// dynamicFounders selects the nodes that found the cluster in Dynamic mode, or returns the
-// problems that prevent founding. A node that has accepted a founding proposal keeps to
-// that proposal's founders (see acceptedFounders). If only another node has accepted a
-// proposal, that is reported as a problem, so that this node waits.
+// dynamicFounders selects the cluster's founders in Dynamic mode, or returns the problems that prevent founding. If
+// this node has accepted a founding proposal, it sticks to those founders (see acceptedFounders). Otherwise, if a peer
+// has accepted one, dynamicFounders returns a problem to make this node wait.
 func (f *Formation) dynamicFounders() ([]founder, []problem) {
 	eligible := f.eligible()
 	// The accepted genesis record may have founded a cluster, so this node must not pick other founders.
@@ -42,9 +41,9 @@ func (f *Formation) dynamicFounders() ([]founder, []problem) {
 	return f.checkDistinct(picked, nil)
 }
 
-// conflictingPeers returns the problems that prevent any new founding: peers that
-// expect another number of founders, peers that know of an existing cluster from a
-// pin file or from other evidence, and peers that have never responded.
+// conflictingPeers returns a problem for each peer that blocks the founding of a new cluster. A peer blocks it if it
+// has not responded yet, expects a different number of founders, or has a pin file or other evidence of an existing
+// cluster.
 func (f *Formation) conflictingPeers() []problem {
 	var problems []problem
 	for p := range f.allPeers() {
@@ -154,9 +153,9 @@ func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []problem) {
 	return f.checkDistinct(founders, problems)
 }
 
-// checkDistinct appends a problem for each founder that shares its identity, name or
-// address with another founder. If there are any problems, old or new, it returns only
-// those. If there are none, it returns the founders sorted by data directory ID.
+// checkDistinct checks that no two founders share an identity, name or address, and appends any conflicts to problems.
+// If that list is then empty, it returns the founders sorted by data directory ID. Otherwise it returns only the
+// problems.
 func (f *Formation) checkDistinct(founders []founder, problems []problem) ([]founder, []problem) {
 	for i, x := range founders {
 		if kind, with := findConflict(x, founders[:i]); kind != noProblem {

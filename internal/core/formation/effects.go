@@ -16,8 +16,7 @@ type Effects struct {
 	// order.
 	Replies []Reply
 	Events  []event.Event
-	// Done means that the node is now a member. After that the Formation returns
-	// only replies. Save is set too.
+	// Done means that the node is now a member. Save is always set with it. Later Effects contain only replies.
 	Done bool
 	// Joined is the leader's response if the node was added as a learner, and nil
 	// if it is a founder.

@@ -8,22 +8,19 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// A node can learn that a cluster exists without getting a response from it. Either a member
-// dials the node, because the cluster lists the node's name at this address, or a member
-// refuses the node. The node then founds no cluster, but may still join one.
+// This file tracks indirect evidence that a cluster already exists: a member refuses this node, or dials it because the
+// cluster lists the node's name at this address. With such evidence, the node may join a cluster but not found one.
 //
-// The evidence remains if its source stops responding. Evidence about an address is dropped
-// only when a node that is in no cluster of this name responds there. Evidence that proves a
-// cluster is saved in Durable.Evidence, because a supervisor may restart the node. A failed
-// TLS handshake doesn't show whether the other side is a member, so that evidence is kept in
-// memory only.
+// Evidence is kept even if its source stops responding. It is dropped only when a node responds at the source's address
+// and is not in a cluster of this name. Conclusive evidence is saved in Durable.Evidence, so that it survives a
+// restart. A failed TLS handshake doesn't prove that the peer is a member, so it is remembered only in memory.
 
 // Evidence records an observation that the node at an address is, or may be, a member of an existing cluster.
 type Evidence struct {
 	Addr string `json:"addr"`
 	Name string `json:"name,omitempty"` // of the member; "" if unknown
-	// Code and Reason say why the member refused this node. Both are empty if the evidence is instead that the member
-	// dialled this node because its cluster lists this node's name and address.
+	// Code and Reason say why the member refused this node. Both are empty for the other kind of evidence: a member
+	// dialled this node, expecting to find one of its peers.
 	Code   wire.RefusalCode `json:"code,omitempty"`
 	Reason string           `json:"reason,omitempty"`
 }
@@ -66,7 +63,7 @@ func (f *Formation) TokenRevoked(host string, r *wire.Refusal) {
 	f.proceed()
 }
 
-// recordRefusal updates the evidence that a cluster exists after the node at addr has refused a connection.
+// recordRefusal records what a refused connection to addr reveals about whether the cluster already exists.
 func (f *Formation) recordRefusal(addr string, r *wire.Refusal) {
 	e := Evidence{Addr: addr, Name: r.From.Name, Code: r.Code, Reason: r.Reason}
 	switch {
@@ -91,9 +88,9 @@ func (f *Formation) recordRefusal(addr string, r *wire.Refusal) {
 // addEvidence records e as evidence that a cluster exists, replacing earlier evidence from the same address. If save is
 // set, e is written to disk.
 func (f *Formation) addEvidence(e Evidence, save bool) {
-	// The evidence serves only to keep this node from founding a second cluster, so skip it if that can't happen
-	// anyway. A JoinOnly node never founds, and a Static node needs a promise from every seed, which a member never
-	// gives.
+	// Evidence of an existing cluster is needed only if this node might found a second one. A JoinOnly node never
+	// founds a cluster. A Static node needs a promise from every seed, and a seed that is already a member won't give
+	// one.
 	if f.cfg.Mode == JoinOnly || f.cfg.Mode == Static && slices.Contains(f.cfg.Seeds, e.Addr) {
 		return
 	}

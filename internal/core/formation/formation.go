@@ -174,7 +174,7 @@ func (f *Formation) HandleFailure(addr string, refusal *wire.Refusal, err string
 	f.handleFailure(addr, refusal, err, false)
 }
 
-// HandleClosedPort is like [Formation.HandleFailure], for a Call that has found that no process listens at addr.
+// HandleClosedPort is like [Formation.HandleFailure], for a Call that failed because nothing is listening at addr.
 func (f *Formation) HandleClosedPort(addr, err string) { f.handleFailure(addr, nil, err, true) }
 
 func (f *Formation) handleFailure(addr string, refusal *wire.Refusal, err string, closed bool) {
@@ -216,10 +216,8 @@ func (f *Formation) HandleRequest(id uint64, h wire.Hello, r wire.Request) {
 	f.proceed()
 }
 
-// PeerConnected adds the address in h to the addresses to probe. It is called when
-// this node refuses a peer's requests because this node is in no cluster yet. The
-// peer's cluster may in fact have added this node, if the response to a join request
-// was lost.
+// PeerConnected adds the peer's address to the probe list. It is called when a peer sends requests before this node has
+// joined a cluster. That can mean that a join request succeeded, but its response was lost.
 func (f *Formation) PeerConnected(h wire.Hello) {
 	if f.done || h.Cluster != f.cfg.Cluster || f.cfg.Mode == Single {
 		return

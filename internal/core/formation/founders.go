@@ -84,7 +84,7 @@ func (f *Formation) staticFounders() ([]founder, []problem) {
 			self = true
 			list = append(list, founder{addr: p.addr, id: f.cfg.Self})
 		case kind != noProblem:
-			// A seed is never left out, however long it is silent. It may be a member of a cluster behind a
+			// Wait indefinitely for an unresponsive seed. It may belong to an existing cluster behind a network
 			// partition.
 			problems = append(problems, problem{kind: kind, peer: p})
 		default:
@@ -144,7 +144,8 @@ func (f *Formation) joinsOnly() bool {
 	return f.cfg.Mode == JoinOnly || f.cfg.Mode == Static && f.cfg.Existing && f.d.Stage != wire.Accepted && !f.mostSeedsAreNew()
 }
 
-// mostSeedsAreNew reports whether a majority of the seeds is known to have been started to found this cluster.
+// mostSeedsAreNew reports whether a majority of the seeds are known to be configured to found this cluster, rather than
+// to join an existing one.
 func (f *Formation) mostSeedsAreNew() bool {
 	n := 0
 	for p := range f.allPeers() {
@@ -155,8 +156,7 @@ func (f *Formation) mostSeedsAreNew() bool {
 	return n > len(f.cfg.Seeds)/2
 }
 
-// staticSeeds returns the seeds for Static, and nil for Dynamic, where they
-// don't determine the founders.
+// staticSeeds returns the configured seeds. In Dynamic mode they don't determine the founders, so it returns nil.
 func (f *Formation) staticSeeds() []string {
 	if f.cfg.Mode == Dynamic {
 		return nil

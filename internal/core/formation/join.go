@@ -32,9 +32,7 @@ func (f *Formation) awaitsFirstResponse() bool {
 	return f.findPeer(func(p *peer) bool { return p.configured() && p.unanswered() }) != nil
 }
 
-// nextMember returns the address of the next live member to ask, in the order
-// of addresses and starting again after the last. It returns "" if no member
-// responds.
+// nextMember returns the address of the next live member to ask, round-robin, or "" if no member responds.
 func (f *Formation) nextMember(id cluster.ClusterID) string {
 	lowest := ""
 	for p := range f.allPeers() {

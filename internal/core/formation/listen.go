@@ -10,11 +10,12 @@ import (
 )
 
 // A new node may be a member that has lost its disk, so before founding a cluster it waits for other members to dial
-// it. A node in Single mode has no other way to find them. If it advertises a host name, they can't dial it until the
-// name resolves to it. So it probes its own address, and keeps waiting until a probe succeeds.
+// it. In Single mode, this is the only way to find them. If the node advertises a host name, they can't connect until
+// that name resolves. So the node probes its own address, and extends the wait until a probe succeeds.
 
 const (
-	// maxNameWait limits the wait for a node's own host name to resolve. For many single nodes, it never does.
+	// maxNameWait limits how long a node waits for its own host name to resolve. In many single-node setups, it never
+	// resolves.
 	maxNameWait = 15 * time.Second
 	// lateNameWait is how much longer a node waits to be dialled if its host name did not resolve at first. The other
 	// members may have cached the failed lookup: Go caches the hosts file for five seconds.
@@ -56,7 +57,8 @@ func (f *Formation) AboutToFound() bool {
 	return !f.done && f.cfg.Mode == Single && f.listens() && !f.hasEvidence() && !f.pinned()
 }
 
-// explainListening explains that this node waits for an existing cluster to dial it before it founds one alone.
+// explainListening explains why this node hasn't founded a cluster on its own yet: it is giving an existing cluster
+// time to dial it.
 func (f *Formation) explainListening() event.Reason {
 	if p := f.findPeer(f.isOwnName); p != nil && p.err != "" {
 		return diagnose.WaitingForOwnName(p.addr, p.err, f.duration(f.listenUntil-f.ticks))

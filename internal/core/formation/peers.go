@@ -66,7 +66,7 @@ func (p *peer) setAttemptNack(code, why string) {
 	}
 }
 
-// unanswered reports whether no request to the peer has had any result so far.
+// unanswered reports whether this node is still waiting for its first response or error from the peer.
 func (p *peer) unanswered() bool { return !p.hasHello && !p.self && p.refusal == nil && p.err == "" }
 
 // allPeers iterates over all peers in the order of their addresses.
@@ -181,9 +181,8 @@ func (f *Formation) needed(p *peer) bool {
 	return p.configured() || f.cfg.Mode == Dynamic || f.cfg.Mode == fromBackup || f.evidenceAt(p.addr) != nil
 }
 
-// retrySilentPeers clears the probe delay of unresponsive addresses when a request arrives,
-// because the sender may have just started at one of them. The argument identifies the
-// sender. If the sender already responds to probes, nothing changes.
+// retrySilentPeers probes unresponsive addresses again without delay after a request from the given node, which may
+// have just started at one of them. It does nothing if that node already responds to probes.
 func (f *Formation) retrySilentPeers(who cluster.Incarnation) {
 	if f.findPeer(func(p *peer) bool { return p.live && p.hello.Self.Incarnation == who }) != nil {
 		return

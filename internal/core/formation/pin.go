@@ -32,13 +32,12 @@ func (f *Formation) Pinned() cluster.ClusterID {
 }
 
 func (f *Formation) pinned() bool {
-	// A founder writes its pin file before it saves that it is a member. After a crash in between it still has the
-	// accepted genesis record, and must finish the founding instead of waiting for its own cluster.
+	// A founder writes its pin file before it records its membership. If it crashes in between, it restarts with an
+	// accepted genesis record, and must finish founding the pinned cluster instead of waiting to join it.
 	return !f.done && !f.cfg.Pin.IsZero() && f.accepted == nil && !f.genesisUnreadable()
 }
 
-// explainOwnPin explains that this node has lost its disk, and that no member of its
-// former cluster, which the pin file names, responds.
+// explainOwnPin explains that this node has lost its disk, and can't reach its former cluster, named in the pin file.
 func (f *Formation) explainOwnPin() []event.Reason {
 	file := cmp.Or(f.cfg.PinPath, "the pin")
 	reasons := []event.Reason{diagnose.Pinned(f.cfg.Pin, file)}

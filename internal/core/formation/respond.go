@@ -8,9 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// RespondAsMember returns the response of a node that is or was a member to
-// Probe, Prepare, Accept and Commit. The response to any other request is a
-// Nack. m is the membership that this node has applied, and may be zero.
+// RespondAsMember answers a Probe, Prepare, Accept or Commit request on behalf of a current or former member. Any other
+// request gets a Nack. m is the membership that this node has applied, and may be zero.
 func RespondAsMember(d Durable, m cluster.Membership, r wire.Request) wire.Response {
 	code, why := codeNotBlank, fmt.Sprintf("this node is a member of cluster %s", d.ClusterID)
 	if d.Stage == wire.Removed {

@@ -49,14 +49,14 @@ func (f *Formation) accountedFor(x wire.Identity) bool {
 	return f.isLive(x) || x.PeerAddr == f.cfg.Self.PeerAddr || p != nil && (p.live || p.self)
 }
 
-// awaitedRestored returns a peer that was restored from a backup and will found the cluster, so that this empty node
-// has to wait and join. It returns nil if there is none.
+// awaitedRestored returns a peer that was restored from a backup and is expected to found the cluster, or nil. If there
+// is one, this empty node must wait and then join that cluster.
 func (f *Formation) awaitedRestored() *wire.Identity {
 	if f.cfg.Mode == fromBackup || f.cfg.Mode == Single {
 		return nil
 	}
 	for i, x := range f.d.Met {
-		// Keep waiting for an unresponsive restored node, which may have founded its cluster, until another node
+		// An unresponsive restored node may have founded its cluster. Keep waiting for it until a different node
 		// responds at its address.
 		if f.isLive(x) || !f.accountedFor(x) {
 			return &f.d.Met[i]
@@ -65,8 +65,8 @@ func (f *Formation) awaitedRestored() *wire.Identity {
 	return nil
 }
 
-// restoredFounders returns the nodes that found a cluster from this node's backup, or the problems that prevent that.
-// They are all restored nodes that this node or its peers know.
+// restoredFounders returns the founders of a cluster restored from this node's backup: every restored node known to
+// this node or its peers. If founding is not possible yet, it returns the problems instead.
 func (f *Formation) restoredFounders() ([]founder, []problem) {
 	var problems []problem
 	known := slices.Clone(f.d.Met)
@@ -124,9 +124,9 @@ func (f *Formation) restoredProblemWith(p *peer) problemKind {
 	return noProblem
 }
 
-// checkRestoredFounders checks the founders in a Prepare request to a restored node. They
-// must be the founders that this node would choose, because its seeds may differ from the
-// coordinator's. It returns a refusal code and an explanation, or empty strings.
+// checkRestoredFounders checks that a Prepare request proposes the same founders that this restored node would choose.
+// The coordinator may have other seeds, and so choose differently. The result is a refusal code and an explanation, or
+// empty strings.
 func (f *Formation) checkRestoredFounders(proposed []wire.Identity) (code, why string) {
 	founders, problems := f.restoredFounders()
 	switch {
@@ -139,8 +139,8 @@ func (f *Formation) checkRestoredFounders(proposed []wire.Identity) (code, why s
 	return "", ""
 }
 
-// backupOf returns the ID of the backup from which a cluster was founded, or "". It relies on any one member that
-// reports the ID, because members that run an earlier release report none.
+// backupOf returns the ID of the backup from which a cluster was founded, or "". One member's report is enough, because
+// members on earlier releases don't report the ID.
 func (f *Formation) backupOf(id cluster.ClusterID) string {
 	if p := f.findPeer(func(p *peer) bool { return p.hello.ClusterID == id && p.hello.Backup != "" }); p != nil {
 		return p.hello.Backup

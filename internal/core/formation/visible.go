@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// dynamicProblemWith returns what keeps peer p from founding a cluster with this node in Dynamic mode, or noProblem.
+// dynamicProblemWith returns the reason why p can't found a cluster with this node in Dynamic mode, or noProblem.
 func (f *Formation) dynamicProblemWith(p *peer) problemKind {
 	switch {
 	case p.hasEvidence:

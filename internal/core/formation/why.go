@@ -72,7 +72,7 @@ func (f *Formation) anyPeerResponds() bool {
 	return false
 }
 
-// about returns r with peer p set as the node that the reason refers to. If p is nil, it returns r unchanged.
+// about returns a copy of r that names peer p as its subject. If p is nil, it returns r unchanged.
 func (p *peer) about(r event.Reason) event.Reason {
 	if p != nil {
 		r.Addr = p.addr
@@ -83,7 +83,7 @@ func (p *peer) about(r event.Reason) event.Reason {
 	return r
 }
 
-// about returns r with founder x set as the node that the reason refers to.
+// about returns a copy of r that names founder x as its subject.
 func (x founder) about(r event.Reason) event.Reason { return diagnose.About(x.id.NodeID, x.addr, r) }
 
 // explain returns the text that `muster why` shows for a problem that prevents founding.
@@ -180,8 +180,7 @@ func (f *Formation) explainPeer(x problem) event.Reason {
 	panic(fmt.Sprintf("formation: no reason for a problem of kind %d", x.kind))
 }
 
-// explainCoFounder explains that a node with which this node has agreed to found a
-// cluster is unavailable.
+// explainCoFounder explains that one of this node's agreed co-founders is unavailable.
 func (f *Formation) explainCoFounder(x problem) event.Reason {
 	missing := fmt.Sprintf("%s (incarnation %s) at %s", x.missing.Name, x.missing.Incarnation, x.missing.PeerAddr)
 	if f.isLive(x.missing) || x.peer != nil && x.peer.refusal != nil {
@@ -350,8 +349,8 @@ func (f *Formation) explainBlocked() event.Reason {
 	return diagnose.AcceptedGenesisBlocksSeveral(f.acceptedNames(), silent, strings.Join(silent, ","))
 }
 
-// silentFounders returns the sorted names of unresponsive founders. It considers every
-// founding proposal that was reported during the last, blocked attempt.
+// silentFounders returns the sorted names of the unresponsive founders in all proposals seen by the last blocked
+// attempt.
 func (f *Formation) silentFounders() []string {
 	var names []string
 	for _, i := range f.blocked.reported {
@@ -368,8 +367,7 @@ func (f *Formation) isLive(i wire.Identity) bool {
 	return sameIncarnation(i, f.cfg.Self) || f.livePeer(i) != nil
 }
 
-// abandonAdvice returns how an operator can abandon a founding proposal whose founders with
-// the given names are lost.
+// abandonAdvice tells the operator how to abandon a founding proposal, given the names of its lost founders.
 func (f *Formation) abandonAdvice(gone []string) diagnose.Advice {
 	accepted, advice := f.acceptedNames(), diagnose.Abandon
 	if len(accepted) > 1 {
@@ -387,9 +385,8 @@ func (f *Formation) coFounders() string {
 	return names(slices.DeleteFunc(slices.Clone(f.accepted.Founders), func(i wire.Identity) bool { return sameIncarnation(i, f.cfg.Self) }))
 }
 
-// listVisible lists this node and its eligible peers, as text for messages. The last
-// argument is the total number of nodes that any of them can reach. If that total is
-// larger than the list, the text also counts the unlisted nodes.
+// listVisible formats this node and its eligible peers as a list for messages. The last argument is the total number of
+// nodes that they can reach. Any nodes beyond those listed are shown as a count.
 func (f *Formation) listVisible(eligible []*peer, visible int) string {
 	words := []string{"this node"}
 	for _, p := range eligible {
@@ -423,7 +420,7 @@ func (f *Formation) listNotVisible(eligible []*peer) string {
 
 func names(ids []wire.Identity) string { return diagnose.Names(nodeNames(ids)) }
 
-// duration returns the length of a number of ticks, in whole seconds.
+// duration converts ticks to a duration in whole seconds.
 func (f *Formation) duration(ticks int) time.Duration {
 	return (time.Duration(ticks*f.cfg.TickMillis) * time.Millisecond).Truncate(time.Second)
 }

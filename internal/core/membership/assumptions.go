@@ -18,9 +18,8 @@ const assumptionForms = "remove NAME, fail NAME, recover NAME, add [ZONE], add-w
 
 var verbs = []string{"remove", "fail", "recover", "add", "add-witness", "set"}
 
-// parseAssumptions parses a list of assumptions. Text after a comma that begins with
-// no known verb belongs to the value of the setting before it, because a list of zones
-// contains commas.
+// parseAssumptions parses a comma-separated list of assumptions. Zone lists contain commas too, so an item that doesn't
+// start with a known verb continues the previous setting's value.
 func parseAssumptions(text string) ([]assumption, error) {
 	var all []assumption
 	if strings.TrimSpace(text) == "" {

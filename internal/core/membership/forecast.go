@@ -154,8 +154,7 @@ func (x *simulation) bestCandidate(c Change) (best MemberState) {
 	return best
 }
 
-// advance advances the time to the next moment at which the policy may want a
-// change. It returns false if there is none.
+// advance moves the simulated time to the policy's next deadline. It returns false if there is none.
 func (x *simulation) advance() bool {
 	next := 0
 	until := func(have, want int) {

@@ -17,8 +17,8 @@ import (
 // the old member is treated like any silent member. It keeps its vote until dead-after, and
 // can return until remove-after.
 
-// AtAddressOf reports whether m runs at the address of the member old, or at the address to
-// which an operator has said that old will move.
+// AtAddressOf reports whether m runs at the old member's address, or at the new address that an operator has announced
+// for that member.
 func AtAddressOf(m, old cluster.Member) bool {
 	return strings.EqualFold(m.PeerAddr, old.PeerAddr) || old.MovesTo != "" && strings.EqualFold(m.PeerAddr, old.MovesTo)
 }
@@ -27,14 +27,14 @@ func AtAddressOf(m, old cluster.Member) bool {
 // is gone.
 func wiped(old, m MemberState) bool { return replaces(m, old) && AtAddressOf(m.Member, old.Member) }
 
-// mayReplace reports whether m, which has joined under the name of the member old, may take old's place now. That
-// requires old's disk to be gone, or old to be dead.
+// mayReplace reports whether m may now replace the old member of the same name. The old member must be dead or have
+// lost its disk.
 func (v *view) mayReplace(m, old MemberState) bool {
 	return !old.Active && wiped(old, m) || replaces(m, old) && v.isDead(old)
 }
 
-// awaitsDeadAfter reports whether m has joined under the name of an older member, and can't replace it until the older
-// member has been unresponsive for Policy.DeadTicks.
+// awaitsDeadAfter reports whether m is waiting to replace an older member with the same name. The older member must
+// first be unresponsive for Policy.DeadTicks.
 func (v *view) awaitsDeadAfter(m MemberState) bool {
 	old, ok := find(v.Members, m.Member.Replaces)
 	return ok && !v.mayReplace(m, old)
@@ -60,8 +60,8 @@ func blockedByPair(ms []MemberState, m MemberState, besides cluster.NodeID) bool
 }
 
 // blockedByPair reports whether learner m can't be promoted because its node is listed twice, with an old and a new
-// disk. Unlike the function of the same name, it ignores the old member if that is a dead learner, because a dead
-// learner may stay listed until the remove-after timeout.
+// disk. Unlike the package-level function, it ignores an old entry that is a dead learner, which may stay listed until
+// the remove-after timeout.
 func (v *view) blockedByPair(m MemberState, besides cluster.NodeID) bool {
 	if old, ok := find(v.learners, m.Member.Replaces); ok && v.isDead(old) {
 		m.Member.Replaces = 0
@@ -79,9 +79,9 @@ func (v *view) substitutes(out MemberState) []MemberState {
 	return atMostOneWithoutData(all)
 }
 
-// candidates returns the learners that may be promoted in place of the voter with the ID out. A node that has rejoined
-// with a new disk is excluded while its old member is still a voter, unless the parameter lost is that old member's ID.
-// Both IDs may be 0.
+// candidates returns the learners that may be promoted to replace the voter whose ID is out. A node that rejoined with
+// a new disk is not eligible while its old ID is still a voter, unless that ID is passed as lost. Either argument may
+// be 0.
 func (v *view) candidates(out, lost cluster.NodeID) []MemberState {
 	return where(v.learners, func(m MemberState) bool {
 		// A node that rejoined with a new disk must catch up like any learner, and may only replace its own old voter.
@@ -96,15 +96,14 @@ func (v *view) replacementReady(m MemberState) bool {
 	return !m.Active && slices.ContainsFunc(v.substitutes(m), func(s MemberState) bool { return wiped(m, s) })
 }
 
-// replacementOf returns the new member that m's node became when it rejoined after losing
-// its disk. It returns false if there is no such member, or if that member is not active.
+// replacementOf returns m's successor: the same node, rejoined as a new member after losing its disk. It returns false
+// if m has no active successor.
 func (v *view) replacementOf(m MemberState) (MemberState, bool) {
 	return first(v.Members, func(o MemberState) bool { return o.Active && wiped(m, o) })
 }
 
-// activePartner returns the member that blocks the promotion of learner m because it
-// is listed as the same node with another disk (see blockedByPair). It returns false
-// unless both members are active.
+// activePartner returns the member that blocks learner m's promotion because both are the same node with different
+// disks (see blockedByPair). It returns false unless both members are active.
 func (v *view) activePartner(m MemberState) (MemberState, bool) {
 	return first(v.Members, func(o MemberState) bool {
 		return m.Active && o.Active && (replaces(m, o) || o.Member.Role == cluster.Voter && replaces(o, m))

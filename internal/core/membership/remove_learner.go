@@ -8,8 +8,8 @@ import (
 // removeUnseen removes learners that have never responded, once Policy.LearnerExpiryTicks have passed.
 func (v *view) removeUnseen() (Change, Why) {
 	gone := where(v.learners, func(m MemberState) bool {
-		// Only the leader that added a learner sets Unseen. So a new leader doesn't remove a learner here that may have
-		// responded to an earlier leader.
+		// Only the leader that added a learner marks it Unseen. A later leader never removes it by this rule, because
+		// the learner may have responded to an earlier leader.
 		return m.Unseen && !m.Active && v.policy.LearnerExpiryTicks > 0 && m.SilentTicks >= v.policy.LearnerExpiryTicks
 	})
 	return Change{Remove: ids(gone)}, aboutEach(gone, func(m MemberState) event.Reason {

@@ -65,15 +65,16 @@ func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, 
 	return best, found
 }
 
-// demoteDead demotes dead voters that no learner can replace, but keeps as many voters as the operator has asked for
-// (see Size). For example, demoting two dead voters out of five lowers the quorum from three to two.
+// demoteDead lowers the quorum by demoting dead voters that no learner can replace. For example, demoting two of five
+// voters lowers it from three to two. It never goes below the number of voters that the operator asked for (see Size).
 func (v *view) demoteDead() (Change, Why) {
 	dead := v.dead()
-	// Keep v.size voters. Otherwise the quorum would shrink with each failure, until one disk acknowledged writes.
+	// Keep at least v.size voters. Otherwise each failure would shrink the quorum, until writes were stored on one
+	// disk.
 	n := min(len(dead), len(v.voters)-v.size)
-	// If an even number of voters would remain, demote one dead voter fewer. That costs nothing, since five voters need
-	// the same quorum as four, and the voter counts at once if it comes back. It keeps its vote until it has been
-	// silent for long enough to be removed.
+	// If an even number of voters would remain, let one dead voter keep its vote until it is due for removal. This
+	// costs nothing, since five voters need the same quorum as four, and if the voter comes back, it counts toward the
+	// quorum immediately.
 	if left := len(v.voters) - n; left%2 == 0 && (left < minSize || len(where(dead, v.silentTooLong)) < len(dead)) {
 		n--
 	}
@@ -86,7 +87,7 @@ func (v *view) demoteDead() (Change, Why) {
 	})
 }
 
-// whySwap explains why a learner replaces a voter, with one reason for each of them.
+// whySwap explains why a learner is replacing a voter. It returns one reason per member.
 func (v *view) whySwap(s swap) Why {
 	in, out := v.label(s.in), v.label(s.out)
 	if wiped(s.out, s.in) {

@@ -53,13 +53,13 @@ func (v *view) copiesAfter(c Change) int {
 	}))
 }
 
-// keepsCopies reports whether change c leaves at least Policy.MinCopies voters that store data, or no fewer than now.
+// keepsCopies reports whether c leaves enough voters that store data: Policy.MinCopies, or the current number if lower.
 func (v *view) keepsCopies(c Change) bool {
 	return v.copiesAfter(c) >= min(v.policy.MinCopies, v.copiesAfter(Change{}))
 }
 
-// CheckPolicy validates a change of the policy from before to p. It returns an error if the given members could not
-// satisfy the new policy's VoterZones or MinCopies.
+// CheckPolicy validates a policy change. It returns an error if the members can't satisfy the VoterZones or MinCopies
+// of the new policy, p.
 func CheckPolicy(members []cluster.Member, before, p cluster.Policy) error {
 	if err := checkZones(members, before, p); err != nil {
 		return err

@@ -72,8 +72,7 @@ func (v *view) replaceByStandby(out MemberState) (Change, bool) {
 		c := swap{out, in}.change()
 		return v.copiesAfter(c) > 0 && v.keepsCopies(c)
 	})
-	// Require the remaining voters to form a quorum without the promoted learner. If that learner failed, the demoted
-	// member would no longer have a vote to make up for it.
+	// The remaining voters must form a quorum on their own, in case the promoted learner fails after the swap.
 	if len(ready) == 0 || !keepsQuorum(kept, 1) {
 		return Change{}, false
 	}
@@ -92,8 +91,8 @@ func AwaitsStandby(s State, p Policy, id cluster.NodeID) bool {
 	if c, _ := PlanStandDown(s, p, id); !c.Empty() {
 		return true
 	}
-	// A stopping leader needs a voter to transfer leadership to, but the other voters may be stopping too. So the
-	// leader keeps running while it can replace one of them with a learner.
+	// A stopping leader needs a successor, but the other voters may be stopping too. So it keeps running as long as it
+	// can still replace one of them with a learner.
 	for _, m := range s.Members {
 		if id != s.Leader || !m.Stopping {
 			continue

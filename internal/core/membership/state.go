@@ -38,8 +38,7 @@ type MemberState struct {
 	// hangs, Active is false although the member responds, and SilentTicks is the
 	// duration of the write.
 	Stalled bool
-	// ApplyStalled is set if the member's state machine hangs or did recently. The
-	// member then doesn't become the leader.
+	// ApplyStalled is set if the member's state machine is stalled or was recently. Such a member is not made leader.
 	ApplyStalled bool
 	// ApplyBehind is set if the member's state machine is an election timeout or more
 	// behind its log. The planner then doesn't make the member the leader.
@@ -52,7 +51,7 @@ type MemberState struct {
 	Stuck bool
 }
 
-// view is a State with the policy and with values derived from both.
+// view combines a State and a Policy, and caches values derived from them.
 type view struct {
 	State
 	policy      Policy
@@ -102,10 +101,9 @@ func (v *view) countLiving(ms []MemberState) int {
 	}))
 }
 
-// countMembers returns how many of the members vote or may vote. A node that is
-// listed with both its old and its new disk counts once. A member that an operator
-// keeps as a learner doesn't count, nor does one whose role never votes, or a second
-// member without data.
+// countMembers returns the number of current and potential voters. It skips members that an operator or their role
+// keeps from voting. A node listed with both its old and its new disk counts once, and at most one member without data
+// is counted.
 func countMembers(ms []MemberState) int {
 	return len(atMostOneWithoutData(where(ms, func(m MemberState) bool {
 		eligible := m.Member.Wanted != cluster.Learner && m.Member.NodeRole.MayVote()
@@ -144,10 +142,9 @@ func (v *view) votesAtOnce(m MemberState) bool {
 	return v.policy.AllVote && m.Member.Wanted == cluster.Voter
 }
 
-// keepsQuorum reports whether the given voters plus newVoters promoted learners would have
-// a quorum even if all the promoted learners failed. A single voter could never pass that
-// test, so with one voter only one promoted learner is assumed to fail. With no voter, no
-// failure is assumed.
+// keepsQuorum reports whether the cluster would keep its quorum if newVoters learners were promoted and then all
+// failed. kept lists the existing voters that remain. A single remaining voter could never pass this test, so in that
+// case only one new voter is assumed to fail. If kept is empty, none is.
 func keepsQuorum(kept []MemberState, newVoters int) bool {
 	have := countActive(kept)
 	switch {

@@ -24,9 +24,9 @@ func (v *view) promoteMissing() (Change, Why) {
 	})
 }
 
-// promoteLast promotes one learner even if the number of voters becomes even, provided that Policy.MinCopies requires
-// it or [Policy.AllVote] is set. It even goes from one voter to two, although the quorum then depends on the new voter,
-// because with either setting the operator expects each write to be on both disks.
+// promoteLast promotes one more learner if Policy.MinCopies or [Policy.AllVote] calls for it, even if that makes the
+// voter count even. This includes going from one voter to two. The quorum then needs both, but with these settings the
+// operator expects every write on both disks.
 func (v *view) promoteLast() (Change, Why) {
 	standbys := where(v.standbys, hasData)
 	wanted := v.policy.AllVote && !v.moving() || v.copiesAfter(Change{}) < v.policy.MinCopies
@@ -48,11 +48,11 @@ func (v *view) maxVoters() int {
 	return max(Target(v.policy.TargetVoters, v.policy), v.policy.MinVoters)
 }
 
-// hasSurplus reports whether there are more voters than the operator has asked for.
+// hasSurplus reports whether there are more voters than the operator wants.
 //
-// Up to Policy.TargetVoters, an even number of voters is too many only if the cluster was founded with that number, and
-// no operator has changed the voters since. For example, four voters that remain after the removal of a fifth are kept,
-// because three would store each write on fewer disks. Two voters that store data are always kept.
+// An even number of voters within Policy.TargetVoters is normally kept. For example, if one of five is removed, the
+// other four remain voters, because three would keep fewer copies of each write. The exception is a cluster founded
+// with an even number, as long as no operator has changed its voters. Two voters that store data are always kept.
 func (v *view) hasSurplus() bool {
 	if v.hasUselessVoter() {
 		return true

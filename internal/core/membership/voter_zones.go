@@ -31,9 +31,9 @@ func (p Policy) counts(m MemberState) bool { return m.Member.Role == cluster.Vot
 // moving reports whether a voter is outside Policy.VoterZones, so that its vote has to move into those zones.
 func (v *view) moving() bool { return len(v.outside) > 0 }
 
-// healsOldRegion reports whether learner m may replace the voter with the ID out although m is outside
-// Policy.VoterZones. That voter must be unresponsive and outside those zones too, and m must share a zone with an
-// outside voter. This lets the old region survive failures until the votes can move to the new one.
+// healsOldRegion reports whether learner m may replace the given voter even though m is outside Policy.VoterZones. This
+// exception lets the old region survive failures until voting moves to the new one. The voter must be an unresponsive
+// member of the old region, and m must share a zone with one of that region's voters.
 func (v *view) healsOldRegion(m MemberState, out cluster.NodeID) bool {
 	old, ok := find(v.outside, out)
 	return ok && !old.Active && slices.ContainsFunc(v.outside, func(o MemberState) bool { return o.Member.Zone == m.Member.Zone })
@@ -117,8 +117,8 @@ func (v *view) moveStep(d destination) Change {
 		return Change{Lead: v.bestLeader(leaders).Member.ID}
 	case done && keepsQuorum(without(v.voters, v.outside), 0):
 		return v.finishMove(d)
-	// With fewer than three voters, it isn't safe to swap a voter for a learner, so promote learners in the new zones
-	// without demoting anybody. If that yields three voters, do so even before the new zones can take all votes.
+	// Swapping a voter for a learner isn't safe with fewer than three voters, so only promote learners in the new
+	// zones. If that brings the count to three, don't wait until the new zones are ready to take all votes.
 	case len(v.voters) < minSize && missing > 0 && (d.ready() || len(v.voters)+len(extra) >= minSize):
 		return Change{Promote: ids(v.pickForMove(d, extra, min(missing, v.promotionStep())))}
 	case done || !d.ready():
@@ -149,8 +149,8 @@ func (v *view) finishMove(d destination) Change {
 	return c
 }
 
-// pickForMove picks at most n learners to promote in Policy.VoterZones. It prefers members that store data, and starts
-// in the most preferred of Policy.LeaderZones, so that one leadership transfer is enough.
+// pickForMove picks up to n learners to promote when moving voters into Policy.VoterZones. It prefers members that
+// store data. It starts with the best zone in Policy.LeaderZones, so that leadership has to move only once.
 func (v *view) pickForMove(d destination, learners []MemberState, n int) (chosen []MemberState) {
 	if data := where(learners, hasData); len(data) > 0 {
 		learners = data
@@ -190,10 +190,10 @@ func (v *view) whyOutside(m MemberState) event.Reason {
 	return diagnose.OutsideVoterZones(v.label(m), zoneText(m), v.voterZones())
 }
 
-// keptAsStandby reports whether learner m is exempt from automatic removal, however long it is unresponsive. A learner
-// outside Policy.VoterZones is kept, because removing it would hide that its copy of the data is gone. A learner inside
-// those zones is kept while votes are moving there, and while the cluster has too few voters. A member whose name
-// another node has taken is not kept.
+// keptAsStandby reports whether learner m stays a member no matter how long it is unresponsive. Learners outside
+// Policy.VoterZones stay, because removing one would hide the loss of its copy of the data. Learners inside those zones
+// stay while voters are being moved there or the cluster is short of voters. Neither rule applies once another node has
+// taken m's name.
 func (v *view) keptAsStandby(m MemberState) bool {
 	_, replaced := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
 	missed := len(v.policy.VoterZones) > 0 && len(v.voters) < v.size
@@ -202,8 +202,8 @@ func (v *view) keptAsStandby(m MemberState) bool {
 
 func (v *view) voterZones() string { return strings.Join(v.policy.VoterZones, ",") }
 
-// checkZones returns an error if p adds a zone without any member to VoterZones. The name may be mistyped, and votes
-// would move there unexpectedly whenever members joined in that zone.
+// checkZones returns an error if p adds a voter zone that has no members. The name may be a typo, and members that
+// joined that zone later would unexpectedly become voters.
 func checkZones(members []cluster.Member, before, p cluster.Policy) error {
 	var zones []string
 	for _, m := range members {

@@ -125,8 +125,7 @@ func (v *view) whyUnhealthy(m MemberState) event.Reason {
 	return diagnose.VoterSilent(v.label(m), v.absence(m), v.substitute(m), restartAdvice(m), v.removalAdvice(m))
 }
 
-// keptForMinimum returns how many voters above the target are kept only because of the minimum
-// number of voters.
+// keptForMinimum returns how many surplus voters are kept only to satisfy the minimum voter count.
 func (v *view) keptForMinimum() int {
 	if v.minVoters <= v.target || !v.hasSurplus() {
 		return 0
@@ -178,10 +177,10 @@ func aboutEach(ms []MemberState, explain func(MemberState) event.Reason) (why Wh
 	return why
 }
 
-// refuse returns an empty change, and r as the reason why a request about m is refused.
+// refuse returns the results for a refused request: an empty change, and the reason r, attributed to member m.
 func refuse(m MemberState, r event.Reason) (Change, *event.Reason) { return Change{}, new(about(m, r)) }
 
-// absence returns the phrase that says in what way m is inactive, and for how long.
+// absence describes why and for how long m has been inactive, as in "has not responded for 5s".
 func (v *view) absence(m MemberState) string {
 	switch {
 	case m.Stalled:
@@ -226,7 +225,7 @@ func (v *view) nameOrID(m MemberState) string {
 	return name(m)
 }
 
-// neededFor returns why the learner m, which has been silent for long, is not removed.
+// neededFor explains why the cluster keeps the learner m, although m has long been unresponsive.
 func (v *view) neededFor(m MemberState) string {
 	switch n := len(v.voters); {
 	case v.keptAsStandby(m) && v.policy.inZones(m):
@@ -252,8 +251,8 @@ func (v *view) substitute(m MemberState) string {
 	return "a learner takes its place after " + v.span(v.policy.DeadTicks)
 }
 
-// votersToStart returns advice about unresponsive voters. It covers only the first nonempty
-// group of these three: voters that are down, voters with a stalled disk, voters with a wiped disk.
+// votersToStart returns advice on getting unresponsive voters back. It names the voters that are down, or failing that
+// those with a stalled disk, or failing that those with a wiped disk.
 func (v *view) votersToStart() diagnose.Advice {
 	var down, stalled, wiped []string
 	for _, m := range v.voters {
@@ -283,7 +282,7 @@ func zoneText(m MemberState) string {
 	return "zone " + m.Member.Zone
 }
 
-// span returns the length of a number of ticks as text.
+// span formats a tick count as a duration.
 func (v *view) span(ticks int) string { return span(ticks, v.policy.Tick) }
 
 func span(ticks int, tick cluster.Duration) string {

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// At most one member without data (a witness) votes, and never without a voter that has the data. It votes only
-// if it makes the number of voters odd, or spreads them better over the zones.
+// A witness is a member without data. At most one witness votes, and only alongside a voter that has data. It gets a
+// vote only if that makes the voter count odd or spreads the voters more evenly across zones.
 
 func hasNoData(m MemberState) bool { return !hasData(m) }
 
@@ -25,8 +25,7 @@ func (v *view) mayVote(m MemberState, out cluster.NodeID) bool {
 	return m.Member.NodeRole.MayVote() && (hasData(m) || !slices.ContainsFunc(v.voters, otherWithoutData))
 }
 
-// atMostOneWithoutData returns the members of ms that have data, and the first that has none. So no change promotes
-// two members without data.
+// atMostOneWithoutData returns ms with all but the first witness removed, so that no change promotes two witnesses.
 func atMostOneWithoutData(ms []MemberState) []MemberState {
 	one, _ := first(ms, hasNoData)
 	return where(ms, func(m MemberState) bool { return hasData(m) || m.Member.ID == one.Member.ID })
@@ -55,7 +54,7 @@ func (v *view) whyTwoVoters() Why {
 	return Why{diagnose.TwoVoters(sortedNames(v.voters))}
 }
 
-// isCurrentCopy reports whether the voter m works and has all acknowledged writes.
+// isCurrentCopy reports whether voter m is active and stores all acknowledged writes.
 func isCurrentCopy(m MemberState) bool { return hasData(m) && m.Active && !m.Lacking }
 
 // whyDegraded returns a warning if the voters with up-to-date data are fewer than a quorum or than Policy.MinCopies.

@@ -30,9 +30,8 @@ func (v *view) spreadZones() (Change, Why) {
 	}
 }
 
-// promotionsDone reports whether there is no promotion to wait for: either the cluster
-// has its target number of voters, or every active learner is already fit for
-// promotion.
+// promotionsDone reports whether there is no need to wait for more learners to become promotable: either the cluster
+// has its target number of voters, or all active candidates are ready.
 func (v *view) promotionsDone() bool {
 	return len(v.voters) >= v.target || !slices.ContainsFunc(v.learners, func(m MemberState) bool {
 		return m.Active && v.mayVote(m, m.Member.Replaces) && v.promotionBlocker(m) != ""
@@ -77,8 +76,8 @@ func (v *view) improvesZones(m MemberState) bool {
 	})
 }
 
-// zoneWithHalf returns a zone that has at least half of the votes, and their
-// number. Without that zone there would be no quorum.
+// zoneWithHalf returns a zone that holds at least half of the votes, and its vote count, or "". Losing such a zone
+// loses the quorum.
 func (v *view) zoneWithHalf() (string, int) {
 	zones := countZoneVotes(v.voters)
 	for _, m := range v.voters {
@@ -89,9 +88,8 @@ func (v *view) zoneWithHalf() (string, int) {
 	return "", 0
 }
 
-// zoneVotes is the number of voters in each zone. The votes are spread best if the
-// sum of the squares of these numbers is smallest. Each swap with a gain makes that
-// sum smaller, so the swaps come to an end.
+// zoneVotes counts the voters in each zone. The lower the sum of the squared counts, the more evenly the voters are
+// spread. Each rebalancing swap lowers that sum, so rebalancing terminates.
 type zoneVotes map[string]int
 
 func countZoneVotes(voters []MemberState) zoneVotes {
@@ -163,7 +161,7 @@ func (z zoneVotes) pickDemoted(voters []MemberState, leader cluster.NodeID, n in
 	return chosen
 }
 
-// compareActive orders silent members before stopping ones, and those before the rest.
+// compareActive sorts unresponsive members first, then stopping members, then the rest.
 func compareActive(a, b MemberState) int {
 	rank := func(m MemberState) int {
 		switch {
@@ -177,8 +175,8 @@ func compareActive(a, b MemberState) int {
 	return rank(a) - rank(b)
 }
 
-// compareForDemotion puts a voter without data first. It orders other voters by how far their logs lag,
-// and then by ID, the highest first.
+// compareForDemotion orders voters by which to demote first: voters without data, then the one furthest behind, then
+// the highest ID.
 func compareForDemotion(a, b MemberState) int {
 	return cmp.Or(voteCost(b)-voteCost(a), cmp.Compare(a.Match, b.Match), cmp.Compare(b.Member.ID, a.Member.ID))
 }

@@ -11,19 +11,19 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// The log is blocked while it has a command that is on fewer disks than the setting min-copies requires, as after a
-// member's failure. The command can't be dropped, because an earlier leader may have committed it, and no later entry
-// can be committed. If the member doesn't return, there are two remedies, and neither needs a commit: an entry that
-// lowers min-copies counts as soon as it is in the leader's log, and a joining node gets the log before it is added.
+// When a member fails, a command may be left with fewer copies than min-copies requires. That blocks the log: no later
+// entry can commit, and the command can't be dropped, because an earlier leader may have committed it. If the member
+// doesn't return, there are two ways out that need no commit. Lowering min-copies takes effect as soon as the leader
+// appends the entry. And a joining node can receive the log before it is added.
 
-// blocked reports whether this member leads and can't commit a command in its log, because fewer members work than the
-// setting min-copies requires.
+// blocked reports whether this member is a leader that can't commit a command because fewer than min-copies members are
+// healthy.
 func (c *copies) blocked() bool {
 	return c.termStart > 0 && c.degraded.refusesWrites() && c.outline.firstCommand(c.limit, c.last) > 0
 }
 
-// serveBlocked reports whether commits are blocked because a command is on too few disks. If so, it responds to all
-// queued membership changes, and proposes only those that lower the setting min-copies.
+// serveBlocked handles the queued membership changes while commits are blocked by a command with too few copies. It
+// replies to all of them, but proposes only those that lower min-copies. It reports whether commits are blocked.
 func (q *changes) serveBlocked() bool {
 	if q.degraded.refusesWrites() {
 		q.copies.raiseLimit()
@@ -52,9 +52,8 @@ func (q *changes) serveBlocked() bool {
 	return true
 }
 
-// KnowsMembership reports whether this member leads, and has applied all changes of the members and the policy that
-// earlier leaders have made. Unlike [Replica.LeadsUpToDate], it may be true while a command that is on too few disks
-// blocks all commits.
+// KnowsMembership reports whether this member is the leader, and has applied all membership and policy changes from
+// earlier terms. Unlike [Replica.LeadsUpToDate], it can be true while an under-replicated command blocks all commits.
 func (r *Replica) KnowsMembership() bool {
 	o := &r.outline
 	changes := func(e *raftpb.Entry) bool { return isControl(e) && string(e.GetData()) != wire.HashPoint }
@@ -62,10 +61,10 @@ func (r *Replica) KnowsMembership() bool {
 		r.copies.blocked() && r.applied == r.basic.GetCommit() && !slices.ContainsFunc(o.control[o.count(r.applied):], changes)
 }
 
-// JoinEarly starts replicating to the node that the change c adds, before c is committed. It does so only if commits
-// are blocked because a command is on too few disks, and the node stores data. It then returns the membership with that
-// node, and proposes c later. Another leader may not know of the node, so the node must repeat its request until it has
-// applied its own addition.
+// JoinEarly unblocks a log that can't commit because a command has too few copies. It starts replicating to the node
+// added by c right away, proposes c later, and returns a membership that includes the node. It returns false if the log
+// is not blocked or the node stores no data. A later leader may not know about the node, so the node must keep asking
+// to join until it has applied c.
 func (r *Replica) JoinEarly(c wire.Change) (_ cluster.Membership, ok bool) {
 	return r.changes.joinEarly(c)
 }
@@ -87,7 +86,8 @@ func (q *changes) joinEarly(c wire.Change) (_ cluster.Membership, ok bool) {
 	return all, true
 }
 
-// addEarlyJoiner makes the joining node m a learner in this leader's raft only. It reports false if m is one already.
+// addEarlyJoiner adds the joining node m as a learner that only this leader knows about, without a log entry. It
+// returns false if m was already added.
 func (c *copies) addEarlyJoiner(m cluster.Member) bool {
 	if slices.ContainsFunc(c.early, func(o cluster.Member) bool { return o.ID == m.ID }) {
 		return false

@@ -33,9 +33,9 @@ func (p *peer) endRound(tick uint64, electionTicks int, match, last uint64) bool
 	return false
 }
 
-// fillVacancy promotes a learner as soon as it has caught up, if the cluster needs another voter. That includes a
-// cluster with [cluster.Policy.AllVote] and a single voter. Waiting for the next tick would be too late: the learner
-// already serves clients, so an operator may stop another member at any moment.
+// fillVacancy promotes a learner as soon as it catches up, if the cluster needs another voter. (With
+// [cluster.Policy.AllVote], a single-voter cluster always does.) It doesn't wait for the next tick: an operator who
+// sees the learner serving clients may stop another member at any moment.
 func (r *Replica) fillVacancy(id cluster.NodeID) {
 	p := r.peers.known[id]
 	if r.termStart == 0 || p == nil || p.caughtUp {
@@ -133,8 +133,8 @@ func (ps *peers) catchUpOf(id cluster.NodeID) *catchUp {
 	return c
 }
 
-// addDetails returns a copy of the membership planner's reasons for waiting, with details about the members that
-// are catching up or often stop responding.
+// addDetails returns a copy of why, the reasons that membership changes are waiting. It adds each lagging member's
+// progress, and how often each unstable member has stopped responding.
 func (ps *peers) addDetails(why membership.Why) []event.Reason {
 	out := slices.Clone(why)
 	var progress map[cluster.NodeID]tracker.Progress // read only if needed

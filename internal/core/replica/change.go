@@ -159,9 +159,9 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader,
 					Reason: "the leader has lost its connections to a quorum of the voters"}
 			}
-			// Put the number of voters into the entry, which sets [cluster.Membership.Size] if that is still 0. Members
-			// must not count the voters when they apply an addition: one that replays the log of an earlier release
-			// would get a different Size than one that starts from a snapshot.
+			// Record the voter count in the entry, to initialize [cluster.Membership.Size]. Counting at apply time
+			// would be nondeterministic: a member replaying an earlier release's log would get a different Size than a
+			// member starting from a snapshot.
 			s.Size = len(q.membership.Voters())
 			c.Steps = q.namesakes.addSteps(s)
 		case wire.OpRemove:
@@ -279,9 +279,8 @@ func steps(p membership.Change) []wire.Step {
 	return out
 }
 
-// changeEntry returns the log entry for a change: a configuration change, or a normal
-// entry if no role changes. Raft uses a joint configuration for several steps, and
-// leaves it automatically (Raft thesis, section 4.3).
+// changeEntry encodes c as a Raft configuration change, or as a normal entry if c changes no member's role. For a
+// multi-step change, raft enters a joint configuration and leaves it automatically (Raft thesis, section 4.3).
 func changeEntry(c wire.Change) *raftpb.Entry {
 	ops := map[wire.ChangeOp]raftpb.ConfChangeType{
 		wire.OpAdd:     raftpb.ConfChangeAddLearnerNode,

@@ -13,15 +13,15 @@ import "go.etcd.io/raft/v3/raftpb"
 // that doesn't advance its commit index.
 type lastAck struct{ term, index uint64 }
 
-// received forgets the last acknowledgement if m has entries or a snapshot, so that the response to m is sent. It must
-// be called for each message from a peer that is passed to raft.
+// received must be called for each peer message that is passed to raft. If m has entries or a snapshot, it clears the
+// last acknowledgement, so that the response to m isn't dropped as a duplicate.
 func (a *lastAck) received(m *raftpb.Message) {
 	if len(m.GetEntries()) > 0 || m.GetType() == raftpb.MsgSnap {
 		*a = lastAck{}
 	}
 }
 
-// repeats records a response of this member, and reports whether it only repeats the latest acknowledgement.
+// repeats reports whether resp duplicates this member's last acknowledgement. It remembers resp for the next call.
 func (a *lastAck) repeats(resp *raftpb.Message) bool {
 	if !isAck(resp) {
 		return false

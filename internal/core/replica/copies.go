@@ -41,8 +41,8 @@ func (c *copies) reset() {
 	c.limit = 0
 }
 
-// count records the acknowledgement m, and returns it with its index lowered so that raft commits no command that is on
-// too few disks. It returns other messages unchanged.
+// count records the acknowledgement m, and returns the message to pass to raft. It caps the acknowledged index, so that
+// raft can't commit a command before enough disks store it. Other message types are returned unchanged.
 func (c *copies) count(m *raftpb.Message) *raftpb.Message {
 	if !isAck(m) || c.termStart == 0 || m.GetTerm() != c.basic.GetTerm() {
 		return m
@@ -56,8 +56,7 @@ func (c *copies) count(m *raftpb.Message) *raftpb.Message {
 	return partialAck(m, c.limit)
 }
 
-// releaseAcks passes the acknowledgements that were held back to raft, as far as enough members have now stored the
-// entries.
+// releaseAcks passes withheld acknowledgements on to raft once enough members have stored the entries.
 func (c *copies) releaseAcks() {
 	if len(c.held) == 0 {
 		return
@@ -72,7 +71,7 @@ func (c *copies) releaseAcks() {
 	}
 }
 
-// raiseLimit advances the highest index that raft may commit, up to the first command that is on too few disks.
+// raiseLimit advances the highest index that raft may commit, stopping before the first command with too few copies.
 func (c *copies) raiseLimit() {
 	o := &c.outline
 	// Let raft commit the entries that this member or a witness already knows to be committed. They met the setting
@@ -86,8 +85,8 @@ func (c *copies) raiseLimit() {
 	if c.applied < o.after {
 		return // an entry that is not in the outline may set min-copies; see outlineUnapplied
 	}
-	// Check each command against the value of min-copies at its index, or against a lower value that a later entry
-	// sets. Otherwise the entry that lowers the value could never be committed.
+	// Each command needs the min-copies in effect at its index, unless a later entry lowers the setting. Without that
+	// exception, the entry that lowers it could never commit.
 	limit, end, need := c.last, c.last, math.MaxInt
 	for _, s := range slices.Backward(c.minCopies.inLog()) {
 		need = min(need, s.copies)
@@ -102,7 +101,8 @@ func (c *copies) raiseLimit() {
 // minCopies reads the policy setting min-copies from the membership and from the entries that are not applied yet.
 type minCopies struct{ *shared }
 
-// minCopiesAt says how many members must store each command after a log index. The number is at least 1.
+// minCopiesAt is the min-copies value that takes effect after a log index: how many members, at least 1, must store
+// each command.
 type minCopiesAt struct {
 	index  uint64
 	copies int
@@ -146,8 +146,8 @@ func (mc *minCopies) latest() int {
 	return values[len(values)-1].copies
 }
 
-// needed returns how many voters with data must work for this leader to accept writes. An entry that raises the setting
-// min-copies counts even before it is applied, because a new leader may be unable to commit that entry.
+// needed returns how many healthy voters with data this leader needs to accept writes. An increase of min-copies takes
+// effect as soon as it is in the log, because a new leader may be unable to commit it.
 func (mc *minCopies) needed() int { return max(mc.current(), mc.latest()) }
 
 // copied returns the highest index that at least n members with data have stored. Normally only voters count. While

@@ -49,8 +49,8 @@ const (
 	lateLimits = 2
 )
 
-// update decides which voters have failed or lag, and whether commits need the witness in their place. It runs at each
-// tick, when a term begins, when the voters or the policy change, and at each acknowledgement of a lagging voter.
+// update decides which voters are down or lagging, and whether commits need the witness in their place. It runs on
+// every tick, when a term begins, when the voters or the policy change, and when a lagging voter acknowledges entries.
 func (d *degraded) update() {
 	if d.termStart == 0 {
 		return
@@ -88,8 +88,8 @@ func probed(pr tracker.Progress) uint64 {
 	return 0
 }
 
-// judgeCopies returns a description if writes are on fewer disks than usual, and nil otherwise. It also sets
-// d.needsWitness. voters is the number of voters with data, and lacking lists those that may lack committed entries.
+// judgeCopies returns the cluster's degraded status, or nil if writes are stored on the usual number of disks. It also
+// sets d.needsWitness. The arguments are the number of voters with data, and those that may lack committed entries.
 func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.Degraded {
 	least := d.minCopies.needed()
 	copies, needed, possible := d.countCopies(d.skipped)
@@ -102,8 +102,8 @@ func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.De
 	case voters == 1 && d.lostCopies():
 		return &cluster.Degraded{Copies: 1}
 	}
-	// Even if new writes reach enough voters with data, earlier ones may have been committed with a witness's help.
-	// Report the cluster as degraded while the voters that have stored those writes are fewer than a quorum.
+	// Earlier writes may have been committed with a witness's acknowledgement, and so have too few copies even if new
+	// writes have enough. The cluster stays degraded until a quorum of voters has stored those writes.
 	copies, needed, _ = d.countCopies(lacking)
 	if needed && d.witnesses.anyVotes() && (d.status != nil || len(d.skipped) == 0) {
 		return &cluster.Degraded{Copies: copies, Lacking: lacking}
@@ -129,7 +129,7 @@ func (d *degraded) lostCopies() bool {
 	return larger && !copied && d.effectivePolicy().TargetVoters != 1
 }
 
-// holdsUpCommits reports whether a voter has failed, or is too slow for commits to wait for it.
+// holdsUpCommits reports whether a voter is down, or so slow that commits should not wait for it.
 func (ps *peers) holdsUpCommits(id cluster.NodeID, pr tracker.Progress) bool {
 	p, timeout := ps.known[id], uint64(ps.cfg.ElectionTicks)
 	switch l := ps.links[id]; {
@@ -146,9 +146,9 @@ func (ps *peers) holdsUpCommits(id cluster.NodeID, pr tracker.Progress) bool {
 		ps.logHangs(id) > 0 || ps.stuckTicks(id, pr.Match) > 0
 }
 
-// countCopies checks whether the voters with data form a quorum without those listed in absent. If they don't, needed
-// is true, meaning that a witness is needed, and copies is their number. possible reports whether they form a quorum
-// together with the responding witnesses. Both halves of a joint configuration are checked.
+// countCopies counts the voters with data that are not absent. If they fall short of a quorum, it returns their count,
+// and sets needed to show that a witness must help. The last result reports whether a quorum is possible with the
+// responsive witnesses. Both halves of a joint configuration are checked.
 func (d *degraded) countCopies(absent []cluster.NodeID) (copies int, needed, possible bool) {
 	copies, possible = math.MaxInt, true
 	for _, voters := range [][]uint64{d.conf.GetVoters(), d.conf.GetVotersOutgoing()} {
@@ -161,8 +161,8 @@ func (d *degraded) countCopies(absent []cluster.NodeID) (copies int, needed, pos
 			}
 		}
 		if quorum := len(voters)/2 + 1; len(voters) > 0 && data < quorum {
-			// The voters with data are no quorum, so check whether the witness would complete one. If not, sending it
-			// entries would commit nothing, and would only put its log ahead of those of the absent voters.
+			// The voters with data fall short of a quorum, so check whether the witness would complete one. If not,
+			// replicating to the witness would commit nothing, and would only put it ahead of the absent voters.
 			copies, needed, possible = min(copies, data), true, possible && data+witness >= quorum
 		}
 	}
@@ -188,8 +188,8 @@ func (d *degraded) updateReleased(commitLimit uint64) uint64 {
 	return d.released
 }
 
-// set records whether writes are on fewer disks than usual; now is nil if they aren't. A leader emits an event if that
-// has changed.
+// set updates the degraded status. A nil argument means that writes reach the usual number of disks. If the status
+// changes, a leader emits an event.
 func (d *degraded) set(now *cluster.Degraded) {
 	was := d.status
 	if was == nil {
@@ -197,8 +197,8 @@ func (d *degraded) set(now *cluster.Degraded) {
 	}
 	d.status = now
 	if d.refusesWrites() {
-		// Too few members work to store writes, so tell the callers of the commands in flight that the outcome is
-		// unknown. The commands may still be committed once enough members have stored them, but that may take long.
+		// Too few members are available to store writes, so fail the commands in flight with an unknown outcome. They
+		// may still commit once enough members have stored them, but that could take a long time.
 		d.inFlight.abandon(math.MaxUint64)
 	}
 	if d.termStart > 0 && ((was == nil) != (now == nil) || now != nil && (was.Copies != now.Copies || was.Refused != now.Refused)) {
@@ -213,8 +213,8 @@ func (d *degraded) set(now *cluster.Degraded) {
 // refusesWrites reports whether the policy forbids writes, because they would be on too few disks.
 func (d *degraded) refusesWrites() bool { return d.status != nil && d.status.Refused }
 
-// note records whether, according to the leader's message m, writes are on fewer disks than usual. It must be called
-// before raft gets m, whose commit index may complete a command of this member.
+// note records the degraded status carried by the leader's message m. It must run before raft gets m, because m's
+// commit index may complete one of this member's commands.
 func (d *degraded) note(m *raftpb.Message) {
 	if m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat || m.GetTerm() < d.basic.GetTerm() {
 		return
@@ -226,9 +226,9 @@ func (d *degraded) note(m *raftpb.Message) {
 	d.set(status)
 }
 
-// AvoidsWrites reports whether optional writes should be postponed. It is true while a witness stands in for an absent
-// voter that has missed no command in this term. That voter could still be elected if the leader failed, but not once
-// it has missed a write. See [cluster.Status.AvoidWrites].
+// AvoidsWrites reports whether optional writes should be postponed to keep an absent voter electable. That is the case
+// while a witness stands in for the voter, and the voter has missed no command in this term. Once it misses a write, it
+// can't take over if the leader fails. See [cluster.Status.AvoidWrites].
 func (r *Replica) AvoidsWrites() bool {
 	d := &r.degraded
 	return r.degraded.witnessStandsIn() && (d.status == nil || r.outline.firstCommand(d.whole, r.last) == 0)
@@ -256,8 +256,8 @@ func (d *degraded) witnessStandsIn() bool {
 // Degraded returns the details if this member knows that writes are on fewer disks than usual, and nil otherwise.
 func (r *Replica) Degraded() *cluster.Degraded { return r.degraded.status }
 
-// why returns explanations for the operator if this member leads and writes are on fewer disks than usual. blocked says
-// whether a command with too few copies holds up all commits.
+// why returns the leader's diagnostics while writes have fewer copies than usual, and nil otherwise. The blocked flag
+// means that an under-replicated command is holding up all commits.
 func (d *degraded) why(blocked bool) []event.Reason {
 	s := d.status
 	if s == nil || d.termStart == 0 {

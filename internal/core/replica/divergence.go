@@ -83,8 +83,8 @@ func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 	return s
 }
 
-// LogSummary returns which terms the entries of this member's log have. Members compare these summaries to detect that
-// their committed entries differ.
+// LogSummary returns a summary of the terms in this member's log. Members compare summaries to detect conflicting
+// committed entries.
 func (r *Replica) LogSummary() wire.LogSummary { return r.terms.own.Through(r.last) }
 
 // AppliedTerm returns the term of the last applied entry, or 0 if it is unknown.
@@ -127,9 +127,8 @@ func (t *terms) extend(index, term uint64) {
 	switch {
 	case term == t.own.Last().Term:
 	case term == t.led:
-		// This member has led the term, so record the ID of this process with it. A member whose disk was rolled back
-		// can win the same term again, and write different entries at the same indexes. The process ID tells them
-		// apart.
+		// Record which process led this term. After a disk rollback, the same member could win the term again and write
+		// different entries at the same indexes. The process ID tells the two logs apart.
 		span.Leader = t.cfg.Process
 	default:
 		span.Leader = t.leader.LeaderOf(term)
@@ -137,8 +136,8 @@ func (t *terms) extend(index, term uint64) {
 	t.own.Extend(span)
 }
 
-// attachSummary adds the terms of this leader's log to each MsgSnap, and to each MsgApp until the receiver has accepted
-// one. The receiver checks with them that the leader has all committed entries.
+// attachSummary attaches a summary of the terms in this leader's log to m, so that the follower can check that the
+// leader has all committed entries. It does so for every MsgSnap, and for MsgApp until the follower accepts one.
 func (t *terms) attachSummary(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgSnap || m.GetType() == raftpb.MsgApp && !t.matched[cluster.NodeID(m.GetTo())] {
 		encodeLogSummary(m, t.own)
@@ -163,8 +162,7 @@ func (t *terms) admit(m *raftpb.Message) bool {
 	return true
 }
 
-// admitLeader checks that the leader that has sent m has the entries that this member knows to
-// be committed.
+// admitLeader checks the leader's message m. It returns false if m shows that the leader lacks committed entries.
 func (t *terms) admitLeader(m *raftpb.Message) bool {
 	last := t.own.Last()
 	switch {
@@ -192,8 +190,8 @@ func (t *terms) admitLeader(m *raftpb.Message) bool {
 	return true
 }
 
-// leaderLog returns the terms of the sender's log, as far as m shows them. complete is false if m carries no log
-// summary, so that only the entries which m mentions are known.
+// leaderLog returns what m reveals about the terms in the sender's log. If m carries no log summary, complete is false
+// and s covers only the entries that m mentions.
 func leaderLog(m *raftpb.Message) (s wire.LogSummary, complete bool) {
 	if attached, err := decodeLogSummary(m); err == nil {
 		return attached, true

@@ -79,8 +79,8 @@ type reportedLog struct {
 	tick        uint64 // of the report
 }
 
-// SetDoubt records whether this member's log may lack acknowledged entries. If it may, SetDoubt must be called after
-// New, and again with the zero value once the log has durably recorded that it is complete.
+// SetDoubt tells the replica that its log may be missing acknowledged entries. For such a log, call it after New. Call
+// it again with the zero value once the log has durably recorded that it is complete.
 func (r *Replica) SetDoubt(d Doubt) { r.doubts.own, r.doubts.covered = d, map[uint64]uint64{} }
 
 // InDoubt reports whether this member's log may lack entries that it has acknowledged.
@@ -125,8 +125,8 @@ func (d *doubts) watch() {
 	}
 }
 
-// markVote adds a warning to the outgoing message m if this member's log may lack acknowledged entries. It marks
-// pre-vote requests, and votes for a candidate that may lack these entries too.
+// markVote flags the outgoing message m to warn that this member may have lost acknowledged entries, if that is so.
+// Only two kinds of message are flagged: pre-vote requests, and votes for a candidate that may also lack the entries.
 func (d *doubts) markVote(m *raftpb.Message) {
 	typ, self := m.GetType(), m.GetTo() == uint64(d.cfg.Self.ID)
 	grants := (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject()
@@ -136,9 +136,9 @@ func (d *doubts) markVote(m *raftpb.Message) {
 	if !d.inDoubt() || typ != raftpb.MsgPreVote && (!grants || d.covered[m.GetTo()] == m.GetTerm()) {
 		return
 	}
-	// Add the warning that this member's log may be incomplete, even to its vote for itself. Suppose that voters A and
-	// B have committed an entry without C, and that A has lost it. If A counted its own vote, A and C could elect A,
-	// which would overwrite the entry on B.
+	// Flag even this member's vote for itself as coming from a possibly incomplete log. Suppose that A and B committed
+	// an entry without C, and A then lost it. If A counted its own vote, A and C could elect A, which would overwrite
+	// the entry on B.
 	encodeVoteMark(m, d.own.mark())
 }
 
@@ -197,7 +197,7 @@ func (d *doubts) ownLog() reportedLog {
 	return reportedLog{term: lastTerm, index: d.last, mark: d.own.mark(), tick: d.tick}
 }
 
-// logOf returns the end of a member's log, if the member has reported it lately and since the leader was lost.
+// logOf returns where a member's log ends. It ignores reports that are stale or predate the loss of the leader.
 func (d *doubts) logOf(id cluster.NodeID) (_ reportedLog, ok bool) {
 	if id == d.cfg.Self.ID {
 		return d.ownLog(), true
@@ -231,8 +231,8 @@ func (d *doubts) countGrant(m *raftpb.Message) {
 		d.grants = map[uint64]*raftpb.Message{}
 	}
 	d.grants[m.GetFrom()] = m
-	// Raft can't take a vote back. So pass on the votes of members with incomplete logs only when that is safe in both
-	// halves of a joint configuration.
+	// Hold back the votes of members with incomplete logs until it is safe to count them in both halves of a joint
+	// configuration. Once raft has counted a vote, it can't be withdrawn.
 	if !d.mayCountDoubtful(d.conf.GetVoters()) || !d.mayCountDoubtful(d.conf.GetVotersOutgoing()) {
 		return
 	}
@@ -261,10 +261,9 @@ func (d *doubts) mayCountDoubtful(voters []uint64) bool {
 		overlap = len(voters) - quorum + 1
 	}
 	all := count[sureVote]+count[tornVote]+count[damagedVote] == len(voters)
-	// Each committed entry was stored by at least overlap voters. Rule 1: if more than len(voters)-overlap votes are
-	// free of doubt about the voter's log, one of those voters has the entry. Rule 2: if all voters have voted and
-	// fewer than overlap logs are damaged, the damage can't have destroyed every copy. Otherwise the entry may be lost,
-	// which only an operator may accept.
+	// Every committed entry was stored by at least overlap voters. Rule 1: if more than len(voters)-overlap votes come
+	// from voters with intact logs, one of them has the entry. Rule 2: if everyone has voted and fewer than overlap
+	// logs are damaged, a copy has survived. Otherwise the entry may be lost, and only an operator may take that risk.
 	return len(voters) == 0 || count[sureVote] > len(voters)-overlap || all && count[damagedVote] < overlap
 }
 

@@ -60,7 +60,7 @@ func (e *election) noteReceived(m *raftpb.Message) {
 	}
 }
 
-// noteSent records that this member grants its vote, if the message m from raft does so.
+// noteSent inspects an outgoing message, and records any vote or pre-vote that it grants.
 func (e *election) noteSent(m *raftpb.Message) {
 	if typ := m.GetType(); m.GetReject() || typ != raftpb.MsgVoteResp && typ != raftpb.MsgPreVoteResp {
 		return

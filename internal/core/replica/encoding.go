@@ -34,8 +34,8 @@ import (
 // that raft leaves to its user, and the messages that muster builds in raft's place. Package wire defines the Data of
 // normal entries.
 
-// While writes are on fewer disks than usual, the leader says so in the RejectHint field of appends and heartbeats. The
-// three low bits are the flags below. The bits from hintCopies up hold the number of disks.
+// While writes are stored on fewer disks than usual, the leader reports this in the RejectHint field of appends and
+// heartbeats. The low three bits hold these flags, and the remaining bits hold the number of disks.
 const (
 	hintLacking        = 1 << iota // the receiver may lack acknowledged writes
 	hintRefused                    // the leader refuses writes
@@ -43,8 +43,8 @@ const (
 	hintCopies
 )
 
-// encodeDegraded adds d, which says that writes are on fewer disks than usual, to an append or a heartbeat. It does
-// nothing for other messages, or if d is nil.
+// encodeDegraded piggybacks the cluster's degraded status on a MsgApp or MsgHeartbeat. It does nothing for other
+// messages, or if d is nil.
 func encodeDegraded(m *raftpb.Message, d *cluster.Degraded) {
 	if d == nil || m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat {
 		return
@@ -59,9 +59,9 @@ func encodeDegraded(m *raftpb.Message, d *cluster.Degraded) {
 	m.RejectHint = &hint
 }
 
-// decodeDegraded returns nil unless the append or heartbeat m says that writes are on fewer disks than usual. d.Lacking
-// lists at most the receiver. mayBreakPolicy reports whether the leader may commit entries of earlier terms on too few
-// disks.
+// decodeDegraded extracts the leader's degraded status from an append or heartbeat. d is nil if writes reach the usual
+// number of disks. d.Lacking is either empty or holds just m's recipient. mayBreakPolicy reports whether the leader may
+// commit entries of earlier terms with too few copies.
 func decodeDegraded(m *raftpb.Message) (d *cluster.Degraded, mayBreakPolicy bool) {
 	hint := m.GetRejectHint()
 	if hint == 0 {
@@ -89,8 +89,8 @@ func encodeApplied(m *raftpb.Message, applied uint64) { m.Index = new(applied) }
 // decodeApplied returns the applied index in a heartbeat response, or 0 if the sender reports none.
 func decodeApplied(m *raftpb.Message) uint64 { return m.GetIndex() }
 
-// encodeAcceptsUnlisted marks a heartbeat response to say that its sender accepts a snapshot from before the sender
-// was added to the cluster. Releases that don't know the mark wait for a newer snapshot.
+// encodeAcceptsUnlisted sets a flag in a heartbeat response: this member accepts a snapshot taken before it joined the
+// cluster. A leader whose release doesn't know the flag waits for a newer snapshot.
 func encodeAcceptsUnlisted(m *raftpb.Message) { m.RejectHint = new(uint64(1)) }
 
 func decodeAcceptsUnlisted(m *raftpb.Message) bool { return m.GetRejectHint() == 1 }
@@ -104,8 +104,9 @@ const (
 	damagedVote voteMark = "LogDamaged" // the end of the voter's log is known to be damaged
 )
 
-// encodeVoteMark adds a warning that the sender's log may be incomplete to a pre-vote request, or to a granted vote or
-// pre-vote. A vote for another member is sent as a rejection, so that releases that ignore the warning don't count it.
+// encodeVoteMark marks m to warn that the sender's log may be incomplete. The message is a pre-vote request, or a
+// granted vote or pre-vote. A vote for another member is sent as a rejection, so that releases that ignore the mark
+// don't count it.
 func encodeVoteMark(m *raftpb.Message, mark voteMark) {
 	m.Context = []byte(mark)
 	if m.GetType() == raftpb.MsgVoteResp && m.GetTo() != m.GetFrom() {
@@ -120,8 +121,8 @@ func decodeVoteMark(m *raftpb.Message) voteMark {
 	return sureVote
 }
 
-// unwrapVote restores a granted vote that was sent as a rejection because the voter's log may be incomplete. The result
-// keeps that warning. Other messages are returned unchanged.
+// unwrapVote turns a disguised vote back into a granted one. A voter whose log may be incomplete sends its vote as a
+// specially marked rejection; the result keeps the mark. Other messages are returned unchanged.
 func unwrapVote(m *raftpb.Message) *raftpb.Message {
 	if m.GetType() != raftpb.MsgVoteResp || decodeVoteMark(m) == sureVote {
 		return m
@@ -136,7 +137,8 @@ func decodeWitnessCommit(m *raftpb.Message) (commit uint64, ok bool) {
 	return m.GetCommit(), m.Commit != nil
 }
 
-// encodeLogEnd adds a witness's last entry and its checksum of the voters to its response to a pre-vote request.
+// encodeLogEnd stores the term and index of a witness's last entry, and a checksum of the voter set, in the witness's
+// pre-vote response m.
 func encodeLogEnd(m *raftpb.Message, term, index, voters uint64) {
 	m.LogTerm, m.Index, m.RejectHint = new(term), new(index), new(voters)
 }
@@ -146,7 +148,7 @@ func decodeLogEnd(m *raftpb.Message) reportedLog {
 	return reportedLog{term: m.GetLogTerm(), index: m.GetIndex(), mark: decodeVoteMark(m), voters: m.GetRejectHint()}
 }
 
-// encodeVoters returns the checksum of a set of voters. A sum is enough, because IDs are random.
+// encodeVoters returns a checksum of a set of voter IDs. The IDs are random, so simply adding them is good enough.
 func encodeVoters(ids []uint64) (sum uint64) {
 	for _, id := range ids {
 		sum += id
@@ -154,8 +156,8 @@ func encodeVoters(ids []uint64) (sum uint64) {
 	return sum
 }
 
-// encodeOffer sets the entries that a witness offers to a candidate whose pre-vote it rejects. The first element has
-// only the index and the term of the entry before the offered ones.
+// encodeOffer attaches log entries for the candidate to m, a witness's pre-vote rejection. offer[0] holds only the
+// index and term of the preceding entry.
 func encodeOffer(m *raftpb.Message, offer []*raftpb.Entry) { m.Entries = offer }
 
 // decodeOffer returns the entries that encodeOffer has put into m, or nil if m offers no entry.
@@ -219,7 +221,8 @@ func encodeLagProbe(id cluster.NodeID, firstSeq uint64, now time.Duration) []byt
 	return encodeNumbers(uint64(id), firstSeq, uint64(now))
 }
 
-// decodeLagProbe returns the time in ctx, if encodeLagProbe has made ctx for the same id and firstSeq.
+// decodeLagProbe returns the start time that encodeLagProbe stored in ctx. ok is false unless ctx is a lag probe with
+// the given id and firstSeq.
 func decodeLagProbe(ctx []byte, id cluster.NodeID, firstSeq uint64) (began time.Duration, ok bool) {
 	if len(ctx) != lagProbeLen || binary.BigEndian.Uint64(ctx) != uint64(id) || binary.BigEndian.Uint64(ctx[8:]) != firstSeq {
 		return 0, false
@@ -227,7 +230,7 @@ func decodeLagProbe(ctx []byte, id cluster.NodeID, firstSeq uint64) (began time.
 	return time.Duration(binary.BigEndian.Uint64(ctx[16:])), true
 }
 
-// EncodeMembership returns the Data of a snapshot message.
+// EncodeMembership encodes m for the Data field of a Raft snapshot.
 func EncodeMembership(m cluster.Membership) []byte {
 	b, err := json.Marshal(m)
 	if err != nil {
@@ -267,15 +270,15 @@ func decodeConfChange(e *raftpb.Entry) (cc *raftpb.ConfChangeV2, c wire.Change, 
 	return cc, c, err
 }
 
-// header is the sender, the receiver and the term of a message that muster builds in raft's place.
+// header holds the sender, receiver and term of a Raft message that muster builds itself.
 type header struct{ from, to, term uint64 }
 
 func (h header) message(typ raftpb.MessageType) *raftpb.Message {
 	return &raftpb.Message{Type: typ.Enum(), From: new(h.from), To: new(h.to), Term: new(h.term)}
 }
 
-// stepDownMessage returns a message that makes the raft of member id, which is in the given term, a follower. Raft has
-// no method to step down, but does so for a vote response of a later term. The message is never sent.
+// stepDownMessage returns a local message that forces member id to step down from the given term. Package raft has no
+// method for this, but it becomes a follower when it sees a vote response from a later term.
 func stepDownMessage(id, term uint64) *raftpb.Message {
 	return header{id, id, term + 1}.message(raftpb.MsgVoteResp)
 }
@@ -283,7 +286,7 @@ func stepDownMessage(id, term uint64) *raftpb.Message {
 // timeoutNowMessage returns the message that tells the target of a leadership transfer to start its election.
 func timeoutNowMessage(h header) *raftpb.Message { return h.message(raftpb.MsgTimeoutNow) }
 
-// readIndexResponse returns the response to a MsgReadIndex from a leader with the hard state hs.
+// readIndexResponse builds the leader's response to a MsgReadIndex, using the term and commit index in hs.
 func readIndexResponse(request *raftpb.Message, hs *raftpb.HardState) *raftpb.Message {
 	return &raftpb.Message{
 		Type: raftpb.MsgReadIndexResp.Enum(), From: request.To, To: request.From,
@@ -299,8 +302,8 @@ func partialAck(m *raftpb.Message, index uint64) *raftpb.Message {
 	return &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: m.Term, Index: new(index)}
 }
 
-// delayedAck returns an acknowledgement of the entries up to index. A leader passes it to its own raft, to complete an
-// acknowledgement that partialAck has shortened.
+// delayedAck returns an acknowledgement of the entries up to index. If a leader has held back part of an
+// acknowledgement with partialAck, it later passes this message to raft to deliver the rest.
 func delayedAck(h header, index uint64) *raftpb.Message {
 	m := h.message(raftpb.MsgAppResp)
 	m.Index = new(index)
@@ -327,9 +330,9 @@ func witnessEntry(index uint64, term *uint64) *raftpb.Entry {
 	return &raftpb.Entry{Index: new(index), Term: term}
 }
 
-// removeKeyring removes the cluster's tokens and certificate authorities from an append or a snapshot for a witness.
-// Their version number stays, so the witness accepts and refuses the same changes as the other members. all is the
-// membership in the snapshot.
+// removeKeyring strips the keyring (cluster tokens and CAs) from an append or snapshot that is sent to a witness. It
+// keeps the keyring's version, so that the witness accepts and rejects the same changes as other members. The last
+// argument is the snapshot's membership.
 func removeKeyring(m *raftpb.Message, all cluster.Membership) {
 	if m.Snapshot != nil {
 		all.Keyring = ""

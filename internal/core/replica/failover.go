@@ -34,17 +34,17 @@ const (
 	// stepsPerTimeout is the number of calls of FailoverTick in an election timeout. After that many, a member gives up
 	// the early election.
 	stepsPerTimeout = 50
-	// waitSteps is the number of calls of FailoverTick for which the leader must seem to have crashed before an early
-	// election begins. The expiry of leases in package lessor relies on this minimum time between two leaders.
+	// waitSteps is how long, in FailoverTick calls, the leader must appear crashed before an early election starts.
+	// Lease expiry in package lessor relies on this minimum gap between leaders.
 	waitSteps = 7
 	// yieldSteps is the number of calls of FailoverTick for which a member doesn't campaign after granting a pre-vote.
 	yieldSteps = 4
-	// retrySteps is the number of calls of FailoverTick for which a candidate waits for other votes after a rejection.
+	// retrySteps is how many FailoverTick calls a candidate waits for the remaining votes after a rejection.
 	retrySteps = 2
 )
 
-// FailoverStep returns the time between two calls of [Replica.FailoverTick]. A member must
-// dial a peer at least as often after it has lost the connection.
+// FailoverStep returns the interval between calls to [Replica.FailoverTick]. A member must redial a lost peer at least
+// once per interval.
 func FailoverStep(electionTimeout time.Duration) time.Duration {
 	return electionTimeout / stepsPerTimeout
 }
@@ -67,8 +67,8 @@ func (l link) down() bool { return l.closed() && l.refused }
 // links holds the state of the connections to each peer.
 type links map[cluster.NodeID]link
 
-// quorumHungUp reports whether so many voters have closed their connections to this member that the rest are no quorum.
-// It modifies voters.
+// quorumHungUp reports whether too many voters have closed their connections to this member to leave a quorum. It
+// overwrites the voters slice.
 func (ls links) quorumHungUp(voters []cluster.NodeID) bool {
 	quorum := len(voters)/2 + 1
 	return len(slices.DeleteFunc(voters, func(id cluster.NodeID) bool { return ls[id].closed() })) < quorum
@@ -122,8 +122,8 @@ func (f *failover) linkChanged(id cluster.NodeID, e wire.LinkEvent) {
 	f.watchLeaderLink()
 }
 
-// waitAgain restarts the wait before the early election that replaces a crashed leader. It does nothing if the leader
-// is known to have restarted, because the crash is then certain.
+// waitAgain resets the timer for the early election that follows a suspected leader crash. It does nothing if the
+// leader is known to have restarted, which proves the crash.
 func (f *failover) waitAgain() {
 	if !f.restarted {
 		f.waited = 0
@@ -175,7 +175,8 @@ func (f *failover) hasEvidence() bool {
 	return f.restarted || f.links[f.leader].down()
 }
 
-// FailoverTick advances the clock of the early election after a leader's crash by one [FailoverStep].
+// FailoverTick advances the failover timer by one [FailoverStep]. The timer starts an early election after a leader
+// crashes.
 func (r *Replica) FailoverTick() { r.failover.step() }
 
 func (f *failover) step() {
@@ -220,8 +221,8 @@ func (f *failover) hasTurn() bool {
 	return turn%len(order) == slices.Index(order, f.cfg.Self.ID)
 }
 
-// successors returns the voters with data other than the crashed leader, in the order in which
-// they campaign. Voters in the policy's leader zones come first, to save a later transfer.
+// successors returns the voters that could replace the crashed leader, in the order in which they campaign. Only voters
+// with data qualify. Those in the policy's leader zones come first, to avoid a later leadership transfer.
 func (f *failover) successors() []cluster.NodeID {
 	policy := f.policy()
 	rank := func(id cluster.NodeID) int {

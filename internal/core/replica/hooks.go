@@ -28,12 +28,12 @@ func (r *Replica) Step(m *raftpb.Message) {
 		return
 	}
 
-	// 2. Convert votes and snapshots to the form that raft expects. This must follow step 1, because the conversion
-	// could lose the commit index in a witness's message. It must precede step 3, which would take a granted vote that
-	// is encoded as a rejection for a real rejection, and may set a snapshot aside without converting it.
+	// 2. Convert votes and snapshots to the form that raft expects. Do this after step 1, because the conversion can
+	// lose the commit index in a witness's message. Do it before step 3, which needs converted messages: some granted
+	// votes arrive encoded as rejections, and step 3 may set a snapshot aside for later.
 	m = unwrapVote(withReceiver(m))
 
-	// 3. Drop the messages that raft must not see. If step 4 recorded them, their sender would count as working.
+	// 3. Drop the messages that raft must not see, before step 4 takes them as a sign that their sender is healthy.
 	if !r.admit(m) {
 		return
 	}
@@ -60,7 +60,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 	}
 	r.stepRaft(m)
 
-	// 6. Do the work that depends on raft having counted this pre-vote or acknowledgement, which it did in step 5.
+	// 6. Now that raft has counted this pre-vote or acknowledgement (step 5), do the work that depends on it.
 	if held := r.witnessCheck.releaseRejection(m); held != nil {
 		r.Step(held)
 	}
@@ -76,9 +76,8 @@ func (r *Replica) Step(m *raftpb.Message) {
 func (r *Replica) admit(m *raftpb.Message) bool {
 	switch {
 	case !r.terms.admit(m), r.terms.lacksAcknowledged(m), r.peers.rejectsMatched(m):
-		// Drop a message which suggests that a disk has lost synced entries, because raft assumes that this never
-		// happens. This case must come first: a later case sets snapshots aside, and they then reach raft without
-		// further checks.
+		// The message suggests that a disk has lost synced entries. Drop it, because raft assumes that this never
+		// happens. This case must come before the MsgSnap case, whose held snapshots later reach raft unchecked.
 		if r.out.Diverged != nil {
 			r.Halt()
 		}
@@ -88,8 +87,8 @@ func (r *Replica) admit(m *raftpb.Message) bool {
 	case m.GetType() == raftpb.MsgReadIndex && !r.leads():
 		return false // the commit index in a response might be behind; the peer asks again
 	case m.GetType() == raftpb.MsgSnap && r.workers.applies > 0:
-		// Hold the snapshot until the applier is idle. Raft would use the snapshot's configuration at once, and the
-		// older configuration changes that the applier still has would then be applied on top of it.
+		// Hold back the snapshot until the applier is idle. Raft adopts a snapshot's configuration immediately, so any
+		// older configuration changes still queued would be applied on top of it.
 		r.heldSnapshot = m
 		return false
 	}
@@ -104,9 +103,9 @@ func (r *Replica) Tick() {
 	if r.basic.Lead != raft.None {
 		r.workers.votes.until = 0 // the election is over
 	}
-	// 1. Tick raft first, so that the later steps don't repeat or wait for a leadership transfer that has just timed
-	// out. Without ticks raft never campaigns. So a witness and a halted member get none, and neither does a member
-	// whose election waits for votes to be written.
+	// 1. Tick raft first, so that later steps don't repeat or wait for a leadership transfer that has just timed out.
+	// Skipping the tick keeps raft from campaigning. Do that on a witness, on a halted member, and while an election is
+	// waiting for votes to reach disk.
 	if !r.cfg.Self.NodeRole.StoresData() {
 		if preVote := r.asWitness.watchLeader(); preVote != nil {
 			r.stepRaft(preVote)
@@ -116,8 +115,8 @@ func (r *Replica) Tick() {
 	}
 	r.reads.retry()
 
-	// 2. Find out which peers keep up, then whether the cluster is degraded, then which peer limits the rate of
-	// writes. Each call uses the result of the one before, and would otherwise act on the previous tick's.
+	// 2. Determine which peers keep up, whether the cluster is degraded, and which peer limits the write rate. The
+	// order matters, because each call uses the result of the one before.
 	r.peers.watch()
 	r.degraded.update()
 	r.pace.watch()
@@ -133,7 +132,8 @@ func (r *Replica) Tick() {
 	r.doubts.watch()
 	r.transfers.repeat()
 
-	// 4. Plan membership changes last. Before step 2, the planner could promote a learner that has just fallen behind.
+	// 4. Plan membership changes last. If the planner ran before step 2, it could promote a learner that has just
+	// fallen behind.
 	if r.tick%uint64(r.cfg.HeartbeatTicks*2) == 0 {
 		r.plan()
 		r.updateOwnEntry()

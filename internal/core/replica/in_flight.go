@@ -6,14 +6,12 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// inFlight holds the sequence numbers of this member's commands that were proposed or
-// forwarded to the leader, but are not yet known to be applied or dropped.
+// inFlight holds the sequence numbers of this member's commands that were proposed or forwarded to the leader, but are
+// not yet known to be applied or dropped.
 //
-// Applied entries resolve them. A command can be in the log only in an entry of the
-// term in which it was proposed or forwarded (see HandleForward), and the commands of
-// one member are in the log in the order of their numbers. So a command was dropped
-// if it is not applied before an entry of a later term, or before a command with a
-// higher number.
+// Dropped commands are detected as entries are applied. A command can enter the log only in the term in which it was
+// proposed or forwarded (see HandleForward), and each member's commands are logged in order. So a pending command was
+// dropped if an entry of a later term, or a command with a higher number, is applied first.
 type inFlight struct {
 	*shared
 
@@ -50,9 +48,8 @@ func (f *inFlight) takeBefore(term uint64) []span {
 	return out
 }
 
-// takeApplied removes all sequence numbers up to and including seq, and returns the
-// removed numbers other than seq. It is called for each applied command, and allocates
-// nothing if the result is empty.
+// takeApplied removes the sequence numbers up to and including seq, and returns those below seq. It runs for every
+// applied command, so it doesn't allocate if the result is empty.
 func (f *inFlight) takeApplied(seq uint64) (below []span) {
 	for len(f.spans) > 0 && f.spans[0].first <= seq {
 		s := &f.spans[0]
@@ -84,8 +81,8 @@ func (f *inFlight) takeRange(first, end uint64) []span {
 	return in
 }
 
-// resolve stops tracking this member's commands in the applied entry e. It reports as dropped the earlier commands that
-// can no longer be applied after e.
+// resolve is called when e has been applied. It stops tracking this member's commands in e. Earlier commands that are
+// still in flight can no longer be applied, so it reports them as dropped.
 func (f *inFlight) resolve(e *raftpb.Entry) error {
 	// Terms never decrease along the log. A command of an earlier term that has not been applied by now never will
 	// be, so its caller may safely propose it again.

@@ -65,8 +65,7 @@ func (j *joinQueue) enqueue(m cluster.Member, queued []change) *wire.ChangeReply
 	} else if ahead = len(j.waiting); ahead < maxJoinQueue {
 		j.waiting = append(j.waiting, joinRequest{member: m, first: j.tick, last: j.tick})
 	}
-	// If m is in a zone that may have voters, don't count the queued nodes of other zones as ahead of it. Those distant
-	// nodes may take hours to catch up.
+	// Let a node in a voter zone skip ahead of queued nodes in remote zones, which may take hours to catch up.
 	remote := j.membership.Policy.IsRemote(m)
 	for _, q := range j.waiting[:ahead] {
 		if !remote && j.membership.Policy.IsRemote(q.member) {
@@ -99,8 +98,7 @@ func (j *joinQueue) prune() {
 	})
 }
 
-// countNewcomers returns the number of learners that have not caught up with this
-// leader, and of nodes that are about to be added.
+// countNewcomers counts the learners that are still catching up with this leader, plus the nodes about to be added.
 func (j *joinQueue) countNewcomers(queued []change, withRemote bool) int {
 	n := 0
 	for _, m := range j.membership.Members {
@@ -112,7 +110,7 @@ func (j *joinQueue) countNewcomers(queued []change, withRemote bool) int {
 		if p == nil && !unseen || p != nil && p.caughtUp {
 			continue // without a message so far, a learner of an earlier leader is probably down
 		}
-		// A learner that crashed after joining never catches up. If it kept counting, a few of them would block all
+		// Don't count learners that have gone silent. Crashed learners never catch up, so a few of them would block all
 		// joins.
 		if ticks <= newcomerTimeouts*j.cfg.ElectionTicks {
 			n++

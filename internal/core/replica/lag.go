@@ -13,18 +13,18 @@ import (
 // the leader a round of heartbeats. The leader makes one request at each tick.
 const followerProbeInterval = 400 * time.Millisecond
 
-// Complete states that every write that was acknowledged before the time AsOf is in the log up to Index. A ReadIndex
-// request that began at AsOf proves that, whoever leads and however late the response arrives.
+// Complete records that the log up to Index contains every write acknowledged before AsOf. It comes from a ReadIndex
+// request started at AsOf, so it holds even if the leader changed or the response was delayed.
 type Complete struct {
 	AsOf  time.Duration // on the clock of [Replica.MeasureLag]
 	Index uint64        // 0: nothing is known, and AsOf is when the measurement began
 }
 
-// Completeness says, for each member, up to which time it has stored all acknowledged writes. A follower lists only
-// itself.
+// Completeness maps each member to the time up to which it has stored all acknowledged writes. On a follower, it has
+// only that follower's entry.
 type Completeness map[cluster.NodeID]Complete
 
-// lag measures with ReadIndex requests how far, in time, each member's log is behind the acknowledged writes.
+// lag measures each member's replication lag as a duration, using ReadIndex requests.
 type lag struct {
 	*shared
 	peers *peers
@@ -46,7 +46,7 @@ func (l *lag) measure(now time.Duration) {
 	}
 	l.now = now
 	l.updateCompleteness()
-	// This request bypasses the batching of reads. Otherwise reads on a distant member would queue behind it.
+	// Send the lag probe outside the read batches, so that reads on a distant member don't queue behind it.
 	if l.canReadIndex() && (l.termStart > 0 || now >= l.nextProbe) {
 		l.nextProbe = now + followerProbeInterval
 		l.raft.ReadIndex(encodeLagProbe(l.cfg.Self.ID, l.cfg.FirstSeq, now))

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// updateLeader records the new term, role and leader in rd, and reacts to their changes.
+// updateLeader copies the term, role and leader from rd, and handles any change.
 func (r *Replica) updateLeader(rd raft.Ready) {
 	if n := len(rd.Entries); n > 0 {
 		r.last = rd.Entries[n-1].GetIndex()

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// namesakes decides on a leader whether a joining node may replace the member that has the same name.
+// namesakes is the part of a leader that decides whether a joining node may replace a member of the same name.
 type namesakes struct {
 	*shared
 	peers *peers
@@ -18,7 +18,7 @@ type namesakes struct {
 	refused []namesake
 }
 
-// namesake is a node that asks to join with the name of a member at another address.
+// namesake is a joining node whose name is already taken by a member at another address.
 type namesake struct {
 	node   cluster.Member
 	holder cluster.NodeID // the member that has the name
@@ -26,23 +26,22 @@ type namesake struct {
 }
 
 const (
-	// maxNamesakes limits how many nodes a leader reports as refused because a member has their name.
+	// maxNamesakes is the maximum number of nodes that the leader reports as refused for a duplicate name.
 	maxNamesakes = 16
-	// namesakeTicks is how long a leader reports a node that it has refused because a member has its name, counted
-	// from the node's last request. Such a node asks again every 50 ticks.
+	// namesakeTicks is how long the leader keeps reporting a join request that it refused for a duplicate name. The
+	// refused node retries every 50 ticks.
 	namesakeTicks = 120
 )
 
-// addSteps returns the steps that add a node. If a member has the node's name, the node may
-// be that member with an empty disk. It is then added as the member's replacement, and package
-// membership decides when it takes the member's place. If the member may still be running, its
-// name remains taken, and the change is later refused.
+// addSteps returns the membership steps that add a node. A node with an existing member's name may be that member with
+// a wiped disk, so it is added as a replacement; package membership decides when to swap the two. But if the existing
+// member may still be running, the name stays taken, and the change is refused later.
 func (ns *namesakes) addSteps(add wire.Step) []wire.Step {
 	all := []wire.Step{add}
 	holders := slices.DeleteFunc(slices.Clone(ns.membership.Members), func(m cluster.Member) bool {
 		return m.Name != add.Member.Name
 	})
-	// Handle voters first. At most two members may share a name, so if two do already, the learner is removed.
+	// At most two members may share a name. Handle voters first, so that the learner is the one removed to make room.
 	slices.SortStableFunc(holders, func(a, b cluster.Member) int {
 		return falseFirst(a.Role != cluster.Voter, b.Role != cluster.Voter)
 	})
@@ -51,21 +50,22 @@ func (ns *namesakes) addSteps(add wire.Step) []wire.Step {
 		responds := m.ID == ns.cfg.Self.ID || silent <= ns.cfg.ElectionTicks
 		deadTicks := ns.policy().DeadTicks
 		dead := !responds && deadTicks > 0 && silent >= deadTicks
-		// A member at the joining node's address has lost its disk: the leader has reached the new node there.
+		// The leader has reached the joining node at its address, so any member listed at that address must have lost
+		// its disk.
 		wiped := m.ID != ns.cfg.Self.ID && membership.AtAddressOf(add.Member, m)
 		switch {
 		case !wiped && !dead:
-			// Keep the member, so that the join is refused for its duplicate name. The member may only be cut off, and
-			// the joining node may have its name by mistake.
+			// Keep the existing member, so that the join fails with a duplicate name. The member may just be
+			// partitioned, and the joining node may have been given the same name by mistake.
 			ns.note(add.Member, m)
 		// A node that replaces a voter has neither its log nor its vote, so it must start as a learner under its own
 		// ID. The planner swaps the two in one change, which keeps the size of the quorum.
 		case m.Role == cluster.Voter:
 			all[0].Member.Replaces = m.ID
 		case !wiped && all[0].Member.Replaces == 0 && m.Wanted != cluster.Learner:
-			// Mark the joining node as the replacement of the dead learner m, but keep m, which may still return. If m
-			// must never be promoted, the next case removes it instead: the joining node inherits that restriction only
-			// from a removed member.
+			// Mark the joining node as the dead learner's replacement, but keep the learner in case it returns. A
+			// permanent learner is removed by the next case instead, because the joining node can inherit that status
+			// only from a removed member.
 			all[0].Member.Replaces = m.ID
 		case !responds:
 			all = append(all, wire.Step{Op: wire.OpRemove, Member: cluster.Member{ID: m.ID}})
@@ -74,8 +74,7 @@ func (ns *namesakes) addSteps(add wire.Step) []wire.Step {
 	return all
 }
 
-// note records that node is refused because holder has its name. Repeated requests
-// cause only one event.
+// note records that a node was refused because an existing member holds its name. Retries emit no further events.
 func (ns *namesakes) note(node, holder cluster.Member) {
 	ns.refused = slices.DeleteFunc(ns.refused, ns.conflictEnded)
 	n := namesake{node: node, holder: holder.ID, last: ns.tick}
@@ -91,8 +90,7 @@ func (ns *namesakes) note(node, holder cluster.Member) {
 	}
 }
 
-// conflictEnded reports whether a node that was refused because a member had its name has joined or stopped asking,
-// or whether the name is free now.
+// conflictEnded reports whether a name conflict is over: the refused node has joined or given up, or the name is free.
 func (ns *namesakes) conflictEnded(n namesake) bool {
 	_, joined := ns.membership.Member(n.node.ID)
 	holder, _ := ns.membership.Member(n.holder)

@@ -8,14 +8,15 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// A leader normally sends a snapshot that is newer than the last configuration change. It can't take one while its
-// state can't be saved. So that lost members can still be replaced, it then sends its older snapshot and the log after
-// it. A new member is not listed in that snapshot, and learns of its own addition from the log.
+// A leader normally sends a snapshot taken after the last configuration change. If it can't save its state, it sends an
+// older snapshot followed by the log, so that lost members can still be replaced. That snapshot doesn't list a new
+// member, which learns from the log that it was added.
 
 // SetUnsavable records whether the state machine keeps refusing to write a snapshot.
 func (r *Replica) SetUnsavable(unsavable bool) { r.storage.unsavable = unsavable }
 
-// Unlisted reports whether the applied index is still below the entry that has added this member.
+// Unlisted reports whether this member is missing from the membership because it has yet to apply the entry that added
+// it.
 func (r *Replica) Unlisted() bool {
 	if _, listed := r.membership.Member(r.cfg.Self.ID); listed {
 		return false
@@ -42,7 +43,8 @@ func (ps *peers) noteUnlisted(m *raftpb.Message) {
 	}
 }
 
-// sendSnapshot passes a MsgSnap to the caller, unless its receiver needs a newer snapshot.
+// sendSnapshot queues a MsgSnap for sending. If the follower needs a newer snapshot, it reports a failure to raft
+// instead.
 func (r *Replica) sendSnapshot(m *raftpb.Message) {
 	if to := cluster.NodeID(m.GetTo()); !listsReceiver(m) && !r.peers.catchUpOf(to).acceptsUnlisted {
 		// Report a failure, or raft would keep replication to this follower paused.

@@ -18,7 +18,7 @@ type outline struct {
 	control []*raftpb.Entry
 }
 
-// maxControl is the number of entries that an outline keeps in memory before it drops the oldest applied ones.
+// maxControl is how many entries an [outline] of the log may hold before its oldest applied entries are dropped.
 const maxControl = 64
 
 // readOutline reads the stored entries in the range (after, last], and returns them without their commands.
@@ -36,9 +36,9 @@ func (r *Replica) readOutline(after, last uint64) (outline, error) {
 	return o, nil
 }
 
-// outlineUnapplied extends r.outline, the in-memory copy of the log without commands, back to the applied index. A new
-// leader needs it to see whether an unapplied entry changes min-copies, the number of disks that must store a write. If
-// the log can't be read, the leader commits nothing until those entries are applied.
+// outlineUnapplied extends r.outline (the in-memory log, minus commands) back to the applied index. A new leader must
+// know whether an unapplied entry changes min-copies, the number of disks that must store each write. If the log can't
+// be read, the leader commits nothing until those entries are applied.
 func (r *Replica) outlineUnapplied() {
 	o := &r.outline
 	if r.applied >= o.after {
@@ -109,7 +109,7 @@ func (o *outline) term(index uint64) uint64 {
 	return o.afterTerm
 }
 
-// entries returns the entries in the range (after, last], with an empty entry in place of each that has commands.
+// entries returns the entries in (after, last]. Entries that carry commands are replaced with empty ones.
 func (o *outline) entries(after, last uint64) []*raftpb.Entry {
 	out := make([]*raftpb.Entry, 0, last-after)
 	control, term := o.control[o.count(after):], new(o.term(after))

@@ -6,10 +6,10 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// This file throttles writes while a member lags, and the cluster commits on fewer disks than usual without it. If
-// clients wrote faster than that member receives the log, it would never catch up. So the leader appends only a third
-// as many bytes as the member receives. Commands then take longer, and each member's limit on commands in flight slows
-// its clients down.
+// This file throttles writes when a lagging member leaves the cluster with fewer copies of each write than usual. If
+// clients wrote faster than that member receives the log, it would never catch up. So the leader appends at a third of
+// the member's receive rate. Commands then take longer, and each member's limit on in-flight commands slows its clients
+// down.
 
 // paceAdvance is the burst of commands, in bytes, that a leader may append while it throttles writes for a lagging
 // member.
@@ -25,7 +25,8 @@ type pace struct {
 	paceLimit
 }
 
-// paceLimit tracks the progress of the member that catches up, and how much the leader may append in return.
+// paceLimit throttles the leader while a member catches up. The member's progress earns the leader credit to append
+// more commands.
 type paceLimit struct {
 	member cluster.NodeID // 0 if none is catching up
 	match  uint64         // the member's match index at the last tick
@@ -101,5 +102,5 @@ func (p *pace) earn(received int64) {
 	p.earned, p.until = p.earned+received/3, p.tick+ackLimits*p.stallTicks
 }
 
-// exceeded reports whether further commands must wait until the member that catches up has made more progress.
+// exceeded reports whether new commands must wait for the lagging member to make more progress.
 func (p *pace) exceeded() bool { return p.credit <= 0 && p.tick < p.until }

@@ -29,9 +29,8 @@ type peer struct {
 	since  uint64 // first response after the last interruption
 	silent bool   // no response arrived for an election timeout, or messages to the peer were lost
 
-	// acked is the last tick at which the peer acknowledged an entry, or had nothing to
-	// acknowledge. The field stored is like acked, but doesn't advance while raft only
-	// probes the peer, as a new leader does until the first acknowledgement.
+	// Both fields hold the last tick at which the peer acknowledged an entry or had nothing to acknowledge. Unlike
+	// acked, stored doesn't advance while raft is probing the peer, for example right after an election.
 	acked, stored uint64
 	match         uint64 // highest acknowledged index
 	apply         applyProgress
@@ -63,16 +62,16 @@ func (ps *peers) silence(id cluster.NodeID) (ticks int, unseen bool) {
 		return int(ps.tick - h.last), false
 	}
 	added, ok := ps.added[id]
-	// Count from the start of this term at the earliest. The peer may have responded to the previous leader until
-	// then, and must not be taken for dead right after an election.
+	// Don't count the time before this term. The peer may have been responding to the previous leader, and must not be
+	// declared dead right after an election.
 	return int(ps.tick - max(ps.began, added)), ok
 }
 
-// note records on a leader that a peer is alive, if m responds to an append or a heartbeat of this term.
+// note marks m's sender as alive if this member leads and m is an append or heartbeat response from the current term.
 func (ps *peers) note(m *raftpb.Message) {
 	from := cluster.NodeID(m.GetFrom())
-	// Only a response shows that this leader's messages arrive. A member behind a firewall
-	// that blocks them still sends requests for votes and for reads.
+	// Only a response proves that the peer receives this leader's messages. A peer whose firewall blocks inbound
+	// traffic can still send vote and read requests.
 	responds := m.GetType() == raftpb.MsgAppResp || m.GetType() == raftpb.MsgHeartbeatResp
 	if ps.termStart == 0 || !responds || m.GetTerm() != ps.basic.GetTerm() {
 		return

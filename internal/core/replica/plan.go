@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// planner describes the members, as a leader sees them, to package membership, which plans the changes.
+// planner passes the leader's view of the members to package membership, which plans membership changes.
 type planner struct {
 	*shared
 	peers    *peers
@@ -25,8 +25,7 @@ type planner struct {
 
 func (pl *planner) startTerm() { pl.why, pl.planned = nil, 0 }
 
-// plan runs regularly on a leader, and starts the next change that package membership
-// plans.
+// plan asks [membership.Plan] for the next membership change, and starts it. The leader calls it periodically.
 func (r *Replica) plan() {
 	// Until the entries of earlier terms are applied, the membership may lack a committed change.
 	if !r.LeadsUpToDate() {
@@ -61,13 +60,13 @@ func (r *Replica) plan() {
 	}
 }
 
-// leaveJoint leaves a joint configuration that is still in use. Normally raft leaves it
-// when it applies an entry, but not while leadership is being transferred.
+// leaveJoint proposes leaving the joint configuration. Raft normally does this automatically, but not during a
+// leadership transfer.
 func (r *Replica) leaveJoint() {
 	_ = r.propose(&raftpb.Entry{Type: raftpb.EntryConfChangeV2.Enum()}) // after an error plan tries again
 }
 
-// CheckPolicy returns an error if the cluster could not follow its policy after the edits. It ignores invalid edits.
+// CheckPolicy returns an error if the current members could not satisfy the edited policy. It ignores invalid edits.
 func (r *Replica) CheckPolicy(edits map[string]string) error { return r.checkPolicy(edits) }
 
 func (s *shared) checkPolicy(edits map[string]string) error {
@@ -75,8 +74,8 @@ func (s *shared) checkPolicy(edits map[string]string) error {
 	return membership.CheckPolicy(s.membership.Members, s.effectivePolicy(), edited.Or(s.cfg.Policy))
 }
 
-// Forecast returns the membership changes that the leader would make in the hypothetical situation suppose; see
-// [membership.Forecast]. Other members return ErrNotLeader, because only the leader knows the state of all members.
+// Forecast returns the membership changes that the leader would make in a hypothetical scenario; see
+// [membership.Forecast]. Only the leader knows the state of all members, so the others return ErrNotLeader.
 func (r *Replica) Forecast(suppose string) (event.Forecast, error) {
 	if !r.LeadsUpToDate() {
 		return event.Forecast{}, ErrNotLeader
@@ -134,8 +133,8 @@ func (pl *planner) memberState(m cluster.Member, pr tracker.Progress) membership
 	default:
 		ms.SilentTicks, ms.Unseen = pl.peers.silence(m.ID)
 	}
-	// A voter that stores no entries doesn't count towards a quorum, even if it responds. A learner needs no such
-	// rule, because it then doesn't count as caught up.
+	// Treat a voter that responds but has stopped storing entries as inactive: it can't help to form a quorum. A stuck
+	// learner needs no such rule, because it doesn't count as caught up.
 	if stuck := pl.peers.stuckTicks(m.ID, pr.Match); stuck > 0 && m.Role == cluster.Voter && m.ID != pl.cfg.Self.ID {
 		ms.Stuck, ms.Active = ms.Active, false
 		ms.SilentTicks = max(ms.SilentTicks, stuck)
@@ -143,9 +142,9 @@ func (pl *planner) memberState(m cluster.Member, pr tracker.Progress) membership
 	return ms
 }
 
-// tooEarlyToRefuse reports whether the removal of a member should wait instead of being refused with the reason why. A
-// newly elected leader doesn't know yet which members respond and which learners are ready, so the reason may be wrong.
-// This is common when the member being removed has just handed over the leadership.
+// tooEarlyToRefuse reports whether a member's removal should be delayed rather than refused for the given reason. The
+// reason may be wrong just after an election, before the leader knows which members respond and which learners are
+// ready. This is common when the member being removed has just transferred leadership.
 func (pl *planner) tooEarlyToRefuse(why *event.Reason) bool {
 	if pl.tick-pl.peers.began > uint64(2*pl.cfg.ElectionTicks) {
 		return false

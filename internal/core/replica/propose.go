@@ -72,9 +72,8 @@ func (r *Replica) ProposeHashPoint() {
 	}
 }
 
-// CancelProposal removes a command that is still waiting, and returns true. It
-// returns false if the command has been proposed or forwarded, so that its outcome is
-// unknown.
+// CancelProposal removes a queued command and returns true. If the command was already proposed or forwarded,
+// CancelProposal returns false, and the outcome is unknown.
 func (r *Replica) CancelProposal(seq uint64) bool { return r.proposals.cancel(seq) }
 
 func (p *proposals) cancel(seq uint64) bool {
@@ -115,14 +114,13 @@ func (p *proposals) handleForward(from cluster.NodeID, f wire.Forward) {
 	if f.First.Origin != from {
 		return // a follower may forward only its own commands
 	}
-	// Silently ignore a duplicate, and a message for any term but the last one that this process led, because the
-	// commands may already be in the log. A rejection would make the follower retry them, so that they could be applied
-	// twice.
+	// Silently drop the message if it is a duplicate, or is not for the last term in which this process was leader. Its
+	// commands may already be in the log. A rejection would make the follower retry, and they could be applied twice.
 	if f.Term == 0 || f.Term != p.led || f.First.Seq <= p.forwarded[from] {
 		return
 	}
-	// Record the numbers even if the commands are rejected below. The follower then reports them as dropped, so a
-	// duplicate of this message must not be accepted later.
+	// Record the sequence numbers even if the commands are rejected below. The follower will report rejected commands
+	// as dropped, so a late duplicate of this message must not be accepted.
 	p.forwarded[from] = f.First.Seq + uint64(len(f.Cmds)) - 1
 	sender, isMember := p.membership.Member(from)
 	switch {
@@ -168,8 +166,8 @@ func (p *proposals) handleReject(x wire.ForwardReject) {
 	p.inFlight.reportDropped(dropped, x.Overloaded)
 }
 
-// needsLeadership reports whether only this member, as the leader, may propose w. Other
-// commands are forwarded to the next leader.
+// needsLeadership reports whether w may be proposed only while this member is the leader. Other proposals can be
+// forwarded to the next leader.
 func (p *proposals) needsLeadership(w proposal) bool { return w.fenced || w.id.Origin != p.cfg.Self.ID }
 
 // rejectWaiting removes the queued commands for which match returns true, and reports them as dropped to the members
@@ -227,15 +225,14 @@ func (p *proposals) proposeGroup() {
 		p.group = nil
 	}
 	if p.propose(&raftpb.Entry{Data: data}) == nil {
-		// markInFlight records the commands under the term cached in p.basic. That is the new entry's term: raft can't
-		// win a later election without another call of Effects, which updates p.basic.
+		// markInFlight records the commands under the term cached in p.basic. The cached term is still current, because
+		// raft can't win a new election without a call to Effects, which refreshes p.basic.
 		p.markInFlight(n)
 		p.pace.credit -= int64(len(data))
 	}
 }
 
-// maxKeptGroup is the maximum size in bytes of a buffer that is kept for the next
-// entry.
+// maxKeptGroup is the size in bytes above which an entry's encoding buffer is dropped rather than reused.
 const maxKeptGroup = 2 << 20
 
 // forward sends the waiting commands to the leader. After a rejection it waits for the next tick or the next leader:
@@ -260,8 +257,8 @@ func (p *proposals) forward() {
 	}
 }
 
-// markInFlight takes the first n commands from the queue after they were proposed or
-// forwarded, and records those of this member as in flight.
+// markInFlight dequeues the first n commands once they have been proposed or forwarded. Commands that originated on
+// this member are recorded as in flight.
 func (p *proposals) markInFlight(n int) {
 	for _, w := range p.waiting[:n] {
 		p.bytes -= int64(len(w.cmd))

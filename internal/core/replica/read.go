@@ -7,9 +7,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// reads holds the linearizable reads (Raft thesis, section 6.4). All reads that wait
-// form a batch. The batch gets the leader's commit index, and its reads are done when
-// this member has applied that index. One batch at a time is sent to the leader.
+// reads tracks pending linearizable reads (Raft thesis, section 6.4). Waiting reads are batched into one request for
+// the leader's commit index, and complete once this member has applied that index. Only one batch is in flight at a
+// time.
 type reads struct {
 	*shared
 	workers *workers
@@ -100,8 +100,8 @@ func (q *reads) issue() {
 // began. The request proves the same for its sender, because it contains the sender's term.
 func (q *reads) confirm(m *raftpb.Message) bool {
 	voters := q.conf.GetVoters()
-	// Two members are a quorum only if both vote, among at most three voters. A joint configuration needs two
-	// quorums.
+	// The leader and the sender form a quorum only if both are voters, there are at most three voters, and the
+	// configuration is not joint.
 	if len(voters) > 3 || q.joint() || !slices.Contains(voters, m.GetFrom()) || !slices.Contains(voters, m.GetTo()) {
 		return false
 	}
@@ -110,8 +110,8 @@ func (q *reads) confirm(m *raftpb.Message) bool {
 		return false
 	}
 	now := q.raft.BasicStatus() // q.basic is updated only in Effects, and may be stale
-	// The election of a later leader needs the vote of the sender or of this member. If both are still in this term,
-	// no such leader had committed a write when the reads began.
+	// A new leader would need a vote from either the sender or this member. So if both are still in this term, no new
+	// leader can have committed a write before the reads began.
 	if now.RaftState != raft.StateLeader || now.GetTerm() != q.basic.GetTerm() || senderTerm != now.GetTerm() {
 		return false
 	}

@@ -25,8 +25,8 @@ func (r *Replica) Effects() Effects {
 		r.witnesses.feed(r.degraded.updateReleased(r.copies.limit), r.degraded.status)
 	}
 	r.reads.release()
-	// Messages carry the commit index. None may tell a peer that a configuration change is committed while a crash
-	// could still make this member forget that; see confirmsConfChange.
+	// Hold back messages until the commit of a configuration change is durable. They carry the commit index, and peers
+	// must not learn of such a commit while a crash could still make this member forget it; see confirmsConfChange.
 	if r.confirming == 0 {
 		r.out.Send = r.sends.take()
 	}
@@ -91,11 +91,10 @@ func (r *Replica) ready(rd raft.Ready) {
 	r.sendVoteRequests(votes.take())
 }
 
-// sendVoteRequests sends a candidate's requests for votes when its own vote is durable
-// (Raft thesis, section 3.8). With asynchronous storage, raft v3 counts that vote only
-// then, but sends the requests at once, and the votes of the others may be enough to win.
-// If the leader then crashed and forgot its term, the same voters could elect it again
-// for that term, and it would write other entries with the same index and term.
+// sendVoteRequests sends a candidate's vote requests only once its own vote is durable (Raft thesis, section 3.8). With
+// asynchronous storage, raft v3 would send them immediately, and could win on the other members' votes alone. If the
+// leader then crashed and forgot its term, it could win that term again, and write different entries with the same
+// index and term.
 func (r *Replica) sendVoteRequests(votes []Outgoing) {
 	if len(votes) == 0 {
 		return
@@ -143,15 +142,15 @@ func (r *Replica) appendJob(m *raftpb.Message, mustSync bool) Append {
 	if m.Term != nil || m.Vote != nil || m.Commit != nil {
 		a.HardState = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}
 	}
-	// mustSync covers a new term or vote without entries. A member that forgot its vote in a crash could vote twice
-	// in one term. A snapshot is acknowledged like entries, so it must be durable too.
+	// mustSync is also set if only the term or vote has changed: a member that forgot its vote in a crash could vote
+	// twice in one term. Sync a snapshot too, because it is acknowledged just as entries are.
 	a.Sync = mustSync || a.Snapshot != nil
 	if len(a.Entries) > 0 {
 		r.workers.appends++
 	}
 	var out outbox
-	// These responses tell that the write is durable, so they all wait for it. That includes those to this member
-	// itself: a leader must not count its own copy of an entry, nor a candidate its own vote, any earlier.
+	// Hold all responses until the write is durable, even those addressed to this member. Until then, a leader must not
+	// count its own copy of an entry, and a candidate must not count its own vote.
 	for _, resp := range m.GetResponses() {
 		r.annotate(resp)
 		a.vote = a.vote || resp.GetType() == raftpb.MsgVoteResp

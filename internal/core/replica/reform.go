@@ -69,7 +69,7 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 	r.membership.Reform(only, c.Generation, index)
 	r.membership.Policy, _ = r.membership.Policy.Edited(c.Policy) // package recovery has checked the settings
 	leave := &raftpb.ConfChangeV2{}
-	// Leave the current joint configuration first: the lost majority can't commit its end, and raft can't nest two.
+	// Leave any joint configuration first. Raft can't nest them, and without a majority this one can't end normally.
 	if r.joint() {
 		r.conf = r.raft.ApplyConfChange(leave)
 	}
@@ -84,8 +84,8 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 			enter.Changes = append(enter.Changes, confSingle(raftpb.ConfChangeRemoveNode, id))
 		}
 	}
-	// Raft changes several voters only through a joint configuration. It is left within the same entry, so a quorum
-	// of the old voters is never needed.
+	// Raft needs a joint configuration to change several voters at once. Enter and leave it within this one entry, so
+	// that a quorum of the old voters is never needed.
 	r.raft.ApplyConfChange(enter)
 	r.conf = r.raft.ApplyConfChange(leave)
 	r.storage.conf = index
@@ -144,8 +144,8 @@ func Replay(self cluster.Member, log Log, newest *raftpb.Snapshot) (out Replayed
 	return out, nil
 }
 
-// AdmitUnapplied adds to m the members that the log entries lo to hi-1 ask to add. Unlike [Replay] it may be called
-// while the log is written, and ignores all other changes.
+// AdmitUnapplied updates m with the member additions in log entries [lo, hi), ignoring all other changes. Unlike
+// [Replay], it may run concurrently with writes to the log.
 func AdmitUnapplied(m *cluster.Membership, log Log, lo, hi uint64) error {
 	for lo < hi {
 		entries, err := log.Entries(lo, hi, 1<<20)

@@ -42,8 +42,8 @@ type Config struct {
 type Replica struct {
 	*shared
 
-	// Each of the following fields owns the state of one addition to Raft. It may use the fields above it that
-	// newReplica passes to it, but never the Replica. hooks.go states the order in which they see messages and ticks.
+	// Each of the following fields implements one extension to Raft. It may use the earlier fields that newReplica
+	// passes to it, but never the Replica itself. See hooks.go for the order in which they receive messages and ticks.
 	links        links
 	lastAck      lastAck
 	workers      workers
@@ -120,10 +120,9 @@ func newReplica(cfg Config) *Replica {
 	return r
 }
 
-// New starts a replica with a log and the metadata of the newest snapshot. newest is nil
-// if there is none, as when a new member starts for the first time; its Data comes from
-// [EncodeMembership]. The entries after the snapshot are applied again, and the applier
-// skips those that the state machine contains already.
+// New starts a replica from a log and the newest snapshot's metadata. The snapshot is nil if there is none, as on a new
+// member; otherwise its Data must come from [EncodeMembership]. Entries after the snapshot are replayed, and the
+// applier skips those that the state machine already has.
 func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	if newest == nil {
 		newest = &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{}}
@@ -136,8 +135,8 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	if err := r.adopt(newest); err != nil {
 		return nil, err
 	}
-	// Number commands and reads from FirstSeq. Messages and entries of an earlier process may still arrive, and must
-	// not be taken for the results of new requests.
+	// Start the sequence numbers of commands and reads at FirstSeq. Messages and entries from before a restart may
+	// still arrive, and must not be mistaken for the results of new requests.
 	r.proposals.next, r.reads.next = cfg.FirstSeq, cfg.FirstSeq
 	node, err := raft.NewRawNode(cfg.raftConfig(r.storage, r.applied))
 	if err != nil {
@@ -202,7 +201,7 @@ func (r *Replica) Unreachable(id cluster.NodeID) {
 	}
 }
 
-// Appended must be called for each finished Append of Effects, in order.
+// Appended tells the replica that a log write has finished. Call it for each element of Effects.Append, in order.
 func (r *Replica) Appended(a Append) error {
 	took := r.workers.appended(a)
 	if r.termStart > 0 {
@@ -212,8 +211,7 @@ func (r *Replica) Appended(a Append) error {
 		r.confirming--
 	}
 	if a.Snapshot != nil {
-		// The applied index moves only now that the state machine holds the snapshot, so no read is released too
-		// early.
+		// Advance the applied index only after the state machine has loaded the snapshot, or reads could run too early.
 		if err := r.adopt(a.Snapshot); err != nil {
 			return err
 		}

@@ -39,8 +39,8 @@ func (r *Replica) TookSnapshot(index uint64) bool {
 	return r.HeldSnapshot() == index || r.raft.BasicStatus().GetCommit() == index
 }
 
-// SnapshotSent tells raft whether a snapshot of Effects.Snapshots reached its receiver. It
-// must be called for each of them, or raft never sends anything to that member again.
+// SnapshotSent tells raft whether a snapshot was delivered. It must be called for every snapshot in Effects.Snapshots,
+// or raft stops sending to that member for good.
 func (r *Replica) SnapshotSent(to cluster.NodeID, ok bool) {
 	status := raft.SnapshotFinish
 	if !ok {

@@ -40,17 +40,16 @@ func StallLimit(electionTimeout time.Duration) time.Duration {
 
 // All limits below are multiples of [StallLimit], except campaignDelayTimeouts.
 const (
-	// applyLimits is how long the state machine may take for a batch of entries, in multiples of StallLimit. It may
-	// have much to do for one command.
+	// applyLimits is how long the state machine may take to apply a batch, in multiples of StallLimit. The limit is
+	// generous because a single command can be expensive.
 	applyLimits = 10
 	// ackLimits is how long a follower may take to acknowledge an entry, in multiples of StallLimit. It lets the leader
 	// detect a stalled disk on members of earlier releases, which don't report stalls themselves.
 	ackLimits = 3
-	// followLimits is how long a write of the log may take, in multiples of StallLimit, before this member refuses
-	// clients. They would wait for entries that it can't store.
+	// followLimits is how long a log write may take, in multiples of StallLimit, before this member refuses clients.
+	// Clients would otherwise wait for entries that the member can't store.
 	followLimits = 3
-	// recoveryLimits is how long all writes must have been quick before a disk that has stalled counts as working
-	// again, in multiples of StallLimit.
+	// A stalled disk counts as healthy again once it has had no slow write for recoveryLimits times StallLimit.
 	recoveryLimits = 5
 	// campaignDelayTimeouts is the number of election timeouts for which a member with a
 	// stalled disk lets others campaign first.
@@ -79,8 +78,8 @@ func (s *stallWatch) start(tick uint64) {
 	s.jobs++
 }
 
-// done ends the oldest job and returns how many ticks it took. Jobs that end at the
-// same tick count as one, since they are written together.
+// done marks the oldest job as finished, and returns how many ticks it took. Jobs that finish in the same tick were
+// written together, so they all get the same duration.
 func (s *stallWatch) done(tick uint64) (took uint64) {
 	if s.ended != tick {
 		s.ended, s.took = tick, tick-s.began
@@ -90,7 +89,7 @@ func (s *stallWatch) done(tick uint64) (took uint64) {
 	return s.took
 }
 
-// busy returns for how many ticks the log writer or applier has been busy with the current job.
+// busy returns how many ticks the log writer or applier has spent on its current job.
 func (s *stallWatch) busy(tick uint64) uint64 {
 	if s.jobs == 0 {
 		return 0
@@ -100,7 +99,7 @@ func (s *stallWatch) busy(tick uint64) uint64 {
 
 func (s *stallWatch) hangs(tick uint64) bool { return s.busy(tick) >= s.limit }
 
-// hangsFor returns for how many ticks the current job has been running, or 0 if that is within the limit.
+// hangsFor returns how many ticks the current job has been running if it is stalled, and 0 otherwise.
 func (s *stallWatch) hangsFor(tick uint64) uint64 {
 	if !s.hangs(tick) {
 		return 0
@@ -124,7 +123,7 @@ func (s *stallWatch) check(tick uint64) bool {
 	return s.stalled != was
 }
 
-// ticks returns for how long the log writer or applier has been stalled, or 0 if it isn't.
+// ticks returns how long the log writer or applier has been stalled, or 0 if it isn't.
 func (s *stallWatch) ticks(tick uint64) uint64 {
 	if !s.stalled {
 		return 0
@@ -144,7 +143,7 @@ type workers struct {
 	votes    votes
 }
 
-// start records that the log writer and the applier get the jobs in out.
+// start records the start of the jobs in out.Append and out.Apply, for stall detection.
 func (w *workers) start(out *Effects) {
 	for _, a := range out.Append {
 		w.log.start(w.tick)
@@ -157,7 +156,7 @@ func (w *workers) start(out *Effects) {
 	}
 }
 
-// appended records that the log writer has finished a, and returns how many ticks that took.
+// appended records that the log writer has finished an Append, and returns how many ticks it took.
 func (w *workers) appended(a Append) (took uint64) {
 	took = w.log.done(w.tick)
 	if a.vote {
@@ -176,8 +175,7 @@ func (w *workers) appended(a Append) (took uint64) {
 // watch runs at each tick. It detects a stalled log writer or applier, and reports the stall to the leader.
 func (w *workers) watch() {
 	if w.installs > 0 {
-		// Don't count the time for loading a snapshot as a stall, of the applier or of the log writer that waits for
-		// it.
+		// Loading a snapshot blocks both the applier and the log writer. Don't count that time as a stall.
 		w.log.began, w.apply.began = w.tick, w.tick
 	}
 	if w.log.check(w.tick) {
@@ -218,9 +216,8 @@ func (t *transfers) handOverIfStalled() {
 	}
 }
 
-// othersCanLead reports whether the other active voters form a quorum and, if this
-// member has unwritten entries, have stored more of the log than this member. If they
-// have not, their disks have stalled too, perhaps on shared storage.
+// othersCanLead reports whether the other active voters form a quorum that can take over. If this member has unwritten
+// entries, their logs must also be ahead of its own. Otherwise their disks have stalled too, perhaps on shared storage.
 func (t *transfers) othersCanLead() bool {
 	// Treat a witness as if it had stored more than this leader. A witness is sent only entries that the leader has
 	// stored, so its lack of progress doesn't mean that its disk has stalled.
@@ -236,21 +233,19 @@ func (t *transfers) othersCanLead() bool {
 	return t.quorumOfOthers(func(id cluster.NodeID) bool { return works[id] })
 }
 
-// othersStored reports whether a quorum without this member has stored the log up to
-// index.
+// othersStored reports whether enough other members have stored the log up to index to form a quorum.
 func (t *transfers) othersStored(index uint64) bool {
 	progress := t.peers.progress()
 	return t.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match >= index })
 }
 
-// quorumOfOthers reports whether the voters for which ok returns true are a quorum
-// without this member.
+// quorumOfOthers reports whether the other voters that satisfy the predicate form a quorum.
 func (t *transfers) quorumOfOthers(ok func(cluster.NodeID) bool) bool {
 	return t.isQuorum(func(id cluster.NodeID) bool { return id != t.cfg.Self.ID && ok(id) })
 }
 
-// CutOff reports whether this member can't follow its leader because a write of its log
-// has hung for long. Then it can't complete writes or linearizable reads for clients.
+// CutOff reports whether a log write has hung for so long that this member can't follow its leader. Such a member can't
+// complete writes or linearizable reads.
 func (r *Replica) CutOff() bool {
 	log := &r.workers.log
 	return r.termStart == 0 && log.busy(r.tick) >= followLimits*log.limit
@@ -302,8 +297,8 @@ func (ps *peers) reportedStall(p *peer) stall {
 	return p.stall
 }
 
-// logStalled returns for how many ticks the log writer of a member has been stalled, as
-// far as this member knows, or 0 if it has worked for a while.
+// logStalled returns the number of ticks for which a member's log writer is known to have been stalled, or 0 if it has
+// not stalled recently.
 func (ps *peers) logStalled(id cluster.NodeID) uint64 {
 	if id == ps.cfg.Self.ID {
 		return ps.workers.log.ticks(ps.tick)
@@ -318,9 +313,8 @@ func (ps *peers) logStalled(id cluster.NodeID) uint64 {
 	return 0
 }
 
-// logHangs returns for how many ticks a member has been busy with one write of its log,
-// as far as this member knows, or 0 if it works now. A member whose disk is slow, but
-// works, still counts towards a quorum.
+// logHangs returns how many ticks a member's current log write is known to have been stuck. It returns 0 if the member
+// is making progress, because a slow but working disk still counts toward a quorum.
 func (ps *peers) logHangs(id cluster.NodeID) uint64 {
 	log := &ps.workers.log
 	if id == ps.cfg.Self.ID {
@@ -341,9 +335,8 @@ func (ps *peers) applyStalled(id cluster.NodeID) bool {
 	return ps.reportedStall(ps.known[id]).apply > 0
 }
 
-// applyHangs returns for how many ticks a member's state machine has been busy with one batch of entries, or 0 if
-// that is within the limit. Unlike applyStalled, it forgets a stall at once, because the member serves again as soon
-// as a long command is applied.
+// applyHangs returns the number of ticks that a member has spent applying its current batch, or 0 if it is within the
+// stall limit. Unlike applyStalled, it ignores a stall that has just ended, because the member can serve again at once.
 func (ps *peers) applyHangs(id cluster.NodeID) uint64 {
 	if id == ps.cfg.Self.ID {
 		return ps.workers.apply.hangsFor(ps.tick)

@@ -12,11 +12,11 @@ import (
 )
 
 // A member that is about to stop keeps asking the leader to demote it, until the leader refuses. The leader handles
-// these requests one at a time, and responds with ChangePending while it may still need the member. So voters that stop
-// together keep the quorum until the last of them is replaced.
+// these requests one at a time, and responds with ChangePending while it may still need the member. If several voters
+// are stopped at once, they thus keep running, and preserve the quorum, until all of them are replaced.
 
-// StopTimeouts is the number of election timeouts after which a member that announced
-// its stop, and still runs, may be promoted again.
+// StopTimeouts is the number of election timeouts for which a member can't be promoted after it announces that it is
+// stopping.
 const StopTimeouts = 10
 
 // NoteStopping records that a member is about to stop. If this member leads, now or later, it gives that member neither

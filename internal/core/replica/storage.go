@@ -40,7 +40,7 @@ func (s *storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	if old := s.log.HardState(); old != nil {
 		hs.Term, hs.Vote, hs.Commit = new(old.GetTerm()), new(old.GetVote()), new(old.GetCommit())
 	}
-	// A snapshot holds only committed entries, so raising the commit index to it claims nothing new.
+	// A snapshot holds only committed entries, so it is safe to raise the commit index to the snapshot's index.
 	if hs.GetCommit() < meta.GetIndex() {
 		hs.Commit = new(meta.GetIndex())
 	}
@@ -78,9 +78,9 @@ func (s *storage) Term(i uint64) (uint64, error) {
 func (s *storage) FirstIndex() (uint64, error) { return s.log.FirstIndex(), nil }
 func (s *storage) LastIndex() (uint64, error)  { return s.log.LastIndex(), nil }
 
-// Snapshot implements raft.Storage. It asks for a new snapshot if the newest one is older than the last configuration
-// change, because a new member is not listed in it; older_snapshot.go has the exception. It never returns a snapshot
-// that ends before the log begins.
+// Snapshot implements raft.Storage. It requests a new snapshot if the latest one leaves a gap before the log, or
+// predates the last configuration change and so may not list a new member. See older_snapshot.go for an exception to
+// the second rule.
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	index := s.newest.GetMetadata().GetIndex()
 	if index == 0 || index < s.conf && !s.unsavable || index+1 < s.log.FirstIndex() {

@@ -70,8 +70,8 @@ func (t *transfers) reply(to cluster.NodeID) wire.ChangeReply {
 	return wire.ChangeReply{Status: wire.ChangeApplied}
 }
 
-// IsStandby reports whether the member is a learner although an operator has added it as a voter
-// or promoted it. Leadership can be transferred to it by [Replica.Change], which promotes it first.
+// IsStandby reports whether the member is a learner that an operator has made eligible to vote. [Replica.Change] can
+// transfer leadership to such a member by promoting it first.
 func (r *Replica) IsStandby(id cluster.NodeID) bool { return r.isStandby(id) }
 
 func (s *shared) isStandby(id cluster.NodeID) bool {
@@ -79,9 +79,9 @@ func (s *shared) isStandby(id cluster.NodeID) bool {
 	return m.Role == cluster.Learner && !m.Awaits()
 }
 
-// repeat tells the target of a transfer again to start its election. Raft tells it only
-// once, and a member that has not applied its own promotion yet ignores that. The leader would
-// then refuse writes for an election timeout, and give up.
+// repeat resends MsgTimeoutNow to the target of a leadership transfer. Raft sends it only once, and the target ignores
+// it if it hasn't applied its own promotion yet. Without a resend, the leader would refuse writes for an election
+// timeout and then abort the transfer.
 func (t *transfers) repeat() {
 	if t.termStart == 0 || !t.active() {
 		return

@@ -13,12 +13,12 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// A witness is a voter whose log has the index and the term of each entry, but no commands. It never campaigns, so it
-// never has to send its log to anybody. docs/internals/witness.md argues why that is safe, and why it can't keep the
-// remaining data member from being elected.
+// A witness is a voter that stores each entry's index and term, but no commands. It never campaigns, so it never has to
+// replicate its log. docs/internals/witness.md explains why this is safe, and why a witness can't block the election of
+// the remaining data member.
 //
-// This file has what a witness does differently from other followers. witness_feed.go has what a leader sends it,
-// witness_check.go what members accept from it, and degraded.go decides when its acknowledgements may count.
+// This file covers how a witness differs from other followers. See witness_feed.go for what a leader sends to a
+// witness, witness_check.go for what members accept from one, and degraded.go for when its acknowledgements count.
 
 // witnesses tracks the members that may vote but store no data. On a leader, it sends them the log without commands.
 type witnesses struct {
@@ -52,7 +52,7 @@ func (ws *witnesses) noteMembers() {
 	}
 }
 
-// asWitness implements what a member does differently if it is itself a witness, which votes but stores no data.
+// asWitness holds the logic that runs only on a witness, a member that votes but stores no data.
 type asWitness struct {
 	*shared
 	workers *workers
@@ -60,26 +60,27 @@ type asWitness struct {
 	heldPreVote *raftpb.Message // the last pre-vote request that raft has ignored because it knew a leader
 }
 
-// watchLeader runs at each tick on a witness, and makes raft forget a silent leader. A witness never ticks raft, so it
-// would otherwise ignore vote requests for ever. The result is nil, or a pre-vote request that raft has ignored, which
-// the caller must pass to raft again.
+// watchLeader runs on each tick of a witness, and makes raft forget a leader that has gone silent. A witness never
+// ticks raft, so raft would otherwise ignore vote requests forever. If raft has already ignored a pre-vote request,
+// watchLeader returns it, and the caller must step it again.
 func (w *asWitness) watchLeader() (preVote *raftpb.Message) {
 	if w.basic.Lead == raft.None || w.tick-w.leaderAt < uint64(w.cfg.ElectionTicks) {
 		return nil
 	}
 	_ = w.raft.ForgetLeader() // never fails on a follower
-	// The only candidate may have asked for a pre-vote just before, which raft has ignored. Respond now, because the
-	// candidate would take up to two election timeouts to ask again.
+	// Raft may just have ignored a pre-vote request from the only candidate. Handle it now, because the candidate could
+	// take two election timeouts to ask again.
 	preVote, w.heldPreVote = w.heldPreVote, nil
 	return preVote
 }
 
-// note records when this witness last heard from a leader, and saves a pre-vote request that arrives while it has one.
+// note records when this witness last heard from a leader. While a leader is known, raft ignores pre-vote requests, so
+// note saves the latest one for watchLeader.
 func (w *asWitness) note(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-		// Only these messages show that the sender leads. If a former leader's requests for votes counted too, this
-		// witness would never forget that leader, and would ignore the requests for ever.
+		// Only these message types prove that the sender is the leader. If vote requests counted too, a deposed leader
+		// that campaigns would still look like the leader, and this witness would ignore its requests forever.
 		if m.GetTerm() >= w.basic.GetTerm() {
 			w.leaderAt, w.heldPreVote = w.tick, nil
 		}
@@ -141,8 +142,8 @@ func (wc *witnessCheck) whyAhead() []event.Reason {
 		common = own.index
 	}
 	entries := fmt.Sprintf("the log entries %d to %d", common+1, ahead.index)
-	// Name no last index if the missing entries may go beyond the witness's log. That is possible if the silent voters
-	// are a majority by themselves, or if the set of voters may have changed.
+	// Report an open-ended range if the missing entries may extend past the witness's log. That can happen if the
+	// unresponsive voters form a majority, or if the set of voters may have changed.
 	sameVoters := ahead.voters != 0 && ahead.voters == wc.votersChecksum()
 	if !sameVoters || len(silent) > len(wc.membership.Voters())/2 {
 		entries = fmt.Sprintf("the log entries from %d on", common+1)

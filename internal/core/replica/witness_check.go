@@ -10,14 +10,15 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// Raft believes every message. A witness is not trusted, so this file lets raft see only what can be a witness's vote
-// or acknowledgement. Dropping a message is always safe in Raft, and so is a rejection with a lower term.
+// Raft trusts every message, but witnesses are untrusted. This file filters their messages so that raft sees only
+// plausible votes and acknowledgements. Dropping a message is always safe in Raft, and so is a rejection with a lower
+// term.
 
 const (
 	// maxTermStep limits how far one message of a witness raises the term, so that the term can't overflow.
 	maxTermStep = 1 << 10
-	// hearTimeouts is the number of election timeouts for which a member with data counts as running after its last
-	// message. A voter without a leader campaigns at least once in two election timeouts.
+	// hearTimeouts is how long a data member counts as running after its last message, in election timeouts. It exceeds
+	// the two timeouts within which a leaderless voter sends a vote request.
 	hearTimeouts = 3
 )
 
@@ -39,7 +40,7 @@ type laterTerm struct {
 	accepted   int    // how often such a report has ended a term
 }
 
-// filter returns what raft may see of a witness's message, or nil. It may modify m.
+// filter sanitizes a witness's message before raft sees it, and returns nil to drop it. It may modify m.
 func (wc *witnessCheck) filter(m *raftpb.Message, f *feed) *raftpb.Message {
 	now := wc.raft.BasicStatus()
 	term := now.GetTerm()
@@ -72,19 +73,19 @@ func (wc *witnessCheck) filter(m *raftpb.Message, f *feed) *raftpb.Message {
 	case typ == raftpb.MsgHeartbeatResp && !validHeartbeatContext(m):
 		return nil
 	case isAck(m) && m.GetIndex() > min(wc.last, max(f.due, now.GetCommit())):
-		// Drop the acknowledgement of an entry that the witness was never sent. It could commit the entry on one disk.
+		// The witness acknowledged an entry that it was never sent. Drop the message, or the entry could be committed
+		// with only one copy on disk.
 		return nil
 	}
 	m.Term = new(min(m.GetTerm(), term+maxTermStep))
 	return m
 }
 
-// holdRejection reports whether this candidate would lack a quorum even if the witness that sent m granted its pre-vote.
-// In that case, if m is a rejection, it saves m for [witnessCheck.releaseRejection].
+// holdRejection postpones a witness's pre-vote rejection m until the witness's vote would complete a quorum; see
+// [witnessCheck.releaseRejection]. It returns true if other votes are still missing, even if m is not a rejection.
 //
-// A witness's rejection may carry an offer: entries for the candidate to append. A false offer could make the
-// candidate's log look more up to date than logs with more writes, and so win the votes of those members. An offer is
-// therefore accepted only when the witness's vote is the last one missing.
+// A rejection may carry entries for the candidate to append. Forged entries could make the candidate's log look more up
+// to date than it is, and win votes from members that have more writes. So the candidate must win those votes first.
 func (wc *witnessCheck) holdRejection(m *raftpb.Message, term uint64) bool {
 	witness, candidate := cluster.NodeID(m.GetFrom()), cluster.NodeID(m.GetTo())
 	if wc.isQuorum(func(id cluster.NodeID) bool {
@@ -99,8 +100,8 @@ func (wc *witnessCheck) holdRejection(m *raftpb.Message, term uint64) bool {
 	return true
 }
 
-// releaseRejection returns the witness's rejection that holdRejection has saved, if m grants this member another
-// pre-vote, and nil otherwise. The caller must handle the rejection again.
+// releaseRejection returns the witness's rejection saved by holdRejection, for the caller to process again. It does so
+// only if m grants a pre-vote, and otherwise returns nil.
 func (wc *witnessCheck) releaseRejection(m *raftpb.Message) (held *raftpb.Message) {
 	if m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() {
 		held, wc.heldRejection = wc.heldRejection, nil
@@ -108,7 +109,7 @@ func (wc *witnessCheck) releaseRejection(m *raftpb.Message) (held *raftpb.Messag
 	return held
 }
 
-// hearsDataQuorum reports whether this member and the voters with data that it has heard lately are a quorum.
+// hearsDataQuorum reports whether this member has recently heard from a quorum, counting itself but no witnesses.
 func (wc *witnessCheck) hearsDataQuorum() bool {
 	voters, running := wc.membership.Voters(), 0
 	for _, id := range voters {
@@ -136,7 +137,8 @@ func (wc *witnessCheck) laterTermHasLasted(term uint64) bool {
 	return true
 }
 
-// TokenHolder returns the ID of the member that has joined with a witness token, or 0, and whether it was removed.
+// TokenHolder returns the ID of the member that joined with the given witness token, or 0 if none did. It also reports
+// whether that member has been removed.
 func TokenHolder(all *cluster.Membership, token string) (id cluster.NodeID, removed bool) {
 	if token == "" {
 		return 0, false

@@ -9,15 +9,16 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// A leader drops the appends and snapshots that raft has for a witness, and sends its own, which have no commands. They
-// state nothing but what the leader's log holds, and Raft lets a leader send any part of its log at any time. Raft
-// itself checks them on the witness, and counts the acknowledgements.
+// A leader drops the appends and snapshots that raft generates for a witness, and sends its own, stripped of commands.
+// This is safe: they describe only the leader's log, and Raft lets a leader send any part of its log at any time. The
+// raft library still validates them on the witness, and counts the acknowledgements.
 //
-// While the data members form a quorum, a witness gets only committed entries, in rare batches. So its
+// While the data members form a quorum, a witness gets only committed entries, in infrequent batches. So its
 // acknowledgements commit nothing, and it is never ahead of that quorum.
 
 const (
-	// batchTimeouts is the number of election timeouts for which a leader collects committed entries for a witness.
+	// batchTimeouts is how long a leader batches committed entries before sending them to a witness, in election
+	// timeouts.
 	batchTimeouts = 10
 	// maxBatch is the number of collected entries at which a leader sends them to a witness without further delay.
 	maxBatch = 8192
@@ -25,7 +26,7 @@ const (
 	maxWitnessLag = 4 * maxBatch
 )
 
-// feed is what a leader has sent to one witness in its term.
+// feed tracks what the leader has sent to one witness in the current term.
 type feed struct {
 	commit uint64 // the commit index in the witness's last response, also from before the term
 
@@ -53,7 +54,7 @@ func (f *feed) state() tracker.StateType {
 	return tracker.StateReplicate
 }
 
-// expected returns the index up to which a member should have this leader's log.
+// expected returns the last log index that this leader expects the given member to have.
 func (ws *witnesses) expected(id cluster.NodeID) uint64 {
 	if f := ws.feeds[id]; f != nil {
 		return f.due
@@ -72,7 +73,8 @@ func (ws *witnesses) withholds(m *raftpb.Message, witnessNeeded bool) bool {
 	case raftpb.MsgApp, raftpb.MsgSnap:
 		return true
 	case raftpb.MsgHeartbeat:
-		// Send one heartbeat per tick, not one per round of reads, unless the witness is needed to confirm reads.
+		// Send the witness only one heartbeat per tick. Extra heartbeats for reads go out only if the witness is needed
+		// to confirm them.
 		repeated := f.heartbeatAt == ws.tick && !witnessNeeded
 		f.heartbeatAt = ws.tick
 		return repeated
@@ -113,8 +115,8 @@ func (ws *witnesses) note(m *raftpb.Message) (consumed bool) {
 	return false
 }
 
-// feed sends each witness the entries that are due, without their commands. Only a leader calls it. Uncommitted entries
-// are sent only up to the index released. status is nil unless writes are on fewer disks than usual.
+// feed sends each witness the entries that are due, stripped of their commands. Only the leader calls it. The first
+// argument is the highest uncommitted index that may be sent. status is nil unless writes reach fewer disks than usual.
 func (ws *witnesses) feed(released uint64, status *cluster.Degraded) {
 	commit, o := ws.basic.GetCommit(), &ws.outline
 	for _, m := range ws.membership.Members {
@@ -122,8 +124,7 @@ func (ws *witnesses) feed(released uint64, status *cluster.Degraded) {
 		if f == nil {
 			continue
 		}
-		// Send changes of the members, the policy or the certificates at once. They are rare, and the witness needs
-		// them.
+		// Send membership, policy and certificate changes immediately. They are rare, and the witness needs them.
 		urgent := f.reading || f.due == 0 || o.count(commit) > o.count(f.due)
 		if commit > f.due &&
 			(urgent || commit-f.due >= maxBatch || ws.tick-f.dueAt >= uint64(batchTimeouts*ws.cfg.ElectionTicks)) {
@@ -155,7 +156,8 @@ func (ws *witnesses) sendDue(to cluster.Member, f *feed, status *cluster.Degrade
 		// match the leader's up to there, so there is no need to search for a common entry.
 		f.started, f.snapshot, f.sent = true, false, max(f.match, min(f.commit, ws.last))
 	}
-	// When sending starts again, even an empty append is sent. Its acknowledgement tells raft what the witness has.
+	// When replication restarts, send an append even if it is empty. The response tells raft where the witness's log
+	// ends.
 	probes := restart && f.match < f.sent
 	if f.state() == tracker.StateSnapshot || f.sent >= f.due && !probes {
 		return

@@ -29,8 +29,7 @@ func isBlank(prev, e *raftpb.Entry) bool {
 	return string(e.GetData()) == wire.HashPoint || len(e.GetData()) == 0 && e.GetTerm() > prev.GetTerm()
 }
 
-// blankEnd returns the longest suffix of entries that changes no state. The first element of the result is extra: it
-// has only the index and the term of the entry before that suffix.
+// blankEnd returns the trailing no-op entries, preceded by a dummy entry with the index and term of their predecessor.
 func blankEnd(entries []*raftpb.Entry) []*raftpb.Entry {
 	i := len(entries) - 1
 	for i > 0 && isBlank(entries[i-1], entries[i]) {
@@ -39,8 +38,8 @@ func blankEnd(entries []*raftpb.Entry) []*raftpb.Entry {
 	return append([]*raftpb.Entry{{Index: entries[i].Index, Term: entries[i].Term}}, entries[i+1:]...)
 }
 
-// ownBlankEnd returns up to maxOffer entries at the end of this member's log that change no state, in the form of
-// [blankEnd]. It returns nil if the log is being written or can't be read.
+// ownBlankEnd returns up to maxOffer trailing no-op entries of this member's log, in the format of [blankEnd]. It
+// returns nil if the log is being written or can't be read.
 func (w *workers) ownBlankEnd() []*raftpb.Entry {
 	log := w.storage.log
 	last := log.LastIndex()
@@ -56,9 +55,8 @@ func (w *workers) ownBlankEnd() []*raftpb.Entry {
 	return blankEnd(append([]*raftpb.Entry{{Index: new(base), Term: new(term)}}, entries...))
 }
 
-// mayReplace reports whether entries from the given witness may overwrite this member's entries above index, which
-// might be committed. A witness that has joined with a witness token is not trusted, and may overwrite only entries
-// that change no state.
+// mayReplace reports whether the given witness may overwrite this member's possibly committed entries above index. A
+// witness that joined with a witness token is untrusted, and may overwrite only entries that change no state.
 func (wc *witnessCheck) mayReplace(index uint64, witness cluster.NodeID) bool {
 	if m, ok := wc.membership.Member(witness); ok && m.WitnessToken == "" {
 		return true
@@ -67,8 +65,8 @@ func (wc *witnessCheck) mayReplace(index uint64, witness cluster.NodeID) bool {
 	return len(blank) > 0 && blank[0].GetIndex() <= index
 }
 
-// takeOffer appends the no-op entries that a witness has sent with its rejection m of a pre-vote, and campaigns again.
-// It does nothing if this candidate lacks other entries too.
+// takeOffer appends the no-op entries attached to m, a witness's pre-vote rejection, and campaigns again. It does
+// nothing if this candidate is missing other entries too.
 func (wc *witnessCheck) takeOffer(m *raftpb.Message) {
 	offered := decodeOffer(m)
 	if offered == nil || !wc.witnesses.has(cluster.NodeID(m.GetFrom())) {
@@ -85,9 +83,9 @@ func (wc *witnessCheck) takeOffer(m *raftpb.Message) {
 		if term, err := wc.storage.Term(e.GetIndex()); err != nil || term != e.GetTerm() {
 			continue
 		}
-		// The witness's entries may overwrite this member's only if this member has seen no later term than that of the
-		// last of them. The leader of that term could then have sent the same append. A leader of a later term,
-		// however, may have counted this member's entries towards a commit.
+		// Let the witness's entries overwrite local ones only if the last offered entry's term is at least this
+		// member's current term. That term's leader could then have sent the same append. Otherwise a later leader may
+		// already have counted the local entries towards a commit.
 		replaces := now.GetTerm() <= end.GetTerm() && wc.mayReplace(e.GetIndex(), cluster.NodeID(m.GetFrom()))
 		if e.GetIndex() >= now.GetCommit() && (replaces || e.GetIndex() == own.index) {
 			h := header{from: m.GetFrom(), to: m.GetTo(), term: max(now.GetTerm(), m.GetTerm())}

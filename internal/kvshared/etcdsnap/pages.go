@@ -107,9 +107,9 @@ func checkPages(ctx context.Context, tx *bolt.Tx, f io.ReaderAt, size int64) (en
 	return entries, err
 }
 
-// validLeaf reports whether page is a leaf page that contains all its keys and values. If
-// the values are buckets, it also checks the pages inside them. bbolt copies such pages to
-// the heap, where a wrong offset would read other memory instead of causing a fault.
+// validLeaf reports whether page is a leaf whose keys and values are all within bounds. If the values are buckets, it
+// checks their inline pages too. bbolt copies inline pages to the heap, where a bad offset would silently read
+// unrelated memory instead of faulting.
 func validLeaf(page []byte, ofBuckets bool) bool {
 	if len(page) < pageHeaderLen || binary.NativeEndian.Uint16(page[8:]) != leafFlag {
 		return false

@@ -189,7 +189,7 @@ func (f *File) Changes(after Position, maxBytes int) (changes []Change, err erro
 }
 
 // changeOverhead is the approximate size in bytes of a [Change] without its key and value. It must never change: it
-// determines how [File.Scan] divides a file into batches, on which the log index of a restored node depends.
+// determines the batch boundaries in [File.Scan], and thereby a restored node's log index.
 const changeOverhead = 64
 
 // Scan is like [File.Changes], but copies nothing, so visit must not keep the change. valueAt is the offset of the

@@ -13,8 +13,8 @@ import (
 // bbolt maps its file into memory, so it needs a file of the operating system. If a database is on
 // another file system, as in tests, bbolt therefore works on a copy in a real temporary directory.
 
-// readReal calls read with a path in the operating system's file system. If fs is another file system, that is the path
-// of a temporary copy of the file.
+// readReal passes the callback a path at which the operating system can open the file. If fs is not the real file
+// system, it makes a temporary copy.
 func readReal(fs fsys.FS, path string, read func(path string) error) (err error) {
 	if fs == fsys.OS {
 		return read(path)

@@ -117,8 +117,8 @@ func (l *level) appendElements(dst []byte, flags uint16) []byte {
 	return dst
 }
 
-// minElements is the least number of elements in a page, except in the last leaf. bbolt panics when it deletes a key
-// below a branch page with fewer, although Tx.Check accepts such a page.
+// minElements is the minimum number of elements in any page but the last leaf. A branch page with fewer elements passes
+// Tx.Check, but bbolt panics when a key below that page is deleted.
 const minElements = 2
 
 // tree builds a B+tree from elements in ascending order. It writes each page before its parent, so it holds only one
@@ -158,7 +158,8 @@ func (t *tree) flush(depth int) {
 		t.levels = append(t.levels, level{size: pageHeaderLen})
 	}
 	if l := &t.levels[parent]; len(l.elements) > minElements && !l.fits(e) {
-		// Move the last element to the next page: bbolt needs two in each branch page, and e may be the final one.
+		// Move the last element to the next page, in case nothing follows e. bbolt needs at least two in each branch
+		// page.
 		moved := l.elements[len(l.elements)-1]
 		l.elements, l.size = l.elements[:len(l.elements)-1], l.size-moved.size()
 		t.flush(parent)

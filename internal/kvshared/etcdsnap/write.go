@@ -34,12 +34,11 @@ type Record struct {
 	Data    []byte // the encoding of [Change.Stored]
 }
 
-// Records calls visit with each record of a snapshot, in the order of their positions, and returns the first error.
-// visit keeps no reference to a record.
+// Records calls visit for each record of a snapshot in [Position] order, and returns the first error. The callback must
+// not retain the record.
 type Records func(visit func(Record) error) error
 
-// Writer writes the database of a snapshot from its first byte to its last, so it needs no file. The caller appends
-// the SHA-256.
+// Writer writes a snapshot's database sequentially, so it needs no temporary file. The caller appends the SHA-256.
 type Writer struct {
 	state       State
 	root, pages uint64

@@ -41,7 +41,7 @@ func Prefix(prefix []byte) Span {
 	return Span{From: prefix}
 }
 
-// Intersect returns the keys that are in both s and t, which must not be single keys. The result may be empty.
+// Intersect returns the intersection of s and t, which may be empty. Both must be ranges, not single keys.
 func (s Span) Intersect(t Span) Span {
 	if bytes.Compare(t.From, s.From) > 0 {
 		s.From = t.From
@@ -154,5 +154,5 @@ func InKeyOrder(r *pb.RangeRequest) bool {
 	return r.GetSortTarget() == pb.RangeRequest_KEY && r.GetSortOrder() != pb.RangeRequest_DESCEND
 }
 
-// KeyBytes is the memory of one key in a response, without the bytes of key and value.
+// KeyBytes is the memory overhead of one key-value pair in a response, excluding the key and value bytes.
 const KeyBytes = int(unsafe.Sizeof(mvccpb.KeyValue{}) + unsafe.Sizeof(&mvccpb.KeyValue{}))

@@ -69,9 +69,9 @@ type Control struct {
 	Returned int64   `json:"returned,omitempty"` // revision at which the data was moved back to etcd
 }
 
-// Difference describes the mismatch that was found between etcd's and muster's data, or returns "". A mismatch
-// permanently aborts an unfinished migration. It is stored in the older field Failure, so that it can be recorded
-// during an upgrade, and so that a leader of an earlier release also stops copying from etcd.
+// Difference describes the mismatch between etcd's and muster's data, or returns "" if none was found. A mismatch
+// permanently aborts an unfinished migration. The text is stored in Failure, a field that earlier releases know, so
+// that it can be recorded during an upgrade and also stops an older leader from copying.
 func (c Control) Difference() string {
 	if c.Phase == Aborted || c.Phase == Finished {
 		return c.Failure

@@ -8,12 +8,12 @@ import (
 
 type key struct{}
 
-// Allow returns a context that lets a store throttle a hash computation, by sleeping for up to total in all.
+// Allow returns a context that lets a store throttle a hash computation by pausing, up to the given total time.
 func Allow(ctx context.Context, total time.Duration) context.Context {
 	return context.WithValue(ctx, key{}, total)
 }
 
-// Allowed returns the time that was passed to [Allow], or 0.
+// Allowed returns how long a hash computation may sleep in total, as set by [Allow]. The default is 0.
 func Allowed(ctx context.Context) time.Duration {
 	total, _ := ctx.Value(key{}).(time.Duration)
 	return total

@@ -74,8 +74,8 @@ func (h *Header) encode() ([]byte, error) {
 	return append(out, body...), nil
 }
 
-// Detect reports whether a file that begins with start looks like a snapshot file. It returns false for files written
-// by Node.Backup, although they have the same magic number.
+// Detect reports whether a file looks like a snapshot file, given its first bytes. It rejects files written by
+// Node.Backup, even though they have the same magic number.
 func Detect(start []byte) bool {
 	return bytes.HasPrefix(start, []byte(magic)) && filekind.Of(start) != filekind.LibraryBackup
 }

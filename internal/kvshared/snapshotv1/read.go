@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 )
 
-// Verify reads a snapshot file up to the end of its last file, and verifies the checksums of the header and the files.
-// It returns [etcdsnap.ErrDamaged] or an error of r.
+// Verify checks the checksums of a snapshot's header and of the files it contains. It stops reading after the last
+// file. The error is [etcdsnap.ErrDamaged] or a read error.
 func Verify(r io.Reader) (Header, error) {
 	buf := make([]byte, bufferSize)
 	return read(r, func(f File) error { return readFile(r, f, io.Discard, buf) })

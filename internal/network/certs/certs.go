@@ -35,7 +35,7 @@ type Port struct {
 	CommonNames []string // allowed common names; empty allows all
 	Hostnames   []string // names or IP addresses, at least one of which must be in the certificate; empty allows all
 
-	// Verify returns an error if a valid certificate of the other side must be refused. It may be nil.
+	// Verify, if not nil, can reject an otherwise valid peer certificate by returning an error.
 	Verify func(*x509.Certificate) error
 }
 

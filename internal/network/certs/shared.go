@@ -32,7 +32,7 @@ func (h *Handshake) chains() [][]*x509.Certificate {
 	return all
 }
 
-// trusts reports whether the first certificate of a chain leads to one of the roots, for any usage.
+// trusts reports whether chain verifies against roots, ignoring key usage.
 func trusts(roots *x509.CertPool, chain []*x509.Certificate) bool {
 	opt := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 	for _, c := range chain[1:] {

@@ -54,8 +54,8 @@ func (t *Transport) accept(l net.Listener) {
 	}
 }
 
-// serve handles an incoming connection until it ends. It also handles the connections that this node opens on behalf of
-// a witness, which can't dial, once the witness starts to use them.
+// serve handles an incoming connection until it closes. A witness can't dial, so this node opens spare connections to
+// it; serve treats such a connection as incoming once the witness starts to use it.
 func (t *Transport) serve(c *conn) {
 	defer c.slot.Release()
 	peer, err := t.greetDialler(c)

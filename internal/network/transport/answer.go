@@ -22,8 +22,8 @@ type answerer struct {
 	ctx  context.Context
 	wg   sync.WaitGroup
 
-	// running is a semaphore that limits the goroutines that handle a request or wait to send its response. If the peer
-	// stops reading responses, this node stops reading its requests.
+	// running is a semaphore that bounds the number of requests being handled or answered. It provides backpressure: if
+	// the peer stops reading responses, this node stops reading requests.
 	running chan struct{}
 
 	mu      sync.Mutex

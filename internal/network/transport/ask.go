@@ -36,7 +36,7 @@ func (t *Transport) Ask(ctx context.Context, to cluster.NodeID, question []byte)
 			return wire.Answer{}, false, err
 		}
 		a, sent, err := c.ask(ctx, question)
-		// Retry only a request of which no byte was written. Any other may have been carried out.
+		// Retry only if no part of the request was written. Otherwise the peer may have executed it.
 		if sent || !errors.Is(err, errConnEnded) {
 			return a, sent, err
 		}
@@ -172,8 +172,7 @@ func (q *questionConn) readAnswers() error {
 	return errConnEnded
 }
 
-// endIfIdle reports whether the connection has ended, or ends now because it was not
-// used for askIdle.
+// endIfIdle marks the connection as ended if it has been idle for askIdle. It reports whether the connection has ended.
 func (q *questionConn) endIfIdle() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

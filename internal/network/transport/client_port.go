@@ -37,9 +37,9 @@ type portCheck struct {
 	result error // nil unless the address is known to be a client port
 }
 
-// explainPort replaces err, the possibly nil result of connecting to the seed addr, with a clearer error if addr is a
-// client port rather than a peer port. It sends an HTTP request to find out. If that takes more than an eighth of
-// DialTimeout, only later calls get the result. The caller must have called t.begin.
+// explainPort detects a seed address that is a client port rather than a peer port. It takes the result of dialing
+// addr, and returns it unchanged unless an HTTP probe finds a client port. It waits up to DialTimeout/8 for the probe;
+// a later result is kept for the next call. The caller must have called t.begin.
 func (t *Transport) explainPort(ctx context.Context, addr string, err error) error {
 	p := &t.ports
 	p.mu.Lock()
@@ -81,8 +81,8 @@ func (t *Transport) explainPort(ctx context.Context, addr string, err error) err
 	return err
 }
 
-// mayBeClientPort reports whether a client port can cause a connection to fail with err. otherMode
-// is true if one side has used TLS and the other plain text.
+// mayBeClientPort reports whether err could be the result of dialing a client port instead of a peer port. otherMode is
+// true if one side used TLS and the other plain text.
 func mayBeClientPort(err error) (possible, otherMode bool) {
 	if own, ok := errors.AsType[*OwnRefusal](err); errors.Is(err, errNoToken) || ok && own.Refusal.Code == wire.RefusedTLSExpected {
 		return true, true
@@ -96,9 +96,9 @@ func mayBeClientPort(err error) (possible, otherMode bool) {
 		errors.Is(err, context.DeadlineExceeded), false
 }
 
-// checkPort returns an error if addr is a client port rather than a peer port. It normally uses TLS only if this node
-// does: addr may be a slow peer after all, which would report the wrong protocol as an error. If otherMode is set, addr
-// is known to differ from this node, and checkPort makes the opposite choice.
+// checkPort returns an error if addr is a client port rather than a peer port. It normally probes in this node's own
+// mode, TLS or plain text, because addr may just be a slow peer that would report a mismatch as an error. Set otherMode
+// if addr is known to use the opposite mode.
 func (t *Transport) checkPort(addr string, otherMode bool) error {
 	network, port := t.withoutTLS()
 	usesTLS := port != nil || t.cfg.Keyring != nil
@@ -133,7 +133,7 @@ func (t *Transport) checkPort(addr string, otherMode bool) error {
 			return nil
 		}
 	}
-	// A client port offers HTTP/2 before it checks the client's certificate. A peer port of muster doesn't.
+	// Tell the ports apart by ALPN: only a client port negotiates HTTP/2 before it checks the client's certificate.
 	if !exchange("h2", func(c net.Conn) bool {
 		return c.(*tls.Conn).Handshake() == nil && c.(*tls.Conn).ConnectionState().NegotiatedProtocol == "h2"
 	}) {
@@ -145,8 +145,8 @@ func (t *Transport) checkPort(addr string, otherMode bool) error {
 	return errHTTPSPort
 }
 
-// askHealth sends a request that the client ports of muster and etcd answer without a leader. Their
-// peer ports don't have this path.
+// askHealth sends GET /health to find out whether c leads to a client port. In both muster and etcd, the client port
+// serves this request even without a leader, and the peer port doesn't serve it.
 func askHealth(c net.Conn) (response []byte, err error) {
 	if _, err := io.WriteString(c, "GET /health?serializable=true HTTP/1.0\r\nHost: localhost\r\n\r\n"); err != nil {
 		return nil, err

@@ -148,7 +148,8 @@ func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Pur
 	} else {
 		t.secure.Delete(to)
 	}
-	// The dialling side checks too: only this node may know that the peer was removed, or runs on an old disk copy.
+	// Check outbound connections too. This node may be the only side that knows that the peer was removed or is running
+	// on an old copy of its disk.
 	if r := t.cfg.Handler.Check(peer, false); r != nil {
 		return peer, &OwnRefusal{r}
 	}
@@ -163,8 +164,8 @@ func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Pur
 	return peer, nil
 }
 
-// explain returns an error with the address and the cause of a failed connection. The
-// first context is the caller's; the second adds DialTimeout to it.
+// explain returns an error that gives the address and the cause of a connection failure. ctx is the caller's context,
+// and short is ctx limited by DialTimeout.
 func (t *Transport) explain(ctx, short context.Context, addr string, err error) error {
 	refusal, refused := errors.AsType[*wire.Refusal](err)
 	_, own := errors.AsType[*OwnRefusal](err)

@@ -95,7 +95,7 @@ func (f *framer) flush() error {
 // keepAliveFrame is an empty frame, which shows that its sender is alive.
 var keepAliveFrame = wire.AppendFrame(nil, wire.KindMessages, nil)
 
-// frameReader reads frames for messages into a buffer that it reuses.
+// frameReader reads message frames into a reusable buffer.
 type frameReader struct {
 	r   io.Reader
 	buf []byte

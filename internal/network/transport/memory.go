@@ -194,7 +194,7 @@ func (n memNode) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 }
 
-// try returns a connection, or a channel to wait for before the next attempt.
+// try makes one attempt to connect. If the hosts are partitioned, it returns a channel to wait on before retrying.
 func (n memNode) try(host, addr string) (net.Conn, <-chan struct{}, error) {
 	m := n.m
 	m.mu.Lock()

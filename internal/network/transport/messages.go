@@ -122,7 +122,7 @@ func (p *peer) flushQueue(out *framer) (sent bool, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Drop the batches after an error, because some may have arrived. Raft resends the messages that it still needs.
+	// Don't resend the batches after an error, because some may have arrived. Raft retransmits whatever it still needs.
 	if err != nil {
 		p.queue.dropped += uint64(len(items))
 	}
@@ -130,8 +130,8 @@ func (p *peer) flushQueue(out *framer) (sent bool, err error) {
 	return true, err
 }
 
-// A connection for messages begins with a small read buffer, because a process may run hundreds of idle nodes. It
-// gets the large one as soon as many bytes arrive at once.
+// A message connection starts with a small read buffer, because a process may run hundreds of idle nodes. It switches
+// to the large buffer at the first burst of data.
 const (
 	idleReadBuffer = 4 << 10
 	busyReadBuffer = 64 << 10
@@ -169,11 +169,10 @@ func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
 	}
 }
 
-// messageReader reads from an accepted connection for messages. It returns an error
-// if no byte arrives for IdleTimeout.
+// messageReader reads an inbound message connection. It returns an error if nothing arrives for IdleTimeout.
 //
-// While bytes arrive, it sends keep-alive frames. They show the dialler that its
-// data arrives, even if one large frame takes longer than IdleTimeout.
+// As long as data arrives, it sends keep-alive frames back. The sender then knows that the connection works, even if
+// one large frame takes longer than IdleTimeout.
 type messageReader struct {
 	*conn
 	peer     cluster.NodeID

@@ -73,7 +73,8 @@ func (t *Transport) connectWithoutToken(ctx context.Context, addr string, attemp
 	if !move.Active() || ctx.Value(tlsOnly{}) != nil {
 		return attempt(t.cfg.Network.Dial)
 	}
-	// Plain text is the default, because a member without TLS reports each TLS handshake as an error.
+	// Try plain text first unless the peer is known to use TLS. A member without TLS reports each TLS handshake as an
+	// error.
 	plain, _ := t.withoutTLS()
 	first, second := plain.Dial, t.cfg.Network.Dial
 	_, hasTLS := move.hasTLS.Load(addr)
@@ -126,7 +127,8 @@ func (t *Transport) acceptStream(c *conn) error {
 			return err
 		}
 		raw = replayConn{raw, io.MultiReader(bytes.NewReader(head), raw)}
-		// The third byte tells the protocols apart: in a plain-text Hello, it is a high byte of the length, and 0.
+		// The third byte distinguishes the protocols. In a plain-text Hello it is always 0, being a high byte of the
+		// length.
 		if isTLS := head[0] == 0x16 && head[1] == 3 && head[2] != 0; !isTLS && accepted {
 			c.stream = raw
 			return nil

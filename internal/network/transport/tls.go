@@ -164,7 +164,7 @@ func (c *tlsConn) explain(err error) error {
 	return err
 }
 
-// refusePlainDialler sends r to a dialler that speaks plain text. It does nothing if this node has dialled.
+// refusePlainDialler sends the refusal r to a peer that connected without TLS. It is a no-op on outbound connections.
 func (c *tlsConn) refusePlainDialler(r *wire.Refusal) {
 	if c.inbound {
 		var opening bytes.Buffer

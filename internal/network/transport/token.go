@@ -45,8 +45,8 @@ func TokenOnly(ctx context.Context) context.Context { return context.WithValue(c
 // errNoToken is the reason for which a node with a cluster token refuses one without.
 var errNoToken = ownRefusal(wire.RefusedTLSToken, "it has no cluster token, and this node requires one")
 
-// errHTTP2 is the error for a connection that offers HTTP/2. It comes from a client, or from a node that runs checkPort.
-// Such a node may have a cluster token, so errNoToken would be wrong.
+// errHTTP2 rejects a connection that offers HTTP/2 on the peer port. It is distinct from errNoToken because the dialler
+// may well have a cluster token: besides clients, nodes offer HTTP/2 when they run checkPort.
 var errHTTP2 = errors.New("it offers HTTP/2, which the peer port doesn't serve")
 
 // PeerLacksToken reports whether a call has failed because the peer runs without a cluster token.
@@ -71,8 +71,7 @@ func (t *Transport) issuerHandshake(id string) (*certs.Handshake, error) {
 	return certs.Port{Source: source, Mutual: true, Clock: t.cfg.Keyring.Clock}.Load(x509.ExtKeyUsageServerAuth)
 }
 
-// dialWithToken dials addr, and returns after a TLS handshake with a cluster token or the cluster's certificate
-// authority.
+// dialWithToken dials addr and completes a TLS handshake, authenticated by a cluster token or by the cluster's CA.
 func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, error) {
 	network, _ := t.withoutTLS()
 	raw, err := network.Dial(ctx, addr)
@@ -134,7 +133,7 @@ func (t *Transport) tokenRefused(v trust.Verdict) error {
 	return &wire.Refusal{Code: wire.RefusedTLSToken, Reason: t.explainVerdict("this node's token", v), Revoked: v == trust.Revoked}
 }
 
-// explainVerdict returns a message that says why a cluster token is refused. token is its name in the message.
+// explainVerdict explains why a cluster token was refused. The token argument is how the message refers to it.
 func (t *Transport) explainVerdict(token string, v trust.Verdict) string {
 	switch v {
 	case trust.Expired:
@@ -209,8 +208,8 @@ func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
 	return s.explain(err)
 }
 
-// explainToken is like [tlsConn.explain]. It handles the errors whose cause is different if this node uses a cluster
-// token, and returns nil for all others.
+// explainToken is like [tlsConn.explain], but handles only errors with a cause specific to cluster tokens. It returns
+// nil for other errors.
 func (c *tlsConn) explainToken(err error) error {
 	notTLS, plain := errors.AsType[tls.RecordHeaderError](err)
 	invalid, unverified := errors.AsType[*tls.CertificateVerificationError](err)
@@ -264,8 +263,8 @@ func (t *Transport) authenticate(c *conn, peer *wire.Hello, purpose wire.Purpose
 	return nil
 }
 
-// outdatedGrace is how long a connection stays open after this node has stopped accepting its credentials or its lack
-// of TLS. That gives the peer time to reconnect without losing a message.
+// outdatedGrace is how long a connection stays open once its credentials, or plain text, are no longer accepted. It
+// gives the peer time to reconnect without losing a message.
 const outdatedGrace = 2 * time.Second
 
 // CloseOutdated marks the connections that this node would refuse now, and closes them after outdatedGrace.

@@ -47,8 +47,8 @@ type Handler interface {
 	// earlier if the transport itself is closed.
 	Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn)
 
-	// Question handles a request that a peer has sent with [Transport.Ask]. ctx ends when the peer no longer waits
-	// for the response. The transport sets Number.
+	// Question handles a request that a peer sent with [Transport.Ask]. ctx ends when the peer stops waiting. The
+	// transport fills in the response's Number field.
 	Question(ctx context.Context, peer wire.Hello, question []byte) wire.Answer
 
 	// Unreachable is called if messages to a peer were dropped, if its connection broke,
@@ -56,8 +56,8 @@ type Handler interface {
 	// 100 ms apart.
 	Unreachable(id cluster.NodeID)
 
-	// Refused is called if a peer refuses the connection for messages, once for each new
-	// reason. Refusals of other connections are returned by Call, Ask and OpenSnapshot.
+	// Refused is called when a peer refuses the Raft message connection, once for each new reason. Call, Ask and
+	// OpenSnapshot return refusals of their own connections as errors instead.
 	Refused(id cluster.NodeID, addr string, r *wire.Refusal)
 }
 
@@ -96,8 +96,8 @@ type Config struct {
 	// OnLink, if not nil, is called when a connection for Raft messages opens, closes or fails. It must not block.
 	OnLink func(peer cluster.NodeID, e wire.LinkEvent)
 
-	// After a connection for messages has broken, the peer is dialled every RedialInterval
-	// for RedialTime, as long as nothing listens at its address. Later the pauses grow.
+	// RedialInterval is the delay between dials after a message connection breaks. It applies for up to RedialTime,
+	// while nothing listens at the peer's address. After that, the delay grows.
 	RedialInterval time.Duration // 0: 20 ms
 	RedialTime     time.Duration // 0: 2 s
 

@@ -14,8 +14,7 @@ import (
 // same peer.
 const reportPause = 100 * time.Millisecond
 
-// unreachable calls Handler.Unreachable in a goroutine of its own, because Send must
-// not wait for the Handler.
+// unreachable queues calls to Handler.Unreachable for a separate goroutine, so that Send never waits for the Handler.
 type unreachable struct {
 	changed chan struct{} // capacity 1
 	mu      sync.Mutex

@@ -32,8 +32,8 @@ const (
 	maxWitnessText = 100
 )
 
-// callbackFrame tells a member that a witness starts to use the idle connection that the member has opened for it. The
-// witness's handshake message follows.
+// callbackFrame is sent by a witness to claim an idle connection that a member has opened to it. The witness's
+// handshake message follows.
 var callbackFrame = wire.AppendFrame(nil, wire.KindMessages, []byte{1})
 
 // witnessTokens returns the tokens with which this node may dial a witness at addr.
@@ -58,14 +58,16 @@ func (t *Transport) SetWitnesses(tokens []pki.TokenInfo) {
 	}
 }
 
-// SpareError returns the error that keeps this node from opening a connection for the witness at addr to use, or nil.
+// SpareError returns why this node can't open its spare connection to the witness at addr, or nil. A witness that never
+// dials uses that connection to reach this node.
 func (t *Transport) SpareError(addr string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.spares[addr]
 }
 
-// needsSpare reports whether any witness token still names the address addr. If none does, keepSpare must return.
+// needsSpare reports whether a spare connection to addr is still needed, that is, whether a witness token names that
+// address. If not, keepSpare must return.
 func (t *Transport) needsSpare(addr string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -113,7 +115,7 @@ func (t *Transport) awaitCallback(c *conn) bool {
 	}
 }
 
-// witnessOf returns the token with which the other side of c has authenticated as a witness, or nil.
+// witnessOf returns the witness token that c's peer authenticated with, or nil.
 func witnessOf(c *conn) *pki.TokenInfo {
 	if s, ok := c.stream.(*tlsConn); ok {
 		return s.witness
@@ -143,8 +145,8 @@ func witnessHello(h, own wire.Hello, token *pki.TokenInfo) wire.Hello {
 	}
 }
 
-// witnessRefusal replaces the code of an untrusted witness's refusal with a harmless one, unless the code is temporary.
-// Otherwise the witness could stop a member permanently by claiming that the member was removed.
+// witnessRefusal sanitizes a refusal from an untrusted witness by replacing any permanent code with a harmless one.
+// Otherwise the witness could stop a member for good by claiming that the member was removed.
 func witnessRefusal(r *wire.Refusal) *wire.Refusal {
 	out := &wire.Refusal{Code: wire.RefusedWitness, Reason: fmt.Sprintf("the witness says %.300q", r.Reason)}
 	if r.Code.Temporary() {
@@ -161,14 +163,15 @@ func witnessResponse(r wire.Response) wire.Response {
 	return wire.Response{Probe: r.Probe, Require: r.Require, Reach: r.Reach, Nack: r.Nack}
 }
 
-// spareOf returns the channel on which holdSpare passes dialCallback the idle connection from the member at addr.
+// spareOf returns the channel for idle connections from the member at addr. holdSpare sends on it, and dialCallback
+// receives.
 func (t *Transport) spareOf(addr string) chan net.Conn {
 	spare, _ := t.offered.LoadOrStore(strings.ToLower(addr), make(chan net.Conn))
 	return spare.(chan net.Conn)
 }
 
-// holdSpare runs on a witness, and keeps c, a connection that a member has opened for the witness to use, alive until
-// it is needed. It returns nil if dialCallback has taken over the connection.
+// holdSpare keeps the spare connection c alive until this witness needs it to reach the member that opened it. It
+// returns nil if dialCallback has taken over the connection.
 func (t *Transport) holdSpare(c *conn, peer wire.Hello) error {
 	spare := t.spareOf(peer.Self.PeerAddr)
 	select {

@@ -22,12 +22,11 @@ var errNoGreeting = errors.New("it hung up without a greeting: it is starting or
 var errSharedPort = errors.New("the other side shares its port among several groups, and this node has a port of its own: " +
 	"all members must use package sharedport, or none")
 
-// notSharedReply tells a dialler that uses package sharedport that this port is not shared. That package defines the
-// format.
+// notSharedReply tells a sharedport client that this port is not shared. Package sharedport defines the format.
 const notSharedReply = "sharedport\x01N"
 
-// isSharedPort reports whether head is the start of a preamble or a reply of package sharedport. It compares five
-// bytes, because package tls shows no more.
+// isSharedPort reports whether head starts like a sharedport preamble or reply. It compares only five bytes, because
+// that is all that a tls.RecordHeaderError holds.
 func isSharedPort(head []byte) bool { return bytes.HasPrefix(head, []byte(notSharedReply[:5])) }
 
 // firstBytes remembers the first bytes that were read from a connection, to
@@ -44,8 +43,7 @@ func (f *firstBytes) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// explain returns an error that says what is probably on the other side, if reading
-// its first frame failed with err.
+// explain turns err, a failure to read the first frame, into an error that says which protocol the peer seems to speak.
 func (f *firstBytes) explain(err error) error {
 	corrupt := errors.Is(err, wire.ErrCorruptFrame)
 	switch protocol := f.protocol(); {
@@ -71,9 +69,8 @@ func isHangUp(err error) bool {
 		errors.Is(err, syscall.EPIPE)
 }
 
-// nobodyListens reports whether an attempt to connect failed because no process listens at
-// the address. A proxy in front of such an address accepts the connection and closes it,
-// which with TLS ends the handshake.
+// nobodyListens reports whether a dial failed because no process listens at the address. A hang-up during the handshake
+// also counts, because a proxy with no backend accepts the connection and then closes it.
 func nobodyListens(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errNoGreeting) || isHangUp(err)
 }
@@ -97,7 +94,7 @@ func (f *firstBytes) protocol() string {
 	return ""
 }
 
-// answer tells a dialler that uses HTTP, TLS or package sharedport what this port is for.
+// answer tells a dialler that it is using the wrong protocol for this port, if it speaks HTTP, TLS or sharedport.
 func (f *firstBytes) answer(c net.Conn) {
 	const text = "This is the peer port of a muster node: only muster nodes speak here. Clients use the client port.\n"
 	_ = c.SetDeadline(time.Now().Add(500 * time.Millisecond))

@@ -99,15 +99,15 @@ func entryOf(leaf *x509.Certificate, authorityID string) certificate {
 	}
 }
 
-// dropExpired removes expired client certificates from the trust record. A revoked one stays until all its renewals
-// must have expired too.
+// dropExpired removes expired client certificates from the trust record. A revoked certificate is kept until any
+// renewal of it would have expired too.
 func (r *Record) dropExpired(now time.Time) {
 	r.Certificates = slices.DeleteFunc(r.Certificates, func(c certificate) bool {
 		if c.Revoked == 0 || c.Expires == 0 {
 			return c.expired(now)
 		}
-		// The certificate may have been renewed just before its revocation, without being recorded. Keep the entry
-		// until such a renewal would have expired, plus a day for members whose clocks are behind.
+		// There may be an unrecorded renewal from just before the revocation. Keep the entry until that renewal would
+		// have expired, plus a day to allow for clock skew.
 		return now.Add(-nodeBackdating).Unix() > max(c.Revoked, c.Issued)+c.Expires-c.Issued
 	})
 }
@@ -201,7 +201,7 @@ func (r *Record) Renew(leaf *x509.Certificate, now time.Time) ([]byte, error) {
 	return chain, nil
 }
 
-// sign signs a certificate with the user and the serial number of c, and sets the times and the authority of c.
+// sign issues a certificate for c.User with serial number c.Serial. It sets c.Issued, c.Expires and c.Authority.
 func (r *Record) sign(c *certificate, key crypto.PublicKey, ttl time.Duration, now time.Time) (chain []byte, err error) {
 	s, err := r.Authorities[0].clientSigner()
 	if err != nil {
@@ -253,8 +253,8 @@ func (r *Record) revokes(leaf *x509.Certificate) bool {
 	return r.revokesUnlisted(leaf.Subject.CommonName)
 }
 
-// RevokeSerial revokes the client certificate with the serial number n and all its renewals, and describes the newest
-// of them. A certificate that the trust record doesn't list is revoked only if unlisted is set.
+// RevokeSerial revokes the client certificate with serial number n and all its renewals, and returns details of the
+// newest. If the trust record doesn't list the certificate, RevokeSerial fails unless the unlisted argument is true.
 func (r *Record) RevokeSerial(n *big.Int, unlisted bool, now time.Time) (info pki.CertificateInfo, changed bool, err error) {
 	s := serialOf(n)
 	if s == nil {
@@ -291,7 +291,7 @@ func (r *Record) Revoke(leaf *x509.Certificate, now time.Time) (info pki.Certifi
 	return r.RevokeSerial(leaf.SerialNumber, false, now)
 }
 
-// RevokeAll revokes all client certificates, including those that are not listed.
+// RevokeAll revokes every client certificate, even those that r doesn't list. It reports whether r has changed.
 func (r *Record) RevokeAll() bool {
 	changed := !r.OnlyListed || len(r.Certificates) > 0
 	// Clear the list and accept only listed certificates from now on. That also revokes those that were never listed.
@@ -330,8 +330,8 @@ func (k *Keyring) Certificates() pki.Certificates {
 	return out
 }
 
-// Revoked reports whether a verified client certificate is revoked. certain is false if the certificate may just be
-// newer than this member's trust record. A valid certificate that the trust record lacks is added to it later.
+// Revoked reports whether a verified client certificate is revoked. certain is false if the certificate may simply be
+// too new for this member's trust record. A valid but unlisted certificate is queued to be added to the record.
 func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 	// Certificates signed with a cluster token are not revoked individually, because the token's holder can sign any
 	// number of them. They become invalid when the token does; see Trusts.
@@ -355,7 +355,7 @@ func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 	return false, true
 }
 
-// list adds a client certificate to the trust record. Release 0.3.0 issued certificates without listing them.
+// list adds a missing client certificate to the trust record. Certificates are missing if release 0.3.0 issued them.
 func (r *Record) list(leaf *x509.Certificate, now time.Time) (changed bool) {
 	// RevokeAll may have run since this edit was queued. Listing the certificate then would make it valid again.
 	if r.revokes(leaf) || r.certificate(serialOf(leaf.SerialNumber)) != nil || now.After(leaf.NotAfter) {

@@ -44,8 +44,8 @@ func (k *Keyring) ServerCredentials(serverName string, hosts []string) (pki.Cred
 	return out, err
 }
 
-// CheckServerName returns an error if a client's TLS server name contains the ID of a cluster token that the client
-// port refuses.
+// CheckServerName checks the cluster token ID that a client may send in its TLS server name. It returns an error if
+// that token is not valid for the client port.
 func (k *Keyring) CheckServerName(serverName string) error {
 	if id, ok := strings.CutSuffix(serverName, tokenDomain); ok {
 		if v := k.tokenVerdict(k.current.Load(), id); v != Valid {
@@ -55,8 +55,8 @@ func (k *Keyring) CheckServerName(serverName string) error {
 	return nil
 }
 
-// tokenVerdict returns whether the client port accepts the cluster token with the given ID. The ID of a certificate
-// authority is Unknown.
+// tokenVerdict decides whether the client port accepts the cluster token with the given ID. It returns Unknown if the
+// ID belongs to a valid certificate authority rather than a token.
 func (k *Keyring) tokenVerdict(c *keys, id string) Verdict {
 	v := k.clientVerdict(c, id)
 	if v == Valid && !c.issuer(id).token {
@@ -126,7 +126,8 @@ func (t Token) ClientConfig() *tls.Config {
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the certificate, and can explain a refusal
 		VerifyConnection: func(state tls.ConnectionState) error {
 			leaf := state.PeerCertificates[0]
-			// Only a holder of the cluster token can sign for this root, so the server needs no known host name.
+			// The server's real host name doesn't matter: a certificate signed by this root proves that it has the
+			// cluster token.
 			_, err := leaf.Verify(x509.VerifyOptions{Roots: s.pool(), DNSName: name})
 			if err != nil {
 				return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: t.explain(leaf, err)}

@@ -194,8 +194,8 @@ func (k *Keyring) SetExclusive() { k.exclusive.Store(true) }
 // authority. It does once the keyring has a trust record, or [Keyring.SetExclusive] was called.
 func (k *Keyring) Exclusive() bool { return k.exclusive.Load() }
 
-// SetUpToDate notes that the node has had the cluster's newest trust record at some time since it started. Until
-// then, a cluster token that its trust record lacks may have been added while the node was down.
+// SetUpToDate records that the node has caught up with the cluster's trust record since it started. Until then, an
+// unknown cluster token might simply have been added while the node was down.
 func (k *Keyring) SetUpToDate() { k.upToDate.Store(true) }
 
 // Own returns the node's cluster token.
@@ -211,7 +211,7 @@ const (
 	Expired Verdict = "expired"
 	Revoked Verdict = "revoked"
 
-	// OnlyWitness means that a witness token was shown to a member with data, or another token to a witness.
+	// OnlyWitness means that a witness token was presented to a data member, or a non-witness token to a witness.
 	OnlyWitness Verdict = "only-witness"
 )
 
@@ -298,8 +298,8 @@ func (k *Keyring) certificate(c *keys, issuerID, subject string, issue issueFunc
 	return cert, nil
 }
 
-// unsigned returns a certificate with the given common name, signed by a throwaway key that nobody trusts. The node
-// presents it on connections that it can't serve.
+// unsigned returns an untrusted certificate with the given common name, issued with a throwaway key. The node presents
+// it on connections that it can't serve.
 func (k *Keyring) unsigned(c *keys, name string) (tls.Certificate, error) {
 	return k.certificate(c, "", name, func(now time.Time) (tls.Certificate, error) {
 		s := signer{authorityTemplate("muster has no authority for this connection"), newKey()}

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// This file implements two restrictions of a client certificate: a deadline that no renewal can extend, and having no
-// user. Both are encoded in the certificate's subject, so they apply even if the trust record has lost its entry.
+// This file implements two kinds of restricted client certificate: those with a deadline that no renewal can extend,
+// and those without a user. The restrictions are encoded in the subject, so they hold even if the certificate's entry
+// in the trust record is lost.
 
 const (
 	endsPrefix = "ends " // precedes the end in an organizational unit
@@ -26,8 +27,8 @@ func (c certificate) units() (units []string) {
 	return units
 }
 
-// EndOf returns the time by which a client certificate and all its renewals expire. It returns the zero time if leaf
-// can be renewed without a limit, is nil, or was not issued by a cluster's authority.
+// EndOf returns the final expiry of a client certificate, which no renewal can extend. It returns the zero time if leaf
+// is nil, has no such limit, or was not issued by a cluster's authority.
 func EndOf(leaf *x509.Certificate) (end time.Time) {
 	if leaf == nil || !strings.HasPrefix(leaf.Issuer.CommonName, authorityPrefix) {
 		return end
@@ -42,5 +43,6 @@ func EndOf(leaf *x509.Certificate) (end time.Time) {
 
 var errProxy = errors.New("the certificate of a proxy can't obtain certificates or cluster tokens")
 
-// HasLimited reports whether the trust record lists a client certificate that has a renewal deadline or no user.
+// HasLimited reports whether any client certificate in the trust record is limited, meaning that it has a renewal
+// deadline or names no user.
 func (k *Keyring) HasLimited() bool { return k.current.Load().hasLimited }

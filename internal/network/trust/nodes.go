@@ -42,8 +42,8 @@ func (k *Keyring) RevokedIDs() (ids []string) {
 	return ids
 }
 
-// Choose returns the first valid ID among the cluster tokens and certificate authorities that a dialling node offers.
-// If none is valid, it returns the first one that this node knows, and why it is invalid.
+// Choose picks the first valid ID from the cluster token and CA IDs that a dialling node offers. If none is valid, it
+// returns the first known ID, with a verdict that says why it is invalid.
 func (k *Keyring) Choose(offered []string) (id string, v Verdict) {
 	v = Unknown
 	for _, o := range offered {

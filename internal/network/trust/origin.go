@@ -21,10 +21,9 @@ func tokenOfCertificate(leaf *x509.Certificate) (id string, ok bool) {
 	return strings.CutPrefix(leaf.Issuer.CommonName, "muster "+forAdministrators+" ")
 }
 
-// OriginOfCertificate describes a caller who requests a new certificate or cluster token and has authenticated with the
-// certificate leaf. The result is stored with the new credential. It returns an error if leaf has expired or was
-// revoked in the meantime. own is the ID of this member's cluster token. isRoot is true if the caller was authenticated
-// and has the root role.
+// OriginOfCertificate returns the origin to store with a new certificate or cluster token, given the requester's
+// certificate leaf. It returns an error if leaf has since expired or been revoked. own is the ID of this member's
+// cluster token. isRoot is true if the requester is authenticated and has the root role.
 func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, isRoot bool, now time.Time) (pki.Origin, error) {
 	if id, ok := tokenOfCertificate(leaf); ok {
 		return r.OriginOfToken(id, own)
@@ -84,8 +83,8 @@ func OriginOfUser(name string) pki.Origin {
 	return pki.Origin{By: "user " + name[:min(len(name), maxName)]}
 }
 
-// anonymous returns each member and address through which an anonymous caller has obtained a certificate or cluster
-// token that is still unrevoked.
+// anonymous returns the distinct origins (member and address) of the unrevoked certificates and cluster tokens that
+// were issued to anonymous callers.
 func (r *Record) anonymous() (origins []pki.Origin) {
 	add := func(o pki.Origin, revoked bool) {
 		if o.By = ""; o.Anonymous() && !revoked && !slices.Contains(origins, o) {
@@ -101,14 +100,14 @@ func (r *Record) anonymous() (origins []pki.Origin) {
 	return origins
 }
 
-// HasAnonymous reports whether the trust record has an unrevoked certificate or cluster token that an anonymous
-// caller has obtained at an address for which closed returns true.
+// HasAnonymous reports whether any unrevoked certificate or cluster token was issued to an anonymous caller. It
+// considers only those issued at an address for which closed(member, address) is true.
 func (k *Keyring) HasAnonymous(closed func(member, address string) bool) bool {
 	return slices.ContainsFunc(k.current.Load().anonymous, func(o pki.Origin) bool { return closed(o.Member, o.Address) })
 }
 
-// RevokeAnonymous revokes the certificates and cluster tokens that anonymous callers obtained at an address for which
-// closed returns true, and all credentials obtained with them in turn. It returns their serial numbers and IDs.
+// RevokeAnonymous revokes the certificates and cluster tokens issued to anonymous callers, and all credentials derived
+// from them, if closed returns true for the issuing address. It returns their serial numbers and IDs.
 func (r *Record) RevokeAnonymous(closed func(member, address string) bool, now time.Time) (certificates, tokens []string) {
 	for i := range r.Certificates {
 		if c := &r.Certificates[i]; c.Revoked == 0 && c.Origin.Anonymous() && closed(c.Origin.Member, c.Origin.Address) {
@@ -137,7 +136,8 @@ func (t Token) Prove(request []byte) string {
 func (k *Keyring) Proven(request []byte, proof string) (id string) {
 	id, _, _ = strings.Cut(proof, ".")
 	c, t := k.current.Load(), k.own
-	// The token must also be valid: the keyring keeps the secrets of expired tokens, and of its own even if revoked.
+	// Check that the token is still valid. The keyring also keeps the secrets of expired tokens, and keeps this node's
+	// own secret even after revocation.
 	if k.tokenVerdict(c, id) != Valid {
 		return ""
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Each change replicates the whole trust record, and of two concurrent changes one has to be repeated. Many clients
-// may renew their certificates in the same second, so a member combines their edits into one change.
+// Each change replicates the whole trust record, and concurrent changes conflict and must be retried. Since many
+// clients may renew their certificates at once, a member batches their edits into a single change.
 
 // maxBatch is the maximum number of edits of the trust record that share one log entry.
 const maxBatch = 512
@@ -16,7 +16,7 @@ const maxBatch = 512
 // maxPause is the longest time between two changes of the trust record while edits are queued.
 const maxPause = time.Second
 
-// An Edit changes a trust record, and reports whether it has. It leaves the record unchanged if it returns an error.
+// An Edit modifies a trust record and reports whether anything changed. On error it leaves the record unchanged.
 type Edit = func(*Record) (changed bool, err error)
 
 type queuedEdit struct {

@@ -33,8 +33,8 @@ type Record struct {
 
 	// Traced is set once [pki.Origin.Via] is filled in for all certificates and tokens; see [Record.trace].
 	Traced bool `json:"traced,omitempty"`
-	// Deleted names the users who were deleted at a time when Certificates may not have listed every certificate. Any
-	// certificate of these users that is not listed counts as revoked.
+	// Deleted lists the users who were deleted while the Certificates list may have been incomplete. Their unlisted
+	// certificates count as revoked.
 	Deleted []string `json:"deleted,omitempty"`
 	// Exposed lists the IDs of the authorities and cluster tokens whose secrets a witness has received. Only a witness
 	// that joined with a cluster token receives secrets.
@@ -62,7 +62,8 @@ type knownToken struct {
 const (
 	// maxTokens is the maximum number of valid cluster tokens. A handshake lists them all.
 	maxTokens = 64
-	// maxExpired is the number of expired cluster tokens that the trust record keeps, for lists and messages.
+	// maxExpired is how many expired cluster tokens the trust record keeps, so that listings and messages can name
+	// them.
 	maxExpired = 32
 )
 
@@ -177,7 +178,7 @@ func (r *Record) AddToken(t Token, origin pki.Origin, now time.Time) (bool, erro
 func (r *Record) RevokeToken(id string) (bool, error) {
 	t := r.token(id)
 	if t == nil {
-		// The error doesn't repeat the argument, which may be a token instead of its ID.
+		// Keep the argument out of the error: the user may have passed the secret token instead of its ID.
 		return false, wording.Errorf("the cluster has no token with this ID; `muster token list` shows the IDs")
 	}
 	changed := !t.Revoked
@@ -189,7 +190,7 @@ func (r *Record) RevokeToken(id string) (bool, error) {
 // Rotate adds a new certificate authority, which signs from now on. The previous authority signs the new one, so that
 // clients that know only the previous one still accept the cluster.
 func (r *Record) Rotate() (bool, error) {
-	// Do nothing during a rotation. A retry must not drop the previous CA, which may be the only one some members have.
+	// Do nothing if a rotation is in progress. A retry must not drop the previous CA: some members may have no other.
 	if len(r.Authorities) > 1 {
 		return false, nil
 	}
@@ -213,8 +214,8 @@ func (r *Record) Retire() bool {
 	r.Authorities[0].Cross = nil
 	newest := r.NewestIssuer()
 	r.Certificates = slices.DeleteFunc(r.Certificates, func(c certificate) bool {
-		// Drop the old CA's certificates. But keep revoked ones if the list of the new CA's certificates is incomplete,
-		// as release 0.3.0 leaves it. Their entries are then needed to refuse any unlisted renewals.
+		// Drop the old CA's certificates. Under release 0.3.0, the new CA may have renewed some without listing the
+		// renewals. In that case keep the revoked entries, so that their renewals are still refused.
 		return c.Authority != newest && (c.Revoked == 0 || r.Authorities[0].Listed)
 	})
 	return changed
@@ -233,8 +234,8 @@ func (r *Record) HasLastingToken() bool {
 type sealedRecord struct {
 	Keys   map[string][]byte `json:"keys"`   // the cluster key, encrypted with each token; by the token's ID
 	Record []byte            `json:"record"` // in JSON, encrypted with the cluster key
-	// Revoked has the IDs of the revoked cluster tokens in plain text, so that a member that can't decrypt the trust
-	// record still refuses its own token.
+	// Revoked lists the IDs of revoked cluster tokens. It is unencrypted, so that a member can learn that its own token
+	// was revoked even if it can't decrypt the trust record.
 	Revoked []string `json:"revoked,omitempty"`
 }
 

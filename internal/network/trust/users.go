@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// This file revokes credentials when a user on whom they depend is deleted or lacks the root role. A certificate
-// depends on the user that it names, once that user exists. A certificate or cluster token that was obtained while
-// authentication was disabled depends on the users in [pki.Origin.Via], until they are found to have the root role.
+// This file revokes credentials based on the cluster's users. A certificate is revoked when its user is deleted.
+// Certificates and cluster tokens obtained while authentication was disabled are checked once it is enabled: they are
+// revoked unless every user in [pki.Origin.Via] has the root role.
 
 // Users is an alias of [pki.Users], for packages that are not allowed to import pki.
 type Users = pki.Users
@@ -36,8 +36,8 @@ func through(o pki.Origin, user string) pki.Origin {
 	return o
 }
 
-// unauthorized reports whether authentication is enabled, and o shows that a credential was obtained anonymously or
-// through a user without the root role.
+// unauthorized reports whether a credential with origin o was obtained anonymously or by a user without the root role.
+// It returns false if authentication is disabled.
 func unauthorized(o pki.Origin, users pki.Users) bool {
 	lacksRoot := func(user string) bool { return !users.HasRole(user, root) }
 	return users.Enabled() && (o.Anonymous() || slices.ContainsFunc(o.Users(), lacksRoot))
@@ -55,15 +55,16 @@ func (k *Keyring) Unauthorized(leaf *x509.Certificate, users pki.Users) bool {
 	return entry != nil && unauthorized(entry.Origin, users)
 }
 
-// Review revokes the certificates of deleted users and, if authentication is enabled, the certificates and cluster
-// tokens that were obtained without the root role. It returns their serial numbers and IDs. It also records which
-// certificates' users exist. users must be at least as recent as the trust record.
+// Review revokes the certificates of deleted users. If authentication is enabled, it also revokes certificates and
+// cluster tokens that were obtained without the root role. It returns the revoked serial numbers and IDs. To detect
+// later deletions, it marks each certificate whose user exists. The user list must be at least as recent as r.
 func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, changed bool) {
 	if !r.Traced {
 		r.trace(users)
 		r.Traced, changed = true, true
 	}
-	// confirm clears o.Via after the check, so that a credential stays valid if those users later lose the root role.
+	// confirm clears o.Via once its users have passed the check, so that the credential survives if they later lose the
+	// root role.
 	confirm := func(o *pki.Origin) {
 		if users.Enabled() && o.Via != "" {
 			o.Via, changed = "", true
@@ -96,12 +97,12 @@ func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, chang
 	return revoked, changed || len(revoked) > 0
 }
 
-// trace fills in Origin.Via, the users through whom a certificate or token was obtained, because release 0.4.0 neither
-// sets nor preserves that field. It follows Origin.By from each credential to the one used to obtain it.
+// trace reconstructs Origin.Via, which release 0.4.0 neither sets nor preserves. Via lists the users through whom a
+// credential was obtained, and trace finds them by following the chain of Origin.By links.
 //
-// Review revokes a credential if a user in Via lacks the root role. But if authentication is already enabled, that user
-// may be a former administrator, whose clients must keep working. So trace then fills in Via only for credentials with
-// root access, and ignores a By of "user NAME", which usually means a password login.
+// Review revokes a credential if a user in Via lacks the root role. If authentication is already enabled, that could
+// lock out clients set up by a former administrator. In that case trace handles only credentials with root access, and
+// ignores "user NAME" links, which usually mean a password login.
 func (r *Record) trace(users pki.Users) {
 	follow := func(o pki.Origin) pki.Origin {
 		by := o.By
@@ -134,8 +135,8 @@ func (r *Record) trace(users pki.Users) {
 // maxDeleted is the number of names that Record.Deleted keeps.
 const maxDeleted = 1000
 
-// RevokeUser revokes the certificates of a user who is about to be deleted. It spares those of root: that name always
-// means the administrator, who may delete and add the user while authentication is disabled.
+// RevokeUser revokes the certificates of a user who is about to be deleted. It does nothing for root, because that name
+// always means the administrator, even if the user is deleted and re-added while authentication is disabled.
 func (r *Record) RevokeUser(name string, now time.Time) (revoked []string, changed bool) {
 	if name == root || name == "" {
 		return nil, false
@@ -165,7 +166,7 @@ func (r *Record) RevokeUser(name string, now time.Time) (revoked []string, chang
 	return revoked, changed || len(revoked) > 0
 }
 
-// revokesUnlisted reports whether a user's certificates are revoked if the trust record doesn't list them.
+// revokesUnlisted reports whether the user's unlisted certificates count as revoked.
 func (r *Record) revokesUnlisted(user string) bool {
 	return r.OnlyListed || slices.Contains(r.Deleted, user)
 }

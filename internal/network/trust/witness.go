@@ -10,11 +10,11 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// A witness token is a token whose secret ends with the description of one witness, in JSON. All keys are derived from
-// the whole secret, so the holder can't change the description.
+// A witness token's secret ends with a JSON description of one witness. All keys are derived from the whole secret, so
+// the holder can't change the description.
 //
-// The trust record lists it with the cluster tokens, but it gets no copy of the cluster key, and members accept it on
-// neither of their ports. They use it only to dial the witness.
+// The trust record lists witness tokens alongside cluster tokens. But a witness token gives no access to the cluster
+// key, or to a member's peer or client port. Members use the token only to dial the witness.
 
 // witnessPrefix replaces [TokenPrefix] in the text of a witness token.
 const witnessPrefix = TokenPrefix + "witness-"

@@ -42,7 +42,7 @@ type Nack struct {
 	Reason string `json:"reason"` // one sentence
 }
 
-// Codes of responses that the requester acts on, besides those in package event.
+// Response codes that callers check for. Package event defines further codes.
 const (
 	CodeUnreachable = "unreachable" // the leader can't reach the node that asks to join
 	CodeBeingAsked  = "being_asked" // the founders that an operator calls gone are being probed
@@ -79,8 +79,8 @@ type ProbeReply struct {
 	// Sees lists, in sorted order, the nodes that the sender can reach and could found a
 	// cluster with. It is empty if the founders are given by a list of seeds.
 	Sees []cluster.Incarnation `json:"sees,omitempty"`
-	// Silent lists the addresses from the sender's seeds and discovery that don't respond to it. Like Sees, it is
-	// empty if the founders are given by a list of seeds. Earlier releases ignore it.
+	// Silent lists the seed and discovered addresses that don't respond to the sender. Like Sees, it is empty if a seed
+	// list determines the founders. Earlier releases ignore it.
 	Silent []string `json:"silent,omitempty"`
 	// Aliases lists other addresses of the sender's machine, at which no other node runs. Like Sees, it is empty if
 	// the founders are given by a list of seeds.

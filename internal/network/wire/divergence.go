@@ -25,7 +25,7 @@ type MemberLog struct {
 // maxMemberLogs limits the number of members whose logs a [Divergence] describes.
 const maxMemberLogs = 128
 
-// Merge returns d with the given logs, and reports whether any of them was new. It doesn't modify d.
+// Merge returns a copy of d with the given logs added or updated, and reports whether anything changed.
 func (d Divergence) Merge(logs ...MemberLog) (_ Divergence, changed bool) {
 	d = slices.Clone(d)
 	for _, x := range logs {
@@ -51,9 +51,8 @@ func compareEnds(a, b LogSummary) int {
 	return cmp.Or(cmp.Compare(a.Last().Term, b.Last().Term), cmp.Compare(a.Last().Last, b.Last().Last))
 }
 
-// Keep returns the log from which the cluster should continue: the most up-to-date log that still has the committed
-// entries that other members have lost. If only a member without data has them, Keep chooses among the
-// other logs. d must not be empty.
+// Keep returns the log from which the cluster should continue. That is normally [Divergence.WithLostEntries], but if
+// that log belongs to a member without data, Keep chooses among the members with data. d must not be empty.
 func (d Divergence) Keep() MemberLog {
 	best := d.WithLostEntries()
 	if withData := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return x.NoData }); best.NoData && len(withData) > 0 {
@@ -62,10 +61,10 @@ func (d Divergence) Keep() MemberLog {
 	return best
 }
 
-// WithLostEntries returns the most up-to-date log that still has the committed entries that other members have lost. It
-// returns the log of a member without data only if no other log has them. d must not be empty.
+// WithLostEntries returns the most up-to-date log that contains the committed entries lost by other members. It picks a
+// member without data only as a last resort. d must not be empty.
 func (d Divergence) WithLostEntries() MemberLog {
-	// Don't just pick the highest term: members that have lost entries elect a new leader, and so look more up to date.
+	// The highest term may not mark the best log: members that lost entries raise their term by electing a new leader.
 	best := d.original()
 	committed := best.Log.Committed()
 	for _, x := range d {
@@ -101,11 +100,10 @@ func (d Divergence) lacking(x MemberLog) Divergence {
 	return slices.DeleteFunc(slices.Clone(d), func(o MemberLog) bool { return committed.DiffersAt(o.Log) == 0 })
 }
 
-// Supersedes reports whether the committed entries of s should be kept rather than those of o.
+// Supersedes reports whether s wins over o when their committed entries conflict.
 //
-// Members that have lost entries must hold an election before they write new entries. So the log with
-// the earlier term at the first difference is taken for the original. If the terms don't decide,
-// the log with more committed entries is kept.
+// At the first difference, the log with the earlier term is taken to be the original, because members that lost entries
+// had to hold an election before writing new ones. If the terms don't decide, the log with more committed entries wins.
 func (s LogSummary) Supersedes(o LogSummary) bool {
 	s, o = s.Committed(), o.Committed()
 	switch index := s.DiffersAt(o); {

@@ -72,8 +72,8 @@ func Describe(f cluster.Feature) string {
 	return fmt.Sprintf("the feature %q", f)
 }
 
-// FeaturesProtocol is the first protocol version in which a cluster can require features. Once a feature is required, a
-// member stops offering lower versions, so that earlier releases can't connect to it.
+// FeaturesProtocol is the first protocol version in which a cluster can require features. Once a feature is required,
+// members stop offering lower versions, which locks out earlier releases.
 const FeaturesProtocol = 3
 
 // Require asks a member to record a required feature in its data directory.

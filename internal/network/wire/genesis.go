@@ -18,7 +18,7 @@ type Genesis struct {
 	Seeds    []string   `json:"seeds,omitempty"`
 	Nonce    []byte     `json:"nonce"` // 16 random bytes
 
-	// Term is the term in which founders that were restored from a backup begin, or 0. Earlier releases ignore it.
+	// Term is the initial Raft term if the founders were restored from a backup, or 0. Earlier releases ignore it.
 	Term uint64 `json:"term,omitempty"`
 
 	// Instead holds the founders of each earlier founding proposal that this record
@@ -27,7 +27,7 @@ type Genesis struct {
 	Instead [][]Identity `json:"instead,omitempty"`
 }
 
-// Encode returns the bytes that are hashed, stored and sent.
+// Encode returns the encoding of g that is used for hashing, storage and transmission.
 func (g Genesis) Encode() []byte {
 	b, err := json.Marshal(g)
 	if err != nil {
@@ -74,8 +74,8 @@ func (g Genesis) Membership(id cluster.ClusterID) cluster.Membership {
 	return m
 }
 
-// FirstVoters returns the founders that vote in a new cluster: those that may lead and, if their number is even, the
-// first that may vote without data. The result is empty if no founder may lead.
+// FirstVoters returns the initial voters of a new cluster: all founders that may lead. If their number is even, it adds
+// the first witness, if any, as a tie-breaker. The result is empty if no founder may lead.
 func FirstVoters(founders []Identity) []Identity {
 	voters := slices.DeleteFunc(slices.Clone(founders), func(f Identity) bool { return !f.NodeRole.MayLead() })
 	i := slices.IndexFunc(founders, func(f Identity) bool { return f.NodeRole.MayVote() && !f.NodeRole.StoresData() })
@@ -85,7 +85,7 @@ func FirstVoters(founders []Identity) []Identity {
 	return voters
 }
 
-// Features returns the features that the roles of the founders need.
+// Features returns the features required by the founders' roles.
 func (g Genesis) Features() (needed cluster.Features) {
 	for _, founder := range g.Founders {
 		needed = WithFeatures(needed, founder.NodeRole.Feature())

@@ -43,7 +43,7 @@ const (
 	Removed   Stage = "removed"
 )
 
-// Identity identifies a node and has its addresses.
+// Identity holds a node's IDs, name and addresses.
 type Identity struct {
 	Incarnation cluster.Incarnation `json:"incarnation"`
 	NodeID      cluster.NodeID      `json:"node_id"`
@@ -118,8 +118,8 @@ type Hello struct {
 
 	Log      LogSummary `json:"log,omitzero"`       // of a member; earlier releases don't send it
 	Diverged Divergence `json:"diverged,omitempty"` // set if the sender has halted, because the members' logs differ
-	// Duplicate is set if the sender has halted because a wiped member founded the sender's cluster while the original
-	// cluster still existed. Earlier releases ignore it.
+	// Duplicate is set if the sender has halted because its cluster is a duplicate: a wiped member founded it while the
+	// original still existed. Earlier releases ignore this field.
 	Duplicate *Duplicate `json:"duplicate,omitempty"`
 
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"` // see State in package member
@@ -147,16 +147,15 @@ func (h *Hello) Run() Run {
 	return r
 }
 
-// Follows reports whether the sender is the process that r identifies, or was started
-// later from the disk that this process left behind. If not, the sender uses a copy or
-// an old backup of the disk.
+// Follows reports whether the sender is the process identified by r, or a later restart on the same disk. If not, the
+// sender is running from a copy or an old backup of that disk.
 func (h *Hello) Follows(r Run) bool {
 	if h.Epoch < r.Epoch {
 		return false
 	}
 	back := h.Epoch - r.Epoch
-	// h.Boots lists only the most recent boot IDs. If r is older than all of them, accept the sender unchecked, because
-	// a healthy member may restart that often while the receiver is down.
+	// h.Boots lists only the most recent boot IDs. If r is too old to be listed, accept the sender: a healthy member
+	// may restart many times while the receiver is down.
 	return back >= uint64(len(h.Boots)) || h.Boots[back] == r.Boot
 }
 
@@ -209,8 +208,8 @@ const (
 	RefusedTLSClock       RefusalCode = "tls_clock"               // the clocks of two nodes with a token differ too much
 )
 
-// Temporary reports whether the refusal is expected to end soon by itself, because one side
-// has not heard yet that a node was added or has moved, or is repairing its data.
+// Temporary reports whether the refusal should soon clear up by itself: one side is repairing its data, or has yet to
+// learn that a node was added or has moved.
 func (c RefusalCode) Temporary() bool {
 	return c == RefusedNotMember || c == RefusedMoving || c == RefusedRepairing
 }
@@ -232,8 +231,8 @@ type Refusal struct {
 	// Invites is the name of the refusing node's cluster. It is set only with the code RefusedCluster, and only if that
 	// cluster expects the dialler as a member.
 	Invites string `json:"invites,omitempty"`
-	// Revoked is set for RefusedTLSToken if the other side's cluster has revoked this node's cluster token. It is not
-	// sent: the transport sets it.
+	// Revoked is set on a RefusedTLSToken refusal if the peer's cluster has revoked this node's cluster token. The
+	// local transport sets this field; it is never sent over the wire.
 	Revoked bool `json:"-"`
 }
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// LogSummary says which terms the entries of a member's log have, including entries that were compacted. Members
-// compare their summaries to detect that one of them has lost committed entries.
+// LogSummary records the term of each entry in a member's log, including compacted entries. Members compare their
+// summaries to detect lost committed entries.
 type LogSummary struct {
 	Commit uint64     // highest index that is known to be committed
 	Spans  []TermSpan // ascending by index and by term; nothing is known about the indexes between them
@@ -17,8 +17,8 @@ type LogSummary struct {
 // TermSpan says that the entries First to Last have the same term.
 type TermSpan struct {
 	First, Last, Term uint64
-	// Leader identifies the process that led the term, or is 0 if that is unknown. Voters that
-	// have forgotten their votes can elect a second leader for a term, which writes other entries.
+	// Leader identifies the process that led the term, or is 0 if unknown. The term alone is ambiguous: voters that
+	// have forgotten their votes can elect a second leader in the same term, and it writes different entries.
 	Leader uint64
 }
 
@@ -52,7 +52,7 @@ func (s LogSummary) Through(index uint64) LogSummary {
 // Committed returns a copy of s without the entries that are not known to be committed.
 func (s LogSummary) Committed() LogSummary { return s.Through(s.Commit) }
 
-// Extend appends the entries x, whose indexes and term must not be lower than those in s. It modifies s.Spans in place.
+// Extend appends the span x to s, modifying s.Spans in place. Indexes and terms must not decrease.
 func (s *LogSummary) Extend(x TermSpan) {
 	if n := len(s.Spans); n > 0 && s.Spans[n-1].Term == x.Term {
 		s.Spans[n-1].Last = x.Last

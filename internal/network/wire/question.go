@@ -58,8 +58,8 @@ func AppendAnswer(dst []byte, a Answer) []byte {
 	return AppendFrame(dst, KindAnswer, append(append(payload, byte(a.Verdict)), a.Body...))
 }
 
-// DecodeQuestion decodes the payload of a frame from [AppendQuestion] or [AppendGivenUp].
-// Body is a part of the payload.
+// DecodeQuestion decodes the payload of a frame from [AppendQuestion] or [AppendGivenUp]. The result's Body aliases
+// payload.
 func DecodeQuestion(payload []byte) (Question, error) {
 	if len(payload) < 8 {
 		return Question{}, fmt.Errorf("%w: a request has the invalid length %d", ErrCorruptFrame, len(payload))
@@ -67,7 +67,7 @@ func DecodeQuestion(payload []byte) (Question, error) {
 	return Question{Number: binary.LittleEndian.Uint64(payload), Body: payload[8:]}, nil
 }
 
-// DecodeAnswer decodes the payload of a frame from [AppendAnswer]. Body is a part of it.
+// DecodeAnswer decodes the payload of a frame from [AppendAnswer]. The result's Body aliases payload.
 func DecodeAnswer(payload []byte) (Answer, error) {
 	if len(payload) < 9 {
 		return Answer{}, fmt.Errorf("%w: a response has the invalid length %d", ErrCorruptFrame, len(payload))

@@ -47,8 +47,8 @@ func (c *Monitor) ignores(id cluster.NodeID) bool {
 	return id != c.Live.Self && all.Policy.IsRemote(m)
 }
 
-// vote returns the cluster's time according to the last reading of each clock. The readings advance with the monotonic
-// clock, so a jump of this node's wall clock doesn't affect them.
+// vote derives the cluster's time from the latest readings of the members' clocks. It extrapolates the readings with
+// the monotonic clock, so a jump in this node's wall clock doesn't affect them.
 func (c *Monitor) vote() cluster.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 )
 
-// Commands carry a time, and the state machine's time follows them but never goes back. So one command from a clock
-// that is years ahead would freeze that time for years. The state machine can't tell such a command from the first one
-// after a long pause, so the proposing node compares its clock with those of the other members.
+// The state machine takes its time from the commands' timestamps, and that time never goes back. One command from a
+// clock that is years ahead would therefore freeze it for years. The state machine can't tell such a command from the
+// first one after a long pause, so the proposing node checks its clock against the other members' clocks.
 const (
 	timeTolerance = time.Minute          // how far one time may be ahead of another, and still agree with it
 	pollExpiry    = 5 * time.Second      // how long the clocks of a poll are used
@@ -29,13 +29,13 @@ func isAhead(a, b time.Time) bool { return a.After(b.Add(timeTolerance)) }
 // neverSet reports whether t is so early that its clock can't have been set.
 func neverSet(t time.Time) bool { return t.Year() < 1990 }
 
-// overflows reports whether t is too late for nanoseconds in an int64, which is how commands store it.
+// overflows reports whether t is too far in the future to be stored in a command, as int64 nanoseconds.
 func overflows(t time.Time) bool { return t.Year() > 2261 }
 
 // wallTime returns the time of this node's clock, without the monotonic reading that would hide a jump.
 func (c *Monitor) wallTime() time.Time { return c.Clock.Now().Round(0) }
 
-// clockPoll is a request for the clocks of all other members. Concurrent callers share it.
+// clockPoll is one round of asking all other members for their time. Concurrent callers share it.
 type clockPoll struct {
 	members int
 	began   time.Time
@@ -63,7 +63,7 @@ func (c *Monitor) replicatedTime() time.Time {
 	return time.Time{}
 }
 
-// CommandTime returns the time for a command; see muster.Node.CommandTime.
+// CommandTime returns the timestamp to put in a new command; see muster.Node.CommandTime.
 func (c *Monitor) CommandTime(ctx context.Context) time.Time {
 	t, checked := c.tryCommandTime(ctx)
 	if !checked {
@@ -97,7 +97,7 @@ func (c *Monitor) tryCommandTime(ctx context.Context) (t time.Time, checked bool
 	return t, checked
 }
 
-// chooseTime returns the time for a command, with a reason if that is not the time of this node's clock.
+// chooseTime picks the timestamp for a command. If it doesn't use the local clock, it also returns the reason.
 func (c *Monitor) chooseTime(p *clockPoll) (time.Time, *event.Reason) {
 	own, replicated := c.watchClock(), c.replicatedTime()
 	if !p.enough {
@@ -139,7 +139,7 @@ func (c *Monitor) delayJump(own, replicated time.Time) (time.Time, *event.Reason
 	return t, new(diagnose.ClockJumped(formatTime(own), formatTime(t)))
 }
 
-// watchClock returns the time of this node's clock, and records a jump since the last call.
+// watchClock returns the local time. If the clock has jumped since the last call, it records the jump.
 func (c *Monitor) watchClock() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,7 +158,7 @@ func (c *Monitor) watchClockLocked() time.Time {
 	return own
 }
 
-// awaitPoll returns a recent poll of the members' clocks, after waiting for its end.
+// awaitPoll returns the result of a recent poll of the members' clocks, waiting for one to finish if necessary.
 func (c *Monitor) awaitPoll(ctx context.Context) (*clockPoll, error) {
 	// Catch up before concluding that this node is the only member. Just after a start, the membership comes from the
 	// snapshot and may be outdated.
@@ -240,7 +240,7 @@ func (c *Monitor) pollClocks(v *member.View, p *clockPoll) {
 	}
 }
 
-// clockResponse is the clock of a member. The reading is zero if the member has not responded.
+// clockResponse is one member's clock reading. The reading is zero if the member did not respond.
 type clockResponse struct {
 	from cluster.NodeID
 	clock.Reading

@@ -40,7 +40,7 @@ type Transport interface {
 	Disconnect(cluster.NodeID)
 }
 
-// Member saves required features in this node's data directory.
+// Member is the part of the local member that this package uses.
 type Member interface {
 	// RecordFeature durably records in the data directory that only a program with the feature may open it.
 	RecordFeature(context.Context, cluster.Feature) (wire.Response, error)
@@ -75,19 +75,19 @@ func (g *Gate) tryRequire(ctx context.Context, f cluster.Feature) error {
 	if v.Membership.Features.Has(f) {
 		return nil
 	}
-	// A member that has recorded f refuses members without f. So no member may record it
-	// before all are known to support it.
+	// Check that all members support f before any of them records it, because a member that has recorded f refuses
+	// peers that lack it.
 	check := func(ctx context.Context, m cluster.Member) error { return g.checkSupport(ctx, m, f) }
 	if err := live.ForEachMember(ctx, v, check); err != nil {
 		return g.unconfirmed(ctx, err)
 	}
-	// All members record f before the log mentions it. In the other order, a member that
-	// lags could be restarted with an earlier release, and apply the log differently.
+	// Every member must record f on disk before f appears in the log. Otherwise a lagging member could restart with an
+	// earlier release, and apply the log differently.
 	record := func(ctx context.Context, m cluster.Member) error { return g.Record(ctx, m, f) }
 	if err := live.ForEachMember(ctx, v, record); err != nil {
 		return outcome.WithContext(ctx, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err))
 	}
-	// The change names the members that have recorded f, so that it is refused if another has joined meanwhile.
+	// List the members that have recorded f, so that the change is refused if a new member has joined in the meantime.
 	r := wire.Requirement{Feature: f}
 	for _, m := range v.Membership.Members {
 		r.RecordedBy = append(r.RecordedBy, m.ID)
@@ -100,10 +100,10 @@ func (g *Gate) tryRequire(ctx context.Context, f cluster.Feature) error {
 	return nil
 }
 
-// RequireOfRunning makes sure that no member without f takes part in the cluster.
+// RequireOfRunning ensures that only members that support f take part in the cluster.
 //
-// Unlike Require, it succeeds while a minority is down. The running members then record f, and from then on refuse a
-// member that returns without f. The log gets the feature only by a later call, when all members are running.
+// Unlike Require, it succeeds while a minority is down. In that case the running members record f locally, and reject
+// any member that comes back without support for it. A later call commits f to the log once all members are up.
 func (g *Gate) RequireOfRunning(ctx context.Context, f cluster.Feature) error {
 	v := g.Live.View()
 	if v.Membership.Features.Has(f) {
@@ -185,8 +185,7 @@ func (g *Gate) SupportedVersion(ctx context.Context) (int, error) {
 // muster.Node.RequiredVersion.
 func (g *Gate) RequiredVersion() int { return g.Live.View().Membership.Features.AppVersion() }
 
-// unconfirmed returns the error for a call that failed with err while it asked the members what
-// they support.
+// unconfirmed returns the error to report when querying the members' features has failed with err.
 func (g *Gate) unconfirmed(ctx context.Context, err error) error {
 	if g.Live.Context().Err() != nil {
 		return g.Live.StoppedErr()
@@ -219,7 +218,7 @@ func (g *Gate) checkSupport(ctx context.Context, m cluster.Member, f cluster.Fea
 	return fmt.Errorf("member %s does not support %s; upgrade it", m.Name, wire.Describe(f))
 }
 
-// Record makes member m record f in its data directory.
+// Record asks member m to persist the required feature f in its data directory.
 func (g *Gate) Record(ctx context.Context, m cluster.Member, f cluster.Feature) (err error) {
 	var resp wire.Response
 	if m.ID == g.Live.Self {

@@ -107,7 +107,7 @@ func (k *Keeper) checkToken(ctx context.Context, m cluster.Member) error {
 	return nil
 }
 
-// checkNotTokenless returns an error if member m responds, and runs without a token.
+// checkNotTokenless returns an error if member m runs without a cluster token. An unreachable member passes.
 func (k *Keeper) checkNotTokenless(ctx context.Context, m cluster.Member) error {
 	if _, err := k.Features.SupportedBy(ctx, m); transport.PeerLacksToken(err) {
 		return fmt.Errorf("member %s runs without a cluster token", m.Name)

@@ -39,14 +39,15 @@ func (k *Keeper) ListCertificate(ctx context.Context, edit trust.Edit) error {
 	}
 }
 
-// commitCertificates replicates the queued edits of ListCertificate, combined in edit, as one change.
+// commitCertificates replicates edit, a batch of queued ListCertificate edits, as one change.
 func (k *Keeper) commitCertificates(edit trust.Edit) error {
 	ctx, cancel := context.WithTimeout(k.Live.Context(), 3*member.CallTimeout)
 	defer cancel()
 	return k.Edit(ctx, "", edit)
 }
 
-// RevokeCertificates is like Edit for an edit that revokes client certificates.
+// RevokeCertificates applies an edit that revokes client certificates. Unlike Edit, it first makes sure that all
+// members support revocation.
 func (k *Keeper) RevokeCertificates(ctx context.Context, why string, edit trust.Edit) error {
 	const refusal = "nothing was revoked, because a member of release 0.3.0 would still accept the certificate: "
 	if err := k.requireFor(ctx, edit, wire.FeatureRevocation, refusal); err != nil {
@@ -55,8 +56,8 @@ func (k *Keeper) RevokeCertificates(ctx context.Context, why string, edit trust.
 	return k.Edit(ctx, why, edit)
 }
 
-// ListLimitedCertificate is like ListCertificate for a certificate with a final expiry that renewals can't extend, or
-// without a user name.
+// ListLimitedCertificate is like ListCertificate, but first requires [wire.FeatureCertificateLimits]. It is for
+// certificates that have a final expiry or lack a user name.
 func (k *Keeper) ListLimitedCertificate(ctx context.Context, edit trust.Edit) error {
 	const refusal = "nothing was issued, because a member of release 0.4.0 or earlier would ignore the certificate's limits: "
 	if err := k.requireFor(ctx, edit, wire.FeatureCertificateLimits, refusal); err != nil {
@@ -65,10 +66,10 @@ func (k *Keeper) ListLimitedCertificate(ctx context.Context, edit trust.Edit) er
 	return k.ListCertificate(ctx, edit)
 }
 
-// requireFor makes the running members require the feature f, without which a member would ignore the result of edit.
-// It doesn't commit the edit. If a member lacks f, the error text begins with refusal.
+// requireFor prepares for an edit that members without the feature f would ignore, by requiring f on all running
+// members. It doesn't commit the edit. If a member lacks f, the error message starts with the given refusal text.
 func (k *Keeper) requireFor(ctx context.Context, edit trust.Edit, f cluster.Feature, refusal string) error {
-	// Do a dry run of the edit first. Requiring the feature prevents a downgrade, which a refused request must not do.
+	// Dry-run the edit first. Requiring the feature rules out a downgrade, so don't require it for an edit that fails.
 	err := k.Edit(ctx, "", func(r *trust.Record) (bool, error) {
 		_, err := edit(r)
 		return false, err
@@ -85,8 +86,8 @@ func (k *Keeper) requireFor(ctx context.Context, edit trust.Edit, f cluster.Feat
 	return nil
 }
 
-// watchRevocations makes the cluster require support for revoked certificates, and for certificates with a final expiry
-// or no user, once such certificates exist. It runs until the node ends.
+// watchRevocations makes the cluster require each certificate feature once it is in use. One feature covers revocation,
+// and the other covers certificates with a final expiry or without a user. It runs until the node stops.
 func (k *Keeper) watchRevocations() {
 	k.Live.Go(func() {
 		k.watchFeature(wire.FeatureCertificateLimits, k.Keyring.HasLimited, "a member may ignore the limits of client certificates")
@@ -94,8 +95,8 @@ func (k *Keeper) watchRevocations() {
 	k.watchFeature(wire.FeatureRevocation, k.Keyring.HasRevoked, "a member may still accept the client certificates that were revoked")
 }
 
-// watchFeature makes the cluster require the feature f once the function used returns true. If that fails, it logs the
-// given warning.
+// watchFeature polls the callback, and makes the cluster require f once the callback reports that f is in use. The
+// first failure to do so is logged with the given warning.
 func (k *Keeper) watchFeature(f cluster.Feature, used func() bool, warning string) {
 	for warned := false; wait.Sleep(k.Live.Context(), checkInterval) == nil; {
 		if !used() || k.Live.View().Membership.Features.Has(f) {
@@ -184,8 +185,8 @@ func (k *Keeper) RevokeUser(ctx context.Context, name string) error {
 	})
 }
 
-// revokeAndLog commits edit, and logs the revoked serial numbers and token IDs that edit returns. Like RevokeAnonymous,
-// it doesn't wait until all members enforce revocations.
+// revokeAndLog commits an edit of the trust record, and logs the serial numbers and token IDs that it revoked. Like
+// RevokeAnonymous, it doesn't wait until all members enforce revocations.
 func (k *Keeper) revokeAndLog(ctx context.Context, msg string, edit func(*trust.Record) ([]string, bool)) error {
 	var revoked []string
 	err := k.Edit(ctx, "", func(r *trust.Record) (changed bool, _ error) {

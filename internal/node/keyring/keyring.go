@@ -99,8 +99,8 @@ func (k *Keeper) follow() {
 				"but needs a valid token to join again after losing its disk", "token_id", own, "state", string(v))
 		}
 		k.Transport.SetWitnesses(k.witnessTokens(seen))
-		// A handshake checks credentials only once. Without this, a revoked or expired token would keep its
-		// connections.
+		// Close the connections that use a revoked or expired token, since credentials are checked only in the
+		// handshake.
 		k.Transport.CloseOutdated()
 		ctx, cancel := context.WithTimeout(k.Live.Context(), checkInterval)
 		_ = k.Live.Wait(ctx, func(v *member.View) bool {
@@ -115,7 +115,7 @@ func (k *Keeper) follow() {
 	}
 }
 
-// adopt updates and saves this node's keyring if the membership in v, or a committed entry, has a newer version of it.
+// adopt updates and saves this node's keyring if v or a committed log entry holds a newer version.
 func (k *Keeper) adopt(v *member.View) error {
 	m := v.Membership
 	if k.Keyring.Version() > 0 { // the first record takes effect together with the feature that it requires
@@ -136,7 +136,7 @@ func (k *Keeper) Update() {
 	}
 }
 
-// joinErrors returns the text of an error of live.ForEachMember on one line.
+// joinErrors formats a multi-line error from live.ForEachMember as a single line.
 func joinErrors(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
 // Why returns diagnostics about the tokens of this node and of witnesses.
@@ -179,8 +179,9 @@ func (k *Keeper) Sync(ctx context.Context) error {
 	return nil
 }
 
-// Edit changes the trust record (the cluster's tokens, authorities and certificates) with edit, which may be called
-// several times. An error of edit is returned as ErrRefused. The text why, if any, is logged after a change.
+// Edit applies the given function to the trust record (the cluster's tokens, authorities and certificates). The
+// function may be called several times, and its error is returned as ErrRefused. If the record changes, the optional
+// reason is logged.
 func (k *Keeper) Edit(ctx context.Context, why string, edit func(*trust.Record) (changed bool, err error)) error {
 	var refusal error // of the last attempt
 	var tried uint64  // the version of that attempt

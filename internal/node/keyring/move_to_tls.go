@@ -84,8 +84,8 @@ func (t *TLSMove) allHaveTLS() bool {
 	if _, err := t.Cluster.ReadIndex(ctx); err != nil {
 		return false
 	}
-	// If some member already refuses plain text, it has seen all members use TLS. In that case, don't wait for members
-	// that are down.
+	// A member refuses plain text only after it has seen every member use TLS. So if any member already refuses it,
+	// there is no need to wait for members that are down.
 	v := t.Live.View()
 	ended := slices.ContainsFunc(v.Membership.Members, func(m cluster.Member) bool { return t.Move.RefusesPlain(m.PeerAddr) })
 	err := live.ForEachMember(ctx, v, func(ctx context.Context, m cluster.Member) error { return t.checkTLS(ctx, m, ended) })

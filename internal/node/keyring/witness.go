@@ -21,7 +21,7 @@ import (
 // This file manages witness tokens, each of which lets one witness join. Such a token becomes invalid when it is
 // revoked, or when its witness is removed.
 
-// hasEnded reports whether the witness that has joined with the token t was removed.
+// hasEnded reports whether the witness that joined with token t has since been removed.
 func hasEnded(v *member.View, t pki.TokenInfo) bool {
 	_, removed := replica.TokenHolder(&v.Membership, t.ID)
 	return removed
@@ -41,8 +41,8 @@ func (k *Keeper) Trust() pki.Trust {
 	return out
 }
 
-// PrepareWitness returns an error if t is a witness token with which no node could join. Otherwise it ensures that all
-// members support witness tokens, so that none mistakes t for a cluster token with full access.
+// PrepareWitness readies the cluster for t if it is a witness token. It checks that a node could join with t. It then
+// requires all members to support witness tokens, so that none mistakes t for a cluster token with full access.
 func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
 	if !t.IsWitnessToken() {
 		return nil
@@ -62,8 +62,8 @@ func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
 	return k.Features.Require(ctx, wire.FeatureWitnessToken)
 }
 
-// RevokeReplaced revokes, in r, the tokens of removed witnesses and the unused witness tokens that the new token t
-// replaces.
+// RevokeReplaced revokes obsolete witness tokens in r. A token is obsolete if its witness was removed, or if it is
+// unused and has the same witness name or address as the new token t.
 func (k *Keeper) RevokeReplaced(r *trust.Record, t trust.Token) {
 	w, v := t.Witness(), k.Live.View()
 	r.RevokeWitnessTokens(func(old pki.TokenInfo) bool {
@@ -75,8 +75,8 @@ func (k *Keeper) RevokeReplaced(r *trust.Record, t trust.Token) {
 // holdsSecrets reports whether m stores no data, but joined with a cluster token and so receives the cluster's secrets.
 func holdsSecrets(m cluster.Member) bool { return !m.NodeRole.StoresData() && m.WitnessToken == "" }
 
-// trackExposed keeps [trust.Record.Exposed] up to date while this member leads and a witness holds secrets. The list is
-// needed because the secrets still work after that witness is removed. trackExposed returns when the node stops.
+// trackExposed records in [trust.Record.Exposed] which secrets witnesses have received, because those secrets stay
+// valid after a witness is removed. It runs until the node stops, but acts only on the leader.
 func (k *Keeper) trackExposed() {
 	for k.Live.Wait(k.Live.Context(), func(v *member.View) bool {
 		return live.LedTerm(v) > 0 && slices.ContainsFunc(v.Membership.Members, holdsSecrets)

@@ -84,7 +84,7 @@ func (s *State) Wait(ctx context.Context, ok func(*member.View) bool) error {
 // HasLeader reports whether the node is a member of a cluster, and knows the leader.
 func HasLeader(v *member.View) bool { return v.InCluster() && v.Status.Leader != 0 }
 
-// LedTerm returns the term in which the node leads, or 0.
+// LedTerm returns the current term if the node is the leader, and 0 otherwise.
 func LedTerm(v *member.View) uint64 {
 	if v.Status.Leader == 0 || v.Status.Leader != v.Status.Self.ID {
 		return 0

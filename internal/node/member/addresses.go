@@ -28,8 +28,8 @@ type addressBook struct {
 	probeAgain string                    // address that probeUnknown probes next, or "" for the next in turn
 }
 
-// Discovered passes in the addresses that the discovery providers currently list. A new node uses them to find a
-// cluster. A member keeps the newest maxDiscovered addresses of all calls, and probes them if it knows no leader.
+// Discovered gives the member the current addresses from the discovery providers. A new node uses them to find a
+// cluster. An existing member remembers the last maxDiscovered addresses, and probes them when it has no leader.
 func (m *Member) Discovered(addrs []string) {
 	if m.failed {
 		return
@@ -111,9 +111,9 @@ func (b *addressBook) peers() map[cluster.NodeID]string {
 // other clusters.
 const probeRounds = 10
 
-// probeUnknown runs at each tick. Without a leader, it probes one seed or discovered address every election timeout,
-// because all members may have moved. The handshake tells both sides the other's address. With a leader, it probes less
-// often, and only addresses of no known member, to detect another cluster with the same name.
+// probeUnknown runs on each tick, and probes seeds and discovered addresses. While there is no leader, it probes one
+// per election timeout, in case all members have moved; the handshake exchanges the current addresses. With a leader,
+// it probes less often and skips known members, to detect another cluster with the same name.
 func (b *addressBook) probeUnknown() {
 	if b.probing || b.ticks%b.cfg.timeouts(1) != 0 {
 		return

@@ -9,8 +9,8 @@ import (
 
 // announcements matches new nodes to the addresses that an operator has announced with `member add`.
 //
-// An operator may announce a node by its host name and start it with its IP address, or the other way round. etcd
-// resolves both. A member instead probes the announced addresses, because only that shows which node is there.
+// A node may be announced by host name but started with its IP address, or vice versa. etcd matches the two through
+// DNS. muster probes the announced address instead, because only a probe shows which node is really there.
 type announcements struct {
 	*shared
 	caller *caller
@@ -25,15 +25,15 @@ type announcedNode struct {
 	addr string // as announced
 }
 
-// mayBeAnnounced reports whether an operator may have run `member add` with a different address for the node that
-// advertises addr.
+// mayBeAnnounced reports whether the node that advertises addr may have been registered with `member add` under a
+// different address.
 func (v *View) mayBeAnnounced(addr string) bool {
 	_, listed := v.Membership.At(addr, 0)
 	return !listed && len(v.Membership.Announced) > 0
 }
 
-// find probes the addresses given to `member add`, and calls done with the address at which node responds. If there is
-// none, it passes the node's advertised address.
+// find looks for the given node at the addresses registered with `member add`. It passes the matching address to the
+// callback, or the node's advertised address if none matches.
 func (an *announcements) find(node wire.Identity, done func(addr string)) {
 	if !an.view.mayBeAnnounced(node.PeerAddr) {
 		done(node.PeerAddr)
@@ -67,8 +67,8 @@ func (v *View) mayNeedInvitation(peer wire.Hello) bool {
 	return peer.Cluster != v.Status.Cluster && peer.ClusterID.IsZero() && v.InCluster() && v.mayBeAnnounced(peer.Self.PeerAddr)
 }
 
-// prepareInvitation checks whether the node responds at an address given to `member add`. If so, the next refusal of
-// the node's wrong cluster name tells it the right name; see [View.invitation].
+// prepareInvitation handles a node that has the wrong cluster name. If the node responds at an address given to `member
+// add`, the next refusal will tell it the right name; see [View.invitation].
 func (an *announcements) prepareInvitation(node wire.Identity) {
 	if an.inviting {
 		return

@@ -59,9 +59,9 @@ type Applier struct {
 	// MaxCommands, if not 0, is the number of commands at which a batch ends. An entry is never split.
 	MaxCommands int
 
-	// CheckAt, if not 0, is a log index at which the caller will verify the state machine, so a batch ends there. No
-	// snapshot is taken until then: the state may be wrong, and a snapshot would let the log that can rebuild it be
-	// compacted.
+	// CheckAt is the log index at which the caller will verify the state machine, or 0. The applier ends a batch at
+	// that index, and takes no snapshot before the check: if the state turns out to be wrong, the uncompacted log is
+	// needed to rebuild it.
 	CheckAt uint64
 
 	begun   int // entries of the first job that earlier batches have applied
@@ -90,13 +90,12 @@ func IsHashPoint(e *raftpb.Entry) bool {
 // ErrCaptureBusy means that no snapshot can begin yet, because an earlier point-in-time copy of the state is in use.
 var ErrCaptureBusy = errors.New("the state is already captured")
 
-// maxApply is the number of commands at which the applier stops adding entries to one call of the state machine.
+// maxApply is a soft limit on the number of commands passed to the state machine in one call.
 const maxApply = 4096
 
-// RunBatch carries out as many jobs from the front of the slice as fit in one batch.
-// It returns the number of finished jobs, which is 0 if the batch ended within the first,
-// and the results to pass to [Member.Completed]. The results are valid until the next
-// call. After an error the member must stop; see Unfinished.
+// RunBatch runs as many jobs from the front of the slice as fit in one batch. It returns the number of jobs finished,
+// and the results to pass to [Member.Completed]. The number is 0 if only part of the first job fit. The results are
+// valid until the next call. After an error the member must stop; see Unfinished.
 func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error) {
 	a.last = Batch{}
 	switch j := jobs[0]; {
@@ -138,7 +137,7 @@ func (a *Applier) LastBatch() Batch { return a.last }
 // that contains the command.
 func (a *Applier) Through() uint64 { return a.through }
 
-// Unfinished returns the callers that wait for commands of a batch that failed.
+// Unfinished returns the callers that are still waiting for results after a batch has failed.
 func (a *Applier) Unfinished() []Waiter { return a.waiters }
 
 func (a *Applier) add(e *raftpb.Entry) error {
@@ -146,8 +145,8 @@ func (a *Applier) add(e *raftpb.Entry) error {
 	// Skip the hash if the entry is only replayed: the state machine is past it, so the hash would differ from the
 	// other members' hashes.
 	a.last.HashPoint = IsHashPoint(e) && e.GetIndex() >= a.opened
-	// After a restart, raft replays from the snapshot to rebuild the membership. The state machine may be further,
-	// and must not apply a command twice.
+	// After a restart, raft replays the log from the snapshot to rebuild the membership. Skip the commands that the
+	// state machine has already applied.
 	skip := e.GetIndex() <= a.opened
 	err := EachCommand(e, func(id wire.RequestID, cmd []byte) {
 		a.last.Commands++

@@ -30,7 +30,7 @@ type unapproved struct {
 }
 
 const (
-	// maxUnapproved limits the memory and the log lines that unknown nodes can cause.
+	// maxUnapproved caps the list of nodes awaiting approval, so that unknown nodes can't flood memory or the log.
 	maxUnapproved = 16
 	// unapprovedTimeouts is the number of election timeouts for which `muster why` lists a node that waits for
 	// approval, counted from its last join request.
@@ -101,7 +101,7 @@ func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
 // for the node.
 func (a *approvals) check(j wire.Join) *wire.JoinReply {
 	reply := &wire.JoinReply{Status: wire.JoinPending, Leader: a.cfg.Self.NodeID}
-	// A new leader may not have applied the entry that restricted joining.
+	// Make the node wait until a new leader has caught up, because an unapplied entry may restrict who can join.
 	if !a.rep.KnowsMembership() {
 		reply.Code, reply.Reason = event.CodeNoLeader, "the leader has just changed"
 		return reply
@@ -129,8 +129,8 @@ func (a *approvals) check(j wire.Join) *wire.JoinReply {
 	return reply
 }
 
-// holdJoins makes new nodes wait for the result of c, if c removes a member or changes the policy. The
-// caller must pass that result to the returned function, which calls reply.
+// holdJoins blocks joins while c is pending, if c removes a member or changes the policy. The caller must use the
+// returned function in place of reply; calling it unblocks the joins.
 func (a *approvals) holdJoins(c wire.Change, reply func(wire.ChangeReply)) func(wire.ChangeReply) {
 	if len(c.Policy) == 0 && !slices.ContainsFunc(c.Steps, func(s wire.Step) bool { return s.Op == wire.OpRemove }) {
 		return reply
@@ -146,7 +146,7 @@ func (a *approvals) stoppedAsking(u unapproved) bool {
 	return a.ticks-u.asked > a.cfg.timeouts(unapprovedTimeouts)
 }
 
-// explainUnapproved returns the reason for which a node is not added.
+// explainUnapproved explains that a node can't join because it has not been approved.
 func explainUnapproved(all *cluster.Membership, node wire.Identity) event.Reason {
 	name := strconv.Quote(node.Name)
 	id, _ := all.At(node.PeerAddr, 0)
@@ -170,9 +170,9 @@ func (a *approvals) why(all *cluster.Membership) (out []event.Reason) {
 	return out
 }
 
-// openSinceUpgrade reports whether any node may join although access to the data is restricted, because the cluster has
-// kept the default of an earlier release. It returns false until this member knows a leader and has applied its log,
-// which may set the policy.
+// openSinceUpgrade reports whether the cluster restricts data access but still lets any node join, a default left over
+// from an earlier release. It returns false until this member knows a leader and has applied its log, because unapplied
+// entries may change the policy.
 func (a *approvals) openSinceUpgrade(all *cluster.Membership) bool {
 	if a.state.ApprovalByDefault || a.peersTrusted() || a.joinSetting(all) != "" || a.cfg.Policy.ListedOnly ||
 		!a.confidential() {
@@ -183,9 +183,9 @@ func (a *approvals) openSinceUpgrade(all *cluster.Membership) bool {
 	return leader != 0 && (a.warned || applied == committed)
 }
 
-// updateDefault sets State.ApprovalByDefault, after which new nodes need approval while access to the data is
-// restricted. To avoid surprises after an upgrade, it does so only if the cluster is new, access is unrestricted now,
-// or the policy already demands approval. Otherwise it warns once that any node may join.
+// updateDefault turns on State.ApprovalByDefault if that won't surprise an operator after an upgrade: the cluster is
+// new, data access is unrestricted, or the policy already requires approval to join. Otherwise it warns once that any
+// node may join.
 func (a *approvals) updateDefault() {
 	if a.state.ApprovalByDefault || a.cfg.Confidential == nil {
 		return
@@ -205,8 +205,7 @@ func (a *approvals) updateDefault() {
 	}
 }
 
-// newJoinDefault reports whether the peer is in this cluster and has set State.ApprovalByDefault, while this member has
-// not set it yet.
+// newJoinDefault reports whether State.ApprovalByDefault is set on a peer in this cluster, but not yet on this member.
 func (v *View) newJoinDefault(peer wire.Hello) bool {
 	return peer.ApprovalByDefault && !v.approvalByDefault && v.InCluster() && peer.ClusterID == v.Status.ClusterID
 }

@@ -133,8 +133,8 @@ func (m *Member) TransferLeadership(to cluster.NodeID) wire.ChangeReply {
 	return m.rep.TransferReply(to)
 }
 
-// transfer handles a request to transfer leadership. If the target is a standby, it has to be promoted
-// first. The promotion must not count on a member that has just failed, so transfer checks which members respond.
+// transfer handles a request to transfer leadership. A standby target must be promoted first. In that case transfer
+// probes the members, so that the promotion doesn't rely on one that has just failed.
 func (ch *changes) transfer(c wire.Change, reply func(wire.ChangeReply)) {
 	to := c.Steps[0].Member.ID
 	if !ch.rep.IsStandby(to) {
@@ -146,9 +146,9 @@ func (ch *changes) transfer(c wire.Change, reply func(wire.ChangeReply)) {
 	}, func(bool) { ch.propose(c, reply) })
 }
 
-// updateOwnEntry asks for a change of this member's own entry in the membership. If no
-// leader is known, it asks the other members, one after the other, to forward the request:
-// if the leader has a new address too, the two may not find each other.
+// updateOwnEntry requests an update of this member's own membership entry, such as a new address. If the leader has
+// moved too, the two may be unable to find each other. So while no leader is known, each call asks a different peer to
+// forward the request.
 func (ch *changes) updateOwnEntry(c wire.Change) {
 	if ch.updating {
 		return
@@ -177,9 +177,9 @@ func (ch *changes) updateOwnEntry(c wire.Change) {
 	})
 }
 
-// standsDown returns the ID of the stopping voter that c replaces with a learner, or 0 if c is another kind of change.
-// Usually c leaves the choice of the learner to the leader. It names the learner if the stopping voter was the only
-// voter or runs an earlier release.
+// standsDown returns the ID of the voter that stands down in c, handing its vote to a learner before it stops. It
+// returns 0 for other changes. Usually the leader picks the learner, but a sole voter or one on an earlier release
+// names the learner in c.
 func standsDown(c wire.Change) cluster.NodeID {
 	switch s := c.Steps; {
 	case len(s) == 1 && s[0].Op == wire.OpStandDown:
@@ -190,8 +190,8 @@ func standsDown(c wire.Change) cluster.NodeID {
 	return 0
 }
 
-// probeAndStandDown probes the members, and then proposes c, which replaces a stopping voter with a learner. If a
-// learner that has just failed were promoted, the next step of a rolling restart would lose the quorum.
+// probeAndStandDown proposes c, which replaces a stopping voter with a learner. It probes the members first to avoid
+// promoting a learner that has just failed, which would cost the quorum at the next step of a rolling restart.
 func (ch *changes) probeAndStandDown(c wire.Change, reply func(wire.ChangeReply)) {
 	chosen := c.Steps[0].Op == wire.OpPromote
 	ch.probeMembers(func(o cluster.MemberStatus) bool {

@@ -148,9 +148,9 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	return "", "", 0
 }
 
-// Lists reports whether the peer is a member of this node's cluster, as far as this node has applied
-// the log. CheckPeer accepts peers that are not listed, because a member that lags must hear a leader
-// that has joined since. Such a peer must not get data or change the cluster.
+// Lists reports whether the peer is in the membership that this node has applied. CheckPeer also accepts unlisted
+// peers, because a lagging member may not know yet that its leader has joined. An unlisted peer must not be allowed to
+// get data or change the cluster.
 func (v *View) Lists(peer wire.Hello) bool {
 	id := peer.Self.NodeID
 	return v.InCluster() && peer.ClusterID == v.Status.ClusterID && (v.isMember(id) || v.leaving(id))
@@ -166,8 +166,8 @@ func (v *View) checkGeneration(peer wire.Hello) (wire.RefusalCode, string) {
 	case peer.ClusterID != v.Status.ClusterID || peer.Generation == mine && peer.ReformedBy == v.reformedBy:
 		return "", ""
 	case peer.Generation == mine:
-		// An operator has re-formed the cluster around two survivors. Neither history is the newer one, so neither
-		// node ends.
+		// An operator has recovered the cluster twice, from different survivors. Neither history supersedes the other,
+		// so neither node stops.
 		return wire.RefusedGenerationConflict, fmt.Sprintf("the cluster was re-formed twice as generation %d, "+
 			"around member %s there and around %s here", mine, peer.ReformedBy, v.reformedBy)
 	case peer.Generation < mine:
@@ -196,9 +196,9 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	return (refusal == nil || refusal.Code.Temporary()) && (v.newAddress(peer) || v.newRun(peer) || v.newJoinDefault(peer))
 }
 
-// PeerConnected handles a handshake for which [View.IsNews] is true. It records the peer's address and process start,
-// to recognise an old copy of the peer's disk later. It stops or halts this node if the handshake shows a recovery
-// without this node, conflicting logs, or that this cluster was founded by mistake.
+// PeerConnected handles a handshake that carries new information; see [View.IsNews]. It records the peer's address and
+// latest start, to detect a stale copy of the peer's disk later. It stops or halts this node if the cluster was
+// recovered without it, if the logs conflict, or if this cluster was founded by mistake.
 func (m *Member) PeerConnected(peer wire.Hello) {
 	if peer.Cluster != m.cfg.Cluster && peer.ClusterID.IsZero() { // a new node that was refused for its cluster name
 		if m.view.mayNeedInvitation(peer) {

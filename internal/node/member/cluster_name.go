@@ -53,8 +53,8 @@ func (m *Member) nameRefused(r *wire.Refusal) {
 			fmt.Errorf("%s at %s expects it as a member", r.From.Name, r.From.PeerAddr))
 		m.cfg.Cluster = r.Invites
 	case m.InCluster() && m.cfg.ConfiguredCluster != "" && m.state.Cluster == "" && r.Member == m.state.ClusterID:
-		// A member of this cluster has refused the name under which the cluster was founded. Earlier releases always
-		// use the name from their configuration, so switch to the configured name too.
+		// Another member has rejected the cluster's original name. Earlier releases always use the configured name, so
+		// switch to that name too.
 		m.cfg.Cluster = m.cfg.ConfiguredCluster
 	}
 	m.publish()

@@ -87,8 +87,8 @@ func (s *Snapshots) logMaintained(j AppendJob) {
 // soon as another one is current.
 func (s *Snapshots) Current() *snapshot.Snapshot { return s.current.snap }
 
-// Acquire returns a snapshot with at least the given index, which is kept until release is called. If there is none,
-// Acquire returns nil, and begins to take a snapshot if the index is applied.
+// Acquire returns a snapshot at or after index, and pins it until release is called. If there is none, Acquire returns
+// nil, and starts a new snapshot provided that index has been applied.
 func (s *Snapshots) Acquire(index uint64) (_ *snapshot.Snapshot, release func()) {
 	snap := s.current.snap
 	if snap != nil && snap.Index >= index {
@@ -100,8 +100,7 @@ func (s *Snapshots) Acquire(index uint64) (_ *snapshot.Snapshot, release func())
 	return nil, nil
 }
 
-// transferTimeouts is the number of election timeouts after which a leader that sends a damaged snapshot is again
-// asked to transfer leadership.
+// transferTimeouts is how many election timeouts SenderDamaged waits before it requests another leadership transfer.
 const transferTimeouts = 10
 
 // SenderDamaged handles a damaged snapshot from a member of an earlier release. Such a leader does

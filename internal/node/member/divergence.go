@@ -42,16 +42,16 @@ func (v *View) differsFrom(peer wire.Hello) bool {
 	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID || !v.log.Contradicts(peer.Log) {
 		return false
 	}
-	// A removed member may have restarted from an old copy of its disk, on which it was the only voter, and written
-	// entries of its own. That must not halt the cluster. So a removed member's conflicting log counts only if it has
-	// committed entries that the cluster has lost.
+	// A conflict with a removed member's log counts only if that member holds committed entries that the cluster has
+	// lost. Other conflicts must not halt the cluster: the member may have restarted from an old disk copy on which it
+	// was the only voter, and written entries of its own.
 	_, removed := v.Membership.Tombstone(peer.Self.NodeID)
 	return !removed || peer.Log.Supersedes(v.log)
 }
 
-// divergedFrom reports whether this member must exchange no entries or snapshots with the peer, because their logs
-// conflict or this member has halted over another conflict. It returns false for a peer that checkRun refuses, because
-// an old copy of one disk must not halt the cluster.
+// divergedFrom reports whether replication with the peer must stop: either their logs conflict, or an earlier conflict
+// has halted this member. It ignores a peer that runs from an old copy of its disk (see checkRun), because such a peer
+// must not halt the cluster.
 func (v *View) divergedFrom(peer wire.Hello) bool {
 	if peer.ClusterID != v.Status.ClusterID || !v.halted() && !v.differsFrom(peer) {
 		return false
@@ -60,16 +60,16 @@ func (v *View) divergedFrom(peer wire.Hello) bool {
 	return code == ""
 }
 
-// evidenceIn returns the log summaries in the peer's Hello that show that members have different committed entries,
-// or nil.
+// evidenceIn checks a peer's Hello for evidence that members have committed different entries. It returns the log
+// summaries that show the conflict, or nil.
 func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
-	// Believe reports of conflicts only from known members. But compare logs with any peer, because the entry that
-	// added the peer may be among the lost entries.
+	// Trust conflict reports only from known members. Still compare logs with an unknown peer, because the entry that
+	// added it may be one of those that were lost.
 	if reported := v.Lists(peer) && len(peer.Diverged) > 0; !reported && !v.differsFrom(peer) {
 		return nil
 	}
-	// The peer's log is expected to differ if the cluster was re-formed on one side only, or if the peer is known to
-	// run on a copied disk. Such a peer is refused, and must not stop the cluster.
+	// Ignore the peer's log if only one side has been through a quorum recovery, or if the peer runs on a copied disk.
+	// A conflict is expected then. The peer is refused anyway, and must not halt the cluster.
 	generation, _ := v.checkGeneration(peer)
 	if run, _ := v.checkRun(peer); generation != "" || run != "" {
 		return nil
@@ -87,7 +87,7 @@ func (v *View) divergedText() string {
 		v.diverged.Keep().Name, v.cfg.Self.Name)
 }
 
-// found halts the member after the replica has found that the peer d has different committed entries.
+// found halts the member when the replica reports that its committed entries conflict with those of d.Peer.
 func (dv *divergence) found(d *replica.Diverged) {
 	peer, _ := dv.view.Membership.Member(d.Peer)
 	node := wire.Identity{NodeID: d.Peer, Name: dv.view.Name(d.Peer), PeerAddr: dv.addrs.peers()[d.Peer], NodeRole: peer.NodeRole}
@@ -98,16 +98,15 @@ func memberLog(node wire.Identity, log wire.LogSummary) wire.MemberLog {
 	return wire.MemberLog{ID: node.NodeID, Name: node.Name, Addr: node.PeerAddr, Log: log, NoData: !node.NodeRole.StoresData()}
 }
 
-// halt takes this member out of Raft because the members have different committed entries. It saves the summaries of
-// the given logs and of its own, and passes them on to the other members.
+// halt takes this member out of Raft because the members' committed entries have diverged. It saves the given log
+// summaries along with its own, and sends them to the other members.
 func (dv *divergence) halt(logs ...wire.MemberLog) {
 	// Leave Raft first, so that the log stays unchanged even if the state file can't be saved.
 	dv.rep.Halt()
 	next, first := dv.state, len(dv.state.Diverged) == 0
 	own := memberLog(dv.cfg.Self, dv.rep.LogSummary())
 	var changed bool
-	// The saved summaries keep the member halted after a restart, when the peer that has shown the difference may be
-	// down.
+	// Save the log summaries, so that the member stays halted after a restart even if the conflicting peer is down.
 	if next.Diverged, changed = next.Diverged.Merge(append(logs, own)...); !changed || dv.failed || !dv.save(next) {
 		return
 	}
@@ -134,7 +133,7 @@ func (dv *divergence) spreadEvidence() {
 	}
 }
 
-// exchangeHellos probes a member, unless such a probe is in flight.
+// exchangeHellos probes a member to exchange handshake messages, unless an exchange is already in flight.
 func (dv *divergence) exchangeHellos(id cluster.NodeID, addr string) {
 	if dv.exchanging[id] {
 		return
@@ -148,8 +147,8 @@ func (dv *divergence) isKept() bool {
 	return len(dv.state.Diverged) > 0 && dv.state.Diverged.Keep().ID == dv.cfg.Self.NodeID
 }
 
-// BetterCopy returns the name of the member from whose log the cluster should be recovered. ok is false if no conflict
-// between the members' logs is known, or if that member is self.
+// BetterCopy names the member to recover the cluster from after the members' logs have diverged. ok is false if no
+// divergence is known, or if this member has the best log itself.
 func (s *State) BetterCopy(self cluster.NodeID) (name string, ok bool) {
 	if len(s.Diverged) == 0 {
 		return "", false

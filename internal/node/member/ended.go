@@ -45,8 +45,8 @@ func (s *State) ended(name string) error {
 	return nil
 }
 
-// errorText returns the saved explanation of why a node has stopped for good (State.RolledBack or State.Outdated). The
-// explanation ends in advice for the operator, which errorText replaces with the running program's version.
+// errorText returns the saved reason why a node stopped permanently (State.RolledBack or State.Outdated). It
+// regenerates the operator advice at the end, so that the advice fits the program that is now running.
 func (s *State) errorText(stored string, code wire.RefusalCode, name string) string {
 	advice := "; " + string(diagnose.Fix(code, name))
 	// Find the saved advice by its first words, which are the same in all programs and releases.
@@ -95,16 +95,16 @@ func (m *Member) Refused(r *wire.Refusal) {
 	}
 }
 
-// Left records that this node was removed at the given index, and stops the node. Left
-// doesn't wait for space on a full disk: if the node is started again, the other
-// members refuse it again.
+// Left records that this node was removed at the given index, and stops the node. If the disk is full, the removal goes
+// unrecorded, but the other members will still refuse the node if it restarts.
 func (m *Member) Left(index uint64) {
 	if m.state.Stage == wire.Removed {
 		return
 	}
 	next := m.state
 	next.Stage, next.Tombstone = wire.Removed, index
-	// Save the removal before stopping, so that the node doesn't run again as a member while its peers are down.
+	// Persist the removal before stopping. Otherwise the node could restart as a member when no peer is up to refuse
+	// it.
 	err := m.disk.State.SaveFinalState(next)
 	if err != nil && !diskio.IsFull(err) {
 		m.fail(err)

@@ -22,8 +22,8 @@ func (unsupported) Unwrap() error { return ErrUnsupported }
 // isMember reports whether the node has founded or joined a cluster.
 func (s *State) isMember() bool { return s.Stage == wire.InCluster && s.Restored == nil }
 
-// TokenOnly reports whether a node with a cluster token must refuse nodes without one. It is false only for a member
-// of a cluster that was founded without a cluster token, until all members have it.
+// TokenOnly reports whether a node with a cluster token must refuse nodes without one. It is false only while an
+// existing cluster is switching to a token, and some members may not have it yet.
 func (s *State) TokenOnly() bool { return !s.isMember() || s.Features.Has(wire.FeatureToken) }
 
 // Format returns the format version of the state file. It is 2 if State.Features or State.Restored is set, so that
@@ -75,12 +75,12 @@ func (m *Member) RecordFeature(f cluster.Feature) wire.Response {
 	return wire.Response{Require: &wire.RequireReply{}}
 }
 
-// handleRequire responds to a peer's [wire.Require].
+// handleRequire handles a peer's request to record a required feature on disk.
 func (m *Member) handleRequire(peer wire.Hello, r wire.Require) wire.Response {
 	if !m.InCluster() || peer.ClusterID != m.state.ClusterID {
 		return NotMemberResponse()
 	}
-	// Also accept the leader, which may be missing from the membership of a member that lags.
+	// Also accept the leader. If this member is lagging, its member list may not include the leader yet.
 	if !m.view.Lists(peer) && peer.Self.NodeID != m.view.Status.Leader {
 		return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: NotListed}}
 	}

@@ -20,11 +20,11 @@ func (m *Member) driveFormation() {
 		next.Durable = *eff.Save
 		if eff.Joined != nil {
 			next.Hint, next.RestoreSeeds = eff.Joined.Membership, eff.Joined.RestoreSeeds
-			// The required features are saved in the write that makes this node a member, before it can get an entry
-			// that uses them.
+			// Save the required features in the same write that makes this node a member, before it can receive entries
+			// that use them.
 			next.Generation, next.Features = next.Hint.Generation, next.Hint.Features
-			// Save the leader's list of the members' process starts. Without it, this node could form a quorum with a
-			// member that runs on an old copy of its disk.
+			// Save the leader's record of each member's latest start, which is needed to detect a member running on an
+			// old copy of its disk. Otherwise this node could form a quorum with such a member.
 			if !m.runs.adopt(eff.Joined.Met) {
 				return
 			}
@@ -74,8 +74,8 @@ func (m *Member) callForFormation(c formation.Call) {
 		case err != nil:
 			refusal, _ := errors.AsType[*wire.Refusal](err)
 			if refusal != nil && hello.Stage == wire.InCluster { // this node has refused a member
-				// Report the refusal as if the member had sent it. It equally proves that a cluster exists, so that
-				// this node must not found another.
+				// Treat this like a refusal from the peer. Either way a cluster exists, so this node must not found
+				// another.
 				refusal = new(*refusal)
 				refusal.From, refusal.Member = hello.Self, hello.ClusterID
 			}

@@ -41,7 +41,7 @@ func (js *joins) handle(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)
 	case !j.Forwarded && j.Self.Incarnation != peer.Self.Incarnation:
 		refused("identity", "the request names a different node than its sender")
 	case j.Forwarded && !js.view.Lists(peer):
-		// Only members may forward a request, because a forwarded request may name a node other than its sender.
+		// A forwarded join request is made on behalf of another node, so accept it only from a member.
 		pending("not_a_member", NotListed)
 	case j.Self.NodeID != j.Self.Incarnation.NodeID():
 		refused("identity", "the node ID doesn't match the incarnation")
@@ -63,10 +63,11 @@ func (js *joins) handle(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)
 	}
 }
 
-// handleAsLeader adds a node once it is next in the queue of joining nodes, responds to a probe, and may join under the
-// policy.
+// handleAsLeader handles a join request on the leader. The node is added once its turn has come, it has responded to a
+// probe, and the policy allows it to join.
 func (js *joins) handleAsLeader(j wire.Join, reply func(wire.JoinReply)) {
-	// A node that is already a member has missed the response. Respond again; the membership doesn't change.
+	// If the node is already a member, it missed the response to its earlier join request. Respond again; the
+	// membership doesn't change.
 	if js.view.isMember(j.Self.NodeID) {
 		js.addLearner(j, reply)
 		return
@@ -100,8 +101,8 @@ func (js *joins) handleAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 	})
 }
 
-// admit adds a node that the leader has reached, if the policy admits it. It decides only now, because the policy or
-// the membership may have changed while the probes were in flight.
+// admit adds a node that has responded to the leader's probes, if the policy allows it. The check comes after the
+// probes, because the policy or the membership may change while they are in flight.
 func (js *joins) admit(j wire.Join, reply func(wire.JoinReply)) {
 	wait := js.approvals.check(j)
 	if wait == nil {
@@ -118,8 +119,8 @@ func (js *joins) admit(j wire.Join, reply func(wire.JoinReply)) {
 func (js *joins) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 	_, term := js.rep.Leader()
 	c := wire.Change{
-		// A repeated request ID gets the same response. Include the term, so that a later leader decides anew about a
-		// node that was refused.
+		// Requests with the same ID get the same response. Include the term in the ID, so that a later leader can
+		// reconsider a refused node.
 		Request: fmt.Sprintf("join-%s-%d", j.Self.Incarnation, term),
 		Steps:   []wire.Step{{Op: wire.OpAdd, Member: j.Self.Member(cluster.Learner)}},
 		Why:     "asked to join",
@@ -150,8 +151,9 @@ func (js *joins) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 	})
 }
 
-// repeatOwn runs at each tick. If this node receives the log but is not in the membership yet, repeatOwn resends its
-// join request to each member in turn, because a new leader doesn't know of it; see [replica.Replica.JoinEarly].
+// repeatOwn periodically resends this node's join request while the node receives the log but is not yet a member; see
+// [replica.Replica.JoinEarly]. A new leader would not know of the request, so each member is tried in turn. It is
+// called on every tick.
 func (js *joins) repeatOwn() {
 	hint, timeout := js.state.Hint, js.cfg.timeouts(1)
 	if js.ticks%timeout != 0 || hint == nil || hint.Policy.Or(js.cfg.Policy).MinCopies < 2 || !js.rep.Unlisted() {
@@ -175,8 +177,8 @@ func (js *joins) checkSameRole(node wire.Identity) *wire.JoinReply {
 	return &wire.JoinReply{Status: wire.JoinRefused, Code: "node_role", Reason: reason.Error(), Leader: js.cfg.Self.NodeID}
 }
 
-// awaitNodeRoles returns nil if all members are known to support the role of a joining node. Otherwise it starts to
-// make the role's feature required, and returns a response that tells the node to wait.
+// awaitNodeRoles returns nil if all members are known to support a joining node's role. Otherwise it starts enabling
+// the role's feature for the cluster, and returns a response that tells the node to wait.
 func (js *joins) awaitNodeRoles(node wire.Identity) *wire.JoinReply {
 	feature := node.NodeRole.Feature()
 	if feature == "" || js.view.Membership.Features.Has(feature) {

@@ -21,8 +21,8 @@ const (
 	maxStandstill     = 10 * time.Minute // how long a lagging member may make no progress, as in a repair
 )
 
-// Surroundings holds the free disk space and the members under repair. A leader uses them to decide whether it delays
-// the compaction of its log for members that lag.
+// Surroundings holds the conditions that decide whether a leader delays log compaction for lagging members: the free
+// disk space, and which members are under repair.
 type Surroundings struct {
 	Free, Total int64            // space for the data directory, in bytes; 0 if unknown
 	Repairing   []cluster.NodeID // members that take no part while they repair their data
@@ -85,7 +85,7 @@ func (r *retention) needsDueEntries(f replica.Follower) bool {
 	return f.After < r.due && f.After+1 >= r.disk.Log.FirstIndex()
 }
 
-// retainOrCompact compacts the log as far as the members that are catching up allow.
+// retainOrCompact compacts the log, but retains the entries that followers need to catch up, space permitting.
 func (r *retention) retainOrCompact(around Surroundings) {
 	followers := r.rep.Followers()
 	r.updateLagging(followers, around.Repairing)
@@ -158,7 +158,7 @@ func (r *retention) exceedsLimit(f replica.Follower, around Surroundings) event.
 	return event.Reason{}
 }
 
-// logBytes returns the size of the entries above after, up to through.
+// logBytes returns the total size of the log entries in the index range (after, through].
 func (r *retention) logBytes(after, through uint64) int64 {
 	return r.disk.Log.BytesAfter(after) - r.disk.Log.BytesAfter(through)
 }

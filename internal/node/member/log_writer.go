@@ -143,14 +143,15 @@ func (w *Writer) RunBatch(jobs []AppendJob) (int, error) {
 			return 0, fmt.Errorf("write the log: %w", err)
 		}
 	}
-	// The log was reset first, so the state machine is never ahead of the log. After a crash in between,
-	// finishInstall restores it from the same snapshot.
+	// Restore the state machine only after resetting the log, so that it is never ahead of the log. After a crash in
+	// between, finishInstall completes the restore from the same snapshot.
 	if last := jobs[n-1]; last.Received != nil {
 		if err := w.Restore(last.Received); err != nil {
 			return 0, err
 		}
 	}
-	// Votes and acknowledgements go out last. The receiver counts them as durable, and after an error none is sent.
+	// Send votes and acknowledgements only after the write has succeeded, because the receiver takes them to be
+	// durable.
 	for _, j := range jobs[:n] {
 		for _, o := range j.Append.Durable {
 			w.Send(o.To, o.Batch)

@@ -175,8 +175,8 @@ func (m *Member) LastIndex() uint64 {
 	return m.rep.LastIndex()
 }
 
-// UnsavedHardState returns a hard state whose commit index is not on disk, or nil. If it
-// is written before the node stops, the next start is faster.
+// UnsavedHardState returns the hard state if its commit index is not yet on disk, and nil otherwise. Saving it at
+// shutdown speeds up the next start.
 func (m *Member) UnsavedHardState() *raftpb.HardState { return m.appends.commit }
 
 // LogError returns why the log could not be read, or nil; see [replica.Replica.LogError].
@@ -332,7 +332,8 @@ func (m *Member) HeldSnapshot() uint64 {
 	return m.rep.HeldSnapshot()
 }
 
-// ConfirmedReads calls f for each read that waits until its read index is applied. The node must be in a cluster.
+// ConfirmedReads calls f for each read that has a read index and is waiting for it to be applied. The node must be in a
+// cluster.
 func (m *Member) ConfirmedReads(f func(token, index uint64)) { m.rep.ConfirmedReads(f) }
 
 // carryOut carries out the effects of the replica. It returns true if some work
@@ -358,7 +359,8 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	for _, seq := range eff.Unknown {
 		m.runtime.Unknown(seq)
 	}
-	// Queue the entries for the applier. They count as applied, and release reads, only when Completed is called.
+	// Queue the entries for the applier. Only Completed marks them as applied and unblocks the reads that wait for
+	// them.
 	for i := range eff.Apply {
 		m.runtime.Apply(ApplyJob{Apply: &eff.Apply[i]})
 	}

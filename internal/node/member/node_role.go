@@ -41,8 +41,8 @@ func (s *State) CheckWitnessToken(id string) error {
 	return fmt.Errorf("%w: it was not created with this witness token; start with an empty data directory", ErrOtherRole)
 }
 
-// withRole returns s with the role of the node self. It adds the features that the roles of this node and of the
-// founders need, so that an earlier release refuses the data directory. wasFounded is the saved value of s.Founded.
+// withRole returns s with this node's role filled in. It also adds the features required by that role and by the
+// founders' roles, so that an earlier release refuses the data directory. wasFounded is the value of s.Founded on disk.
 func (s State) withRole(self wire.Identity, wasFounded bool) State {
 	s.NodeRole, s.WitnessToken = self.NodeRole, self.WitnessToken
 	if s.Stage != "" && s.Stage != wire.Blank {

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// otherClusters tracks clusters that have this cluster's name but another ID. It halts this member if its own cluster
-// was founded by mistake, by members of another cluster that had lost their disks.
+// otherClusters tracks clusters that have this cluster's name but a different ID. Members that lose their disks can
+// found such a duplicate by mistake. If this cluster is the duplicate, otherClusters halts this member.
 type otherClusters struct {
 	*shared
 	caller     *caller
@@ -23,9 +23,8 @@ type otherClusters struct {
 	members []otherMember // oldest first
 }
 
-// otherMember is a member of another cluster that has the same name. The clusters
-// refuse each other because of their IDs. But the operator probably believes that
-// there is only one cluster, so both sides report the conflict.
+// otherMember is a member of a different cluster with the same cluster name. The two clusters reject each other because
+// their IDs differ. Both report the conflict, since the operator probably intended a single cluster.
 type otherMember struct {
 	self     wire.Identity
 	cluster  cluster.ClusterID
@@ -47,7 +46,7 @@ func (v *View) InOtherCluster(peer wire.Hello, r *wire.Refusal) bool {
 	return r != nil && r.Code == wire.RefusedClusterID && peer.Stage == wire.InCluster
 }
 
-// OtherClusterSeen records a node whose cluster has the name of this cluster, but another ID.
+// OtherClusterSeen records a node from a cluster with the same name as this one, but a different ID.
 func (m *Member) OtherClusterSeen(self wire.Identity, id cluster.ClusterID) {
 	m.others.record(self, id)
 }
@@ -74,9 +73,9 @@ func (c *otherClusters) record(self wire.Identity, id cluster.ClusterID) {
 	c.emit(event.TwoClusters{Name: c.cfg.Cluster, Cluster: c.state.ClusterID, Other: id, Peer: self.NodeID, Addr: self.PeerAddr})
 }
 
-// expectedBy reports whether the peer's cluster, which this node is not in, lists a member with this node's name and
-// address but another ID. That means that this node was that member, and has lost its disk. The caller must have
-// checked the peer's credentials and cluster name.
+// expectedBy reports whether this node was a member of the peer's cluster before it lost its disk. In that case the
+// cluster lists this node's name and address under a different ID. The caller must have checked the peer's credentials
+// and cluster name.
 //
 // If the peer sends no name, only the address is compared; see [View.MustAskForName].
 func (v *View) expectedBy(peer wire.Hello) bool {
@@ -87,17 +86,17 @@ func (v *View) expectedBy(peer wire.Hello) bool {
 		peer.Stage == wire.InCluster && peer.ClusterID != v.Status.ClusterID
 }
 
-// MustAskForName reports whether this node must send an [View.InvitationRequest] to learn if the peer expects a member
-// with this node's name. Release 0.3.0 omits the name from its handshake, but responds to that request; earlier
-// releases do neither. r is the result of CheckPeer.
+// MustAskForName reports whether this node must send a [View.InvitationRequest] to learn whether the peer expects a
+// member with this node's name. This is needed for release 0.3.0, whose handshake omits the name. Older releases omit
+// it too, but don't support the request. r is the result of CheckPeer.
 func (v *View) MustAskForName(peer wire.Hello, r *wire.Refusal) bool {
 	return peer.ToName == "" && peer.Features.Has(wire.FeatureJoinPolicy) &&
 		r != nil && (r.Code == wire.RefusedNotMe || r.Code == wire.RefusedClusterID) && v.expectedBy(peer)
 }
 
-// InvitationRequest returns a Hello with which this node asks a member whether its cluster lists this node's name at
-// this node's address. The Hello has a wrong cluster name on purpose, so every member refuses it. The refusal has
-// [wire.Refusal.Invites] if this node is listed.
+// InvitationRequest returns a Hello that asks a peer whether its cluster has a member with this node's name and
+// address. The Hello deliberately names the wrong cluster, so the peer always refuses it. The answer comes back in
+// [wire.Refusal.Invites].
 func (v *View) InvitationRequest() wire.Hello {
 	h := v.Hello()
 	h.Cluster, h.ClusterID = "(none: the node only asks whether it is expected)", cluster.ClusterID{}
@@ -107,8 +106,9 @@ func (v *View) InvitationRequest() wire.Hello {
 	return h
 }
 
-// handleExpected handles a peer whose cluster lists a member with this node's name and address, but with another
-// disk. It reports the conflict, and halts this member if its own cluster is the one that was founded by mistake.
+// handleExpected handles a peer from another cluster that expects this node: that cluster has a member with the same
+// name and address, but a different disk. It reports the conflict, and halts this member if the local cluster was
+// founded by mistake.
 func (c *otherClusters) handleExpected(peer wire.Hello) {
 	c.record(peer.Self, peer.ClusterID)
 	k := slices.IndexFunc(c.members, otherMember{self: peer.Self, cluster: peer.ClusterID}.same)
@@ -120,8 +120,8 @@ func (c *otherClusters) handleExpected(peer wire.Hello) {
 		// Probe the peer so that it reports the conflict too. Refusing it is not enough: it ignores repeated refusals.
 		c.caller.probe(peer.Self.PeerAddr, 0, CallTimeout, func(wire.Hello, error) {})
 	}
-	// Decide which of the two clusters was founded by mistake. A wiped member has the newer data directory, so this
-	// cluster is the mistake only if this node has founded it and the peer's directory is not the newer one.
+	// Decide which cluster was founded by mistake after a disk wipe. The wiped node has the newer data directory, so
+	// blame this cluster only if this node founded it and the peer's directory is at least as old.
 	replaced := c.foundedHere() && !peer.Younger
 	// Halt this cluster in favour of the peer's original one. But if the original has no leader, the operator may have
 	// given it up on purpose, so a new cluster with several voters keeps running.
@@ -130,8 +130,8 @@ func (c *otherClusters) handleExpected(peer wire.Hello) {
 	}
 }
 
-// learnsOfDuplicate reports whether the peer brings the news that this cluster was founded by mistake, beside an
-// existing cluster. The original cluster dials only its former members, so other members must learn it from them.
+// learnsOfDuplicate reports whether the peer is the first to tell this member that their cluster is an accidental
+// duplicate of another. The original cluster dials only its own former members, so they have to pass the news on.
 func (v *View) learnsOfDuplicate(peer wire.Hello) bool {
 	return peer.Duplicate != nil && v.Duplicate == nil && v.Lists(peer)
 }
@@ -158,8 +158,8 @@ func (c *otherClusters) haltDuplicate(d *wire.Duplicate) {
 // cluster. A forced recovery of the cluster overrides this.
 func (s *State) isDuplicate() bool { return s.Duplicate != nil && s.Generation == 0 }
 
-// foundedHere reports whether this node has founded its cluster at its current address, without data.
-// A restored or re-formed cluster doesn't count, because an operator has chosen its data.
+// foundedHere reports whether this node, at its current address, was a founder of an initially empty cluster. Restored
+// and recovered clusters don't count, because an operator chose their data.
 func (c *otherClusters) foundedHere() bool {
 	if !c.state.Founded || c.state.Backup != "" || c.view.Status.Generation > 0 {
 		return false
@@ -185,9 +185,8 @@ func (c *otherClusters) whyFoundedAgain(all *cluster.Membership) []event.Reason 
 	return []event.Reason{diagnose.About(d.Peer.NodeID, d.Peer.PeerAddr, why)}
 }
 
-// probeAll runs at each tick, and regularly checks whether the members of
-// other clusters still respond. A member that is still there refuses the probe because
-// of the cluster ID, and OtherClusterSeen records that member again.
+// probeAll periodically checks whether known members of other clusters are still up. It runs on each tick. A live
+// member rejects the probe because the cluster IDs differ, which makes OtherClusterSeen refresh its entry.
 func (c *otherClusters) probeAll() {
 	for _, o := range c.members {
 		age := c.ticks - o.met

@@ -1,7 +1,7 @@
 package member
 
-// PeerMode says how a member is connected to its cluster. It tells a member that starts with TLS whether
-// the other members may still speak plain text.
+// PeerMode records whether a member uses TLS with its peers. When the member starts with TLS, this tells it whether the
+// others may still speak plain text.
 type PeerMode string
 
 // The values of PeerMode. It is empty if the member has never recorded a mode.

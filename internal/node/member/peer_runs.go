@@ -27,8 +27,7 @@ type peerRuns struct {
 	savedTerm uint64          // the last term in the summary on disk
 }
 
-// peerRun describes a member's latest process start from which this node has accepted
-// a connection.
+// peerRun identifies the latest run of a member's process that this node has accepted a connection from.
 type peerRun struct {
 	run        wire.Run
 	movedBoot  string // a later run at another address, after nobody responded at the old one
@@ -93,9 +92,8 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 	return wire.RefusedRolledBack, peer.Self.Name + " runs on " + cause
 }
 
-// RecheckPeer returns a refusal if an already connected peer has turned out to use an
-// outdated or copied disk, or this member has halted, and nil otherwise. After a refusal,
-// the caller must close the connection.
+// RecheckPeer checks a peer that is already connected. It returns a refusal if the peer's disk has turned out to be
+// outdated or copied, or if this member has halted. The caller must then close the connection.
 func (v *View) RecheckPeer(peer wire.Hello) *wire.Refusal {
 	code, why := v.checkRun(peer)
 	if code != wire.RefusedRolledBack && v.halted() {
@@ -159,8 +157,8 @@ func (p *peerRuns) replaceFile() {
 // saveChanges saves the file "peers" if a member has restarted, or an entry of a new term was applied.
 func (p *peerRuns) saveChanges() {
 	runs, log := p.known.runs(), p.log
-	// Only one write is in flight, so an older content never replaces a newer one. The callback saves what has
-	// changed since.
+	// Run one save at a time, so that old data never overwrites new data. The callback saves any changes made
+	// meanwhile.
 	if p.saving || maps.Equal(runs, p.saved) && log.Last().Term == p.savedTerm {
 		return
 	}

@@ -36,8 +36,8 @@ func (s *Snapshots) Received(peer wire.Hello, snap *snapshot.Snapshot, release f
 	}
 }
 
-// sentMembership returns the Data of the raft message that is sent with snap. Earlier releases refuse a message that
-// has a field which they don't know, so those fields are sent only in the snapshot itself.
+// sentMembership encodes snap's membership for the Data field of the raft snapshot message. It omits newer fields,
+// which earlier releases would reject; those are sent only in the snapshot itself.
 func sentMembership(snap *snapshot.Snapshot) []byte {
 	all := snap.Membership
 	all.Size, all.Rejoin = 0, cluster.Rejoin{}

@@ -22,7 +22,7 @@ const (
 // recoveryTerm returns the first term of a cluster that is recovered at the given time. known is the highest term
 // in the recovered data.
 func recoveryTerm(known uint64, now time.Time) uint64 {
-	// A term never goes back, so an absurd clock must not be used: later recoveries could no longer be ordered by
+	// Ignore an implausible clock. Terms never decrease, so using it would keep later recoveries from being ordered by
 	// time.
 	if now.Unix() < 0 || now.After(time.UnixMicro(maxClockTerm)) {
 		return known + unseenTerms
@@ -36,7 +36,8 @@ func recoveryTerm(known uint64, now time.Time) uint64 {
 	return known + unseenTerms + uint64(now.UnixMilli())
 }
 
-// restoredTerm returns the first term that a restored node proposes for its cluster. It returns 0 for other nodes.
+// restoredTerm returns the initial Raft term that a node restored from a backup proposes for its new cluster, or 0 if
+// the node was not restored.
 func (s *State) restoredTerm(now time.Time) uint64 {
 	if s.Restored == nil {
 		return 0

@@ -27,7 +27,7 @@ type ReformOptions struct {
 	Policy    map[string]string // settings to change; nil unless the cluster has voter zones
 }
 
-// Recovered describes the data directory of a stopped member.
+// Recovered is the Raft state read from a stopped member's data directory.
 type Recovered struct {
 	State         State
 	SnapshotIndex uint64 // index of the newest snapshot; 0 if there is none
@@ -155,8 +155,8 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 			next.Reform.Rejoin.Approved[s.Name] = s.PeerAddr
 		}
 	}
-	// The state is saved before the log entry. In the other order, a crash could leave a member that has the entry,
-	// but shows the old generation to its peers until it has applied the entry.
+	// Save the state before appending the log entry. Otherwise, after a crash in between, the member would have the
+	// entry but report the old generation to its peers until the entry is applied.
 	if err := docs.SaveState(next); err != nil {
 		return err
 	}

@@ -31,9 +31,9 @@ func (c *reformCheck) newlyReformed() bool {
 	return c.state.Reform != nil && c.disk.Log.LastIndex() == c.state.Reform.Index && c.view.Status.Leader == 0
 }
 
-// tick reports whether Raft's clock may advance. After a recovery from a lost quorum, the only voter first asks each
-// seed whether the operator has recovered the cluster there too. It doesn't wait for seeds that are down, because the
-// operator has declared them lost.
+// tick reports whether Raft's clock may advance. After a quorum recovery, the clock is stopped until the sole voter has
+// probed each seed for a competing recovery. Seeds that are down are skipped, because the operator has declared them
+// lost.
 func (c *reformCheck) tick() bool {
 	if c.ticks%c.cfg.timeouts(1) == 0 {
 		for _, p := range c.probes {
@@ -78,7 +78,8 @@ func (c *reformCheck) send(p *reformProbe) {
 		if r, ok := errors.AsType[*wire.Refusal](err); ok && r.Code == wire.RefusedGenerationConflict {
 			return
 		}
-		// Keep the conflict if the probe has failed and this member has not led yet: the other node may be restarting.
+		// A failed probe may only mean that the other node is restarting, so it clears the conflict only if this member
+		// has already been leader.
 		if err == nil || !c.newlyReformed() {
 			p.conflict = nil
 		}

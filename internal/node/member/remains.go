@@ -35,8 +35,8 @@ func MetPeers(docs StateStore) ([]cluster.NodeID, error) {
 	return slices.Collect(maps.Keys(doc.Met)), err
 }
 
-// StartOf returns how often the member origin had been started when it proposed the commands in e. It returns 0 if e
-// has no command of that member.
+// StartOf returns the given member's start count at the time it proposed the commands in e, or 0 if none of the
+// commands came from that member.
 func StartOf(e *raftpb.Entry, origin cluster.NodeID) (start uint64) {
 	_ = EachCommand(e, func(id wire.RequestID, _ []byte) { // the applier reports an invalid entry
 		if id.Origin == origin {

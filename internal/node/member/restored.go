@@ -41,8 +41,8 @@ func BackupID(snap *snapshot.Snapshot, source string) (string, error) {
 	return hex.EncodeToString(sum[:12]), nil
 }
 
-// loadRestored makes a node that was restored from a backup found its cluster together with its peers, if it has any,
-// instead of running as the only member. It changes only the state in memory.
+// loadRestored prepares a node that was restored from a backup. If the node has peers, it will found a cluster with
+// them instead of running alone. Nothing is written to disk.
 func (m *Member) loadRestored() error {
 	if err := m.state.recognizeEarlierRestore(m.disk); err != nil || m.state.Restored == nil {
 		return err
@@ -65,8 +65,8 @@ func (m *Member) loadRestored() error {
 	return nil
 }
 
-// loadBackup gives the snapshot of a restored node to the state machine. A program that can't load the snapshot thus
-// fails at its start, before it has promised anything to other nodes.
+// loadBackup loads a restored node's snapshot into the state machine. Doing so at startup makes an unusable snapshot
+// fail early, before the node has promised anything to other nodes.
 func (m *Member) loadBackup() error {
 	if m.state.Restored == nil || m.state.DropsBackup() {
 		return nil
@@ -74,8 +74,8 @@ func (m *Member) loadBackup() error {
 	return m.disk.loadSnapshot(m.disk.Snapshots.Newest())
 }
 
-// DropsBackup reports whether this is a restored node that has joined a running cluster, and still waits for its
-// first snapshot. The state machine may hold the backup until then, but counts as empty.
+// DropsBackup reports whether this node is discarding its restored data because it has joined a running cluster. Until
+// the first snapshot arrives, the state machine may still hold that data, but is treated as empty.
 func (s *State) DropsBackup() bool {
 	return s.Backup != "" && s.Stage == wire.InCluster && !s.Founded && !s.Begun
 }
@@ -150,9 +150,8 @@ func (m *Member) recordFounders() error {
 	return m.disk.Log.Append([]raftlog.Batch{{HardState: hs, Sync: true}})
 }
 
-// dropRestored empties the log and deletes the restored snapshot, so that the node starts like
-// any other new member. Nothing is lost: a quorum of a cluster that was founded from the same
-// backup has added the node.
+// dropRestored empties the log and deletes the restored snapshot, so that the node starts like any other new member. No
+// data is lost: the cluster that added this node has a quorum, and was founded from the same backup.
 func (m *Member) dropRestored() error {
 	m.runtime.Warn("this node takes the current data of the cluster instead of the restored data",
 		errors.New("a cluster that was founded from the same snapshot is already running"))

@@ -25,7 +25,7 @@ type Runtime interface {
 type Network interface {
 	// Send sends a batch of messages, which may be lost.
 	Send(to cluster.NodeID, b *wire.Batch)
-	// SetPeers sets the addresses to which Send sends.
+	// SetPeers sets the peer addresses that Send uses.
 	SetPeers(addrs map[cluster.NodeID]string)
 	// Call sends a request to the node at addr. If to is not 0, only the member with that
 	// ID may respond. If the node refuses the connection, the error is a *wire.Refusal.
@@ -42,7 +42,7 @@ type CallDone = func(wire.Response, wire.Hello, error)
 type Workers interface {
 	Append(AppendJob) // for the [Writer], in order
 	Apply(ApplyJob)   // for the [Applier], in order
-	// Later calls work outside the event loop, and then done.
+	// Later runs work() outside the event loop. When it returns, done() is called.
 	Later(work, done func())
 	// After calls done when the time d has passed.
 	After(d time.Duration, done func())

@@ -35,8 +35,8 @@ func (s *shared) Indexes() (applied, committed uint64) {
 	return s.rep.Indexes()
 }
 
-// Membership returns the membership at the applied index. Until this node has applied its own
-// addition, it returns the membership at the time of that addition.
+// Membership returns the membership at the applied index. A new node that has yet to apply the entry that added it
+// returns the membership it was given when it joined.
 func (s *shared) Membership() cluster.Membership {
 	if s.rep != nil && (s.state.Hint == nil || !s.rep.Unlisted()) {
 		return s.rep.Membership()

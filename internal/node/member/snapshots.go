@@ -59,7 +59,7 @@ func (h *heldSnapshot) set(snap *snapshot.Snapshot, release func()) {
 	h.snap, h.release = snap, release
 }
 
-// open sets the snapshot from which the replica has started, which may be nil.
+// open initializes s with the snapshot that the replica started from, or nil if there was none.
 func (s *Snapshots) open(snap *snapshot.Snapshot, release func()) {
 	applied, _ := s.rep.Indexes()
 	s.current.set(snap, release)
@@ -111,7 +111,7 @@ func (s *Snapshots) countLogged(entries []*raftpb.Entry) {
 	}
 }
 
-// smallSnapshot is the size up to which the cost of a snapshot hardly depends on its size.
+// smallSnapshot is the size in bytes below which all snapshots cost about the same.
 const smallSnapshot = 1 << 20
 
 // interval returns how many bytes are logged between two snapshots.
@@ -119,8 +119,8 @@ func (s *Snapshots) interval() int64 {
 	if sharesFiles := s.machineBytes > 0; sharesFiles || s.current.snap == nil || s.current.snap.Size() <= smallSnapshot {
 		return s.cfg.SnapshotLogBytes
 	}
-	// Each snapshot copies the whole state. With a fixed interval, the cost of a command would
-	// grow with the size of the state.
+	// Scale the interval with the snapshot size. Each snapshot copies the whole state, so with a fixed interval the
+	// cost per command would grow with the state.
 	return max(s.cfg.SnapshotLogBytes, s.current.snap.Size())
 }
 
@@ -131,9 +131,9 @@ func (s *Snapshots) overdueBytes() int64 {
 	if s.current.snap == nil || s.disk.Log.FirstIndex() <= s.current.snap.Index {
 		return s.loggedBytes - interval
 	}
-	// Stagger the members' snapshots. The current snapshot is the cluster's first or was received, so other members may
-	// have the same one, and would take all later snapshots at the same time. Shorten this one interval by a fraction
-	// that differs for each member.
+	// Stagger the members' snapshots. Members that start from the same snapshot (the cluster's first, or a received
+	// one) would otherwise take all later snapshots in lockstep. Shorten the first interval by a different fraction on
+	// each member.
 	members := s.view.Membership.Members
 	rank := func(id cluster.NodeID) int {
 		return max(0, slices.IndexFunc(members, func(x cluster.Member) bool { return x.ID == id }))
@@ -146,8 +146,8 @@ func (s *Snapshots) overdueBytes() int64 {
 const (
 	// retryAfter is the minimum time between a failed attempt to take a snapshot and the next one.
 	retryAfter = time.Second
-	// pauseFactor times the duration of a failed snapshot is the pause before the next attempt, if the state machine
-	// fails repeatedly. A failed attempt may cost as much as a snapshot, and block the applier.
+	// pauseFactor sets the backoff when the state machine repeatedly fails to take a snapshot, as a multiple of the
+	// failed attempt's duration. A failed attempt may cost as much as a successful one, and block the applier.
 	pauseFactor = 20
 	// warnInterval is the time between two warnings while snapshots keep failing.
 	warnInterval = 5 * time.Minute
@@ -215,7 +215,7 @@ func (m *Member) Completed(c Completion) {
 	m.Snapshots.commitDraft(c)
 }
 
-// commitDraft makes the checkpoint that the applier has taken a durable snapshot, and then the current one.
+// commitDraft saves the applier's checkpoint as a durable snapshot, which then becomes the current snapshot.
 func (s *Snapshots) commitDraft(c Completion) {
 	if c.err != nil {
 		s.endAttempt(c.err)
@@ -317,8 +317,8 @@ func (s *Snapshots) use(taken heldSnapshot, meta *raftpb.Snapshot, logged int64)
 	} else if r.covers(taken.snap.Index) {
 		r.finish()
 	}
-	// Never compact up to the applied index. The state machine isn't synced, so after a crash it may need every entry
-	// above a snapshot.
+	// Compact the log only as far as a snapshot, not the applied index. The state machine isn't synced, so after a
+	// crash it may have to replay every entry since the snapshot.
 	s.retention.compactLog(previous)
 }
 
@@ -331,8 +331,7 @@ func (s *Snapshots) prune() {
 	})
 }
 
-// send sends the current snapshot to the member for which raft wants it, and
-// reports the result to raft.
+// send streams the current snapshot to the recipient of x, and reports the result to raft.
 func (s *Snapshots) send(x *raftpb.Message) {
 	to, snap := cluster.NodeID(x.GetTo()), s.current.snap
 	// Report a failure if a newer snapshot has replaced the one in Raft's message. Raft then asks again.
@@ -343,8 +342,8 @@ func (s *Snapshots) send(x *raftpb.Message) {
 	x = proto.CloneOf(x) // raft still uses its snapshot
 	x.Snapshot.Data = sentMembership(snap)
 	s.retention.track(to)
-	// Hold the snapshot so that it isn't pruned during the transfer. Every outcome is reported, because raft sends
-	// this follower no entries until then.
+	// Hold the snapshot so that it isn't pruned during the transfer. Always report the result, because raft pauses
+	// replication to this follower until it gets one.
 	release := s.disk.Snapshots.Acquire(snap)
 	s.runtime.Stream(to, snap, x, func(err error) {
 		release()
@@ -362,8 +361,8 @@ const (
 	steadyBytes       = 8 << 20  // the state machine may shrink by that much between two checks
 )
 
-// checkSize regularly checks the size of the state machine, and takes a snapshot if that
-// frees much space.
+// checkSize periodically measures the state machine. If it has shrunk to well below the size of the current snapshot,
+// checkSize takes a new snapshot to free disk space.
 func (s *Snapshots) checkSize() {
 	machine, ok := s.disk.Machine.(statemachine.Sized)
 	if !ok || s.checkingSize || s.ticks < s.nextCheck {
@@ -375,7 +374,7 @@ func (s *Snapshots) checkSize() {
 	s.runtime.Later(func() { size, settled = machine.ImageBytes() }, func() {
 		steady := settled && s.machineBytes-size <= steadyBytes
 		s.checkingSize, s.machineBytes = false, size
-		// A second snapshot at the same index is not possible.
+		// A new snapshot needs a higher index than the current one.
 		if applied, _ := s.Indexes(); steady && s.current.snap != nil && applied > s.current.snap.Index &&
 			s.current.snap.Size() > 2*size+snapshotSlack {
 			s.take()

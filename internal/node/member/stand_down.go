@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// handOver passes on the leadership and the vote of a member that is about to stop.
+// handOver transfers a stopping member's leadership and voter role to other members.
 type handOver struct {
 	*shared
 	caller  *caller
@@ -20,8 +20,8 @@ type handOver struct {
 	wasAlone bool   // the member was the only voter at one of these calls
 }
 
-// HandOver makes one attempt to pass this member's leadership and vote on, because it is about to stop. The caller
-// repeats it until the reply is ChangeRefused, which means that nothing is left to do or to wait for.
+// HandOver makes one attempt to transfer a stopping member's leadership and vote. The caller retries until the reply is
+// ChangeRefused, which means that nothing is left to do or wait for.
 func (m *Member) HandOver(reply func(wire.ChangeReply)) { m.handOver.attempt(reply) }
 
 // attempt implements [Member.HandOver].

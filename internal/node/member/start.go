@@ -64,7 +64,7 @@ func (m *Member) checkDisk() error {
 	if err := finishReform(m.disk.Log, m.state.Reform); err != nil {
 		return err
 	}
-	// Entries are applied only after they are synced to the log, so no crash leaves the state machine ahead of it.
+	// Entries are synced to the log before they are applied, so a crash can't leave the state machine ahead of the log.
 	if last := m.disk.Log.LastIndex(); m.disk.Opened > last {
 		return fmt.Errorf("%w: the state machine contains entries up to %d, but the log ends at %d, "+
 			"so entries are missing; restore the directory, or remove the member and start it with an empty one",
@@ -148,8 +148,8 @@ func (m *Member) writeGenesis() error {
 			return fmt.Errorf("begin the log: %w", err)
 		}
 	}
-	// Save State.Begun last. Otherwise a crash could leave a founder that has no log yet, and refuses to start without
-	// it.
+	// Save State.Begun only after creating the log. Otherwise, after a crash, the founder could refuse to start because
+	// its log is missing.
 	return m.saveBegun()
 }
 

@@ -28,9 +28,8 @@ type Disk struct {
 	TornLog   bool   // see [raftlog.Log.Torn]; missing entries then mean damage, not an old copy of the disk
 }
 
-// StateStore stores two documents: the State of the node, and the last known process
-// start of each other member. Both may be saved at the same time. Load returns false
-// if the document was never saved. A document is durable when Save returns.
+// StateStore persists two documents: the node's State, and the last known process start of each peer. The two may be
+// saved concurrently. Load returns false if the document was never saved. A document is durable when Save returns.
 type StateStore interface {
 	LoadState(v any) (bool, error)
 	SaveState(v any) error
@@ -45,14 +44,13 @@ type State struct {
 	// Cluster is the name of the member's cluster. It is saved only if the node is configured to remember that name;
 	// see [State.ClusterName].
 	Cluster string `json:"cluster_name,omitempty"`
-	// StartedNew records how the node was first told to found a cluster, for example alone, if it was started with
-	// muster.StateNew. A restart with muster.StateExisting can then finish the founding. Earlier releases ignore the
-	// field.
+	// StartedNew is the founding mode, such as Single, of the node's first start with muster.StateNew. It lets a
+	// restart with muster.StateExisting finish founding the cluster. Earlier releases ignore it.
 	StartedNew string `json:"started_new,omitempty"`
 	// Begun is set once the node has a log and a snapshot. From then on it refuses to start
 	// without them.
 	Begun bool `json:"begun,omitempty"`
-	// Restored is set from a restore until the node first starts as a member.
+	// Restored is set by a restore, and cleared when the node first starts as a member.
 	Restored *Restored `json:"restored,omitempty"`
 	// RestoreSeeds are the seed addresses with which a cluster was founded from a backup. Nodes at these addresses that
 	// were not restored may join later. Earlier releases ignore the field.
@@ -72,19 +70,20 @@ type State struct {
 	// Outdated is the error text if the cluster was recovered from a lost quorum without this node, or "". See
 	// ErrOldGeneration.
 	Outdated string `json:"outdated,omitempty"`
-	// Newer is the Generation of the cluster that was recovered without this node, if Outdated is or was set.
+	// Newer is the cluster's Generation after a recovery that left this node out. It is meaningful only if Outdated has
+	// ever been set.
 	Newer uint64 `json:"newer,omitempty"`
 	// Rejoins is set with Outdated if this member's log is not ahead of the log from which the cluster was recovered.
 	// Package repair then adds the node again as a new member. Earlier releases ignore the field.
 	Rejoins bool `json:"rejoins,omitempty"`
-	// Stays is set with Rejoins if the member can continue in the recovered cluster with its ID and its data; see
+	// Stays is set, in addition to Rejoins, if the member keeps its ID and data in the recovered cluster; see
 	// successor.go.
 	Stays bool `json:"stays,omitempty"`
 	// Emptied is set once muster.Rejoin has moved the member's identity and data aside, so that it can join as a new
 	// node.
 	Emptied bool `json:"emptied,omitempty"`
-	// Successor describes the cluster after its recovery from another member. This member belongs to the recovered
-	// cluster unless Outdated is set.
+	// Successor describes the cluster after a quorum recovery that used another member's data. This member belongs to
+	// the recovered cluster unless Outdated is set.
 	Successor wire.Successor `json:"successor,omitzero"`
 	// Diverged is set once the members are known to have different committed entries. The member
 	// then takes no part in Raft until the cluster is re-formed. Earlier releases ignore it.
@@ -99,7 +98,7 @@ type State struct {
 	// node. Once set, it is never cleared. Members pass it on in handshakes rather than through the log, so that they
 	// can still be downgraded.
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
-	// NodeRole is the role with which the node has promised to found a cluster, or has joined one; see CheckRole.
+	// NodeRole is the node's role at the time it joined a cluster or promised to found one; see CheckRole.
 	NodeRole cluster.NodeRole `json:"node_role,omitempty"`
 	// WitnessToken is the ID of the witness token with which the node has joined, or "".
 	WitnessToken string `json:"witness_token,omitempty"`
@@ -121,9 +120,9 @@ func (m *Member) load() error {
 	return m.pin.load()
 }
 
-// generation returns how often the cluster was recovered from a lost quorum, the member from which it was last
-// recovered, and where that member's log ended. The given membership shows a recovery only once its log entry is
-// applied, so a newer recovery recorded in s takes precedence.
+// generation returns the number of quorum recoveries, the member that the last one was based on, and the end of that
+// member's log. A newer recovery recorded in s overrides the given membership, which lags until the recovery's log
+// entry is applied.
 func (s *State) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.KeptLog) {
 	if next := s.Successor; s.Outdated == "" && next.Generation > all.Generation {
 		return next.Generation, next.ReformedBy, next.Kept

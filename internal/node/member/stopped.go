@@ -33,7 +33,7 @@ func JoiningView(cfg Config, id cluster.ClusterID) *View {
 	return v
 }
 
-// JoinedState returns the State of the node with the given name, which was just added to a cluster with this membership.
+// JoinedState returns the initial State of the named node, which has just been added to the given membership.
 func JoinedState(all *cluster.Membership, name string) State {
 	self, _ := all.ByName(name)
 	return State{
@@ -49,17 +49,16 @@ func JoinedState(all *cluster.Membership, name string) State {
 // SaveJoined saves the state of a node that was just added, and the leader's record of each
 // member's latest process start.
 func SaveJoined(docs StateStore, state State, met map[cluster.NodeID]wire.Run) error {
-	// Save the state file last, because it makes the node a member, and a member needs the file "peers" to detect
-	// copied disks.
+	// Save the peers file first. Saving the state file makes the node a member, and a member needs the peers file to
+	// detect copied disks.
 	if err := docs.SavePeers(peersDoc{Met: met}); err != nil {
 		return err
 	}
 	return docs.SaveState(state)
 }
 
-// KnownPeers returns the addresses of the members other than the named one, from the parts of a
-// damaged disk that can be read. alone is true if nothing on the disk indicates another member.
-// disk.Log may be nil.
+// KnownPeers recovers the addresses of the named member's peers from a damaged disk. It reports the member as alone if
+// the disk shows no sign of any other member. disk.Log may be nil.
 func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone bool) {
 	all := LastMembership(state, disk)
 	for _, m := range all.Members {
@@ -67,8 +66,8 @@ func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone boo
 			addrs = append(addrs, m.PeerAddr)
 		}
 	}
-	// The unreadable part of the disk may have added members, which the peers file would list. If that file is
-	// unreadable too, the node must not assume that it is alone.
+	// Unreadable log entries may have added members, so check the peers file too. If that file is also unreadable,
+	// don't assume that this node is alone.
 	var doc peersDoc
 	_, err := disk.State.LoadPeers(&doc)
 	alone = len(addrs) == 0 && err == nil

@@ -62,22 +62,22 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	}
 }
 
-// compareWithKept compares this member's log with the log from which the cluster was recovered after losing its quorum.
-// rejoins reports whether the member may discard its data and join again, and stays whether it may instead continue
-// with its ID and data. A member with conflicting committed entries never discards its data.
+// compareWithKept compares this member's log with the log that was kept when the cluster recovered from quorum loss. If
+// rejoins is true, the member may discard its data and join again. If stays is true, it may instead keep its ID and
+// data. A member with conflicting committed entries never discards its data.
 func (m *Member) compareWithKept(kept cluster.KeptLog, end cluster.LogEnd) (rejoins, stays bool) {
 	covered := kept.Covers(end) && len(m.state.Diverged) == 0
-	// Given that this log is not ahead of the recovered log, check that none of its committed entries were lost. If
-	// both logs end in the same term, this log is a prefix of the other. If not, it may have extra entries, but only a
-	// leader of a term after kept.Term can have committed them (Raft thesis, section 3.6). So it is enough that this
-	// member has seen no such term.
+	// Check that the recovery lost none of this log's committed entries, assuming that this log is not ahead of the
+	// recovered one. If both end in the same term, this log is a prefix of the other. Otherwise it may have extra
+	// entries, but committing those takes a leader with a term above kept.Term (Raft thesis, section 3.6). So it
+	// suffices that this member has never seen such a term.
 	agrees := end.Term == kept.Term || m.disk.Log.HardState().GetTerm() <= kept.Term
 	// A witness may rejoin even if its log is ahead of the recovered log, because it has no data to lose.
 	return covered || !m.cfg.Self.NodeRole.StoresData() && kept.Index > 0, covered && agrees && kept.Members
 }
 
-// followSuccessor runs at startup. If State.Stays is set, it moves this member into the cluster that was recovered from
-// another member. It compares the logs again, because writes may have been in flight when this member stopped.
+// followSuccessor moves this member into the recovered cluster at startup, if State.Stays is set. It first rechecks its
+// log against the log that the recovery kept, because writes may have been in flight when this member stopped.
 func (m *Member) followSuccessor() error {
 	if !m.state.Stays {
 		return nil

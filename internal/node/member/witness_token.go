@@ -45,8 +45,8 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 			reply(r)
 		})
 	case c != nil && listed && m.witnesses.allow(self.ID, c.Request):
-		// Whatever change the witness has asked for, propose a no-op update instead. A witness asks only because it has
-		// lost the end of its log, and needs any new entry before it votes normally again; see replica.Doubt.
+		// Replace the witness's requested change with a no-op update. A witness sends such a request only after losing
+		// the tail of its log, and any new entry lets it vote normally again; see replica.Doubt.
 		steps := []wire.Step{{Op: wire.OpUpdate, Member: self}}
 		m.control(peer, wire.Request{Change: &wire.Change{Request: c.Request, Steps: steps}}, reply)
 	case c != nil:
@@ -56,7 +56,7 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 	}
 }
 
-// witnessLimiter limits how often witnesses can have a log entry appended.
+// witnessLimiter rate-limits witnesses' requests to append a log entry.
 type witnessLimiter struct {
 	*shared
 	lastID string // ID of the last accepted request

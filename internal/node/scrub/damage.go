@@ -67,8 +67,8 @@ func damagedPart(err error) datadir.Part {
 	return ""
 }
 
-// RecordStop returns the error of a node that stops because of cause. If cause is damage, it
-// records the damage for the next start, and adds [damage.ErrNeedsRepair].
+// RecordStop takes the error that is stopping the node, and returns the error to report. If the cause is damaged data,
+// RecordStop records the damage for the next start and adds [damage.ErrNeedsRepair] to the error.
 func (s *Scrubber) RecordStop(cause error) error {
 	incomplete, part := errors.Is(cause, member.ErrLogIncomplete), damagedPart(cause)
 	if part == "" {
@@ -88,7 +88,7 @@ func (s *Scrubber) Why() []event.Reason {
 	if r := s.waiting.Load(); r != nil {
 		return []event.Reason{*r}
 	}
-	// Report damage that is stopping the node now. Closing may take long, and Node.Err returns nil until then.
+	// If damage is stopping the node, report it now. Node.Err is nil until the shutdown ends, which can be slow.
 	if cause := context.Cause(s.Live.Context()); damagedPart(cause) != "" {
 		return []event.Reason{diagnose.DataDamagedRepairable(cause.Error())}
 	}

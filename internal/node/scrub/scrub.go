@@ -1,5 +1,5 @@
-// Package scrub finds damage in the data directory of a running node. It has the member replace the damaged part, or
-// stops the node and records the damage, so that package repair can repair it at the next start.
+// Package scrub finds damage in the data directory of a running node. It either asks the member to replace the damaged
+// part, or records the damage and stops the node, so that package repair can fix it at the next start.
 package scrub
 
 import (
@@ -23,7 +23,7 @@ const (
 	// The scrub pauses for scrubPause after each scrubBytes, so it reads at most 8 MiB per second.
 	scrubBytes = 1 << 20
 	scrubPause = time.Second / 8
-	// expireInterval is the time between two checks whether damaged files can be deleted.
+	// expireInterval is how often the scrubber checks whether damaged files can be deleted.
 	expireInterval = time.Minute
 )
 
@@ -221,9 +221,9 @@ func (s *Scrubber) scrubSnapshot(pace snapshot.Pace) error {
 	return nil
 }
 
-// scrubLog verifies the Raft log, and replaces it if it is damaged. The running member has forgotten nothing: its vote
-// is in memory, and its entries are in memory or already applied. So it can keep its identity. If it does have to read
-// a damaged entry from disk, it stops.
+// scrubLog verifies the Raft log, and replaces it if it is damaged. The member can keep its identity, because no state
+// is lost: its vote is in memory, and its entries are in memory or already applied. If it ever has to read a damaged
+// entry from disk, it stops.
 func (s *Scrubber) scrubLog(pace snapshot.Pace) error {
 	cause := s.Log.Verify(pace)
 	if _, corrupt := errors.AsType[*raftlog.CorruptError](cause); cause != nil && !corrupt {

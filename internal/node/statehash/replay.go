@@ -25,15 +25,14 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// A program whose Apply has changed gives the commands in the log other results than those that were acknowledged.
-// To notice that, a member saves hashes of its state, and compares them when it replays its log after a start.
+// If a program's Apply changes, replaying the log may produce results that differ from those already acknowledged. To
+// detect this, a member saves hashes of its state, and checks them when it replays the log at startup.
 
 // ErrReplayDiffers means that a replay of the log has not led to the state that the member had before.
 var ErrReplayDiffers = errors.New("replaying the log has changed acknowledged results")
 
-// maxStopHash keeps Close fast. A node hashes its state when it stops, unless the previous hash took longer than this.
-// A state machine that implements Summarizer is hashed regardless, because those hashes are needed to verify the replay
-// of the log after an upgrade.
+// maxStopHash keeps Close fast: a stopping node skips its final state hash if the previous hash took longer than this.
+// The limit doesn't apply to a Summarizer, whose hashes are needed to verify the log replay after an upgrade.
 const maxStopHash = time.Second
 
 // hashFile is the content of the file in which a node keeps its state hashes; see datadir.Dir.SaveHashes.
@@ -42,7 +41,7 @@ type hashFile struct {
 	Self       cluster.NodeID `json:"self"`
 	Generation uint64         `json:"generation"`
 
-	// Writer is the last process that has replayed the log, and Features are those of its program.
+	// Writer is the process that last replayed the log. Features lists the features of that process's program.
 	Writer   process          `json:"writer"`
 	Features cluster.Features `json:"features"`
 
@@ -62,8 +61,8 @@ type savedHash struct {
 	Agreed   bool             `json:"agreed"`   // another member had the same hash, or there was no other member
 }
 
-// programFeatures returns the application version and the program's own features, sorted. It leaves out the features
-// of the library, whose support changes no result.
+// programFeatures returns the application version and the program's own features, sorted. It omits muster's features,
+// because they don't affect the results of commands.
 func programFeatures(all cluster.Features) cluster.Features {
 	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(all))), func(f cluster.Feature) bool {
 		return strings.HasPrefix(string(f), "muster/") && f.AppVersion() == 0
@@ -113,7 +112,7 @@ func (f *hashFile) mustReproduce(h savedHash, features cluster.Features) bool {
 	return p.Program != writer.Program
 }
 
-// replay tracks the check, after a restart, that replaying the log yields the state hashes that were saved earlier.
+// replay is the state of a startup check: replaying the log must reproduce the state hashes saved before the restart.
 type replay struct {
 	// Owned by the applier.
 	pending  []savedHash // the hashes that the replay has not reached
@@ -137,7 +136,7 @@ func (h *Hashes) NoteApplied() { h.replay.unhashed = true }
 // NoteClosedByMachine ends all hashing, because the state machine has closed the node. It is called by the applier.
 func (h *Hashes) NoteClosedByMachine() { h.replay.closedByMachine = true }
 
-// newHashFile returns the file that this node would write, without hashes.
+// newHashFile returns a hashFile with this node's metadata and no hashes yet.
 func (h *Hashes) newHashFile() hashFile {
 	return hashFile{
 		Self:       h.cfg.Self,
@@ -147,7 +146,7 @@ func (h *Hashes) newHashFile() hashFile {
 	}
 }
 
-// loadHashes loads the saved state hashes whose log indexes the replay at startup will reach.
+// loadHashes loads the saved state hashes that can be verified while the log is replayed at startup.
 func (h *Hashes) loadHashes(start *member.Start) {
 	r, own := &h.replay, h.newHashFile()
 	if _, err := h.cfg.Dir.LoadHashes(&r.file); err != nil {
@@ -271,8 +270,8 @@ func (h *Hashes) hashNow() (statemachine.Summary, error) {
 	return summary, err
 }
 
-// AtStop hashes the state at index when the node is closed, so that the next start can also verify the commands applied
-// since the last periodic hash. It is the last step of an applier that has not failed.
+// AtStop hashes the state at index during shutdown, so that the next start can also verify the commands applied since
+// the last periodic hash. The applier calls it just before exiting, except after a failure.
 func (h *Hashes) AtStop(index uint64) {
 	if !h.replay.finished.Load() || !h.replay.unhashed || h.replay.closedByMachine {
 		return
@@ -287,8 +286,8 @@ func (h *Hashes) AtStop(index uint64) {
 	}
 }
 
-// KeepSaved writes the state hashes to disk after each periodic comparison between members, with the given delay, until
-// ctx ends.
+// KeepSaved saves the state hashes to disk after each periodic comparison between members, until ctx ends. It waits for
+// the given delay before each save.
 func (h *Hashes) KeepSaved(ctx context.Context, delay time.Duration) {
 	for {
 		select {
@@ -369,11 +368,10 @@ func (h *Hashes) hashesToSave() []savedHash {
 	return slices.Clone(r.kept)
 }
 
-// Close saves the hashes for the last time. The state machine must be closed.
+// Close saves the hashes one last time. The state machine must already be closed.
 //
-// After ErrReplayDiffers, Close moves the machine's files aside instead. They hold the changed state, with which the
-// next start would replay nothing and notice nothing. Without the files, that start rebuilds the state from the
-// snapshot and the log.
+// After ErrReplayDiffers, Close instead moves the state machine's files aside, so that the next start rebuilds the
+// state from the snapshot and the log. Otherwise that start would skip the replay and silently use the diverged state.
 func (h *Hashes) Close() error {
 	if !h.replay.refused {
 		h.saveHashes()
@@ -386,8 +384,8 @@ func (h *Hashes) Close() error {
 	return dir.SetAside(datadir.PartMachine)
 }
 
-// WhyReplayDiffers returns a reason if replaying the log at the start has produced another state than the node had
-// before, and the node runs anyway.
+// WhyReplayDiffers returns a diagnostic if the node is running although log replay at startup did not reproduce its
+// previous state.
 func (h *Hashes) WhyReplayDiffers() []event.Reason {
 	if index := h.replay.differs.Load(); index != 0 {
 		return []event.Reason{diagnose.About(h.cfg.Self, "", diagnose.ReplayDiffers(index))}

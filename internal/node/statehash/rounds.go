@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// keptRounds is the number of recent comparisons between members whose state hashes are kept.
+// keptRounds is how many recent rounds of state hash comparison are kept.
 const keptRounds = 8
 
 // rounds holds the members' state hashes from recent rounds, and the differences found. In a round, all members hash
@@ -39,7 +39,7 @@ type round struct {
 	hashed    time.Time // when this member finished its hash; zero if it has none
 }
 
-// sums returns the members' state hashes that were computed by the same method as the hash of the member self.
+// sums returns the members' state hashes, omitting any that were computed by a different method than self's.
 func (r *round) sums(self cluster.NodeID) map[cluster.NodeID]uint64 {
 	sums := map[cluster.NodeID]uint64{}
 	for id, s := range r.summaries {
@@ -50,7 +50,8 @@ func (r *round) sums(self cluster.NodeID) map[cluster.NodeID]uint64 {
 	return sums
 }
 
-// add records the hash of a member. It returns this member's hash at the same index, or the zero value.
+// add records a member's state hash at index. It returns the local hash at that index, or the zero value if there is
+// none.
 func (rs *rounds) add(id cluster.NodeID, index uint64, s statemachine.Summary) wire.StateHash {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -123,7 +124,7 @@ func (rs *rounds) why(members []cluster.MemberStatus) []event.Reason {
 	return nil
 }
 
-// names returns the sorted names of the members with the given IDs, and those of the other members.
+// names splits the members' names into two sorted lists: the members in ids, and the rest.
 func names(members []cluster.MemberStatus, ids []cluster.NodeID) (listed, others []string) {
 	for _, m := range members {
 		if slices.Contains(ids, m.ID) {

@@ -53,7 +53,7 @@ type Captures interface {
 	Busy() bool
 	// Wait waits until no point-in-time view of the state machine is in use.
 	Wait()
-	// Use calls use in a new goroutine, and then closes state. An error stops the node.
+	// Use runs the callback in a new goroutine, and then closes state. If the callback fails, the node stops.
 	Use(state io.Closer, use func() error)
 }
 
@@ -70,7 +70,7 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-// Hashes computes, exchanges and saves the hashes of one node.
+// Hashes computes a node's state machine hashes, saves them, and exchanges them with the other members.
 type Hashes struct {
 	cfg    Config
 	newest atomic.Uint64 // index of the last hash point that was passed to the applier
@@ -98,8 +98,8 @@ func (h *Hashes) Enabled() bool {
 	return ok && h.cfg.Interval > 0
 }
 
-// Run makes all members hash and compare their state at each interval while this node leads, and logs differences. It
-// returns when ctx ends.
+// Run periodically compares the members' state hashes while this node is the leader, and logs any mismatch. It returns
+// when ctx ends.
 func (h *Hashes) Run(ctx context.Context) {
 	var logged string
 	idle := 0
@@ -162,8 +162,8 @@ func (h *Hashes) AtHashPoint(index uint64) error {
 	return nil
 }
 
-// hashError returns the error with which the node must stop after hashing has failed. It returns nil if the node can
-// skip this hash and continue.
+// hashError converts a failure to hash the state into a fatal error for the node. It returns nil if the node can skip
+// this hash and continue.
 func hashError(index uint64, err error) error {
 	if err == nil || errors.Is(err, statemachine.ErrUnsavable) {
 		return nil
@@ -178,7 +178,7 @@ type hashJob struct {
 	captured  io.Closer // is closed after summarize; if nil, no command may be applied until summarize has returned
 }
 
-// begin begins to hash the present state. It is called by the applier.
+// begin returns a job that hashes the state machine's current state. The applier calls it.
 func (h *Hashes) begin() (hashJob, error) {
 	began := time.Now()
 	if summarize := Summarize(h.cfg.Machine); summarize != nil {
@@ -208,8 +208,8 @@ func (h *Hashes) finish(job hashJob) (statemachine.Summary, error) {
 	return summary, err
 }
 
-// Receive records the hash of a member that supports the given features. It returns this member's hash at the same
-// index, or the zero value if there is no comparable one.
+// Receive records another member's state hash, provided that both members support the same features. It returns this
+// member's hash at the same index, or the zero value if there is no comparable hash.
 func (h *Hashes) Receive(from cluster.NodeID, features cluster.Features, hash wire.StateHash) wire.StateHash {
 	if len(features.Without(h.cfg.Features)) > 0 || len(h.cfg.Features.Without(features)) > 0 {
 		return wire.StateHash{} // another version of the program may hash the same state differently

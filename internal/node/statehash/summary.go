@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// Summarize calls the method Summarize of m, which hashes the state part by part. It returns nil if m doesn't support
-// that.
+// Summarize wraps m's Summarize method, which hashes each part of the state, and returns a function that completes the
+// summary. It returns nil if m doesn't support summaries.
 func Summarize(m statemachine.Machine) func() (statemachine.Summary, error) {
 	s, ok := m.(statemachine.Summarizer)
 	if !ok {
@@ -110,8 +110,8 @@ func (c *Comparison) addParts(path string, saved, replayed statemachine.HashPart
 			continue
 		}
 		if part.Sum != earlier.Sum {
-			// A part that has no saved hash (i < 0) was compared with the hash 0. A program's own hash of an empty
-			// value need not be 0, so treat that difference like one after an upgrade.
+			// A part with no saved hash (i < 0) was compared with 0, but a program's own hash of an empty value may be
+			// nonzero. Such a difference is therefore uncertain, like one after an upgrade.
 			c.addDifference(name, (part.Versioned || earlier.Versioned) && (upgraded || i < 0))
 		}
 		c.addParts(name, earlier, part, upgraded)

@@ -56,7 +56,7 @@ type Repair struct {
 	// Rejoin is set if nothing is damaged, and the member only uses the repair procedure to rejoin a cluster that was
 	// re-formed after a lost quorum. That is neither counted nor reported as a repair.
 	Rejoin bool `json:"rejoin,omitempty"`
-	// NewSegment is the number of a log segment that replaces all earlier ones, once it exists.
+	// NewSegment is the number of the rewritten log segment. Once that file exists, earlier segments are obsolete.
 	NewSegment uint32 `json:"new_segment,omitempty"`
 }
 
@@ -174,8 +174,8 @@ func (t *Tracker) CheckLimits() error {
 	return nil
 }
 
-// Repaired records that the pending repair is finished, and returns the event to emit. The event is the zero value if
-// nothing was damaged, because the member has only rejoined a re-formed cluster.
+// Repaired marks the pending repair as finished, and returns the event to emit. The event is zero if the member was
+// undamaged and merely rejoined a re-formed cluster.
 func (t *Tracker) Repaired() (e event.DamageRepaired, err error) {
 	err = t.Update(func(r *Record) {
 		found := r.Repair.Damage
@@ -194,7 +194,8 @@ func (t *Tracker) Repaired() (e event.DamageRepaired, err error) {
 // operator may have restored them by then.
 func (t *Tracker) Abandon() error {
 	return t.Update(func(r *Record) {
-		// Remember a damaged state machine. It may open without an error, and the next start would serve from it.
+		// Remember that the state machine is damaged. Otherwise the next start might open it without error and serve
+		// from it.
 		r.MachineDamaged = r.MachineDamaged || r.Repair.DiscardMachine
 		r.Repair = Repair{OwnsAside: r.Repair.OwnsAside}
 		r.Times = r.Times[:max(len(r.Times)-1, 0)]

@@ -43,8 +43,8 @@ func Assemble(path string, opt Options, fill func(*Dir) error) error {
 	return err
 }
 
-// removeUnused removes the lock file if path has no other files, and then path too if Assemble has
-// created it. It ignores errors, because the caller already has a more important one.
+// removeUnused removes the lock file if it is the only file in path. It then removes the directory too, if Assemble
+// created it. Errors are ignored, because the caller has a more important one to report.
 func removeUnused(fs fsys.FS, path string, created bool) {
 	names, _ := fs.List(path)
 	if slices.Equal(names, []string{lockFile}) && fs.Remove(filepath.Join(path, lockFile)) == nil && created {
@@ -67,7 +67,7 @@ func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) error
 	if err := fs.MkdirAll(within, 0o700); err != nil {
 		return fmt.Errorf("create a subdirectory in the data directory: %w", err)
 	}
-	// The staging subdirectory marks the data directory as incomplete, so sync it before moving files out of it.
+	// Make the staging subdirectory durable first, because its presence marks the data directory as incomplete.
 	if err := fsys.SyncDir(fs, path); err != nil {
 		return err
 	}
@@ -97,7 +97,8 @@ func moveUp(fs fsys.FS, path string) error {
 			return fmt.Errorf("assemble data directory: %w", err)
 		}
 	}
-	// Without this sync, a power failure could keep the rename of the identity file and lose an earlier one.
+	// Sync the earlier renames first, or a power failure could leave the identity file in place without the other
+	// files.
 	if err := fsys.SyncDir(fs, path); err != nil {
 		return err
 	}

@@ -204,7 +204,7 @@ func (d *Dir) SaveKeyring(v any) error { return d.saveDocument(keyringFile, d.ro
 // a full disk.
 func (d *Dir) ClearKeyring() error { return d.saveDocument(keyringFile, nil, struct{}{}) }
 
-// LoadHashes decodes the file with hashes of the state machine into v. Its results are those of [Dir.LoadState].
+// LoadHashes decodes the saved state machine hashes into v. The results are as for [Dir.LoadState].
 func (d *Dir) LoadHashes(v any) (bool, error) { return d.loadDocument(hashesFile, v) }
 
 // SaveHashes durably replaces the file with hashes of the state machine. A node works without that file, so
@@ -294,11 +294,11 @@ func (d *Dir) Close() error {
 	return nil
 }
 
-// removeLateFiles removes the files that the node has saved after somebody emptied its directory, as
-// kubeadm does with a member that it has just removed. They would keep a new node from starting there.
+// removeLateFiles cleans up if the data directory was emptied while the node was running, as kubeadm does after
+// removing a member. Files that the node has written since then would keep a new node from starting there.
 //
-// The directory counts as emptied only if the lock file is gone too. An interrupted repair also leaves no identity
-// and no log, but keeps the lock file, and needs the remaining files.
+// The directory counts as emptied only if the lock file is gone too. An interrupted repair also leaves no identity and
+// no log, but keeps the lock file, and needs the remaining files.
 func (d *Dir) removeLateFiles() {
 	names, err := d.fs.List(d.path)
 	if err != nil || slices.Contains(names, lockFile) || slices.Contains(names, identityFile) || slices.Contains(names, logDir) {

@@ -36,8 +36,8 @@ var ownFiles = []string{
 	stateFile + tmpSuffix, peersFile + tmpSuffix, repairsFile + tmpSuffix, keyringFile + tmpSuffix,
 }
 
-// hasIdentity reports whether a directory has an identity file. If it has none, hasIdentity
-// returns an error unless a new node may start in the directory.
+// hasIdentity reports whether a directory has an identity file. It returns an error if the directory is unsafe to start
+// a node in, for example because it has a log but no identity.
 func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	names, err := fs.List(path)
 	switch {
@@ -52,7 +52,7 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	case isStaging(fs, filepath.Join(path, assemblyDir)):
 		return false, interrupted(path, "created it")
 	}
-	// Refuse a node's files without an identity file: a new ID would inherit the old node's state, log and vote.
+	// Refuse a directory that has node files but no identity file: a new ID would inherit the old state, log and vote.
 	for _, name := range ownFiles {
 		if slices.Contains(names, name) {
 			return false, damaged(filepath.Join(path, identityFile),

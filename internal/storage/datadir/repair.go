@@ -44,8 +44,8 @@ func OpenWithoutIdentity(path string, opt Options) (*Dir, error) {
 	return d, nil
 }
 
-// OpenDamaged opens the directory of a stopped node, whatever is damaged in it. Unlike [Open], it creates nothing
-// but a missing lock file. The Identity of the result is zero if it can't be read. A nil fs means [fsys.OS].
+// OpenDamaged opens a stopped node's directory regardless of damage. Unlike [Open], it creates no files except the lock
+// file. The result's Identity is zero if it is unreadable. A nil fs means [fsys.OS].
 func OpenDamaged(path string, fs fsys.FS) (*Dir, error) {
 	fs = cmp.Or(fs, fsys.OS)
 	path, err := resolve(fs, path)
@@ -74,8 +74,8 @@ func OpenDamaged(path string, fs fsys.FS) (*Dir, error) {
 	return d, nil
 }
 
-// Verify reads the identity, state or peers file. It returns [ErrDamaged] if the file is damaged
-// or missing. The peers file may be missing: it is first written when a peer connects.
+// Verify checks the identity, state or peers file, and returns [ErrDamaged] if it is corrupt or if a required file is
+// missing. The peers file is optional, because it is not written until a peer connects.
 func (d *Dir) Verify(p Part) error {
 	file := filepath.Join(d.path, string(p))
 	b, err := readAll(d.fs, file)

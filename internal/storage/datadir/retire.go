@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// Retire durably moves the files of the node in path into the new subdirectory name, and reports
-// whether there was a node. If Retire is interrupted, no node starts on the directory, and Retire
-// can be repeated. The error is [ErrInUse] if the node runs.
+// Retire durably moves a node's files from the data directory at path into a new subdirectory with the given name. It
+// reports whether there was a node to move, and returns [ErrInUse] if the node is running. An interrupted call can be
+// retried; until then, no node can start in the directory.
 func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
 	if !isStaging(fs, filepath.Join(path, retiringDir)) {
 		if _, hasNode, err := LastStart(fs, path); !hasNode {
@@ -77,7 +77,8 @@ func LastStart(fs fsys.FS, path string) (t time.Time, hasNode bool, err error) {
 	return state.ModTime(), true, nil
 }
 
-// retire moves the node's files into a staging directory, which it then renames to name. No node starts in between.
+// retire moves the node's files into the named subdirectory of path. It collects them in a staging directory first,
+// whose presence keeps a node from starting on a partly moved data directory.
 func retire(fs fsys.FS, path, name string) error {
 	names, err := fs.List(path)
 	if err != nil {
@@ -98,7 +99,8 @@ func retire(fs fsys.FS, path, name string) error {
 			return err
 		}
 	}
-	// Sync the moves first. After the rename below a new node may start here, so no old file may reappear in a crash.
+	// Make the moves durable first. The rename below lets a new node start here, so a crash must not bring old files
+	// back.
 	if err := errors.Join(fsys.SyncDir(fs, staging), fsys.SyncDir(fs, path)); err != nil {
 		return err
 	}

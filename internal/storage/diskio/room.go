@@ -17,7 +17,7 @@ type Room struct {
 	ended   bool
 }
 
-// NewRoom returns a Room. Writers don't wait before Begin is called.
+// NewRoom returns an inactive Room: until [Room.Begin] is called, writes to a full disk fail instead of waiting.
 func NewRoom() *Room {
 	return &Room{changed: make(chan struct{}), end: make(chan struct{})}
 }

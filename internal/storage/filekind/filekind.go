@@ -125,8 +125,8 @@ func Of(head []byte) Kind {
 	return Unknown
 }
 
-// Describe returns the name of the kind and the command that reads it, to follow the words "it is". The path may be
-// empty. For Unknown, the result is "".
+// Describe returns a phrase that completes "it is ...": the kind's name, and the command that reads such a file. path
+// may be empty. For Unknown, Describe returns "".
 func (k Kind) Describe(path string) string {
 	if k == Unknown {
 		return ""

@@ -78,8 +78,8 @@ func hasEntry(fs fsys.FS, dir string, matches func(path string) bool) bool {
 // maxDepth is the depth of the deepest file in a data directory or a folder of backups.
 const maxDepth = 5
 
-// describePath is like [Kind.Describe], but for a path inside a data directory or a folder of backups, it describes
-// that directory.
+// describePath is like [Kind.Describe]. If path lies inside a data directory or a backup folder, it describes the
+// enclosing directory instead.
 func describePath(fs fsys.FS, path string, kind Kind) string {
 	dir, err := filepath.Abs(path)
 	if err != nil || path == "" || !exists(fs, path) || kind != Unknown && kind != BackupFile && kind != MemberFile {
@@ -94,8 +94,8 @@ func describePath(fs fsys.FS, path string, kind Kind) string {
 	return kind.Describe(path)
 }
 
-// Explain improves err, an error from reading path as one of the wanted kinds. If path is of another known kind, it
-// returns an [*Error] that says so and wraps err. Otherwise it returns err.
+// Explain checks whether reading path failed because it is the wrong kind of file. If path is of a known kind that is
+// not among those wanted, Explain wraps err in an [*Error] that says so. Otherwise it returns err.
 func Explain(err error, fs fsys.FS, path string, wanted ...Kind) error {
 	if err == nil || path == "" || errors.Is(err, os.ErrPermission) {
 		return err
@@ -107,12 +107,12 @@ func Explain(err error, fs fsys.FS, path string, wanted ...Kind) error {
 	return err
 }
 
-// DescribeInput is like [Kind.Describe] for the input r, from which head has been read. r may be an open directory.
-// The result is "" if r has one of the wanted kinds.
+// DescribeInput is like [Kind.Describe], but first detects the kind of the input r, which may be an open directory.
+// head holds the bytes already read from r. The result is "" if r is one of the wanted kinds.
 func DescribeInput(fs fsys.FS, r io.Reader, head []byte, wanted ...Kind) string {
 	kind, path := Of(head), ""
-	// If r is a file, describe it by its path. Skip that if the start of the file is of another kind than head, which
-	// means that head was read from the middle of the file.
+	// If r is a file, describe it by its path. This requires the file's kind to match the kind detected from head. A
+	// mismatch means that head came from the middle of the file.
 	if f, ok := r.(interface{ Name() string }); ok && f.Name() != os.Stdin.Name() && ofFile(fs, f.Name()) == kind {
 		kind, path = OfPath(fs, f.Name()), f.Name()
 	}

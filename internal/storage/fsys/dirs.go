@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// SyncDir makes the names in a directory durable.
+// SyncDir makes a directory's entries durable.
 func SyncDir(fs FS, dir string) error {
 	f, err := fs.OpenDir(dir)
 	if err != nil {

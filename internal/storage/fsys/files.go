@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/descriptors"
 )
 
-// The functions in this file do on any [FS] what their namesakes in package os do. Only [OS] has
+// The functions in this file are like those of the same name in package os, but work on any [FS]. Only [OS] supports
 // permissions and symbolic links.
 
 // ReadFile returns the content of a file.
@@ -79,8 +79,8 @@ func CreateTemp(fsys FS, parent, prefix string) (f File, name string, err error)
 	return f, name, err
 }
 
-// tempName returns an unused path in parent. If parent is empty, it creates the default directory, which
-// a file system in memory lacks.
+// tempName returns an unused path in parent. If parent is "", it uses os.TempDir and creates that directory, since an
+// in-memory file system starts without it.
 func tempName(fsys FS, parent, prefix string) (name string, err error) {
 	if parent == "" {
 		err = fsys.MkdirAll(os.TempDir(), 0o700)
@@ -96,8 +96,8 @@ func Lstat(fsys FS, name string) (fs.FileInfo, error) {
 	return fsys.Stat(name)
 }
 
-// SameFile reports whether a and b describe one file. Either may be nil. A file system other than [OS]
-// identifies a file by a pointer that the method Sys returns.
+// SameFile reports whether a and b describe the same file. Either may be nil. On file systems other than [OS], it
+// compares the pointers returned by Sys.
 func SameFile(a, b fs.FileInfo) bool {
 	return a != nil && b != nil && (os.SameFile(a, b) || a.Sys() != nil && a.Sys() == b.Sys())
 }

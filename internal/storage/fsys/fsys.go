@@ -19,12 +19,12 @@ type FS interface {
 	Open(name string) (File, error)
 	// OpenReadWrite opens a file for reading and writing, and creates it if it is missing.
 	OpenReadWrite(name string) (File, error)
-	// OpenDir opens a directory. Sync then makes the names in it durable.
+	// OpenDir opens a directory, so that its entries can be made durable with Sync.
 	OpenDir(name string) (File, error)
 
 	// Remove removes a file or an empty directory.
 	Remove(name string) error
-	// RemoveAll removes a path and what is below it. A missing path is no error.
+	// RemoveAll removes a path and any children it contains. It returns nil if the path does not exist.
 	RemoveAll(name string) error
 	// Rename replaces newname atomically, even if the power fails.
 	Rename(oldname, newname string) error

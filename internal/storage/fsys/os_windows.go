@@ -38,7 +38,7 @@ func (f osFile) Sync() error {
 	return errors.Join(writable.Sync(), writable.Close())
 }
 
-// directory is an open directory. Windows can't sync directories; NTFS has a journal for names.
+// directory is an open directory. Windows can't sync directories, but NTFS journals changes to their entries.
 type directory struct{ osFile }
 
 func (directory) Sync() error     { return nil }

@@ -45,7 +45,7 @@ func (l *Log) Append(bs []Batch) error {
 	if size > 0 {
 		l.publish(bs)
 		reset := slices.ContainsFunc(bs, func(b Batch) bool { return b.Reset != nil })
-		// Delete old segments only once the Batch.Reset is synced. Otherwise the log would need them after a crash.
+		// Delete the old segments only after the Batch.Reset is synced. Until then, crash recovery still needs them.
 		if reset && l.w.synced == l.w.off {
 			_ = l.removeBefore(l.x.firstNeeded(l.w.seg.number)) // the next Open removes what is left
 		}

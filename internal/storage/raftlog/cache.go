@@ -5,8 +5,8 @@ import "go.etcd.io/raft/v3/raftpb"
 // entryOverhead is the memory that an entry needs in addition to its data, in bytes.
 const entryOverhead = 128
 
-// cache holds the newest entries of the log in memory. Readers copy the pointers,
-// so removed elements can be cleared.
+// cache holds the newest log entries in memory. Readers get their own slice of pointers, so the cache can safely set
+// evicted slots to nil.
 type cache struct {
 	limit   int64           // in bytes
 	bytes   int64           // used

@@ -29,7 +29,8 @@ func (l *Log) Compact(through uint64) error {
 	if through < l.x.last() {
 		needed = l.x.at(through + 1).segment
 	}
-	// The compaction is synced before a file is deleted. Otherwise the next Open would report its entries as lost.
+	// Sync the compaction record before deleting a segment, or the next Open would report the segment's entries as
+	// lost.
 	if l.segments[0].number < needed {
 		l.buf = appendMark(beginRecord(l.buf[:0]), itemCompact, m)
 		if err := l.writeRecord(); err != nil {

@@ -5,10 +5,10 @@ import "math"
 // Doubt describes entries that may be missing from the end of the log although they were synced, and so may have been
 // acknowledged. The zero value means that the log is complete.
 type Doubt struct {
-	// Term and Index bound what may have been lost: before the loss, the log was at most as up to date as a log that
-	// ends in this entry (Raft thesis, section 3.6.1). Index is math.MaxUint64 if only the term is known.
+	// Term and Index are an upper bound on the log's last entry before the loss, in Raft's "up to date" order (Raft
+	// thesis, section 3.6.1). Index is math.MaxUint64 if only the term is known.
 	Term, Index uint64
-	// Damaged is set if a crash during a write can't explain the loss.
+	// Damaged is set if the entries were lost to corruption, because a torn write can't explain the loss.
 	Damaged bool
 }
 
@@ -52,8 +52,8 @@ func (l *Log) clearDoubt() {
 	l.doubt = Doubt{}
 }
 
-// endDoubtIfCovered marks the log as complete once it is at least as up to date as any entry that may have been lost
-// from its end. All log records must be synced.
+// endDoubtIfCovered clears l.doubt once the log has caught up with every entry that it may have lost. All log records
+// must be synced.
 func (l *Log) endDoubtIfCovered() {
 	if l.doubt != (Doubt{}) && l.doubt.within(l.x.end()) {
 		l.clearDoubt()
@@ -63,8 +63,8 @@ func (l *Log) endDoubtIfCovered() {
 // end returns the index and the term of the last entry.
 func (x *index) end() Mark { return Mark{Index: x.last(), Term: x.term(x.last())} }
 
-// recoverDoubt finds out whether synced entries may be missing at the end of the log, and sets l.doubt. It also
-// restores a term and a vote that were lost with them. s has read the newest segment.
+// recoverDoubt sets l.doubt if synced entries may be missing from the end of the log. It also restores any term and
+// vote that were lost with them. s must have scanned the newest segment.
 func (l *Log) recoverDoubt(s *scanner) error {
 	sum, err := l.readSummary()
 	if err != nil {
@@ -87,8 +87,8 @@ func (l *Log) recoverDoubt(s *scanner) error {
 	// Assume that any number of entries were lost, up to the latest known term. No acknowledged entry can have a later
 	// term, because each term is written to the summary file before any of its entries is acknowledged.
 	d := Doubt{Term: max(l.x.hard.GetTerm(), l.x.end().Term), Index: math.MaxUint64, Damaged: missing || t.damaged}
-	// Narrow down the loss if possible. If only one log record is lost, and it had just one wrong byte, examineTail has
-	// reconstructed it. Its last entry is then exactly where the log ended.
+	// Narrow down the loss if possible. examineTail can reconstruct a record with a single corrupt byte. If that is the
+	// only lost record, its last entry is exactly where the log ended.
 	if t.known && sum.seq <= s.seq {
 		if t.last == (Mark{}) {
 			return nil // the only lost record had no entries

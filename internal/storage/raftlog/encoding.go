@@ -77,7 +77,8 @@ func parseHeader(b []byte, segment uint32, offset int64) (header, bool) {
 		sum: le.Uint32(b[4:]), length: le.Uint32(b[8:]), segment: le.Uint32(b[12:]),
 		seq: le.Uint64(b[16:]), offset: int64(le.Uint64(b[24:])), synced: int64(le.Uint64(b[32:])),
 	}
-	// Check the position stored in the header, so that a copy of a log record in a user's value isn't taken for one.
+	// Check the position stored in the header, so that a log record embedded in a user's value isn't mistaken for a
+	// real one.
 	ok := h.segment == segment && h.offset == offset && h.length%8 == 0 && h.synced >= 0 && h.synced <= offset &&
 		le.Uint32(b) == checksum(b[4:recordHead])
 	return h, ok
@@ -158,8 +159,8 @@ func appendBegin(buf []byte, b begin) []byte {
 	return le.AppendUint64(buf, b.last)
 }
 
-// parseItem reads the item of a log record at the start of b and returns its size. For padding, the kind is 0 and the
-// size is that of b.
+// parseItem parses the log record item at the start of b and returns it with its size. Padding has kind 0 and size
+// len(b).
 func parseItem(b []byte) (it item, size int, err error) {
 	it.kind = b[0]
 	if it.kind == 0 {

@@ -20,8 +20,8 @@ func locate(e *raftpb.Entry, segment uint32, off int64) location {
 
 func (p location) end() int64 { return p.off + entryHead + int64(p.size) }
 
-// index lists the entries of the log in memory. An entry is never in an older
-// segment than the entry before it.
+// index is the in-memory table of where each log entry is stored. Segment numbers never decrease from one entry to the
+// next.
 type index struct {
 	mark Mark
 	locs []location // locs[i] is that of entry mark.Index+1+i
@@ -98,8 +98,8 @@ func (x *index) compact(m Mark) error {
 	return nil
 }
 
-// begin updates the index from b, the metadata at the start of a segment, which states the range of entries that the
-// log held when the segment was created.
+// begin updates the index from a segment header. The header records the log's range of entries at the time the segment
+// was created.
 func (x *index) begin(b begin) error {
 	if b.last < b.mark.Index {
 		return fmt.Errorf("the segment's header has the invalid index range (%d, %d]", b.mark.Index, b.last)
@@ -120,8 +120,8 @@ func (x *index) begin(b begin) error {
 	return nil
 }
 
-// firstNeeded returns the number of the oldest segment that holds an entry, or its
-// argument, the active segment's number, if the log is empty.
+// firstNeeded returns the number of the oldest segment that holds an entry. If the log is empty, it returns the current
+// segment number.
 func (x *index) firstNeeded(current uint32) uint32 {
 	if len(x.locs) == 0 {
 		return current

@@ -66,8 +66,7 @@ type Options struct {
 	// its blocks and cached pages, which would delay the next Append by tens of milliseconds.
 	CloseInBackground bool
 
-	// OnSync, if not nil, is called with the duration of each sync by the goroutine
-	// that appends.
+	// OnSync, if not nil, is called with the duration of each sync. It runs on the appending goroutine.
 	OnSync func(time.Duration)
 }
 

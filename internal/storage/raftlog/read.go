@@ -86,8 +86,8 @@ func (l *Log) planRead(lo, hi, maxSize uint64) (diskRead, []*raftpb.Entry, error
 		return diskRead{}, nil, ErrClosed
 	}
 	at := lo - l.x.mark.Index - 1
-	// The read runs without the lock. Copy the locations, which an append may overwrite, and hold the segments, which
-	// a compaction may close.
+	// The read runs without the lock. So copy the locations, in case an append overwrites them, and pin the segments,
+	// so that a compaction can't close them.
 	r := diskRead{first: lo, locs: slices.Clone(l.x.locs[at : at+cached-lo])}
 	for _, s := range l.segments {
 		if s.number >= r.locs[0].segment && s.number <= r.locs[len(r.locs)-1].segment {

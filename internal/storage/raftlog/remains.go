@@ -131,7 +131,7 @@ func (r *Remains) Entries(lo, hi uint64) ([]*raftpb.Entry, error) {
 	return out, read.readInto(out)
 }
 
-// Each calls visit with the entries from lo to hi-1, as Entries returns them, until visit fails.
+// Each passes the entries in [lo, hi) to visit in batches, in the same form as Entries. It stops at the first error.
 func (r *Remains) Each(lo, hi uint64, visit func([]*raftpb.Entry) error) error {
 	for lo < hi {
 		entries, err := r.Entries(lo, hi)

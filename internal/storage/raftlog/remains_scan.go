@@ -187,9 +187,9 @@ func (r *Remains) readRecord(seg *segment, off int64, payload []byte) error {
 	return nil
 }
 
-// readDamaged reads the entries of the damaged record from s.off to end, which have checksums of their own. It
-// reports whether it could identify every item of the record. It never scans for the start of an entry, because a
-// user's data may look like one.
+// readDamaged salvages entries from the damaged record in [s.off, end), using their individual checksums. It reports
+// whether it identified every item in the record. It never scans for the start of an entry, because user data may look
+// like one.
 func (r *Remains) readDamaged(s *scanner, end int64) (whole bool) {
 	if end-s.off < recordHead {
 		return false
@@ -222,15 +222,15 @@ func (r *Remains) readDamaged(s *scanner, end int64) (whole bool) {
 	return true
 }
 
-// conditionOf returns Lost or DataLost for b, the encoding of entry r.Last+1, which has failed its checksum.
+// conditionOf classifies an entry with a bad checksum as Lost or DataLost. b is the encoding of entry r.Last+1.
 func (r *Remains) conditionOf(b []byte) Condition {
-	// Count the whole entry as lost unless its header is plausible: a normal entry with data, in the same term as the
-	// previous entry. An empty entry usually begins a new term, so an unchanged term in one may be the damage.
+	// Trust the damaged entry's header only if it describes a normal, non-empty entry in the previous entry's term.
+	// Empty entries usually start a new term, so one that doesn't may have a corrupt term field.
 	if raftpb.EntryType(b[1]) != raftpb.EntryNormal || le.Uint64(b[8:]) != r.Term(r.Last) || len(b) == entryHead {
 		return Lost
 	}
-	// DataLost promises that the entry was not a configuration change, but its type byte may be the damaged one. So
-	// test whether the checksum matches with the type of a configuration change.
+	// Return DataLost only if the entry was not a configuration change. The type byte itself may be damaged, so set it
+	// to EntryConfChangeV2 and see whether the checksum then matches.
 	b = bytes.Clone(b)
 	b[1] = byte(raftpb.EntryConfChangeV2)
 	if _, err := parseEntry(b); err == nil { // the type is what was damaged
@@ -239,21 +239,21 @@ func (r *Remains) conditionOf(b []byte) Condition {
 	return DataLost
 }
 
-// put adds an entry at an offset of a segment, and removes the entries after it.
+// put records that entry e is stored at offset off in seg, and drops any entries with the same or a higher index.
 func (r *Remains) put(e entry, c Condition, seg *segment, off int64) {
 	r.truncate(e.index-1, e.term)
 	p := location{term: e.term, off: off, segment: seg.number, size: uint32(len(e.data))}
 	r.slots, r.Last = append(r.slots, slot{location: p, index: e.index, condition: c}), e.index
 }
 
-// truncate notes that the log ends at last. term is that of the entry that follows, or 0 if it is unknown.
+// truncate drops the entries after index last. term is the next entry's term, or 0 if unknown.
 func (r *Remains) truncate(last, term uint64) {
 	if last < r.Last {
 		at, _ := r.search(last + 1)
 		r.slots = r.slots[:at]
 	}
-	// If the term has changed across an unreadable part of the log, a new leader may have overwritten earlier entries
-	// in that part. Mark the uncommitted entries before it as possibly replaced.
+	// If the term changes across an unreadable part of the log, that part may hold a new leader's replacements for
+	// earlier entries. Mark the preceding uncommitted entries as possibly replaced.
 	if n := len(r.slots); r.OpenEnd && n > 0 && r.slots[n-1].term != term {
 		for i := n - 1; i >= 0 && r.slots[i].index > r.Hard.GetCommit(); i-- {
 			r.slots[i].maybeReplaced = true

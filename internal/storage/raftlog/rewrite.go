@@ -31,7 +31,7 @@ func (r *Remains) Rewrite(number uint32, mark Mark, last uint64, hard *raftpb.Ha
 		return err
 	}
 	writeRecord := func(record []byte) error {
-		// Mark all earlier bytes as synced. They will be, before the file is renamed into place.
+		// Mark all earlier bytes as synced. This is safe, because the file is synced before it is renamed into place.
 		h.synced = h.offset
 		record = sealRecord(record, 0, h)
 		h.seq, h.offset = h.seq+1, h.offset+int64(len(record))
@@ -63,8 +63,7 @@ func (r *Remains) Rewrite(number uint32, mark Mark, last uint64, hard *raftpb.Ha
 	return nil
 }
 
-// SegmentsBefore returns the names of the segments in dir whose numbers are below the given one. It returns
-// none unless a segment has that number.
+// SegmentsBefore returns the names of the segments in dir that precede the given segment, or nil if it doesn't exist.
 func SegmentsBefore(fs fsys.FS, dir string, number uint32) (before []string, err error) {
 	names, err := fs.List(dir)
 	exists := false

@@ -59,12 +59,12 @@ func (s *segment) corrupt(off int64, format string, args ...any) error {
 	return &CorruptError{File: s.path, Offset: off, Reason: fmt.Sprintf(format, args...)}
 }
 
-// aheadBytes is how far a segment is filled with zeros beyond its last record, at most.
-// Records then overwrite existing bytes, so that fdatasync doesn't have to store a
-// new file size. The zeros are synced with the record that reaches the end of the file.
+// aheadBytes is the maximum number of zero bytes preallocated after a segment's last record. New records overwrite the
+// zeros, so fdatasync doesn't have to update the file size. When a record reaches the end of the file, more zeros are
+// written and synced with it.
 //
-// Measured on ext4, a synced append then takes 25 % less time. fallocate is as
-// good for small records only. Writing 1 MiB of zeros would take several milliseconds.
+// On ext4, this cuts the time of a synced append by 25%. fallocate matches that only for small records. The size is
+// kept small because writing 1 MiB of zeros would take several milliseconds.
 const aheadBytes = 128 << 10
 
 // largeRecord is the average log record size at which the log stops preallocating space with zeros. Writing each byte
@@ -89,8 +89,8 @@ type writer struct {
 	seq    uint64 // of the next record
 }
 
-// writeRecord completes the record in l.buf and writes it, followed by zeros if
-// it reaches the end of the file. An error makes the log fail.
+// writeRecord seals and writes the record in l.buf. If the write grows the file, it zero-fills the space ahead. An
+// error puts the log in the failed state.
 func (l *Log) writeRecord() error {
 	w := &l.w
 	// Store the synced offset in the record's header. Recovery uses it to tell corruption from a torn write.
@@ -116,8 +116,8 @@ func (l *Log) writeRecord() error {
 	return nil
 }
 
-// writeZeros extends the current segment, which ends at the given offset, with zeros, unless records are large. It
-// is not an error if the disk has no space for them.
+// writeZeros preallocates space in the current segment by writing zeros from the given offset. It skips this if the
+// average record is large. Running out of disk space is not an error.
 func (l *Log) writeZeros(end int64) error {
 	if l.meanRecord >= largeRecord {
 		l.w.seg.size.Store(end)
@@ -145,7 +145,7 @@ func (l *Log) limitBuffer() {
 	}
 }
 
-// sync makes all records durable. An error makes the log fail.
+// sync makes all records durable. An error puts the log in the failed state.
 func (l *Log) sync() error {
 	if l.w.synced == l.w.off {
 		return nil
@@ -179,7 +179,7 @@ func (l *Log) writeLastMark() error {
 	return l.sync()
 }
 
-// rotate starts a new segment. An error makes the log fail.
+// rotate starts a new segment. An error puts the log in the failed state.
 func (l *Log) rotate() error {
 	// Sync first: the new segment records the current one's length, and recovery treats a shorter file as corrupt.
 	if err := l.sync(); err != nil {
@@ -192,9 +192,8 @@ func (l *Log) rotate() error {
 	return l.updateSummary(true) // only the summary can show that the newest segment is lost
 }
 
-// startSegment creates a segment and makes it the current one. The segment's first record
-// has the sequence number seq and starts with b. entries are the last entries of the log,
-// which are copied into the segment.
+// startSegment creates a segment and makes it the current one. The first record gets sequence number seq. It holds b,
+// the hard state, and a copy of the given entries, which must be the last ones in the log.
 func (l *Log) startSegment(number uint32, seq uint64, b begin, entries []*raftpb.Entry) error {
 	l.buf = appendBegin(beginRecord(appendFileHeader(l.buf[:0])), b)
 	// Each segment repeats the hard state, so that deleting older ones never loses the term or the vote.

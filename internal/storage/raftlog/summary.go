@@ -29,7 +29,8 @@ type summary struct {
 	doubt      Doubt
 }
 
-// encode writes s to b, which has summarySize bytes. count numbers the write, to identify the file's newer copy.
+// encode writes s to b, which must be summarySize bytes long. count is a write counter that tells readers which copy of
+// the summary in the file is newer.
 func (s summary) encode(b []byte, count uint64) {
 	clear(b)
 	le.PutUint32(b[4:], summaryVersion)
@@ -42,7 +43,7 @@ func (s summary) encode(b []byte, count uint64) {
 	le.PutUint32(b, checksum(b[4:]))
 }
 
-// decodeSummary decodes one of the two copies in the summary file. The count is 0 if the copy is invalid.
+// decodeSummary decodes one of the summary file's two copies and its write counter, which is 0 for an invalid copy.
 func decodeSummary(b []byte) (s summary, count uint64) {
 	if le.Uint32(b) != checksum(b[4:]) || le.Uint32(b[4:]) != summaryVersion {
 		return summary{}, 0
@@ -55,7 +56,7 @@ func decodeSummary(b []byte) (s summary, count uint64) {
 	}, le.Uint64(b[8:])
 }
 
-// restoreVote returns hard with the term and the vote of s, if hard is older.
+// restoreVote returns the given hard state, updated with the term and vote from s if those are newer.
 func (s summary) restoreVote(hard *raftpb.HardState) *raftpb.HardState {
 	// Use the summary file's term and vote only if they are newer than the hard state: a higher term, or a vote that
 	// the hard state lacks in the same term. The file can be older, because earlier releases don't update it.
@@ -105,8 +106,8 @@ func (l *Log) readSummary() (newest summary, err error) {
 	return newest, nil
 }
 
-// createSummary durably replaces the summary file. Open must call it before it starts a new segment and so discards an
-// incomplete end of the log: afterwards only the summary file shows that entries may be missing.
+// createSummary durably replaces the summary file. Open must call it before starting a new segment. That step discards
+// any incomplete tail of the log, leaving the summary file as the only evidence that entries may be missing.
 func (l *Log) createSummary() error {
 	// Copy the term and vote from the old summary file, not from the log. The file must hold only durable values, and
 	// the log's may be unsynced until Open has copied them into a new segment.

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// This file tells corruption from a torn write at the end of the log. A torn write leaves zeros in place of some
-// sectors of a log record, or of the ends of sectors, but no other wrong bytes. So any other wrong byte proves
-// corruption. Zeros prove nothing: corruption can leave them too, and they may even hide later records.
+// This file distinguishes corruption from a torn write at the end of the log. A torn write can only leave zeros, in
+// whole sectors of a record or at the ends of sectors. Any other wrong byte therefore proves corruption. Zeros prove
+// nothing: corruption can produce them too, and they may even hide later records.
 
 // sectorSize is the smallest unit in which a disk writes.
 const sectorSize = 512
@@ -60,9 +60,8 @@ func (s *scanner) examineTail() (tail, error) {
 	if checksum(payload.b) != h.sum && !payload.correct(h.sum) {
 		return tail{damaged: damaged}, nil
 	}
-	// Changing one byte until the checksum matches can, with a small probability, yield the wrong content. So the
-	// entries of a log record that was corrected in this way are not used. They only show how far the log can have
-	// reached.
+	// Correcting a byte to match the checksum has a small chance of producing the wrong content. So use the corrected
+	// record only to learn how far the log may have reached, and discard its entries.
 	last, ok := lastEntry(payload.b)
 	return tail{damaged: true, known: ok && end <= start+int64(h.length), last: last}, nil
 }
@@ -83,7 +82,7 @@ func (s *scanner) endOfData() (int64, error) {
 	return s.off, nil
 }
 
-// span is a copy of the bytes of a segment at an offset.
+// span holds a copy of a byte range of a log segment.
 type span struct {
 	off int64
 	b   []byte
@@ -148,8 +147,8 @@ func (p span) correct(sum uint32) bool {
 	for i, v := range castagnoli {
 		byTopByte[v>>24] = byte(i)
 	}
-	// A CRC is linear: the XOR of two checksums is the CRC of the XOR of their data. So run the CRC backwards from
-	// that difference. If only one byte is wrong, the state fits into one byte at its position.
+	// A CRC is linear: the XOR of two checksums is the CRC of the XOR of their data. So run the CRC backwards from that
+	// difference. If only one byte is wrong, the CRC state drops below 256 on reaching that byte.
 	diff := checksum(p.b) ^ sum
 	for at := len(p.b) - 1; at >= 0; at-- {
 		i := byTopByte[diff>>24]
@@ -161,8 +160,8 @@ func (p span) correct(sum uint32) bool {
 	return false
 }
 
-// lastEntry returns the log's last index and term after the log record with the given payload is applied, or zero if
-// that record holds neither entries nor a Batch.Reset. It returns false if the payload is invalid.
+// lastEntry returns the index and term of the last entry or Batch.Reset in a log record's payload, or zero if there is
+// none. ok is false if the payload is invalid.
 func lastEntry(payload []byte) (last Mark, ok bool) {
 	err := eachItem(payload, func(it item) error {
 		switch it.kind {

@@ -71,8 +71,8 @@ func (l *Log) Rotate() error {
 // record. The cause may be a crash during a write, or damage to the last records.
 func (l *Log) Torn() bool { return l.torn }
 
-// torn reports whether the segment lacks the zeros that normally follow its last valid record. Segments are filled with
-// zeros ahead of their records.
+// torn reports whether the segment ends in a torn write. Segments are zero-filled in advance, so the last valid record
+// should be followed by zeros.
 func (s *scanner) torn() bool {
 	if s.limit-s.off < recordHead {
 		return true

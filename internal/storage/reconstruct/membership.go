@@ -34,8 +34,8 @@ func (r *Remains) baseFor(index uint64) (base snapshot.Meta, ok bool) {
 	return base, ok
 }
 
-// MetaAt returns the metadata that a snapshot at the given index would have. exact is false if a lost entry may have
-// changed the membership. The result is then for the last index before that entry, or zero.
+// MetaAt returns the metadata that a snapshot at index would have. If a lost entry may have changed the membership,
+// exact is false, and meta is either zero or the metadata just before that entry.
 func (r *Remains) MetaAt(index uint64) (meta snapshot.Meta, exact bool, err error) {
 	base, ok := r.baseFor(index)
 	// Stop before the first entry whose type is unknown. It may have changed the voters.
@@ -59,7 +59,7 @@ func (r *Remains) replayAll() error {
 	return err
 }
 
-// logPart is the [replica.Log] of the entries after a snapshot, up to last.
+// logPart implements [replica.Log] for the entries in (base.Index, last].
 type logPart struct {
 	log  *raftlog.Remains
 	base snapshot.Meta

@@ -97,7 +97,7 @@ func IsDamage(err error) bool {
 		errors.Is(err, member.ErrCorrupt)
 }
 
-// Advice says how to save what is intact in the data directory at path.
+// Advice tells the operator how to salvage the intact data in the data directory at path.
 func Advice(path string) string {
 	return wording.Sprintf("run `muster snapshot save saved.db --data-dir %s`, which saves what is intact and lists what is missing",
 		shell.Quote(path))
@@ -149,7 +149,8 @@ func (r *Remains) findMembers() error {
 			r.Alone = r.Alone && removed
 		}
 	}
-	// Recompute the membership without entries that a later leader may have overwritten in an unreadable region.
+	// An unreadable part of the log may hold entries that overwrote earlier ones. Drop the entries that may have been
+	// overwritten, and recompute the membership.
 	if !r.Alone {
 		r.Log.DropMaybeReplaced()
 		if err := r.replayAll(); err != nil {
@@ -184,7 +185,7 @@ func (r *Remains) HardState() *raftpb.HardState {
 		term, vote = r.stop.Term, r.stop.Vote
 	}
 	base, _ := r.baseFor(r.Last)
-	// A vote belongs to its term, and must not be carried into a later one.
+	// Clear the vote when raising the term, because a vote is valid only in its own term.
 	if newest := max(r.Log.Term(r.Last), base.Term); newest > term {
 		term, vote = newest, 0
 	}

@@ -19,8 +19,8 @@ import (
 // the cluster is to be re-formed. When the member next starts, it repairs the damage from its own files, and then
 // writes the log entry that re-forms the cluster.
 
-// openDamaged opens a data directory after openIntact has failed with cause. The intact files must show the member's
-// identity, the end of its log and the membership. Otherwise it returns cause, with advice for the operator.
+// openDamaged opens a data directory that openIntact has failed to open. It needs enough intact files to determine the
+// member's identity, last log entry and membership. Otherwise it returns the original error, with advice added.
 func openDamaged(path string, opt Options, cause error) (*stopped, error) {
 	dir, err := datadir.OpenDamaged(path, opt.FS)
 	if err != nil {
@@ -44,8 +44,8 @@ func (p *stopped) readRemains() error {
 	if self, ok := r.Self(); ok && id.Incarnation.IsZero() {
 		id.Incarnation, id.Name = self.Incarnation, self.Name
 	}
-	// Give up unless the member's identity, state, membership and last log index are known. The entry that re-forms the
-	// cluster is written after that index. With a guess, it could get an index that was already applied.
+	// Give up unless the member's identity, state, membership and last log index are known. Guessing the last index is
+	// unsafe: the entry that re-forms the cluster comes next, and could reuse an index that was already applied.
 	if id.Incarnation.IsZero() || r.OpenEnd || !r.Exact || r.State.Stage == "" {
 		return fmt.Errorf("%w; take another member's directory, or %s", p.cause, reconstruct.Advice(p.dir.Path()))
 	}
@@ -86,7 +86,7 @@ func firstLine(err error) string {
 	return line
 }
 
-// reformDamaged stores the decision to re-form the cluster in a damaged directory.
+// reformDamaged records in a damaged data directory that the cluster is to be re-formed from this member.
 func (p *stopped) reformDamaged(opt member.ReformOptions) error {
 	if p.stateErr != nil {
 		repairs, err := damage.Open(p.dir)

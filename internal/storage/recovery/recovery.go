@@ -194,8 +194,8 @@ func (p *stopped) read() error {
 	return err
 }
 
-// checkLogComplete returns an error if the end of the log is known to be lost. The remaining segments would look like
-// a complete log. It returns the last index of the log at the last clean shutdown if that is known, and otherwise 0.
+// checkLogComplete returns an error if the damage record shows that the log's tail was lost, which the remaining
+// segments can't reveal. last is the log's last index at the latest clean shutdown, or 0 if unknown.
 func (p *stopped) checkLogComplete() (last uint64, err error) {
 	repairs, err := damage.Open(p.dir)
 	if err != nil {
@@ -339,9 +339,8 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	if err := p.reread(); err != nil {
 		return Outcome{Report: r}, err
 	}
-	// Detect a repeated call, which must not increment the generation (the count of recoveries) again. If two members
-	// are re-formed by mistake, their equal generations reveal the conflict. With a higher generation, this member
-	// would silently override the other.
+	// A repeated call must not increment the generation (the count of recoveries) again. If two members are re-formed
+	// by mistake, equal generations reveal the conflict, whereas a higher one would silently win.
 	out := Outcome{Before: p.held.Reformed() && r.Outdated == "", LostEnd: r.LogInDoubt}
 	if out.Before && len(opt.Command) > 0 && !bytes.Equal(opt.Command, p.held.State.Reform.Command) {
 		out.Before = false // the earlier call had another command, or none
@@ -368,7 +367,7 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	return out, nil
 }
 
-// reform makes the member the only one of its cluster.
+// reform makes this member the cluster's sole member.
 func (p *stopped) reform(opt member.ReformOptions) error {
 	if p.cause != nil {
 		return p.reformDamaged(opt)

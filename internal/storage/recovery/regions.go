@@ -20,7 +20,7 @@ var (
 		"start it while it can reach that cluster, and try again if it stops")
 )
 
-// zonesOf returns the sorted zones of the members for which counts is true.
+// zonesOf returns the sorted zones of the members that satisfy the predicate.
 func (r *Report) zonesOf(counts func(cluster.Member) bool) (zones []string) {
 	for _, m := range r.Members {
 		if m.Zone != "" && counts(m) {
@@ -31,8 +31,8 @@ func (r *Report) zonesOf(counts func(cluster.Member) bool) (zones []string) {
 	return slices.Compact(zones)
 }
 
-// VoterZonesAfter returns the zones whose members may vote after the cluster is re-formed from this member. wanted is
-// the operator's choice, or empty. It assumes two regions: the current voter zones, and all other zones.
+// VoterZonesAfter returns the voter zones to use after recovering the cluster from this member. wanted is the
+// operator's choice, if any. The cluster is assumed to span two regions: the current voter zones, and all other zones.
 func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([]string, error) {
 	mayVote := func(m cluster.Member) bool { return m.NodeRole.MayVote() || m.ID == r.ID }
 	survives := func(m cluster.Member) bool {
@@ -53,8 +53,8 @@ func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([
 	case len(alive) == 0:
 	case !slices.ContainsFunc(alive, func(zone string) bool { return !r.Policy.VotesIn(zone) }):
 		return r.Policy.VoterZones, nil
-	// A survivor is outside the voter zones, so move the votes to the non-voting zones. If survivors are given, each of
-	// these zones must have one: a zone without a survivor might be in a third region.
+	// A survivor is outside the voter zones, so make the other zones the voter zones. If the caller listed the
+	// survivors, require one in each of those zones, because a zone with none might be in a third region.
 	case len(survivors) == 0,
 		slices.Equal(alive, r.zonesOf(func(m cluster.Member) bool { return isStandby(m) && m.NodeRole.StoresData() })):
 		return r.zonesOf(isStandby), nil
@@ -108,8 +108,8 @@ func Rejoin(path string, opt Options) (kept string, err error) {
 	if err := dir.MoveData(kept); err != nil {
 		return "", err
 	}
-	// Allow the node to rejoin only now that all data is moved. Rejoining discards the old data, so after a crash
-	// during the move the node must still refuse to start.
+	// Allow the node to rejoin only after all data has been moved, because rejoining discards whatever is left. If a
+	// crash interrupts the move, the node must still refuse to start.
 	state.Rejoins, state.Emptied = true, true
 	return kept, dir.SaveState(state)
 }

@@ -39,15 +39,15 @@ type Restored struct {
 	Backup    string
 }
 
-// Restore creates the data directory of a founder of a new cluster, with the state
-// of a backup. The callback must write the state machine's files into an empty directory
-// and return their applied index, which must be at least 2, and the features that the new cluster requires.
+// Restore creates a data directory from a backup, for a founder of a new cluster. The callback must write the state
+// machine's files into an empty directory. It returns their applied index (at least 2) and the features that the new
+// cluster requires.
 //
-// The cluster gets a new ID, so members of the original cluster are refused. Other nodes are
-// restored from the same backup, or join with empty data directories; see [member.Restored].
+// The cluster gets a new ID, so members of the original cluster are refused. Other nodes are restored from the same
+// backup, or join with empty data directories; see [member.Restored].
 //
-// dir must be empty or missing. No node starts on it before Restore has returned, and it is
-// durable then. The errors are those of package datadir and of write.
+// dir must be empty or missing. No node can start from it until Restore returns, at which point it is durable. Errors
+// come from package datadir or from the callback.
 func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Features, error)) (Restored, error) {
 	out := Restored{Dir: dir, Name: opt.Name, Cluster: opt.Cluster}
 	err := datadir.Assemble(dir, datadir.Options{FS: opt.FS, Name: opt.Name}, func(d *datadir.Dir) error {
@@ -100,12 +100,11 @@ func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
 	})
 }
 
-// maxRestoredIndex is the highest index or term of a backup. It leaves room for the log that follows.
+// maxRestoredIndex is the highest index or term accepted in a backup, so that the restored log has room to grow.
 const maxRestoredIndex = 1 << 62
 
-// found writes the first snapshot and the log of a new cluster, and returns the
-// snapshot. raw is the encoded genesis record, which names the first member.
-// write is the callback of [Restore].
+// found founds a new cluster by writing its first snapshot and log, and returns the snapshot. It takes the encoded
+// genesis record, which names the first member, and the write callback passed to [Restore].
 func found(d *datadir.Dir, raw []byte, write func(string) (uint64, cluster.Features, error)) (*snapshot.Snapshot, error) {
 	meta, err := member.GenesisMeta(raw, wire.GenesisID(raw))
 	if err != nil {

@@ -64,8 +64,8 @@ func (d disk) readFile(name string, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// checksum reads a file, but at most limit bytes, and returns how many it has
-// read and their CRC32C. If sync is set, the content is durable on return.
+// checksum returns the length and CRC32C of a file's contents, reading at most limit bytes. If sync is true, it also
+// syncs the file.
 func (d disk) checksum(name string, limit int64, sync bool) (int64, hash.Hash32, error) {
 	sum := crc32.New(castagnoli)
 	f, err := d.fs.Open(name)

@@ -39,8 +39,7 @@ func storageError(err error) error {
 	return syncError(err)
 }
 
-// readError adds ErrDamaged to an error from reading a complete snapshot, if the error says
-// that the data is lost.
+// readError wraps err in ErrDamaged if it indicates data loss. err must come from reading a complete snapshot.
 func readError(err error) error {
 	if diskio.IsLost(err) {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)

@@ -23,8 +23,8 @@ func (s *Store) Fetch(ctx context.Context, conn net.Conn, index uint64, progress
 	return err
 }
 
-// Serve responds to [Store.Fetch]. It sends the snapshot that choose returns for the requested
-// index, or the error of choose. The errors are those of choose and of [Send].
+// Serve is the server side of [Store.Fetch]. It calls choose with the requested index, and sends the resulting snapshot
+// or error to the peer. It returns any error from choose or [Send].
 func Serve(ctx context.Context, conn net.Conn, choose func(index uint64) (*Snapshot, error), opt SendOptions) error {
 	s := &stream{conn: conn}
 	if err := conn.SetReadDeadline(time.Now().Add(idleTimeout)); err != nil {

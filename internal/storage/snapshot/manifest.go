@@ -30,8 +30,7 @@ type File struct {
 	Size   int64  `json:"size"`   // in bytes
 	CRC32C uint32 `json:"crc32c"` // of the whole file
 
-	// Modified is the time of the last change on this member's disk, in nanoseconds.
-	// It is not sent to others.
+	// Modified is the file's local modification time, in nanoseconds. It is not sent to other members.
 	Modified int64 `json:"modified_ns,omitempty"`
 }
 

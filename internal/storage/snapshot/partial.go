@@ -249,7 +249,7 @@ func (p *partial) suspend() error {
 	return p.saveProgress()
 }
 
-// saveProgress writes the file PROGRESS. The received bytes must be durable.
+// saveProgress records how much has been received in the PROGRESS file. The caller must have synced that data.
 func (p *partial) saveProgress() error {
 	if err := p.disk.syncTree(filepath.Join(p.dir, dataDir)); err != nil {
 		return err
@@ -273,8 +273,8 @@ func (p *partial) saveProgress() error {
 	return p.disk.syncDir(p.dir)
 }
 
-// readProgress reads from the file PROGRESS how many bytes of the file that is being
-// received are on disk, and their checksum. Both are 0 if PROGRESS is missing or damaged.
+// readProgress returns the length and checksum of the partly received file, as saved in the PROGRESS file. Both are 0
+// if PROGRESS is missing or damaged.
 func (p *partial) readProgress() (offset int64, sum uint32) {
 	b, err := p.disk.readFile(filepath.Join(p.dir, progressName), progressSize)
 	if err != nil || len(b) != progressSize || crc32.Checksum(b[:20], castagnoli) != binary.LittleEndian.Uint32(b[20:]) ||

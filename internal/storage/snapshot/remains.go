@@ -59,8 +59,8 @@ func (r Remains) Verify(pace Pace) error {
 	return r.Snapshot.verifyFiles(pace)
 }
 
-// RestoreManifest durably writes the manifest again from its copy. It first calls setAside with the path of the
-// damaged file.
+// RestoreManifest durably rewrites the manifest from its spare copy. It first calls setAside with the damaged file's
+// path.
 func (r Remains) RestoreManifest(setAside func(path string) error) error {
 	s := r.Snapshot
 	b, err := s.manifest().encode()

@@ -55,7 +55,7 @@ func (s *Snapshot) Save(w io.Writer) (int64, error) {
 	return int64(len(head)) + s.Size(), nil
 }
 
-// Saved is a snapshot file from [Snapshot.Save] that is being read.
+// Saved reads a snapshot file written by [Snapshot.Save].
 type Saved struct {
 	Meta
 	files []File

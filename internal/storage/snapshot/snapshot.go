@@ -62,9 +62,8 @@ func (s *Snapshot) manifest() manifest {
 	return manifest{Version: manifestVersion, Meta: s.Meta, Files: s.Files}
 }
 
-// openSnapshot reads the manifest of a snapshot. It returns ErrDamaged unless each file
-// has the size that the manifest states. If the manifest is intact, the snapshot is returned
-// with that error.
+// openSnapshot reads a snapshot's manifest and checks the file sizes against it. It returns ErrDamaged on a mismatch.
+// As long as the manifest itself is intact, the snapshot is returned along with the error.
 func openSnapshot(fs fsys.FS, dir string) (*Snapshot, error) {
 	return openWithManifest(fs, dir, manifestName)
 }

@@ -60,9 +60,8 @@ func Open(dir string, fs fsys.FS) (*Store, error) {
 	return s, nil
 }
 
-// OpenChecked is like [Open], but the store applies check, if it is not nil, to each new or
-// received snapshot. Damage is no error: the caller must consult [Store.Unreadable] and
-// [Snapshot.Damage].
+// OpenChecked is like [Open], but the store validates each new or received snapshot with the optional check function.
+// It succeeds even if snapshots are damaged, so the caller must consult [Store.Unreadable] and [Snapshot.Damage].
 func OpenChecked(dir string, fs fsys.FS, check Check) (*Store, error) {
 	s := &Store{disk: disk{fs}, dir: dir, saveEvery: 16 << 20, check: check}
 	if err := s.load(); err != nil {
@@ -146,7 +145,8 @@ func (s *Store) Acquire(snap *Snapshot) (release func()) {
 	return s.acquireLocked(snap)
 }
 
-// AcquireNewest returns the newest snapshot, or nil, and acquires it.
+// AcquireNewest acquires the newest snapshot, and returns it with a release function. The snapshot is nil if none
+// exists.
 func (s *Store) AcquireNewest() (*Snapshot, func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,7 +218,7 @@ func (s *Store) publish(dir string, m manifest, checked bool) (*Snapshot, error)
 			return nil, err
 		}
 	}
-	// The manifest's name must be durable before the rename, or a crash could leave a snapshot without one.
+	// Sync the manifest's directory entry before the rename, or a crash could leave a snapshot with no manifest.
 	if err := s.disk.syncDir(dir); err != nil {
 		return nil, err
 	}
@@ -244,8 +244,8 @@ func (s *Store) publish(dir string, m manifest, checked bool) (*Snapshot, error)
 	return snap, nil
 }
 
-// existing returns the snapshot of the same index as m, or nil if m is newer than
-// all snapshots, or ErrStale if it is older than the newest.
+// existing returns the snapshot with m's index. It returns nil if m is newer than all snapshots, and ErrStale if m is
+// older than the newest.
 func (s *Store) existing(m Meta) (*Snapshot, error) {
 	newest := s.Newest()
 	switch {

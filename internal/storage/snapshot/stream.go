@@ -116,9 +116,8 @@ func (s *stream) withKeepalive(f func() error) error {
 	return f()
 }
 
-// refuse tells the sender why its snapshot is not accepted. It reads the data
-// that is still arriving: TCP would otherwise reset the connection, and the sender
-// might not receive the answer.
+// refuse tells the sender why its snapshot was rejected. It also drains incoming data, because unread data would cause
+// a TCP reset, and the sender might miss the response.
 func (s *stream) refuse(r *Refusal) {
 	if s.send(packet{Refused: r}) == nil {
 		_ = s.conn.SetReadDeadline(time.Now().Add(time.Second))

@@ -86,8 +86,8 @@ type discardUntil Pace
 
 func (pace discardUntil) Write(p []byte) (int, error) { return len(p), pace(0) }
 
-// copyFile writes the content of a file to w. It returns ErrDamaged if the file differs from the
-// manifest, possibly after it has written all of it.
+// copyFile copies f to w. It returns ErrDamaged if f doesn't match the manifest; by then, w may have received the whole
+// file.
 func (s *Snapshot) copyFile(w io.Writer, f File, buf []byte) error {
 	name := filepath.Join(s.Dir(), f.Path)
 	file, err := s.disk.fs.Open(name)

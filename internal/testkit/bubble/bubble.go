@@ -1,7 +1,7 @@
-// Package bubble runs a test in virtual time, in a bubble of testing/synctest.
+// Package bubble runs a test in virtual time, in a testing/synctest bubble.
 //
-// Package servertest builds on it, and adds hosts whose disks are in memory. [Loopback] is for tests of one
-// machine that need real files, and for the tests inside package server, which servertest imports.
+// Package servertest builds on it, and adds hosts with in-memory disks. Use [Loopback] instead for single-machine tests
+// that need real files, and inside package server, where importing servertest would cause a cycle.
 package bubble
 
 import (

@@ -12,16 +12,16 @@ import (
 	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
-// Loopback is like [Run], but also replaces 127.0.0.1 by a network in memory. Files stay real.
+// Loopback is like [Run], but also replaces 127.0.0.1 with an in-memory network. The file system stays real.
 //
-// [Network] and the other functions in this file use that network when they get the t that test receives. With any
-// other t they use the system's network, so that tests with real sockets can share the same helpers.
+// [Network] and the other helpers in this file use the in-memory network if they are passed the callback's t. With any
+// other t they use the real network, so that tests with real sockets can share them.
 func Loopback(t *testing.T, test func(t testing.TB)) {
 	t.Helper()
 	Run(t, func(t *testing.T) { test(onNetwork{t, transport.NewMemory().Node("127.0.0.1")}) })
 }
 
-// onNetwork is a test whose context carries a network.
+// onNetwork wraps a testing.TB so that its context carries a network.
 type onNetwork struct {
 	testing.TB
 	network transport.Network
@@ -46,7 +46,7 @@ func networkOrTCP(t testing.TB) transport.Network {
 	return transport.TCP{}
 }
 
-// Listen returns a listener on a free port of 127.0.0.1. It is closed with the test.
+// Listen returns a listener on a free port of 127.0.0.1. The listener is closed when the test ends.
 func Listen(t testing.TB) net.Listener {
 	t.Helper()
 	l, err := networkOrTCP(t).Listen("127.0.0.1:0")

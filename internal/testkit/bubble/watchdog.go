@@ -12,8 +12,8 @@ import (
 // because that clock also stands still while the servers compute on a busy machine.
 const maxStandstill = 90 * time.Second
 
-// watchdog runs outside a bubble, and panics if the clock in the bubble stops. Without it, such a test would
-// hang until the timeout of `go test`.
+// watchdog monitors a synctest bubble from outside, and panics if the bubble's clock stops advancing. Otherwise the
+// test would hang until `go test` times out.
 type watchdog struct {
 	ticks atomic.Int64
 	done  chan struct{}

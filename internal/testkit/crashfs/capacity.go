@@ -93,7 +93,7 @@ func (f *FS) hasInode(name string) bool {
 	return inodes < f.capacity.Inodes
 }
 
-// fits returns how many of n bytes at the offset off have room in the file.
+// fits returns how many bytes of an n-byte write at offset off fit within the file system's capacity.
 func (f *file) fits(n int, off int64) int {
 	limit, size := f.fs.capacity.Bytes, wholeBlocks(f.node.data.size)
 	if limit == 0 || off+int64(n) <= size || f.fs.exempt(f.name) {
@@ -104,7 +104,7 @@ func (f *file) fits(n int, off int64) int {
 	return int(max(0, min(int64(n), size-off)))
 }
 
-// OpenButRemoved returns the former names of the files that are open and have no name any more, sorted.
+// OpenButRemoved returns the sorted names of the files that have been unlinked but are still open.
 func (f *FS) OpenButRemoved() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -13,7 +13,7 @@ type extent struct {
 
 func (e extent) end() int64 { return e.off + int64(len(e.data)) }
 
-// content is the bytes of a file. A copy of a disk costs little, because it shares the data of the extents.
+// content holds a file's bytes as extents. Copies of a disk share the extents' data, which makes copying cheap.
 type content struct {
 	extents []extent // sorted, and without overlaps; the gaps read as zeros
 	size    int64
@@ -47,7 +47,7 @@ func (c *content) write(e extent) {
 	c.extents = slices.Replace(c.extents, i, j, parts...)
 }
 
-// readAt copies the bytes from off into p, and returns their number.
+// readAt copies the data at offset off into p, and returns the number of bytes copied.
 func (c *content) readAt(p []byte, off int64) int {
 	p = p[:max(0, min(int64(len(p)), c.size-off))]
 	done := int64(0)

@@ -100,7 +100,7 @@ func (f *FS) parent(op, name string) (*node, string, error) {
 	return dir, parts[len(parts)-1], nil
 }
 
-// change passes op to the hook, and then calls the function do with the lock held.
+// change runs the hook for op and, if that succeeds, runs the callback with f.mu held.
 func (f *FS) change(op Op, do func() error) error {
 	if err := f.before(op); err != nil {
 		return pathError(op.Kind.String(), op.Name, err)

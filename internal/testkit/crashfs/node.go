@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// SectorSize is the number of bytes that survive a crash together.
+// SectorSize is the size of a sector in bytes. A crash keeps or loses a sector as a unit, except in mode [Torn].
 const SectorSize = 512
 
 // node is a file or a directory. It is guarded by FS.mu.
@@ -34,9 +34,8 @@ type dirent struct {
 	node *node
 }
 
-// change is an unsynced change to a directory. Each element of the field set binds a name
-// to a node, or removes the name if the node is nil. A rename within a directory has two
-// elements.
+// change is an unsynced update of a directory's entries. Each dirent binds a name to a node, or removes the name if the
+// node is nil. A rename within a directory has two dirents.
 type change struct {
 	set []dirent
 	id  int64 // ascending over the whole FS
@@ -98,9 +97,8 @@ func (n *node) sync() {
 	}
 }
 
-// syncNames makes the changes to the entries of this directory durable, up to the change
-// with this id. If one of them is a rename from or to another directory, the earlier
-// changes to that directory become durable too.
+// syncNames makes this directory's changes durable, up to and including change id. A rename across directories also
+// syncs the other directory up to that rename.
 func (n *node) syncNames(id int64) {
 	k := 0
 	for k < len(n.changes) && n.changes[k].id <= id {

@@ -26,7 +26,7 @@ type Totals struct {
 	Bytes  int64         // of network traffic
 }
 
-// Reset returns the totals since the last call.
+// Reset returns the totals and resets them to zero.
 func (d *Delay) Reset() Totals {
 	return Totals{Count: d.count.Swap(0), Waited: time.Duration(d.waited.Swap(0)), Bytes: d.bytes.Swap(0)}
 }

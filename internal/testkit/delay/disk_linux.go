@@ -63,7 +63,8 @@ func (d *Delay) systemCalls(start func() (ended <-chan struct{}, err error), a, 
 	return <-started
 }
 
-// installFilter makes the system calls a and b of this thread and its children wait for a response on the returned file.
+// installFilter installs a seccomp filter that intercepts system calls a and b in this thread and its children. Each
+// intercepted call blocks until it is answered through the returned file.
 func installFilter(a, b uint32) (*os.File, error) {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
@@ -75,7 +76,7 @@ func installFilter(a, b uint32) (*os.File, error) {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return nil, err
 	}
-	// Without the second flag, each signal of Go's scheduler would start the delay again.
+	// Without WAIT_KILLABLE_RECV, each preemption signal from Go's scheduler would restart the delay.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&program)))
@@ -86,7 +87,7 @@ func installFilter(a, b uint32) (*os.File, error) {
 	return os.NewFile(fd, "seccomp"), err
 }
 
-// serve lets each system call continue after the delay. It returns when the listener is closed.
+// serve receives intercepted system calls, and resumes each after the delay. It returns when the listener is closed.
 func (d *Delay) serve(listener syscall.RawConn) {
 	receive := func(fd uintptr) (done bool) {
 		for readable(fd) { // the ioctl blocks even on a non-blocking file

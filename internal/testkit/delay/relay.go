@@ -69,13 +69,14 @@ func (d *Delay) forward(dst, src net.Conn) {
 	}
 }
 
-// carry waits as long as n bytes take at the bandwidth limit, and returns the time at which they are sent. previous is
-// the result of the last call. The relay doesn't read meanwhile, which slows the sender down.
+// carry sleeps for the time needed to send n bytes at the bandwidth limit, and returns the finishing time, to be passed
+// to the next call. The relay doesn't read meanwhile, which slows the sender down.
 func (d *Delay) carry(n int, previous time.Time) time.Time {
 	if d.BytesPerSecond == 0 {
 		return previous
 	}
-	// Allow a burst of at most maxCatchUp. That compensates for late wake-ups on a busy machine, but not for idle time.
+	// Let the sender catch up after oversleeping on a busy machine, but only by maxCatchUp, so that idle time doesn't
+	// turn into a large burst.
 	if earliest := time.Now().Add(-maxCatchUp); previous.Before(earliest) {
 		previous = earliest
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Timeout is how long [True] and [NoError] wait. It is generous, because it only ends a test that has failed.
+// Timeout is how long [True] and [NoError] wait. It can be generous, because only a failing test waits that long.
 const Timeout = 2 * time.Minute
 
 // TB has the methods of testing.TB that this package needs.
@@ -48,8 +48,8 @@ func Within(timeout time.Duration, try func() error) error {
 	}
 }
 
-// Every calls try at a fixed interval until it returns nil. If ctx ends first, Every returns the cause and the
-// last error of try. It is for callers that measure the wait, or look for a state that passes quickly.
+// Every polls at a fixed interval until the callback returns nil. If ctx ends first, it returns the context's cause and
+// the callback's last error. Use it to time a wait, or to catch a short-lived state.
 func Every(ctx context.Context, interval time.Duration, try func() error) error {
 	for {
 		err := try()

@@ -79,7 +79,7 @@ func (n *Node) Steps() string {
 	return steps
 }
 
-// ReadIndex fails unless a majority is running.
+// ReadIndex returns 1 if a majority of the members are running, and ErrNotLeader otherwise.
 func (n *Node) ReadIndex(context.Context) (uint64, error) {
 	if 2*(1+len(n.Peers())) <= len(n.Live.View().Membership.Members) {
 		return 0, outcome.ErrNotLeader
@@ -87,8 +87,7 @@ func (n *Node) ReadIndex(context.Context) (uint64, error) {
 	return 1, nil
 }
 
-// Change applies a change that requires a feature or replaces the trust record. It adds "require" or "keyring",
-// respectively, to the actions that [Node.Steps] returns.
+// Change applies a feature requirement or a new trust record, and logs it in [Node.Steps] as "require" or "keyring".
 func (n *Node) Change(_ context.Context, c wire.Change) (wire.ChangeReply, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -150,8 +149,7 @@ func (n *Node) SetWitnesses([]pki.TokenInfo) {}
 // SpareError returns nil.
 func (n *Node) SpareError(string) error { return nil }
 
-// Gate returns this node's feature gate, which makes the cluster require a feature before it is used. The node's
-// program supports the given features.
+// Gate returns a feature gate for this node, which acts as if it supported the given features.
 func (n *Node) Gate(supported cluster.Features) *features.Gate {
 	return &features.Gate{
 		Live:         n.Live,

@@ -1,4 +1,4 @@
-// Package generated keeps the parts of the documentation that tests generate from the code up to date.
+// Package generated lets tests keep the generated parts of the documentation in sync with the code.
 package generated
 
 import (
@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// Block fails the test unless a page has text between the lines "<!-- generated: NAME -->" and "<!-- end -->".
-// With TEST_WRITE_DOCS=1, which `make docs` sets, it writes the text there instead. The path of the page is
-// relative to the root of the module. `make docs` runs the tests whose names end in IsGenerated.
+// Block checks that the page contains the given text between the lines "<!-- generated: NAME -->" and "<!-- end -->".
+// The page's path is relative to the module root. With TEST_WRITE_DOCS=1, Block updates the page instead; `make docs`
+// sets that variable and runs the tests whose names end in IsGenerated.
 func Block(t *testing.T, page, name, text string) {
 	t.Helper()
 	file := filepath.Join(moduleRoot(t), page)
@@ -60,7 +60,7 @@ func Row(cells ...string) string {
 	return strings.Join(strings.Fields(row), " ") + "\n"
 }
 
-// Code formats the texts that are not empty as code, separated by commas.
+// Code formats the non-empty texts as a comma-separated list of Markdown code spans.
 func Code(texts ...string) string {
 	var all []string
 	for _, text := range texts {

@@ -71,8 +71,7 @@ func (s *Etcd) TTL(lease int64) int64 { return s.leases[lease] }
 // Events returns the changes made by revision Rev.
 func (s *Etcd) Events() []Event { return s.events }
 
-// At returns the store at an earlier revision, or nil if rev has not been
-// reached.
+// At returns the store as of revision rev, or nil if rev is in the future.
 func (s *Etcd) At(rev int64) *Etcd {
 	for s != nil && s.Rev > rev {
 		s = s.before
@@ -141,14 +140,15 @@ func (s *Etcd) revoke(id int64) (*Etcd, string) {
 	return next, text
 }
 
-// writing collects the changes of one request to the model.
+// writing collects the changes that one request makes to the model store.
 type writing struct {
 	s      *Etcd
 	keys   map[string]KeyValue // copied from the store before the first change
 	events []Event
 }
 
-// apply runs a request. The result is s itself if do returns an error or changes no key.
+// apply runs a request, and returns the new store and the response. If the request fails or changes no key, the store
+// is s itself.
 func (s *Etcd) apply(do func(*writing) (string, error)) (*Etcd, string) {
 	w := &writing{s: s, keys: s.keys}
 	text, err := do(w)

@@ -53,7 +53,7 @@ func formatResponse(resp proto.Message) string {
 	return fmt.Sprintf("no model of %T", resp)
 }
 
-// VersionOf converts a key from the format of the etcd API.
+// VersionOf converts an etcd key-value pair to this package's [KeyValue].
 func VersionOf(kv *mvccpb.KeyValue) KeyValue {
 	return KeyValue{
 		Key: string(kv.GetKey()), Value: string(kv.GetValue()),
@@ -68,7 +68,7 @@ func versions(kvs []*mvccpb.KeyValue) (out []KeyValue) {
 	return out
 }
 
-// String returns the form used in the texts of [Answer].
+// String formats kv as it appears in an [Answer]: key="value"/create/mod/version/lease.
 func (kv KeyValue) String() string {
 	return fmt.Sprintf("%s=%q/%d/%d/%d/%x", kv.Key, kv.Value, kv.Create, kv.Mod, kv.Version, kv.Lease)
 }

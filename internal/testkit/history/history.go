@@ -105,9 +105,9 @@ var register = porcupine.Model{
 	},
 }
 
-// Check returns an error unless the operations are linearizable. It ignores operations that
-// were not applied. An unknown outcome is an error: the caller must first resolve it from
-// the Raft log. Check also fails if the search for one key exceeds the timeout patience.
+// Check returns an error unless the operations are linearizable. It ignores operations that were not applied. An
+// unknown outcome is an error: the caller must first resolve it from the Raft log. Check also fails on a timeout;
+// patience is the time limit per key.
 func Check(ops []Op, patience time.Duration) error {
 	ops, err := happened(ops)
 	if err != nil {

@@ -7,9 +7,8 @@ import (
 	"syscall"
 )
 
-// hold reserves addr by binding a TCP socket to it, and returns an error if a server listens there. The socket never
-// listens, so it accepts no connections and doesn't keep a server from binding the port. Neither does the copy of the
-// socket that a child process has between fork and exec.
+// hold reserves addr by binding a TCP socket to it, and fails if a server is already listening there. The socket never
+// listens, so a server can still bind the port, even while a forked child process holds a copy of the socket.
 func hold(addr netip.AddrPort) (io.Closer, error) {
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {

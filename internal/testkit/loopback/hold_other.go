@@ -8,8 +8,8 @@ import (
 	"net/netip"
 )
 
-// hold returns an error if a server listens on addr. It can't keep a socket bound here, because that would
-// keep the server from binding the port.
+// hold only checks that no server listens on addr. On this platform it can't reserve the port, because a bound socket
+// would keep the server from binding it.
 func hold(addr netip.AddrPort) (io.Closer, error) {
 	l, err := net.Listen("tcp4", addr.String())
 	if err != nil {

@@ -67,7 +67,7 @@ func Read(root string, p wording.Program) ([]Message, error) {
 // constants holds the values of string constants, by name.
 type constants map[string]string
 
-// messages returns the messages that a variable defines.
+// messages extracts the diagnostic messages from the initializer of the named variable.
 func (c constants) messages(name string, value ast.Expr) (all []Message) {
 	switch v := value.(type) {
 	case *ast.CompositeLit: // the map of fixes

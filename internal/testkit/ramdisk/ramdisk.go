@@ -1,8 +1,8 @@
 // Package ramdisk moves the temporary files of quick tests into memory.
 //
-// Tests that run whole nodes spend half of their time in fsync, and on a busy machine a slow
-// fsync causes elections that they don't expect. None of them needs a real disk: power loss
-// is tested on package crashfs. At full depth they use the real disk all the same.
+// Tests that run whole nodes spend half their time in fsync, and on a busy machine a slow fsync triggers unexpected
+// elections. These tests don't need a real disk, because power loss is tested with package crashfs. Setting TEST_DEEP
+// makes them use one anyway.
 package ramdisk
 
 import (
@@ -13,7 +13,7 @@ import (
 
 const (
 	dir = "/dev/shm"
-	// minFree is the free space that dir must have. In a container it is often only 64 MiB.
+	// minFree is the free space required in dir. Containers often provide only 64 MiB.
 	minFree = 4 << 30
 )
 

@@ -157,7 +157,7 @@ func (f *Fake) continueUpload(method, key string, query url.Values, body *object
 	return fail(http.StatusNotImplemented, "NotImplemented")
 }
 
-// join returns the object that consists of the parts that a request lists.
+// join completes a multipart upload by concatenating the parts listed in the request.
 func (u *upload) join(request []byte) (*object, *failure) {
 	var list struct {
 		Part []struct {

@@ -20,8 +20,8 @@ const weedIdentities = `{"identities": [{
 	"actions": ["Admin", "Read", "Write", "List"]
 }]}`
 
-// StartWeed starts SeaweedFS. It skips the test if [WeedVariable] is not set. Stop kills the process.
-// Each start takes about 20 seconds, most of which SeaweedFS only waits.
+// StartWeed starts SeaweedFS, which takes about 20 seconds, mostly idle. It skips the test if [WeedVariable] is not
+// set. Stop kills the process.
 func StartWeed(t testing.TB) *Server {
 	t.Helper()
 	program := os.Getenv(WeedVariable)

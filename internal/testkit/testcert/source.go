@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Credentials returns TLS credentials with the certificate of p, and this authority as the only root. They list the
-// certificates in revoked as revoked.
+// Credentials returns TLS credentials with p's certificate, and this authority as the only root. Any further arguments
+// form the revocation list.
 func (a *Authority) Credentials(p Pair, revoked ...Pair) pki.Credentials {
 	a.t.Helper()
 	load := func(p Pair) tls.Certificate {

@@ -32,7 +32,7 @@ type Authority struct {
 	next int64
 }
 
-// New creates an authority that is valid for 50 years before and after now.
+// New creates a certificate authority that is valid from 50 years ago until 50 years from now.
 func New(t testing.TB, name string) *Authority {
 	t.Helper()
 	a := &Authority{t: t, dir: t.TempDir(), next: 2}

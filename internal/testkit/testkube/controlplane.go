@@ -107,7 +107,7 @@ func (p *ControlPlane) start(program string, args ...[]string) error {
 	return nil
 }
 
-// Await calls ready until it returns nil, one of the programs ends, or ctx does.
+// Await polls until ready returns nil, a control plane process exits, or ctx is done.
 func (p *ControlPlane) Await(ctx context.Context, ready func() error) error {
 	return testproc.Await(ctx, ready, p.processes...)
 }

@@ -6,7 +6,7 @@ import (
 	"regexp"
 )
 
-// AnyPort is an address to listen on for which the kernel chooses the port. [Process.Addresses] returns the result.
+// AnyPort is a listen address that lets the kernel choose the port. [Process.Addresses] returns the actual address.
 const AnyPort = "127.0.0.1:0"
 
 // started matches the line in which muster logs its addresses, as text or as JSON.

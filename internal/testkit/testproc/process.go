@@ -87,8 +87,8 @@ func (p *Process) Running() bool {
 // PID returns the process ID of the last run. There must have been one.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// ExitCode returns the exit code of the last run. It is -1 if a signal ended
-// it, while it runs, and before the first run.
+// ExitCode returns the exit code of the last run, or -1 if the process was never started, is still running, or was
+// killed by a signal.
 func (p *Process) ExitCode() int {
 	if p.cmd == nil || p.Running() {
 		return -1

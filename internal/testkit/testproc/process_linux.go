@@ -15,8 +15,8 @@ func attributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// awaitStop waits until all threads of the process have stopped, or it has ended, if the signal is SIGSTOP. One thread
-// receives the signal, and the others keep running until that one is scheduled.
+// awaitStop waits for a SIGSTOP to stop all threads of the process, or for the process to exit. The threads keep
+// running until the one that receives the signal is scheduled. For other signals, awaitStop returns at once.
 func awaitStop(pid int, s os.Signal) {
 	for again := s == syscall.SIGSTOP; again; {
 		err := unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil)

@@ -19,7 +19,7 @@ import (
 // Release is the commit of a release that today's build must stay compatible with.
 type Release string
 
-// The releases. A test that needs a release without some feature names that release.
+// These are the published releases. A test uses one when it needs a binary that predates some feature.
 const (
 	V01 Release = "cfc75f0"  // 0.1.0
 	V02 Release = "1e92715"  // 0.2.0
@@ -55,9 +55,8 @@ func (r Release) Muster(t testing.TB) string {
 	return path
 }
 
-// Files writes the files below paths, as they are in the release, to
-// the directory dir. The test is skipped where the repository's history is not
-// available.
+// Files extracts the release's version of the given paths into dir. It skips the test if the repository's history is
+// not available.
 func (r Release) Files(t testing.TB, dir string, paths ...string) {
 	t.Helper()
 	r.requireHistory(t)
@@ -108,8 +107,7 @@ func (r Release) build() (string, error) {
 	return program, os.Rename(built, program) // another test may have built the same
 }
 
-// extract writes the files below paths, as of the release, to dir. Without paths it
-// writes the whole tree.
+// extract copies the given paths from the release's source tree to dir. With no paths, it copies the whole tree.
 func (r Release) extract(dir string, paths ...string) error {
 	top, err := git("rev-parse", "--show-toplevel")
 	if err != nil {

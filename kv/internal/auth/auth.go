@@ -91,9 +91,8 @@ func (s *State) User(name string) (*authpb.User, bool) {
 	return nil, false
 }
 
-// Predates reports whether c authenticated before the user with its name was created. c may then be an earlier, deleted
-// user of the same name. The creation of a user is not stored, so users count as created when [Load] or [Replace]
-// returned them.
+// Predates reports whether c authenticated before the current user c.Name was created. If so, c may be a deleted user
+// of the same name. Creation times are not stored, so [Load] and [Replace] treat users as newly created.
 func (s *State) Predates(c Caller) bool {
 	u := s.users[c.Name]
 	return u != nil && c.Revision < u.since
@@ -123,7 +122,7 @@ func Common(s, later *State) *State {
 	return &both
 }
 
-// common returns an account with only the permissions and the password that u and later share; see [Common].
+// common returns an account with only the permissions and password that both accounts share; see [Common].
 func (u *account) common(later *account) *account {
 	if u == later {
 		return u
@@ -161,8 +160,7 @@ func (s *State) Users() []string { return slices.Sorted(maps.Keys(s.users)) }
 // Roles returns the names of all roles, sorted.
 func (s *State) Roles() []string { return slices.Sorted(maps.Keys(s.roles)) }
 
-// account combines the permissions of the roles of u. Roles that don't exist are
-// ignored.
+// account builds u's account by merging the permissions of its roles. Roles that don't exist are ignored.
 func (s *State) account(u *authpb.User) *account {
 	root := slices.Contains(u.GetRoles(), rootName)
 	a := &account{User: u, root: root, since: s.revision}

@@ -32,9 +32,8 @@ func (s *State) MayAdminister(c Caller) error {
 	return nil
 }
 
-// MayRead returns nil if the caller may read and watch the keys that key and range_end
-// of a request select. Otherwise it returns ErrUserEmpty, ErrAuthOldRevision or
-// ErrPermissionDenied.
+// MayRead returns nil if the caller may read and watch the range given by key and end, which follow etcd's conventions.
+// Otherwise it returns ErrUserEmpty, ErrAuthOldRevision or ErrPermissionDenied.
 func (s *State) MayRead(c Caller, key, end []byte) error {
 	return s.may(c, func(u *account) bool { return u.read.Contains(keyrange.Of(key, end)) })
 }
@@ -76,8 +75,8 @@ type Check struct {
 	allowedLeases map[int64]bool
 }
 
-// Check returns a permission checker for one command of the caller c. The callback must
-// call visit for each key that is attached to a lease, until visit fails.
+// Check returns a permission checker for a single command sent by c. The callback enumerates a lease's keys: it must
+// call visit for each one, and stop at the first error.
 func (s *State) Check(c Caller, attached func(lease int64, visit func(key []byte) error) error) Check {
 	return Check{state: s, caller: c, attached: attached, allowedLeases: map[int64]bool{}}
 }

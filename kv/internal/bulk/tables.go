@@ -1,5 +1,5 @@
-// Package bulk fills a new database with tables that it writes directly, and sorts records for them.
-// Unlike writes through a memtable, this writes each byte to the database once, whatever its size.
+// Package bulk loads a new database by sorting records and writing its tables directly. Bypassing the memtable means
+// that each byte is written to the database only once, however large the database is.
 package bulk
 
 import (
@@ -42,7 +42,7 @@ type Tables struct {
 	cuts   [][]byte // the remaining starts of the tables that were ingested last
 }
 
-// NewTables returns a writer of tables for db, whose temporary files begin with name. The caller must close it.
+// NewTables returns an SSTable writer for db. name is the prefix of its temporary files. The caller must close it.
 func NewTables(s Scratch, name string, db *pebble.DB, options sstable.WriterOptions) *Tables {
 	return &Tables{scratch: s, name: name, db: db, options: options}
 }
@@ -81,7 +81,7 @@ func (t *Tables) startTable(first []byte) error {
 	return nil
 }
 
-// Ingest durably moves the key-value pairs into the database. Set may then start with a new set of tables.
+// Ingest durably moves the key-value pairs into the database. Later calls to Set write to new tables.
 func (t *Tables) Ingest(ctx context.Context) error {
 	if err := t.Close(); err != nil || len(t.paths) == 0 {
 		return err

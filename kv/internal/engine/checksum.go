@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/diskio"
 )
 
-// castagnoli is the CRC table with which the engine verifies each block before Pebble gets it. On a mismatch, Pebble
-// would flip each of the block's first 327,680 bits and rehash the block each time, only to name the bad bit in its
-// error. That takes 20 s for each megabyte of the block, and no option turns it off.
+// This file verifies each block's checksum before Pebble does, because Pebble is very slow to report a mismatch. To
+// name the bad bit, it flips each of the block's first 327,680 bits and rehashes the block every time. That takes 20 s
+// per megabyte, and can't be turned off.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -32,8 +32,8 @@ func checkBlock(b []byte, off int64) error {
 	return nil
 }
 
-// isFullChunk reports whether b begins with a valid record of a manifest that consists of one chunk.
-// See Pebble's package record for the format.
+// isFullChunk reports whether b begins with a valid single-chunk manifest record. See Pebble's record package for the
+// format.
 func isFullChunk(b []byte) bool {
 	const lengthOffset, typeOffset, fullChunk = 4, 6, 1
 	if len(b) <= typeOffset || b[typeOffset] != fullChunk {
@@ -43,7 +43,7 @@ func isFullChunk(b []byte) bool {
 	return end <= len(b) && checksum(b[typeOffset:end]) == binary.LittleEndian.Uint32(b)
 }
 
-// openChecked opens a file for reading. If the file is a table, damage in it stops the engine e, unless e is nil.
+// openChecked opens a file for reading. Reads of SSTables are checked for damage, which stops e if it is non-nil.
 func openChecked(disk vfs.FS, name string, e *Engine, opts ...vfs.OpenOption) (vfs.File, error) {
 	if !isTable(name) {
 		return disk.Open(name, opts...)
@@ -67,9 +67,9 @@ type tableFile struct {
 	engine *Engine // may be nil
 }
 
-// maxUnchecked is the size, in bytes, up to which tableFile doesn't verify the checksum of a read. It exempts the
-// footer of an SSTable, which is smaller than this. Every other read by Pebble is one whole block that ends with its
-// checksum. Pebble itself still checks the small blocks.
+// maxUnchecked is the size in bytes of the largest read that tableFile doesn't verify. The limit exempts the SSTable
+// footer, the only thing Pebble reads that is not a whole block ending in a checksum. Small blocks are exempt too, but
+// Pebble still verifies them itself.
 const maxUnchecked = 256
 
 // ReadAt implements vfs.File.

@@ -22,9 +22,8 @@ type contentSize struct {
 // flushedBytes returns the size of all tables that were flushed since the database was opened.
 func flushedBytes(m *pebble.Metrics) int64 { return int64(m.Levels[0].TableBytesFlushed) }
 
-// ContentBound returns an upper estimate of the size of the data without compacted history: the last result of
-// [Engine.MeasureContent] plus the size of all later writes, or math.MaxInt64 if there is no result. m has the
-// current metrics of d.
+// ContentBound estimates an upper bound on the data size, excluding compacted history. It adds all later writes to the
+// last result of [Engine.MeasureContent], and returns math.MaxInt64 if there is none. m holds d's current metrics.
 func (d *Database) ContentBound(m *pebble.Metrics) int64 {
 	c := d.content.Load()
 	if c == nil {

@@ -104,9 +104,9 @@ func (c *copier) isVersioned(key []byte) bool {
 	return bytes.HasPrefix(key, versions) || c.index.Complete() && bytes.HasPrefix(key, index)
 }
 
-// plan lists the SSTables to copy, and marks those that must be rewritten to leave out records, such as compacted key
-// versions. A scan of the database finds the compacted versions that are not deleted yet. The scan doesn't see deleted
-// versions that are still in a table's file, so plan finds those through their tombstones.
+// plan lists the SSTables to copy, and marks those that must be rewritten to drop records such as compacted key
+// versions. It finds these versions by scanning the database. Versions that are deleted but still on disk are invisible
+// to the scan, so it also reads the tombstones.
 func (c *copier) plan() error {
 	levels, err := c.db.SSTables(pebble.WithProperties())
 	if err != nil {
@@ -156,9 +156,9 @@ func (c *copier) marker() func(key []byte) {
 	}
 }
 
-// markDeleted marks for rewriting each SSTable that may hold a record that t deletes, by a range deletion or by the
-// tombstone of a compacted key version. The copy of the database omits these deletions, so the deleted records would
-// reappear if their tables were copied unchanged.
+// markDeleted finds the SSTables that may hold records deleted by t, and marks them for rewriting. The database copy
+// omits t's range deletions and its tombstones for compacted key versions, so the deleted records would reappear if
+// those tables were copied unchanged.
 func (c *copier) markDeleted(t *copiedTable) error {
 	if c.compacted > 0 {
 		mark := c.marker()

@@ -38,8 +38,8 @@ func readError(path string, err error) error {
 	return damageIn(path, err)
 }
 
-// engineError is like readError, for an operation that also writes. An I/O error is not taken
-// for damage there, because a write may have caused it.
+// engineError is like readError, but for operations that also write. It doesn't treat I/O errors as damage, because
+// they may come from a write.
 func engineError(path string, err error) error {
 	if isSystemError(err) && !errors.Is(err, os.ErrNotExist) {
 		return err

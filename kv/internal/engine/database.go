@@ -143,8 +143,8 @@ func (e *Engine) FlushPaced(d *Database) error {
 
 func closeQuietly(c io.Closer) { _ = c.Close() }
 
-// Measure calls f with Pebble's metrics. If a flush ends meanwhile, it calls f again: the flushed bytes may have been
-// neither in the metrics nor in d.Unflushed.
+// Measure calls f with Pebble's metrics. It retries if a flush completes during the call, because the flushed bytes may
+// then be missing from both the metrics and d.Unflushed.
 func (d *Database) Measure(f func(*Database, *pebble.Metrics)) {
 	for {
 		flushes := d.load.flushes.Load()

@@ -112,7 +112,7 @@ func (e *Engine) writeCurrent(name string) error {
 // SyncDir makes the entries of a directory durable.
 func SyncDir(disk vfs.FS, dir string) error { return syncAndClose(disk.OpenDir(dir)) }
 
-// syncAndClose takes the results of opening a file or directory, makes it durable, and closes it.
+// syncAndClose syncs and closes the file or directory f. If err, the error from opening f, is not nil, it returns err.
 func syncAndClose(f vfs.File, err error) error {
 	if err != nil {
 		return err

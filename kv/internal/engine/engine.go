@@ -55,7 +55,7 @@ func New(opt Options) *Engine {
 	}
 }
 
-// Fail stops the store permanently, because failed writes must not be repeated.
+// Fail stops the store with err. The failure is permanent, because it is not safe to retry a failed write.
 func (e *Engine) Fail(err error) {
 	e.failOnce.Do(func() {
 		e.failErr = err

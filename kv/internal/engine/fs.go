@@ -38,9 +38,8 @@ func (fs engineFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	return u, nil
 }
 
-// retry runs change, an operation on the named file. For files of the database, it
-// retries while the disk is full. kv.Store.Interrupt and Close end the retries, unless
-// the file is Pebble's manifest.
+// retry runs an operation on the named file, and retries it while the disk is full if the file belongs to the database.
+// kv.Store.Interrupt and Close end the retries, except for Pebble's manifest.
 func (fs engineFS) retry(name string, change func() error) error {
 	if !strings.HasPrefix(name, fs.dir) {
 		return change()
@@ -103,8 +102,8 @@ const spaceCheckBytes = 128 << 10
 // this error never stops the store, not even during Open.
 var errNoRoomToCompact = fmt.Errorf("%w for a compaction", syscall.ENOSPC)
 
-// leaveRoom returns an error if a compaction that writes n more bytes would take the last space of the disk. The log
-// and flushes need that space, and the compaction may not fit anyway.
+// leaveRoom returns an error if n more bytes of compaction output would nearly fill the disk. The remaining space is
+// needed for the log and for flushes, and the compaction might not fit in it anyway.
 func (f engineFile) leaveRoom(n int) error {
 	if f.unchecked == nil {
 		return nil
@@ -180,8 +179,7 @@ func (f engineFile) Preallocate(offset, length int64) error {
 	return repeat(func() error { return f.File.Preallocate(offset, length) })
 }
 
-// maxRepeats bounds the repetitions of a system call, so that a file system that only
-// returns EINTR is noticed.
+// maxRepeats limits how many times a system call is retried after EINTR, in case it never succeeds.
 const maxRepeats = 1000
 
 // repeat retries a system call while it fails with EINTR. Package os does this by itself,

@@ -85,9 +85,9 @@ func (x *Index) load(db pebble.Reader) error {
 	return err
 }
 
-// SetState adds the encoded [State], which has the applied index and the revisions, to a batch. If the keys-only
-// index is complete or not needed, SetState also stores a second copy beside that index. Equal copies show at the
-// next start that the index is up to date. The caller must hold [Database.LockWrites] until the batch is applied.
+// SetState adds the encoded [State] (the applied index and the revisions) to b. If the keys-only index is complete or
+// unneeded, it also stamps that index with a copy of the state. At the next start, a matching stamp proves that the
+// keys-only index is up to date. The caller must hold [Database.LockWrites] until b is applied.
 func (x *Index) SetState(b *pebble.Batch, state []byte) error {
 	if err := b.Set(StateKey, state, nil); err != nil {
 		return err

@@ -73,7 +73,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	return o
 }
 
-// TableBytes is the size, before compression, of the SSTables that the store writes itself and has Pebble ingest.
+// TableBytes is the uncompressed size of the SSTables that the store builds for Pebble to ingest.
 const TableBytes = 8 << 20
 
 // TableOptions returns the options for writing a table that d will ingest.

@@ -36,10 +36,10 @@ type load struct {
 
 func (l *load) now() int64 { return int64(time.Since(l.opened)) }
 
-// comesFirst reports whether background work should give way to writes.
+// comesFirst reports whether the write load currently takes priority over background work.
 func (l *load) comesFirst() bool { return l.hurried.Load() == 0 && l.now() < l.busyUntil.Load() }
 
-// NoteWrite records that commands write a batch of n bytes. The caller must hold [Database.LockWrites].
+// NoteWrite records a write of n bytes, to track the write load. The caller must hold [Database.LockWrites].
 func (d *Database) NoteWrite(n int64) {
 	l, now := &d.load, d.load.now()
 	l.busyUntil.Store(now + int64(restTime))
@@ -61,8 +61,8 @@ func (d *Database) Hurry() (done func()) {
 // pacer throttles one kind of background work, by pausing it between short time slices. Any goroutine may use it.
 type pacer struct{ sliceStart atomic.Int64 }
 
-// pace throttles background work, which must call it often. Once the work has run for at least workSlice, pace may
-// sleep ratio times as long as the work ran. It returns the length of the pause.
+// pace throttles background work, which must call it frequently. After the work has run for a time d >= workSlice, pace
+// may sleep for up to ratio*d. It returns the time slept.
 func (p *pacer) pace(l *load, ratio int64) (pause time.Duration) {
 	now := l.now()
 	worked := time.Duration(now - p.sliceStart.Load())
@@ -100,8 +100,8 @@ func (d *Database) paceReads(limit func(n int) error) func(n int) error {
 	}
 }
 
-// PaceScan returns a function that a scan calls after it has read n bytes. While keys are being written, the
-// function pauses the scan, until the pauses add up to total.
+// PaceScan returns a function that throttles a scan in favor of writes. The scan calls it with the number of bytes just
+// read. Throttling ends once the pauses add up to the given duration.
 func (d *Database) PaceScan(total time.Duration) func(n int) {
 	var p pacer
 	var read int

@@ -126,9 +126,8 @@ func (p *purger) purgeCompacted() (worked bool, err error) {
 	return true, nil
 }
 
-// pause sleeps between two batches of deletes. worked is the duration of the last batch.
-// The pause is equally long if commands were applied meanwhile, and shorter if the store
-// is idle. It is extended while Pebble is behind with flushes and compactions.
+// pause sleeps between batches of deletes. If commands are being applied, it sleeps for as long as the last batch took;
+// if the store is idle, it sleeps less. It keeps sleeping while Pebble is behind on flushes and compactions.
 func (p *purger) pause(worked time.Duration) error {
 	wait := worked / idleWorkRatio
 	if at := p.database.State.Load().Applied; at != p.lastApplied {
@@ -211,8 +210,8 @@ func (d *Database) IsPurged() bool {
 	return purgedTo >= d.State.Load().purgeLimit()
 }
 
-// progress returns the compacted revision up to which history is deleted, and a channel that is
-// closed when that revision increases.
+// progress returns the revision up to which compacted history has been deleted, and a channel that is closed when that
+// revision advances.
 func (p *purger) progress() (int64, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -156,8 +156,8 @@ func (w *purgeWindow) removeRecords() error {
 	return w.batch.DeleteRange(w.first, end, nil)
 }
 
-// removeVersions deletes the versions of one key that a compaction has made unreadable, oldest first. Besides those
-// listed in k, it deletes the version before them, which the previous compaction kept as the key's newest.
+// removeVersions deletes a key's compacted versions, oldest first. They are the versions listed in k, plus any older
+// version that survived the previous compaction.
 func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeKey) error {
 	prefix := mvcc.AppendPrefix(w.key[:0], user)
 	w.key = prefix

@@ -120,8 +120,8 @@ func (e *Engine) CopyStopped(path, dir string) error {
 	return nil
 }
 
-// ReadError wraps an error from reading the file at path in statemachine.ErrDamaged, unless the error has a cause other
-// than damage, such as a missing permission.
+// ReadError marks err, from reading the file at path, as statemachine.ErrDamaged. Errors that don't indicate damage,
+// such as permission errors, are not marked.
 func ReadError(path string, err error) error { return readError(path, err) }
 
 // HasCompleteIndex reports whether each key version in db has an entry in the keys-only index.

@@ -17,8 +17,8 @@ import (
 const (
 	// defaultRetryDelay is the time after a failure until a flush or a compaction is tried again.
 	defaultRetryDelay = 5 * time.Second
-	// shortRetryDelay replaces defaultRetryDelay if a caller may be waiting for a read, or for a stopped engine to
-	// close.
+	// shortRetryDelay is used instead of defaultRetryDelay when a caller may be blocked: after a failed read, or while
+	// a stopped engine is closing.
 	shortRetryDelay = 100 * time.Millisecond
 )
 
@@ -79,17 +79,15 @@ func (e *Engine) waitToCreate(flush bool) {
 	}
 }
 
-// readTable calls read, which opens or reads an SSTable. If read fails, readTable waits before it returns, because
-// Pebble retries at once. Reads that succeed are not delayed, because they may be those of a request. A nil engine only
-// calls read.
+// readTable runs a callback that opens or reads an SSTable. It pauses after a failure, because Pebble retries without a
+// backoff. Successful reads may be serving a client, so they are not delayed. If e is nil, there is no pause.
 func (e *Engine) readTable(read func() error) error {
 	if e == nil {
 		return read()
 	}
 	var err error
-	// If a background job failed because Pebble found corrupt data, reading the file still succeeds, so Pebble would
-	// retry the job in a busy loop. Fail the read with the error that stopped the engine, so that the delay below
-	// applies.
+	// Keep Pebble from retrying a background job in a busy loop after it found corrupt data. The read itself would
+	// succeed, so fail it with the error that stopped the engine, which triggers the delay below.
 	if last := e.lastJobFailure.Load(); last != nil && !isSystemError(last.err) {
 		err = e.Failure()
 	}

@@ -39,7 +39,7 @@ const (
 	postponeSearches = 50_000 // at that depth, they cost about as much as a round of merges
 	postponeTime     = 5 * time.Minute
 
-	// A postponed compaction is larger, so postponing requires this much free space and this many file descriptors.
+	// The free space and file descriptors required to postpone a compaction, since postponing makes it larger.
 	postponeFreeBytes  = 4 << 30
 	postponeOpenTables = 8 * postponeDepth
 )
@@ -135,11 +135,11 @@ func (s *scheduler) startMerges(db pebble.DBForCompaction) {
 	}
 }
 
-// offer lets Pebble start one compaction, and reports whether it did.
+// offer lets Pebble start one compaction, and reports whether one was started.
 //
-// Pebble remembers the compaction that it picked when it called TrySchedule. If that belongs to a call of DB.Compact
-// that has since been canceled or has failed, Pebble 2.1 panics. Recovering and trying again is safe, because Pebble
-// has only dropped the compaction, and releases its locks. The panic can be recognized only by its text.
+// Pebble 2.1 panics if it picked a manual compaction when it called TrySchedule, and that DB.Compact call has since
+// failed or been canceled. offer recognizes the panic by its text and recovers. Retrying is safe, because Pebble has
+// only dropped the compaction, and releases its locks.
 func (s *scheduler) offer(db pebble.DBForCompaction) (started bool) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -52,8 +52,8 @@ func (e *Engine) VerifiedCheckpoint(d *Database, dir string) (st *State, err err
 	return e.snapshotState(db)
 }
 
-// WithCheckpoint calls read with a read-only copy of d that has a small cache of its own. The copy is in the new
-// directory dir until read returns, and consists of hard links. It has everything that was applied before the call.
+// WithCheckpoint passes a read-only copy of d to the read callback. The copy includes everything applied so far, and
+// has its own small cache. It consists of hard links in dir, which WithCheckpoint creates and afterwards removes.
 func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader) error) (err error) {
 	if err := e.Flush(d); err != nil {
 		return err
@@ -88,8 +88,8 @@ func (e *Engine) snapshotState(db string) (*State, error) {
 	return st, errors.Join(err, snapshot.Close())
 }
 
-// WithSnapshot opens the unused engine e on the snapshot in dir, calls use, and closes the database. It deletes no
-// compacted history. A missing snapshot is an error.
+// WithSnapshot opens the snapshot in dir, passes its database to the callback, and closes it. e must be a fresh engine.
+// Compacted history is not deleted. A missing snapshot is an error.
 func (e *Engine) WithSnapshot(dir string, use func(*Database) error) error {
 	if _, err := e.FS.Stat(e.FS.PathJoin(dir, SnapshotDB)); err != nil {
 		return fmt.Errorf("kv: no snapshot of a store in %s: %w", dir, err)

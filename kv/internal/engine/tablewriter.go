@@ -72,7 +72,7 @@ func (w *tableWriter) Sync() error { return w.flushAnd(w.File.Sync) }
 // SyncData implements vfs.File.
 func (w *tableWriter) SyncData() error { return w.flushAnd(w.File.SyncData) }
 
-// SyncTo implements vfs.File. It only starts the writeback, and so need not write the buffer.
+// SyncTo implements vfs.File. It starts writeback but promises no durability, so it need not flush the buffer.
 func (w *tableWriter) SyncTo(length int64) (full bool, err error) {
 	_, err = w.File.SyncTo(length)
 	return false, err
@@ -83,8 +83,8 @@ func (w *tableWriter) Close() error {
 	return w.flushAnd(func() error { return w.release(fs.ErrClosed) })
 }
 
-// flushAnd writes the buffer, and then calls next. If the write fails, flushAnd closes the file. Pebble does not close
-// a file whose sync has failed, so the file would keep its space on a full disk.
+// flushAnd flushes the buffer, and then calls next(). If the flush fails, it closes the file, which Pebble would leave
+// open, holding on to space on a full disk.
 func (w *tableWriter) flushAnd(next func() error) error {
 	if w.buf == nil {
 		return w.err
@@ -95,7 +95,7 @@ func (w *tableWriter) flushAnd(next func() error) error {
 	return next()
 }
 
-// release closes the file. Later calls of the writer fail with cause.
+// release closes the file, and makes later calls on w fail with the given error.
 func (w *tableWriter) release(cause error) error {
 	w.buf.Reset(nil)
 	tableBuffers.Put(w.buf)

@@ -73,9 +73,9 @@ func (e *Engine) verifyLiveMetadata(d *Database) error {
 	return e.verifyMetadata(e.Path(d.name))
 }
 
-// verifyBeforeOpen looks for damage that Pebble would overlook when it opens the database in dir. Pebble takes a
-// database without the marker file that names its manifest for a new one, and a damaged record for the end of the
-// manifest. In both cases it then deletes the tables that it no longer knows.
+// verifyBeforeOpen looks for damage that Pebble would overlook when opening dir. If the manifest's marker file is
+// missing, Pebble assumes that the database is new. If a manifest record is damaged, it assumes that the manifest ends
+// there. Either way, it then deletes the tables that appear to be unused.
 func (e *Engine) verifyBeforeOpen(dir string) error {
 	names, err := e.FS.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -1,8 +1,8 @@
-// Package intact copies what is intact in a damaged database to a new one, and finds out what is missing.
+// Package intact copies the intact data of a damaged database to a new one, and determines what was lost.
 //
-// Pebble fails a whole read at a damaged block, so the tables are merged here, block by block. The index of a table
-// gives the range of keys that a lost block had. The store's event log and its index of keys list the versions that
-// were in that range.
+// Pebble aborts a read at the first damaged block, so this package merges the tables itself, block by block. A table's
+// index gives the key range of a lost block. The store's event log and key index then show which key versions were in
+// that range.
 package intact
 
 import (
@@ -56,8 +56,8 @@ type salvager struct {
 	history bool                     // a version is lost, or may be
 }
 
-// Copy writes the intact records of the database at path to the empty database to, which e has opened. applied
-// is the index that the database is known to have reached, or 0. Copy also returns the damage that it has met.
+// Copy copies the intact records of the database at path, and reports the damage that it finds. The destination must be
+// an empty database opened by e. The applied argument is an index that the source is known to have reached, or 0.
 func Copy(ctx context.Context, e *engine.Engine, path string, applied uint64, to *engine.Database) (Loss, []error, error) {
 	s := &salvager{engine: e, to: to, batch: to.DB.NewBatch(), missing: map[string]mvcc.Revision{}}
 	defer s.batch.Close()
@@ -140,8 +140,8 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	loss.Users = s.lostIn(mvcc.AuthKey(0, ""), mvcc.AuthKey(0xff, ""))
 	if stale || s.history || len(loss.Ranges) > 0 { // a watch must not skip a change without an error
 		st.Compacted, loss.HistoryBefore = st.Current, st.Current
-		// Delete the event log, which may list key versions that are lost. The cleanup of compacted history would take
-		// such a version for present, and delete the key's previous version, which is now the newest one left.
+		// Delete the event log, which may list lost key versions. Otherwise the cleanup of compacted history would
+		// assume that such a version exists and delete its predecessor, which is now the key's newest version.
 		lower, upper := mvcc.EventBounds(mvcc.Revision{})
 		if err := s.to.DB.DeleteRange(lower, upper, pebble.NoSync); err != nil {
 			return loss, err

@@ -12,15 +12,15 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Two Pebble keys hold the metadata of backups: one the state of the backup journal, the other the data that the
-// backup service stores for itself. They are separate because the first changes with each journal entry, and the
-// second only with a [journal.Command]. Neither key exists before the first such command.
+// Backup metadata is split across two Pebble keys, because the parts change at different rates. The journal's state
+// changes with every journal entry, and the backup service's data only with a [journal.Command]. Neither key exists
+// before the first such command.
 var (
 	stateKey         = mvcc.MetaKey("journal")
 	serviceRecordKey = mvcc.MetaKey("journal-record")
 )
 
-// StoredState is the state of the backup journal, the list of changes that backups copy, as it is stored in Pebble.
+// StoredState is the backup journal's state as stored in Pebble. The journal lists the changes for backups to copy.
 type StoredState struct {
 	On         bool
 	Start, End Mark

@@ -64,8 +64,8 @@ func appendInts(b []byte, ints ...int64) []byte {
 	return b
 }
 
-// appendEntry appends the encoding of a backup journal entry to b. The entry's sequence number is not encoded. Its
-// revision is encoded as the increase over before, the store's revision before the entry.
+// appendEntry appends an encoded backup journal entry to b, omitting the sequence number. The revision is stored as the
+// delta e.Revision-before, where before is the store's previous revision.
 func appendEntry(b []byte, e *journal.Entry, before int64) (_ []byte, err error) {
 	flags := len(b)
 	b = binary.LittleEndian.AppendUint64(append(b, 0), uint64(e.Stamp))

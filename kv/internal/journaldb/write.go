@@ -71,8 +71,8 @@ func (w *Writer) Restart(seed, revision int64) {
 	w.Start, w.record = w.End, w.record[:0]
 }
 
-// trim removes the journal entries up to seq. One Pebble record holds several entries, and trim reads at most one
-// record. If seq is in the middle of that record, the record stays until a later trim removes its last entry.
+// trim removes the journal entries up to seq, reading at most one Pebble record. A record holds several entries, and
+// stays on disk until all of them have been trimmed.
 func (w *Writer) trim(seq uint64) (err error) {
 	ignore := func(*journal.Entry, int64) error { return nil }
 	switch {

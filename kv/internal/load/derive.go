@@ -68,9 +68,9 @@ func (s *scan) end() error {
 	return s.addEvent(&s.last, nil)
 }
 
-// addEvent checks that the key version c can follow older, the key's previous version or nil. Unless c is before the
-// compacted revision, it then adds c's event to s.derived, from which the event log (the list of changed keys by
-// revision) is rebuilt. An event is encoded as its kind followed by the user key.
+// addEvent validates the key version c against the key's previous version, which may be nil. It then adds an event for
+// c to s.derived, to rebuild the event log (the list of changed keys by revision). Versions before the compacted
+// revision get no event.
 func (s *scan) addEvent(c, older *mvcc.Change) error {
 	if c.Key == nil {
 		return nil

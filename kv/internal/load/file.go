@@ -52,8 +52,8 @@ func (l *Loader) File(f *etcdsnap.File, progress func(percent int)) error {
 	return l.writeFile(f, func() error { return advance(75) })
 }
 
-// sortFile adds the changes of f to the sorter. It prefixes each Pebble value with two uvarints. For a long user
-// value, which stays in the file, they are its offset and its length. For a short one, both are zero.
+// sortFile adds the changes in f to the sorter. Large values stay in the file and are passed by reference: each record
+// starts with the value's offset and length as uvarints. Both are zero if the value is inline.
 func (l *Loader) sortFile(f *etcdsnap.File, advance func() error) (batches uint64, err error) {
 	var record []byte
 	add := func(c etcdsnap.Change, valueAt int64) error {

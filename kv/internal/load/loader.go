@@ -27,9 +27,9 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Loader implements [journal.Loader]: it builds a database from a backup. It returns an [etcdsnap.ErrDamaged] for input
-// that no store can have produced. As an exception, it accepts input from which whole keys were left out. After an
-// error, all its methods fail.
+// Loader implements [journal.Loader]: it builds a database from a backup. The input may omit whole keys, but must
+// otherwise be data that a store could have produced, or the error is [etcdsnap.ErrDamaged]. After an error, all
+// methods fail.
 type Loader struct {
 	// NoHistory compacts the store at its last revision. It must be set before Begin.
 	NoHistory bool
@@ -57,7 +57,7 @@ type Loader struct {
 	key, lastKey, value []byte // encoded versions
 }
 
-// New returns a loader that fills the empty database d. The caller must close it.
+// New returns a loader that fills the empty database d. The caller must close the loader.
 func New(ctx context.Context, e *engine.Engine, d *engine.Database, scratch bulk.Scratch) *Loader {
 	indexOptions := e.TableOptions(d)
 	indexOptions.DisableValueBlocks = true // as when the engine writes the index
@@ -203,7 +203,7 @@ func (l *Loader) Change(c etcdsnap.Change) error {
 	})
 }
 
-// compacted returns the revision before which the loaded store needs no history.
+// compacted returns the loaded store's compacted revision, which is the current revision if NoHistory is set.
 func (l *Loader) compacted() int64 {
 	if l.NoHistory {
 		return l.state.Current

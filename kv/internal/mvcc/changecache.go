@@ -78,9 +78,9 @@ func (c *ChangeCache) blockFor(first int64, size int) *changeBlock {
 	return &c.blocks[len(c.blocks)-1]
 }
 
-// Shipped tells the cache that the changes up to revision are backed up, and drops them. If this member never read that
-// revision from the cache, another member is uploading the backups. Shipped then empties the cache, and disables it
-// until the next call of [ChangeCache.Read].
+// Shipped drops the cached changes up to revision, which are now backed up. If that revision was never read from this
+// cache, another member must be the uploader, so Shipped clears and disables the cache until the next
+// [ChangeCache.Read].
 func (c *ChangeCache) Shipped(revision int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,8 +94,8 @@ func (c *ChangeCache) Shipped(revision int64) {
 	c.blocks = slices.Delete(c.blocks, 0, n)
 }
 
-// Read returns the cached key changes to a backup that reads up to the revision last. It also enables the cache, so
-// that later changes are kept.
+// Read returns the cached key changes, for a backup that ends at the given revision. It also enables the cache, so that
+// later changes are kept.
 func (c *ChangeCache) Read(last int64) CachedChanges {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -117,8 +117,8 @@ func (r *CachedChanges) SkipTo(revision int64) (cached int64, ok bool) {
 	return max(revision, r.blocks[0].first), true
 }
 
-// Visit visits the changes of the revision that SkipTo has returned, until visit fails. visit must not
-// modify them.
+// Visit calls visit for each change in the revision returned by SkipTo, stopping at the first error. The changes must
+// not be modified.
 func (r *CachedChanges) Visit(revision int64, visit func(Change) error) error {
 	b := &r.blocks[0]
 	for sub := uint32(0); len(b.data) > 0; {

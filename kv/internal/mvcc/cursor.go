@@ -43,9 +43,8 @@ const (
 	partAtKey                  // the iterator is at a key that exists
 )
 
-// Scan returns a cursor before the first key of the span that exists at a main revision. The
-// span must not be a single key, and must not be modified meanwhile. A reader has only one
-// cursor, so Scan ends the previous scan.
+// Scan returns a cursor over the keys in s as of revision main, positioned before the first key. s must not be a single
+// key, and must not be modified during the scan. A reader has only one cursor, so Scan ends the previous scan.
 func (r *Reader) Scan(ctx context.Context, s keyrange.Span, main int64, d Detail) *Cursor {
 	c := &r.cursor
 	*c = Cursor{ctx: ctx, r: r, it: c.it, space: r.spaceFor(d), main: main, rest: s, last: s.Empty()}
@@ -78,8 +77,8 @@ func (c *Cursor) Skip(n int64) (skipped int64) {
 	return skipped
 }
 
-// nextPart chooses the next part of the key range to read. It skips up to limit keys without reading them, if their
-// number is cached in the [Summary]. ok is false if there is no part left.
+// nextPart advances to the next part of the key range. It uses the key counts cached in the [Summary] to skip up to
+// limit keys without reading them. ok is false at the end of the range.
 func (c *Cursor) nextPart(limit int64) (skipped int64, ok bool) {
 	if c.last || c.Err != nil {
 		return 0, false

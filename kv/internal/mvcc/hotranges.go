@@ -9,10 +9,10 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
-// HotRanges keeps the newest versions of the keys of a few small ranges that are listed often, and whose keys have
-// many versions. A scan of such a range has to seek past the older versions of each key, in every level of Pebble.
+// HotRanges caches the current contents of a few small, frequently listed key ranges with long histories. Scanning such
+// a range is slow, because it must seek past each key's old versions in every Pebble level.
 //
-// Readers add ranges, and the writer keeps them up to date. Any goroutine may use it.
+// Readers add ranges, and the writer keeps them up to date. HotRanges is safe for concurrent use.
 type HotRanges struct {
 	mu      sync.Mutex
 	ranges  []hotRange // the newest is last
@@ -62,7 +62,8 @@ func (h *HotRanges) Apply(changes []Change) {
 	}
 }
 
-// update applies the changes to r. It returns false if r must be dropped, as after a key was created or deleted.
+// update applies the changes to r. It returns false if r must be dropped, for example because a key was created or
+// deleted.
 func (r *hotRange) update(changes []Change) bool {
 	for i := range changes {
 		c := &changes[i]
@@ -91,8 +92,8 @@ func (c *Change) clone() *Change {
 	return &Change{Key: bytes.Clone(c.Key), Value: bytes.Clone(c.Value), Revision: c.Revision, Meta: c.Meta}
 }
 
-// Find returns the cached keys at the start of s as of revision rev, if any, and the possibly empty rest of s, which
-// must be read from the database. The caller must not modify the returned changes.
+// Find serves the start of s from the cache, as of revision rev. It returns the cached keys, and the remaining span to
+// read from the database; either may be empty. The caller must not modify the returned changes.
 func (h *HotRanges) Find(s keyrange.Span, rev int64) (first []*Change, rest keyrange.Span) {
 	if s.Empty() {
 		return nil, s

@@ -54,7 +54,7 @@ func AppendPrefix(dst, user []byte) []byte {
 	return append(dst, terminator)
 }
 
-// AppendSuffix appends the revision of a key version's Pebble key.
+// AppendSuffix appends the revision r to dst, encoded as the suffix of a Pebble key.
 func AppendSuffix(dst []byte, r Revision) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, ^uint64(r.Main))
 	return binary.BigEndian.AppendUint32(dst, ^r.Sub)

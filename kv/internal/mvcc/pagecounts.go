@@ -26,8 +26,8 @@ type pageCount struct {
 // maxPageCountKeys limits the total length of the two range bounds in a cached count, in bytes.
 const maxPageCountKeys = 8 << 10
 
-// find returns the position of the cached count that belongs to the same paginated list as s and starts closest before
-// s, or -1.
+// find returns the index of the best cached count for s, or -1. Among the counts with the same revision and range end,
+// it picks the one with the greatest start key <= s.From.
 func (p *PageCounts) find(s keyrange.Span, rev int64) int {
 	best := -1
 	for i := range p.lists {
@@ -40,9 +40,8 @@ func (p *PageCounts) find(s keyrange.Span, rev int64) int {
 	return best
 }
 
-// Count returns the number of keys in s at revision rev, calling scan to count any part that is not cached. It also
-// caches the count for the next page. last is the last key of the current page, and n the number of keys in s before
-// it.
+// Count returns the number of keys in s at revision rev, calling scan for any part that is not cached. To cache the
+// count for the next page, it takes the current page's last key and n, the number of keys in s before that key.
 func (p *PageCounts) Count(s keyrange.Span, rev int64, last []byte, n int64, scan func(keyrange.Span) (int64, error)) (int64, error) {
 	var known pageCount
 	p.mu.Lock()

@@ -96,7 +96,7 @@ func visitAlarms(record []byte, visit func(key, record []byte) error) error {
 	return cmp.Or(decodeErr, err, visit(AlarmsKey(), record))
 }
 
-// visitEventsFrom visits a record of the event log without its events before the given revision.
+// visitEventsFrom removes the events older than revision from an event log record, and passes the rest to visit.
 func visitEventsFrom(revision int64, key, record []byte, visit func(key, record []byte) error) error {
 	var w EventWriter
 	events, err := AppendEvents(nil, key, record)

@@ -137,7 +137,7 @@ func (r *Reader) Get(key []byte, at Revision) (c Change, ok bool, err error) {
 	return r.Find(key, at, WithValues)
 }
 
-// Find is like [Reader.Get], for a caller that may not need the value.
+// Find is like [Reader.Get], but d selects whether the value is needed.
 func (r *Reader) Find(key []byte, at Revision, d Detail) (c Change, ok bool, err error) {
 	if r.point == nil {
 		r.point, err = r.DB.NewIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: r.OnDisk, UseL6Filters: r.OnDisk})
@@ -157,7 +157,7 @@ func (r *Reader) Find(key []byte, at Revision, d Detail) (c Change, ok bool, err
 	return c, !c.Deleted(), nil
 }
 
-// Previous returns a copy of c's key as of the main revision before c, or nil if the key did not exist then.
+// Previous returns a copy of the key-value pair for c.Key at revision c.Main-1, or nil if the key did not exist then.
 func (r *Reader) Previous(c *Change) (*mvccpb.KeyValue, error) {
 	if c.Replaced.Main == 0 || c.Replaced.Main == c.Main {
 		prev, ok, err := r.Get(c.Key, Revision{Main: c.Main - 1, Sub: Newest})

@@ -7,12 +7,12 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// VisitRetained visits the Pebble records that survive a compaction at the given revision, except those of the backup
-// journal. visit must not keep its arguments.
+// VisitRetained visits the Pebble records that would survive a compaction at the given revision, excluding the backup
+// journal. The callback must not retain its arguments.
 //
-// One call visits a part of the database. The part begins at the Pebble key from, and ends after about limit bytes or
-// where the first byte of the keys changes. next is the start of the next part, or nil. All versions of a key are
-// always in the same part.
+// Each call covers one chunk of the database, starting at the given Pebble key. A chunk ends after about limit bytes or
+// where the first key byte changes, but never splits a key's versions. VisitRetained returns the start of the next
+// chunk, or nil at the end.
 func VisitRetained(
 	db pebble.Reader, compacted int64, from []byte, limit int, visit func(key, value []byte) error,
 ) (next []byte, err error) {

@@ -52,8 +52,8 @@ type segment struct {
 
 const uncounted = -1
 
-// keyList lists the keys that remain in a range of mostly deleted keys, so that a scan can seek straight to them. It
-// has every key of the range that exists at the revision in its field floor, or at a later one.
+// keyList lists the live keys in a mostly deleted range, so that a scan can seek straight to them. The list is complete
+// for all revisions >= floor.
 type keyList struct {
 	floor int64
 	keys  []listedKey // sorted
@@ -68,7 +68,7 @@ func (l *keyList) search(key []byte) (int, bool) {
 	return slices.BinarySearchFunc(l.keys, key, func(k listedKey, key []byte) int { return bytes.Compare(k.key, key) })
 }
 
-// entryBytes is the approximate memory of one segment or list entry of a [Summary], without the bytes of its key.
+// entryBytes is the approximate memory overhead of a segment or list entry in a [Summary], excluding its key.
 const entryBytes = 64
 
 // NewSummary returns an empty cache of key counts for a database that has no version above rev.
@@ -200,9 +200,8 @@ func (s *Summary) halve(i int) {
 	s.bytes += entryBytes
 }
 
-// next returns the first part of span that a cursor at revision rev must read from the database: a single key, or a
-// range within one element of s.segments. It first skips up to limit keys, as far as the cache can count them. ok is
-// false if nothing is left to read.
+// next uses the cached key counts to skip up to limit keys of span at revision rev. It returns the next part of span to
+// read from the database: a single key, or a range within one segment. ok is false if nothing is left.
 func (s *Summary) next(span keyrange.Span, rev, limit int64) (part keyrange.Span, skipped int64, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -253,7 +252,7 @@ type tally struct {
 	keys    []byte // the first existing keys, each after its length as a uvarint
 }
 
-// list decodes the keys that a cursor has collected in t into a keyList that is valid from revision floor on.
+// list converts the keys collected in t to a keyList that is valid for revisions >= floor.
 func (t *tally) list(floor int64) *keyList {
 	l := &keyList{floor: floor}
 	for rest := t.keys; len(rest) > 0; {
@@ -270,8 +269,8 @@ func (l SummaryLimits) sparse(t *tally) bool {
 	return t.deleted >= int64(l.Least) && t.deleted >= t.count*int64(l.Sparse) && t.count == t.listed
 }
 
-// record caches what a cursor has found at revision rev in the key range from t.from to end, so that later scans need
-// not read that range. The range becomes an element of s.segments. record copies all that it keeps.
+// record caches t, the result of scanning [t.from, end) at revision rev, as a segment, so that later scans can skip
+// that range. It doesn't retain its arguments.
 func (s *Summary) record(t *tally, end []byte, rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -286,9 +285,9 @@ func (s *Summary) record(t *tally, end []byte, rev int64) {
 	case old.since > rev && old.count != uncounted:
 		return
 	}
-	// Give the scanned range its own cache entry. If a key in the enclosing range was created or deleted after rev, the
-	// count may be stale and is left out. The entry still helps: writes outside it can't invalidate the count of the
-	// next scan.
+	// Give the scanned range its own cache entry, so that writes outside it can't invalidate its count. If a key in the
+	// enclosing range was created or deleted after rev, this scan's count may be stale, so leave the count to the next
+	// scan.
 	found := segment{from: bytes.Clone(t.from), since: old.since, count: uncounted, deleted: t.deleted}
 	if old.since <= rev {
 		found.count = t.count
@@ -385,8 +384,8 @@ func (s *Summary) mergeLists(a, b *segment) bool {
 	return true
 }
 
-// mergeNeighbors merges each cached key range b into its predecessor a if merge returns true. In that case merge must
-// also have set a.list, the key list of the merged range.
+// mergeNeighbors joins adjacent segments a and b whenever merge(a, b) returns true. Before returning true, the callback
+// must set a.list to the key list of the joined segment.
 func (s *Summary) mergeNeighbors(merge func(a, b *segment) bool) {
 	kept := s.segments[:1]
 	for i := 1; i < len(s.segments); i++ {

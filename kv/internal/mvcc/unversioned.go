@@ -24,7 +24,7 @@ func EncodeLease(ttl, remaining int64) []byte {
 // LeaseBounds returns the bounds of the keys of all leases.
 func LeaseBounds() (lower, upper []byte) { return []byte{leaseSpace}, []byte{leaseSpace + 1} }
 
-// LeaseOf returns the ID in the key of a lease.
+// LeaseOf extracts the lease ID from the database key of a lease record.
 func LeaseOf(key []byte) (id int64, ok bool) {
 	if len(key) != 1+8 || key[0] != leaseSpace {
 		return 0, false
@@ -80,15 +80,15 @@ func AuthBounds(kind byte) (lower, upper []byte) {
 // QuotaKey returns the key of the quota of a prefix.
 func QuotaKey(prefix string) []byte { return append([]byte{quotaSpace}, prefix...) }
 
-// QuotaBounds returns the bounds of the keys of all quotas.
+// QuotaBounds returns the Pebble key range that holds all quotas.
 func QuotaBounds() (lower, upper []byte) { return []byte{quotaSpace}, []byte{quotaSpace + 1} }
 
-// UnversionedSpaces returns, in order, the first bytes of the Pebble keys of all replicated data without revisions.
+// UnversionedSpaces returns the sorted one-byte Pebble key prefixes of the replicated data that has no revisions.
 func UnversionedSpaces() []byte {
 	return []byte{attachSpace, leaseSpace, metaSpace, quotaSpace, authSpace}
 }
 
-// AuthSpace returns the first byte of the records of users and roles.
+// AuthSpace returns the one-byte key prefix of user and role records.
 func AuthSpace() []byte { return []byte{authSpace} }
 
 // ComparedSpaces returns the first bytes of the Pebble keys of leases, quotas, users and roles. Members compare hashes

@@ -11,9 +11,9 @@ import (
 
 // Writer adds changes to Pebble batches. It reuses its buffers.
 type Writer struct {
-	// MissedDelete must be set if the next batch creates a key again whose deletion was never stored, as can happen
-	// with imported history. Write then logs the batch's puts as Updated. Logging one as Created would say that the key
-	// has no older versions, so a compaction would leave them on disk. Write resets the field.
+	// MissedDelete must be set if the next batch recreates a key without a stored deletion, as imported history can.
+	// Write then logs the batch's puts as Updated rather than Created. Created implies that a key has no older
+	// versions, so compaction would leave them on disk. Write resets the field.
 	MissedDelete bool
 
 	Indexed bool // also write index entries
@@ -53,8 +53,7 @@ func (w *Writer) WriteIndexEntry(b *pebble.Batch, c *Change) {
 // BatchBytes returns the approximate number of bytes that a change needs in a batch.
 func BatchBytes(key, value []byte) int { return 2*len(key) + len(value) + SuffixLen + 20 }
 
-// write adds a change to a batch, in the given keyspace. Unless the change is a delete, value
-// follows its metadata.
+// write adds c to b in the given keyspace. The record holds c's metadata followed by value, or nothing for a delete.
 func (w *Writer) write(b *pebble.Batch, space byte, c *Change, value []byte) {
 	w.key = AppendSuffix(AppendPrefix(w.key[:0], c.Key), c.Revision)
 	w.key[0] = space

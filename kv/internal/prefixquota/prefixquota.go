@@ -33,8 +33,8 @@ func (a Amount) Minus(b Amount) Amount { return Amount{a.Keys - b.Keys, a.Bytes 
 type Record struct {
 	etcdsnap.Quota
 	Used Amount
-	// Uncounted is the revision at which the quota was set, as long as Used lacks the keys that existed then. It is 0
-	// once those keys have been counted.
+	// Uncounted is nonzero until the keys that predate the quota have been added to Used. It holds the revision at
+	// which the quota was set.
 	Uncounted int64
 }
 
@@ -101,7 +101,7 @@ func (l List) Covers(key []byte) bool {
 	return false
 }
 
-// FirstUncounted returns the first quota whose usage still lacks the keys that existed when it was set, or nil.
+// FirstUncounted returns the first quota whose pre-existing keys have not been counted yet, or nil.
 func (l List) FirstUncounted() *Record {
 	for i := range l {
 		if l[i].Uncounted != 0 {

@@ -123,8 +123,8 @@ func (p *Pending) Rollback(n int) {
 	p.Changes = p.Changes[:n]
 }
 
-// keysIn returns the index of the oldest change of each changed key in s, sorted by key. The
-// result is valid until the next call of Add.
+// keysIn returns an index into p.Changes for each changed key in s, in key order. Each index refers to the key's oldest
+// change. The result is valid until the next call to Add.
 func (p *Pending) keysIn(s keyrange.Span) []int32 {
 	p.index()
 	p.byKey.sort(func(a, b int32) int { return bytes.Compare(p.Changes[a].Key, p.Changes[b].Key) })
@@ -149,7 +149,7 @@ const (
 	maxArenaBlock = 64 << 10
 )
 
-// Clone returns a copy of b, which is never nil.
+// Clone returns a non-nil copy of b.
 func (a *Arena) Clone(b []byte) []byte {
 	if cap(a.block)-len(a.block) < len(b) {
 		if len(b) >= minArenaBlock {
@@ -171,9 +171,8 @@ func (a *Arena) reset() {
 	a.block = a.block[:0]
 }
 
-// sortedIndexes keeps indexes in sorted order. New ones are sorted in when the
-// order is next needed. For a few new indexes this takes one binary search each,
-// and moves the indexes behind them.
+// sortedIndexes is a lazily sorted list of indexes. New indexes are appended, and moved into place when the order is
+// next needed. If there are only a few, each is inserted by binary search.
 type sortedIndexes struct {
 	indexes []int32
 	sorted  int // indexes[:sorted] is in order
@@ -198,8 +197,8 @@ func (s *sortedIndexes) sort(compare func(a, b int32) int) {
 	s.sorted = len(s.indexes)
 }
 
-// truncate removes all indexes >= n. Indexes are added in ascending order, so those that still await sorting are the
-// highest and are the first to go. No unsorted index can therefore move into the sorted part of the slice.
+// truncate removes all indexes >= n. The sorted prefix stays sorted: the indexes in the unsorted tail are the highest,
+// so if the prefix loses an element, the whole tail is removed too.
 func (s *sortedIndexes) truncate(n int32) {
 	s.indexes = slices.DeleteFunc(s.indexes, func(i int32) bool { return i >= n })
 	s.sorted = min(s.sorted, len(s.indexes))

@@ -83,8 +83,8 @@ func (v *View) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse
 	return resp, nil
 }
 
-// collect reads keys in their order into c, then sorts them and applies the limit. It returns the
-// fields count and more of the response.
+// collect scans the keys in s into c, then applies the requested sort order and limit. It returns the values for the
+// response's Count and More fields.
 func (v *View) collect(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	r := c.req
 	most := fetchLimit(r)
@@ -131,10 +131,10 @@ func (v *View) collect(ctx context.Context, s keyrange.Span, rev int64, c *colle
 	return count, more, err
 }
 
-// fewKeys is the highest limit of a range request for which values are looked up one by one, instead of scanned.
+// fewKeys is a threshold for a range request's limit. Up to it, values are looked up individually rather than scanned.
 const fewKeys = 4
 
-// fetchLimit returns how many keys that pass the filters must be read, or 0 for all.
+// fetchLimit returns the number of matching keys to read for r, or 0 to read all of them.
 func fetchLimit(r *pb.RangeRequest) int64 {
 	limit := r.GetLimit()
 	switch {
@@ -146,8 +146,7 @@ func fetchLimit(r *pb.RangeRequest) int64 {
 	return limit
 }
 
-// sortsAll reports whether r sorts all keys of its range, in another order than they are stored
-// in, before the limit is applied.
+// sortsAll reports whether r requires re-sorting its whole range before the limit can be applied.
 func sortsAll(r *pb.RangeRequest) bool {
 	return !keyrange.InKeyOrder(r) && (r.GetSortOrder() != pb.RangeRequest_NONE || filters(r))
 }
@@ -207,8 +206,8 @@ func (c *collector) add(v *View, found *mvcc.Change) error {
 	return nil
 }
 
-// keep appends a copy of found to kvs. It avoids allocations for a single key, which
-// is the most common case, and for short lists.
+// keep appends a copy of the given key-value pair to c.kvs. It minimizes allocations for a single key, which is the
+// most common case, and for short lists.
 func (c *collector) keep(found *mvcc.Change) {
 	value := found.Value
 	valued := needsValues(c.req)
@@ -244,12 +243,12 @@ func (c *collector) keep(found *mvcc.Change) {
 // soon as its keys and values exceed it, before all of them are in memory.
 const MaxReplyBytes = math.MaxInt32
 
-// replyBudget returns a counter of the bytes that still fit into the reply, or nil for no limit. All ranges of a
+// replyBudget returns a counter of the bytes that still fit in the reply, or nil for no limit. All ranges of a
 // transaction share the counter.
 //
-// There is no limit if the reply omits some of the data read, as with keys_only. Nor is there one while a log entry is
-// applied. Only the member that replies to the client executes the entry's ranges, so the entry would fail there and
-// succeed on the others.
+// There is no limit if the reply omits some of the data read, as with keys_only, or while a log entry is being applied.
+// An entry's range requests run only on the member that replies to the client, so a limit could make the entry fail
+// there but succeed on the others.
 func (v *View) replyBudget(r *pb.RangeRequest) *int64 {
 	if v.uncommitted != nil || r.GetKeysOnly() || r.GetLimit() > 0 && fetchLimit(r) == 0 {
 		return nil

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// sortLikeEtcd sorts list in the direction of r. The sort is unstable, but it has the algorithm
-// of sort.Sort, which etcd uses. So keys that compare equal have the same order as in etcd.
+// sortLikeEtcd sorts list in the order that r requests. It uses the same unstable algorithm as etcd (that of
+// sort.Sort), so ties end up in the same order as in etcd.
 func sortLikeEtcd[T any](list []T, r *pb.RangeRequest, compare func(a, b T) int) {
 	if r.GetSortOrder() == pb.RangeRequest_DESCEND {
 		slices.SortFunc(list, func(a, b T) int { return compare(b, a) })
@@ -25,7 +25,7 @@ func sortLikeEtcd[T any](list []T, r *pb.RangeRequest, compare func(a, b T) int)
 	}
 }
 
-// sortKVs sorts keys, which must be in the order of keys, as r requests.
+// sortKVs sorts kvs in the order that r requests. The input must already be sorted by key.
 func sortKVs(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
 	switch r.GetSortTarget() {
 	case pb.RangeRequest_KEY:
@@ -43,8 +43,8 @@ func sortKVs(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
 	}
 }
 
-// selectsByRank reports whether r must sort its whole range, by something other than the values, and then apply a
-// limit. An example is a request for the oldest key under a lock's prefix.
+// selectsByRank reports whether r is a top-N query: it sorts the whole range by a field other than the value, then
+// applies a limit. An example is a request for the oldest key under a lock's prefix.
 func selectsByRank(r *pb.RangeRequest) bool {
 	return r.GetLimit() > 0 && sortsAll(r) && r.GetSortTarget() != pb.RangeRequest_VALUE
 }
@@ -95,9 +95,9 @@ func (v *View) collectTop(ctx context.Context, s keyrange.Span, rev int64, c *co
 
 var errKeyVanished = errors.New("damaged store: two scans of one revision found different keys")
 
-// rank returns the position and the sort value of each key in s that passes the request's filters, and the number of
-// all keys in s. If that list alone exceeds the request's memory limit, rank adds an upper bound for the response's
-// size to v.Memory.Needed, so that the caller learns how much the whole request needs.
+// rank returns the position and sort value of each key in s that passes the request's filters, and the total number of
+// keys in s. If the list itself exceeds the memory limit, rank also adds the largest possible response size to
+// v.Memory.Needed, which tells the caller how much memory the whole request needs.
 func (v *View) rank(ctx context.Context, s keyrange.Span, rev int64, c *collector) (keys []rankedKey, count int64, err error) {
 	var passed, total, largest int64
 	err = v.Each(ctx, s, rev, mvcc.KeysOnly, func(found *mvcc.Change) (bool, error) {
@@ -127,8 +127,8 @@ func (v *View) rank(ctx context.Context, s keyrange.Span, rev int64, c *collecto
 	return keys, count, err
 }
 
-// collectLast is like collect, for a request without filters for the last keys of s, in
-// descending order.
+// collectLast is a special case of collect: it reads the last keys of s in descending order. The request must have no
+// filters.
 func (v *View) collectLast(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	if count, err = v.count(ctx, s, rev); err != nil {
 		return 0, false, err

@@ -52,10 +52,8 @@ func Stream(ctx context.Context, e *engine.Engine, r *pb.RangeRequest, chunk int
 	return st.run()
 }
 
-// reopenCursor continues with a new iterator, so that a slow receiver does not keep
-// memtables and tables that have been replaced meanwhile. The new cursor is at the same key.
-// reopenCursor returns an error if the revision has been compacted, because the rest of the
-// range may have been purged.
+// reopenCursor switches to a new iterator at the same key, so that a slow receiver doesn't pin obsolete memtables and
+// SSTables. It fails if the revision has been compacted, because the rest of the range may have been purged.
 func (st *stream) reopenCursor() error {
 	v, err := Open(st.engine)
 	if err != nil {

@@ -26,8 +26,8 @@ type View struct {
 	ReplyBytesLeft int64         // bytes of keys and values that still fit into the reply
 	Memory         Allowance
 
-	// Newest returns the fields Revision and Meta of a key's newest version, and whether the key exists. It is faster
-	// than Lookup, but is set only in the view with which commands are applied.
+	// Newest returns the Revision and Meta of a key's newest version, and reports whether the key exists. It is faster
+	// than Lookup, but only the applier's view provides it.
 	Newest func(key []byte) (mvcc.Change, bool, error)
 }
 
@@ -66,8 +66,8 @@ func (v *View) Close() error {
 	return v.Reader.Close()
 }
 
-// Release closes a reader's view, releases its database, and returns the view to the pool.
-// Changes that it returned are invalid from then on.
+// Release closes the view, releases its database, and returns the view to the pool. Any Change obtained from the view
+// becomes invalid.
 func (v *View) Release() error {
 	err := v.Reader.Close()
 	v.Handle.Release()
@@ -95,8 +95,8 @@ func (v *View) Lookup(key []byte, rev int64, d mvcc.Detail) (mvcc.Change, bool, 
 	return v.Find(key, mvcc.Revision{Main: rev, Sub: mvcc.Newest}, d)
 }
 
-// Each visits the existing keys of the span as of revision rev, in order, until visit returns
-// false or an error. The argument of visit is valid during the call.
+// Each calls visit for each key in s as of revision rev, in order, until visit returns false or an error. visit must
+// not retain its argument.
 func (v *View) Each(ctx context.Context, s keyrange.Span, rev int64, d mvcc.Detail, visit func(*mvcc.Change) (bool, error)) error {
 	if s.Single {
 		var exists bool
@@ -220,7 +220,7 @@ func (c *keyCursor) skip(n int64) {
 // but keeps counting, so that it can report how much it would have needed.
 type Allowance struct{ Limit, Needed int64 }
 
-// take counts n bytes, and reports whether the request may allocate them.
+// take charges n bytes to the allowance, and reports whether the request is still within its limit.
 func (a *Allowance) take(n int) bool {
 	a.Needed += int64(n)
 	return !a.Exceeded()

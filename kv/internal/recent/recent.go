@@ -1,19 +1,16 @@
-// Package recent caches the newest metadata of every key that was written since a certain
-// Raft index. Everything up to that index is in tables on disk, so the newest
-// version of a key that is not cached can only be there. The applier then skips the
-// memtables: a search there touches some twenty cache lines, while the bloom
-// filters of the tables exclude most new keys with one cache line each.
+// Package recent caches the latest metadata of every key written since a certain Raft index. All earlier writes have
+// been flushed, so on a cache miss the applier can skip the memtables and search only the SSTables. That is much
+// cheaper: a memtable search touches about twenty cache lines, while an SSTable's bloom filter rules out most new keys
+// with one.
 //
-// The cache consists of two tables. All writes go to the young one. Once the index at
-// which the young table began is durable, and that table has reached [Cache.KeepBytes], the old
-// table is emptied and the two change places. Beyond that size, the memory is bounded by that of
-// the memtables, which contain the same keys.
+// The cache has two tables, young and old, and all writes go to the young one. When the young table has reached
+// [Cache.KeepBytes] and its starting index is durable, the old table is emptied and the two are swapped. Growth beyond
+// KeepBytes is bounded by the size of the memtables, which hold the same keys.
 //
-// Only the applier uses it. It is created anew when the database is replaced.
+// Only the applier uses the cache. It is recreated when the database is replaced.
 //
-// An Apply call that changes a very large number of keys, such as one that deletes
-// all of them, is not cached. The database is flushed instead, and the cache starts
-// empty.
+// An Apply call that changes very many keys, such as a delete of all keys, is not cached. Instead the database is
+// flushed and the cache is emptied.
 package recent
 
 import (
@@ -51,8 +48,8 @@ type Cache struct {
 	Overflowed bool // there were more than Limit: don't use the cache until it is created anew
 }
 
-// New returns an empty cache for a database in which the given index is applied and durable. The cache evicts keys only
-// once more recently written keys occupy keepBytes.
+// New returns an empty cache for a database that is durable up to the given applied index. The cache always retains the
+// most recently written keys, up to keepBytes.
 func New(applied uint64, keepBytes int) Cache {
 	return Cache{
 		young: newTable(applied), old: newTable(applied), seed: maphash.MakeSeed(),
@@ -60,8 +57,7 @@ func New(applied uint64, keepBytes int) Cache {
 	}
 }
 
-// maxChanges is the maximum number of changes per Apply call whose key metadata is
-// cached in memory. That many take about 24 MiB.
+// maxChanges limits the cache of key metadata to this many changes per Apply call, or about 24 MiB.
 const maxChanges = 1 << 18
 
 // Add caches the key metadata of changes that were just written to Pebble. If there are

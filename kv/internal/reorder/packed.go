@@ -49,7 +49,7 @@ func (p *packedKeys) sample(c *mvcc.Change) {
 	}
 }
 
-// divide uses the sampled revisions to split all revisions into ranges that need about the same memory.
+// divide splits the revisions into ranges of roughly equal memory size, estimated from p.samples.
 func (p *packedKeys) divide() {
 	slices.SortFunc(p.samples, compare)
 	p.parts = []part{{}}
@@ -79,8 +79,8 @@ func (p *packedKeys) each(visit func(entry) error) error {
 	return nil
 }
 
-// fill scans the store once, and loads the key versions of the revision range p.parts[from], and of as many following
-// ranges as fit into memory.
+// fill loads the key versions of as many revision ranges as fit in memory, starting with p.parts[from]. It scans the
+// store once.
 func (p *packedKeys) fill(from int) error {
 	for i := range p.parts {
 		p.parts[i].data, p.parts[i].lastKey = nil, nil

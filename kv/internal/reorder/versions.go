@@ -105,7 +105,7 @@ func (v *Versions) sortInFile(detail mvcc.Detail, size int64) error {
 	return nil
 }
 
-// scanEntries scans the store in key order, and passes each key version to visit in the form in which it is sorted.
+// scanEntries scans the store in key order, converts each key version to a sortable entry, and passes it to visit.
 func (v *Versions) scanEntries(visit func(entry) error) error {
 	var record []byte
 	return v.scan(func(c mvcc.Change) (err error) {

@@ -87,8 +87,8 @@ type watcher struct {
 // dueRevision is a revision with undelivered events for one watch.
 type dueRevision struct {
 	main int64
-	// first and last are the positions of the watch's first and last event in commit.events, the changes of one Apply
-	// call. They save each watch from searching all events of the revision.
+	// first and last are the indexes of the watch's first and last event in commit.events, the changes of one Apply
+	// call. With them, a watch doesn't have to scan the whole revision.
 	first, last int32
 	events      int32 // how many events of the revision the watch selects
 }
@@ -177,9 +177,8 @@ func (g *Group) Close() {
 	g.byID, g.ready, g.closed = nil, nil, true
 }
 
-// Ready returns a channel that receives a value when there may be new events after
-// Poll has returned more == false. The first call of Ready starts a goroutine that
-// all groups of the store share. A caller that polls at intervals doesn't need
+// Ready returns a channel that signals when new events may be available. Wait on it after Poll returns more == false.
+// The first call starts a goroutine shared by all of the store's groups. A caller that polls at intervals doesn't need
 // Ready.
 func (g *Group) Ready() <-chan struct{} {
 	g.hub.startDispatcher()

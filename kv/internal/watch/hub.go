@@ -28,9 +28,9 @@ type Hub struct {
 	history chunkCache    // recently read parts of the event log
 	queued  chan struct{} // has a value if queue is not empty and the goroutine must dispatch it
 
-	// previousBytes counts the memory of large PrevKv values that were attached to events already in h.tail, the buffer
-	// of recent changes. That memory must count towards the buffer's size limit. So dispatch adds it to the size of the
-	// next changes that enter the buffer, and resets the counter.
+	// previousBytes is memory that h.tail, the buffer of recent changes, has not accounted for yet: large PrevKv values
+	// that were attached to events after they entered the buffer. dispatch charges it to the next changes that it adds,
+	// and resets the counter.
 	previousBytes atomic.Int64
 
 	deliveredEvents atomic.Uint64
@@ -68,9 +68,9 @@ func (h *Hub) Publish(changes []mvcc.Change, all bool, current int64) {
 	}
 }
 
-// tryDispatch passes the queued changes to the watches on Apply's goroutine, if the lock
-// is free and that is little work, and reports whether it did. This saves waking
-// another goroutine, and gets events under way before the writers have their responses.
+// tryDispatch dispatches the queued changes on Apply's goroutine if the lock is free and few watches are affected, and
+// reports whether it did. This avoids waking another goroutine, and starts delivering events before the writers get
+// their responses.
 func (h *Hub) tryDispatch() bool {
 	if !h.mu.TryLock() {
 		return false
@@ -148,8 +148,8 @@ func (h *Hub) dispatch() {
 	h.tail.last = last
 }
 
-// tailLimit returns how many bytes of recent changes to keep in memory. The limit rises while many watches wait for
-// their readers, because each of them would have to search the disk for a change that was dropped.
+// tailLimit returns how many bytes of recent changes to keep in memory. The limit grows with the number of watches that
+// have undelivered events, because each of those watches would have to read evicted changes from disk.
 func (h *Hub) tailLimit() int {
 	const watchesPerStep, maxSteps = 64, 16
 	return h.Limits.Tail * min(1+h.ready/watchesPerStep, maxSteps)

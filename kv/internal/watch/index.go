@@ -76,7 +76,7 @@ func (x *index) forKey(key []byte, visit func(*watchSet)) {
 	x.ranges.containing(key, visit)
 }
 
-// compareSpans orders spans of more than one key by their start, then by their end.
+// compareSpans orders multi-key spans by start, then by end.
 func compareSpans(a, b keyrange.Span) int {
 	switch order := bytes.Compare(a.From, b.From); {
 	case order != 0:
@@ -144,7 +144,7 @@ func (n *rangeNode) split(s keyrange.Span) (before, after *rangeNode) {
 	}
 }
 
-// delete returns the tree without the node of s.
+// delete removes span s from the tree rooted at n, and returns the new root.
 func (n *rangeNode) delete(s keyrange.Span) *rangeNode {
 	if n == nil {
 		return nil

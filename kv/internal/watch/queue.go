@@ -36,7 +36,7 @@ func (q *commitQueue) put(changes []mvcc.Change, all bool, current int64, limit 
 	return true
 }
 
-// only returns the queued changes if they are from exactly one Apply call and none were dropped, and nil otherwise.
+// only returns the queue's sole element. It returns nil if the length is not 1 or the queue has overflowed.
 func (q *commitQueue) only() *commit {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -28,8 +28,7 @@ type event struct {
 // including the cached messages.
 const EventBytes = 308
 
-// newCommit returns a copy of the changes, whose byte slices are reused after
-// Apply.
+// newCommit makes a deep copy of the changes, because their byte slices are reused after Apply returns.
 func newCommit(changes []mvcc.Change) *commit {
 	p := &commit{events: make([]event, len(changes))}
 	n := commitBytes(changes)
@@ -97,8 +96,8 @@ func (t *tail) reset(last int64) {
 	t.commits, t.bytes, t.dropped, t.last = nil, 0, last, last
 }
 
-// add buffers the changes of one Apply call, then drops those of the oldest calls while
-// the buffer exceeds limit bytes. It never drops c.
+// add buffers c, the changes of one Apply call. It then evicts the oldest changes until the buffer fits in limit bytes,
+// but always keeps c.
 func (t *tail) add(c *commit, limit int) {
 	t.commits, t.bytes, t.last = append(t.commits, c), t.bytes+c.bytes, c.last()
 	for len(t.commits) > 1 && t.bytes > limit {

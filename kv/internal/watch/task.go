@@ -18,10 +18,8 @@ type task struct {
 	through      int64     // last revision covered by events or commits
 }
 
-// take removes the next watch with undelivered events from g.ready, appends it to ws, and
-// returns the task that locates its events. Watches next in line that receive the same
-// events are moved to ws too. If no watch has undelivered events, ws is returned
-// unchanged.
+// take dequeues the next watch with pending events from g.ready, along with any watches right behind it that get the
+// same events. It appends them to ws, and returns a task that locates the events. If there are none, ws is unchanged.
 func (h *Hub) take(g *Group, ws []*watcher) ([]*watcher, task, error) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -58,9 +56,8 @@ func (g *Group) next() *watcher {
 	return w
 }
 
-// takeSharing appends the watches at the front of g.ready that will receive the same
-// events as ws[0]. Watches with PrevKV are served one by one, because previous values can
-// make a revision too large for one batch.
+// takeSharing moves watches from the front of g.ready to ws as long as they can share a batch of events with ws[0].
+// Watches with PrevKV never share, because previous values can make a revision too large for one batch.
 func (h *Hub) takeSharing(g *Group, ws []*watcher) []*watcher {
 	w := ws[0]
 	for len(g.ready) > 0 && len(ws) < h.Limits.Shared {
@@ -94,8 +91,8 @@ func (h *Hub) task(w *watcher) (task, bool) {
 	return t, true
 }
 
-// dueTask collects from memory the events of the revisions that w has yet to receive (w.due), as many as fit into one
-// batch. The buffer of recent changes must still hold all these revisions.
+// dueTask collects up to one batch of w's undelivered events from the in-memory buffer of recent changes. The buffer
+// must still hold every revision in w.due.
 func (h *Hub) dueTask(w *watcher) task {
 	t := task{events: w.group.scratch[:0]}
 	bytes := 0
@@ -117,8 +114,8 @@ func (h *Hub) dueTask(w *watcher) task {
 	return t
 }
 
-// delivered records that the watches in ws have received all revisions <= through, and reports whether g has more
-// events to deliver. Before deciding that, it passes any newly committed changes to the watches.
+// delivered records that the watches in ws have received all revisions <= through. It then dispatches any newly
+// committed changes, and reports whether g has more events to deliver.
 func (h *Hub) delivered(g *Group, ws []*watcher, through int64) (more bool) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -163,9 +160,8 @@ func (h *Hub) setBehind(w *watcher, behind bool) {
 	w.behind = behind
 }
 
-// progress returns the revision up to which all events of all ws are delivered. ok
-// is false if ws is empty, or if a watch has undelivered events or starts at a
-// later revision.
+// progress returns the revision that the given watches have caught up to. It returns false if ws is empty, or if any
+// watch has undelivered events or starts at a future revision.
 func (h *Hub) progress(ws ...*watcher) (revision int64, ok bool) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -189,8 +185,7 @@ type partialWatch struct {
 // task returns the position from which to read the rest of the partly delivered revision.
 func (c partialWatch) task() task { return task{from: c.next.Main, fromSub: c.next.Sub} }
 
-// splitBefore removes the events from the n-th on. The next batch will start with
-// them.
+// splitBefore truncates r to its first n events, and leaves the rest for the next batch.
 func (r *result) splitBefore(n int) {
 	r.splitAt = r.events[n].Revision
 	r.events, r.through, r.refused = r.events[:n], r.splitAt.Main-1, 0
@@ -224,9 +219,9 @@ func (r *result) refuse(n, bytes int) {
 	r.events, r.through, r.splitAt, r.refused = r.events[:n], revision-1, mvcc.Revision{}, bytes
 }
 
-// cutShort records that the watches in ws have received the events in r, a batch that was ended early for lack of
-// memory. These watches will read the remaining events from the history. If they have received nothing, they pause
-// until [Group.Resume]. cutShort reports whether g has more events to deliver.
+// cutShort records the delivery of r, a batch truncated for lack of memory, to the watches ws. They will read the
+// remaining events from the history. If nothing was delivered, they pause until [Group.Resume]. cutShort reports
+// whether g has more events to deliver.
 func (g *Group) cutShort(ws []*watcher, r *result) (more bool) {
 	h := g.hub
 	for _, w := range ws {

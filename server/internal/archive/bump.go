@@ -30,12 +30,12 @@ func (s *Series) Bump(others ...*Series) int64 {
 	return ((max(newest-oldest, 0)+BumpUnit/2)/BumpUnit + 1) * BumpUnit
 }
 
-// Overtakes reports whether restoring the backups source, and adding bump to the revision, could reuse revisions of the
-// cluster that wrote the backups s. This typically happens if that cluster was itself restored from source earlier. A
-// bump below the default of [Series.Bump] is treated as the default.
+// Overtakes reports whether a restore from source, with its revision raised by bump, could reuse revisions of the
+// cluster that wrote s. Typically that cluster was itself restored from source. A bump below the default of
+// [Series.Bump] is treated as the default.
 //
-// Backups don't record where their cluster came from. So an unrelated cluster with high revisions counts too, unless
-// its backups ended before those of source began.
+// Backups don't record a cluster's origin, so an unrelated cluster with high revisions counts too, unless s ends before
+// source begins.
 func (s *Series) Overtakes(source *Series, bump int64) bool {
 	later := func(f File) bool { return len(source.Fulls) > 0 && f.Time.After(source.Fulls[0].Time) }
 	return source.Bump(s) > max(bump, source.Bump()) &&

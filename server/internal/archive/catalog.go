@@ -41,7 +41,7 @@ type State struct {
 	Checked time.Duration `json:"checked_ns,omitempty"` // when the file was last read back
 	Expired time.Duration `json:"expired_ns,omitempty"` // when its grace period began
 	Locked  bool          `json:"locked,omitempty"`     // the target has refused to delete the file
-	// OnlyFull is set for a full backup if the incremental backups around it have expired, or were switched off.
+	// OnlyFull marks a full backup that has no incremental backups around it, because they expired or were disabled.
 	OnlyFull bool `json:"only_full,omitempty"`
 }
 
@@ -53,10 +53,10 @@ type Hold struct {
 	Time     time.Time `json:"time"`
 }
 
-// Moment returns the [Moment] that selects the restore point that h names.
+// Moment returns a [Moment] that selects h's restore point.
 func (h Hold) Moment() Moment { return Moment{Seq: h.Position} }
 
-// Hold returns the named restore point with this name from the catalog of s.
+// Hold looks up a named restore point in the catalog of s.
 func (s *Series) Hold(name string) (Hold, bool) {
 	if i := slices.IndexFunc(s.Catalog.Holds, func(h Hold) bool { return h.Name == name }); i >= 0 {
 		return s.Catalog.Holds[i], true
@@ -70,8 +70,8 @@ func (s *Series) Hold(name string) (Hold, bool) {
 type Catalog struct {
 	Format int       `json:"format"`
 	Time   time.Time `json:"time"` // when the listing began
-	// Uptime is the total running time for which members have written backups to this series. Setting a clock doesn't
-	// change it.
+	// Uptime is how long members have been backing up to this series, excluding downtime. Wall clock changes don't
+	// affect it.
 	Uptime time.Duration `json:"uptime_ns"`
 	Grace  time.Duration `json:"grace_ns"`
 	Holds  []Hold        `json:"holds,omitempty"`
@@ -147,8 +147,7 @@ func (s *Series) SetCatalog(c Catalog) {
 	}
 }
 
-// CatalogID identifies a stored backup catalog. Each has a name of its own, because a bucket may refuse to replace a
-// file.
+// CatalogID identifies a stored backup catalog. Each upload gets a new name, because a bucket may forbid overwrites.
 type CatalogID struct {
 	Generation uint64
 	Writer     string // see NewWriter
@@ -165,7 +164,7 @@ func (id CatalogID) NameIn(series string) string {
 
 var catalogName = regexp.MustCompile(`^([0-9a-f]{16})-([0-9a-f]{16})\.json\.zst$`)
 
-// catalogsIn returns the IDs of the backup catalogs among sorted files, the newest first.
+// catalogsIn returns the IDs of the backup catalogs in files, newest first. The files must be sorted by name.
 func catalogsIn(series string, files []target.File) (ids []CatalogID) {
 	prefix := path.Join(series, catalogFolder) + "/"
 	for _, f := range files {

@@ -29,10 +29,10 @@ type Window struct {
 // Windows returns the periods that the backup files cover, oldest first. No moment between two windows can be restored.
 func (s *Series) Windows() []Window { return newChains(s).windows() }
 
-// Gap is a period between two restore points whose changes should be on the target, but are not.
+// Gap is a period between two restore points for which changes are unexpectedly missing from the backup target.
 type Gap struct{ After, Before Point }
 
-// Gaps returns the periods between the given windows that can't be restored because changes are missing.
+// Gaps returns the periods between the given windows. They can't be restored, because changes are missing.
 func Gaps(windows []Window) (gaps []Gap) {
 	for i := 1; i < len(windows); i++ {
 		if !windows[i-1].OnlyFull {
@@ -42,8 +42,8 @@ func Gaps(windows []Window) (gaps []Gap) {
 	return gaps
 }
 
-// chains finds the chains in a backup series. A chain is a full backup, followed by files of changes that continue each
-// other. Chains are built from the names of the files, and corrected when a file has been read.
+// chains finds the chains in a backup series. A chain is a full backup followed by consecutive incremental backups.
+// Chains are inferred from the file names, and corrected as files are read.
 type chains struct {
 	series  *Series
 	changes []*File // the files that have entries, sorted by To.Seq
@@ -91,8 +91,7 @@ type link struct {
 	full     int   // index of the full backup in the series
 }
 
-// end returns the state that a chain of backup files restores, with the latest time at which the cluster was in that
-// state.
+// end returns the restore point at the end of a backup chain. Its Time is the last time the cluster was in that state.
 func (c *chains) end(l *link) Point {
 	return Point{Position: l.file.To, Revision: l.file.Revision, Time: c.until[l.file.To]}
 }
@@ -104,7 +103,8 @@ type search struct {
 	oldest bool                  // prefer chains from older full backups to those from newer ones
 }
 
-// prefers reports whether the chain of backup files a begins with a better full backup than the chain b, or b is nil.
+// prefers reports whether backup chain a starts from a newer full backup than chain b, or from an older one if s.oldest
+// is set. Any chain is preferred to a nil b.
 func (s search) prefers(a, b *link) bool {
 	return b == nil || a.full != b.full && (a.full < b.full) == s.oldest
 }
@@ -154,9 +154,9 @@ func (c *chains) follow(s search) []*link {
 	return links
 }
 
-// endingInside looks in links for a chain of backup files that overlaps the file f and ends in the middle of it, so
-// that the rest of f can extend the chain. It returns that chain without any trailing files that f makes redundant, or
-// nil. Of several chains, it takes the one that ends first if s.oldest is set, and otherwise the one that ends last.
+// endingInside searches links for a chain of backup files that ends partway through f, so that f can extend it. It
+// returns the chain minus any trailing files that f makes redundant, or nil. If several qualify, it picks the one that
+// ends last, or first if s.oldest is set.
 func (c *chains) endingInside(f *File, links []*link, s search) *link {
 	inside := func(l *link) bool {
 		at := l.file.To

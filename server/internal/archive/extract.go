@@ -36,10 +36,10 @@ type Extracted struct {
 	Full    string   `json:"full"`              // name of the full backup
 	Changes int      `json:"changes"`           // number of files of changes
 	Skipped []string `json:"skipped,omitempty"` // errors of damaged files in whose place other files were read
-	// Incomplete is set if a revision was requested, and the changes that follow it are missing. The keys are
-	// exact. Leases, users and roles change without a new revision, so they may be in an earlier state.
+	// Incomplete is set if the changes after the requested revision are missing. The keys are still correct, but
+	// leases, users and roles may be out of date, because they can change within a revision.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// Missing describes the data that the requested state lacks because files are lost. It is never nil.
+	// Missing describes the data that could not be restored because backup files are lost. It is never nil.
 	Missing   []string `json:"missing"`
 	Encrypted bool     `json:"-"` // at least one of the files was encrypted
 }
@@ -84,7 +84,7 @@ func readError(f *File, err error) error {
 	return err
 }
 
-// openError returns a *fileError for an error of Target.Open.
+// openError wraps an error from Target.Open in a *fileError that names f.
 func openError(f *File, err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return &fileError{f.Name, fmt.Errorf("%s has disappeared: %w", f.Name, err)}
@@ -148,9 +148,9 @@ func (x *extraction) choose(ctx context.Context) error {
 	}
 }
 
-// planBeyondNames is the fallback for a restore time that no backup files cover according to the timestamps in their
-// names. It looks for a full backup taken within the same second, or for a file with entries later than its name says.
-// If it finds either, it sets x.plan, the list of files to restore.
+// planBeyondNames is the fallback if, judging by their names, no backup files cover the restore time. It looks for a
+// full backup taken within the same second, or for a file whose entries extend past the time in its name. If it finds
+// either, it sets x.plan, the list of files to restore.
 func (x *extraction) planBeyondNames(ctx context.Context) error {
 	if x.plan = x.chains.planFullAtSecond(x.at); x.plan != nil {
 		return nil
@@ -159,9 +159,9 @@ func (x *extraction) planBeyondNames(ctx context.Context) error {
 	if f == nil {
 		return nil
 	}
-	// By its name, f ends before the requested time. But it can hold later entries, especially if it is the last file
-	// of a cluster that lost its quorum. If one of them is after the requested time, the backups are complete up to
-	// that time.
+	// The name of f says that it ends before the requested time, but f may hold later entries, especially if the
+	// cluster then lost its quorum. Any entry after the requested time proves that the backups are complete up to that
+	// time.
 	passed, err := x.scan(ctx, f, func(p Point) bool { return p.Time.After(x.at.Time) })
 	switch {
 	case err == nil && passed:
@@ -173,7 +173,8 @@ func (x *extraction) planBeyondNames(ctx context.Context) error {
 	return nil
 }
 
-// skip reports whether err is about a damaged, missing or unreadable backup file. If so, later plans exclude the file.
+// skip excludes a backup file from later restore plans if err says that the file is damaged, missing or unreadable. It
+// reports whether it did so.
 func (x *extraction) skip(ctx context.Context, err error) bool {
 	e, ok := errors.AsType[*fileError](err)
 	if ok = ok && ConcernsOneFile(ctx, x.target, x.chains.series.Name, err); ok {
@@ -254,8 +255,8 @@ func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
 		return Extracted{}, errors.Join(fmt.Errorf("can't restore to %s: it must be an empty directory", dir), err)
 	}
 	for {
-		// Fail early if the disk is too small. The restored store is at least as large as the full backup, which is
-		// compressed better. Incremental backups may only overwrite keys, so they add nothing to this lower bound.
+		// Fail early if the disk is too small. The full backup's size is a lower bound, because backups compress better
+		// than the store. Incremental backups don't raise the bound, since they might just overwrite existing keys.
 		need, load := x.plan.full.Size, kv.Load
 		if x.opt.NoHistory {
 			load = kv.LoadCompacted

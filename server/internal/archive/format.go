@@ -75,7 +75,7 @@ func headerOf(f File) header {
 	return h
 }
 
-// describes reports whether h is the header of a file with f's name.
+// describes reports whether h matches the metadata encoded in f's name.
 func (h header) describes(f File) bool {
 	h.Since, h.Now, h.AgeBytes, h.CRC = 0, 0, 0, 0
 	if h.Version == quotaVersion {
@@ -89,12 +89,12 @@ func (h header) encode() []byte {
 	return b
 }
 
-// checksum returns the value that h.CRC must have.
+// checksum computes the expected h.CRC, which covers the rest of h and the age encryption header.
 func (h header) checksum(ageHeader []byte) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE(h.encode()[:headerLen-4]), crc32.IEEETable, ageHeader)
 }
 
-// entryTime returns the time that a restore assumes for a journal entry with the given timestamp, in Unix nanoseconds.
+// entryTime clamps a journal entry's timestamp, in Unix nanoseconds, to the time range of the backup file.
 func (h header) entryTime(stamp int64) int64 { return min(max(stamp, h.start()), h.Now) }
 
 // start returns the earliest time that an entry in the backup file can have, in Unix nanoseconds. That is just after
@@ -129,7 +129,7 @@ type Summary struct {
 	Encrypted  bool   `json:"encrypted"`
 }
 
-// encode returns the start of a full backup's trailer, which has the fields of s that the header lacks.
+// encode encodes the fields of s that are not in a full backup's header. They form the start of the trailer.
 func (s Summary) encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(s.Compacted))
 	b = binary.BigEndian.AppendUint64(b, uint64(s.PlainBytes))
@@ -154,18 +154,18 @@ func decodeSummary(h header, trailer []byte) Summary {
 type Clocks struct {
 	Compared  bool // the writer has asked the other members, if there are any, for their clocks
 	Confirmed bool // at least two clocks, and most of those that were read, agree with the times of the file
-	// Other is how far a disagreeing clock is ahead of the clock of the member that wrote the file, or 0. That clock
-	// may be the correct one. It is another member's, or the writer's own before it jumped.
+	// Other is the offset of a conflicting clock from the file writer's clock: positive if it is ahead, 0 if there is
+	// none. The conflicting clock is another member's, or the writer's own before a jump, and may be the correct one.
 	Other time.Duration
 }
 
-// These are the flags in the trailer of a file of changes.
+// Flags in the trailer of an incremental backup file.
 const (
 	flagCompared = 1 << iota
 	flagConfirmed
 )
 
-// encode returns the start of the trailer of a file of changes.
+// encode returns the encoding of c, which begins the trailer of an incremental backup file.
 func (c Clocks) encode() []byte {
 	b := make([]byte, summaryLen)
 	binary.BigEndian.PutUint64(b, uint64(c.Other))

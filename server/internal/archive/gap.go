@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/units"
 )
 
-// ErrNoRestorePoint is wrapped by the error for a time or revision that the backups can't restore.
+// ErrNoRestorePoint means that the backups can't restore the requested time or revision. It is returned wrapped.
 var ErrNoRestorePoint = errors.New("no such restore point")
 
 // explain returns the error for a time or revision that the backups can't restore. It names the nearest restore points.
@@ -70,13 +70,14 @@ func (c *chains) explain(at Moment) error {
 	return fail("%s is after the last restore point, which is %s", moment, show(before))
 }
 
-// DescribeLostEnd describes the loss of the newest backups, which once reached known and now reach only last.
+// DescribeLostEnd returns a message saying that the newest backup files are gone. The arguments are the last point that
+// remains, and the newest point known to have existed.
 func DescribeLostEnd(last, known Point) string {
 	return fmt.Sprintf("the changes up to %s (%s): the backups had a newer state, but its files are gone",
 		units.FormatTime(known.Time.Local()), revisionsBetween(last, known))
 }
 
-// revisionsBetween describes the revisions after a, up to b.
+// revisionsBetween describes the revisions in the range (a, b].
 func revisionsBetween(a, b Point) string {
 	switch {
 	case b.Revision <= a.Revision:

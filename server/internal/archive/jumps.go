@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// Jumps lists the jumps of the wall clock from which backups get their timestamps, oldest first.
+// Jumps lists the jumps in the wall clock used for backup timestamps, oldest first.
 type Jumps struct {
 	All       []Jump `json:"all,omitempty"`       // every jump; these apply to times that no majority has confirmed
 	Confirmed []Jump `json:"confirmed,omitempty"` // jumps of most members' clocks; these apply to confirmed times
 }
 
-// Equal reports whether both lists of a and b are the same.
+// Equal reports whether a and b hold the same jumps.
 func (a Jumps) Equal(b Jumps) bool {
 	return slices.Equal(a.All, b.All) && slices.Equal(a.Confirmed, b.Confirmed)
 }
@@ -32,7 +32,7 @@ type Jump struct {
 // Back returns how far the time went back. It is negative for a jump forward.
 func (j Jump) Back() time.Duration { return j.From.Sub(j.To) }
 
-// addTo returns d plus the size of the jump. The result is limited, so that it can't overflow.
+// addTo returns d plus the absolute size of the jump, capped to prevent overflow.
 func (j Jump) addTo(d time.Duration) time.Duration { return d + min(j.Back().Abs(), math.MaxInt64/2-d) }
 
 // AppendJump returns a copy of jumps with j appended. It drops the oldest jump if there are more than eight.
@@ -44,7 +44,7 @@ func AppendJump(jumps []Jump, j Jump) []Jump {
 	return jumps[1:]
 }
 
-// jumpError returns the possible error, due to clock jumps, in the timestamps just before and after the restore time.
+// jumpError estimates how far clock jumps may have skewed the timestamps around the restore time.
 func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 	jumps := l.chains.series.Catalog.Jumps.All
 	if l.confirmed() {

@@ -68,8 +68,8 @@ func ParseKeep(text string) (Keep, error) {
 	return k, nil
 }
 
-// Covers reports whether the retention policy k keeps the backups of each period of other for at least as long, and at
-// least as densely.
+// Covers reports whether retention policy k keeps backups at least as long as the other policy does, and at the same or
+// shorter intervals.
 func (k Keep) Covers(other Keep) bool {
 	for _, o := range other.periods {
 		covers := func(p period) bool { return p.length() >= o.length() && p.unit.Length <= o.unit.Length }
@@ -93,12 +93,12 @@ func (k Keep) String() string {
 	return text
 }
 
-// Expired returns the backup files that no kept restore point needs, in an order in which they can be deleted. Periods
-// are counted back from verified, the name of the newest full backup that was verified. Damaged and missing files
-// can't restore anything, and expire with their period.
+// Expired returns the backup files that no retained restore point needs, in a safe order for deletion. The last
+// argument names the newest verified full backup, and retention periods are counted back from its time. Damaged and
+// missing files provide no restore point, and expire at the end of their period.
 //
-// Nothing expires unless verified names an undamaged full backup of s. That backup, the undamaged backup before it, and
-// all changes since the older of the two are kept whatever their times are, because a clock can be wrong.
+// Nothing expires unless the named backup is in s and undamaged. Because clocks can be wrong, some files are kept
+// regardless of age: that backup, the previous undamaged full backup, and all changes since the older of the two.
 func (s *Series) Expired(k Keep, verified string) []File {
 	newest := slices.IndexFunc(s.Fulls, func(f File) bool { return f.Name == verified && !f.Health.Bad() })
 	if newest < 0 {
@@ -124,8 +124,8 @@ func (s *Series) Expired(k Keep, verified string) []File {
 	return expired
 }
 
-// Redundant returns the names of the backup files that add nothing to the others: superseded empty files, and the files
-// that an intact merged file contains.
+// Redundant returns the names of the backup files that are no longer needed: superseded empty files, and files that
+// were merged into an intact larger file.
 func (s *Series) Redundant() map[string]bool {
 	names := map[string]bool{}
 	for name := range s.Copies(func(f File) bool { return f.Health == Intact || f.Health == Archived && f.Added > 0 }) {
@@ -152,7 +152,8 @@ func (s *Series) Redundant() map[string]bool {
 func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 	redundant, held := s.Redundant(), map[string]bool{}
 	s = s.withMissing().Without(func(name string) bool { return redundant[name] })
-	// For each named restore point, keep the files that it needs now, and those it needs if damaged files are repaired.
+	// Keep the files that each named restore point needs. Plan both with and without the damaged files, since they may
+	// be repaired.
 	for _, c := range []*chains{newChains(s.Usable()), newChains(s)} {
 		for _, h := range holds {
 			p := c.plan(h.Moment())

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// ErrNoKey is wrapped by the error for an encrypted backup file that none of the keys opens.
+// ErrNoKey means that none of the given keys can decrypt a backup file. It is returned wrapped.
 var ErrNoKey = errors.New("the backup is encrypted")
 
 const (
@@ -41,7 +41,7 @@ func parseRecipients(keys []string) ([]age.Recipient, error) {
 		if len(keys) > 1 {
 			which = fmt.Sprintf("key %d for encryption", i+1)
 		}
-		// The errors of age are not passed on, because they can quote the key.
+		// Don't return package age's errors, because they may quote the key.
 		key = strings.TrimSpace(key)
 		if r, err := age.ParseX25519Recipient(key); err == nil {
 			recipients = append(recipients, r)

@@ -21,14 +21,14 @@ const pageFiles = 1000
 // files finds the merged one.
 var folders = []string{"full", "changes", "merged"}
 
-// ReadSeries returns the files of a backup series, and ignores those that muster has not named. It needs only a few
-// requests however many files there are: for a large folder it trusts the catalog, and lists only the newer files. See
+// ReadSeries lists a backup series, ignoring files whose names are not in muster's format. To keep the number of
+// requests small, it reads a large folder's contents from the catalog and lists only newer files. See
 // [Series.Complete].
 func ReadSeries(ctx context.Context, t target.Target, name string) (*Series, error) {
 	return ReadSeriesWith(ctx, t, name, Catalog{})
 }
 
-// ReadSeriesWith is like [ReadSeries], but uses c instead of the stored catalog, if c exists.
+// ReadSeriesWith is like [ReadSeries], but if c.Exists reports true, it uses c instead of reading the stored catalog.
 func ReadSeriesWith(ctx context.Context, t target.Target, name string, c Catalog) (*Series, error) {
 	// Read the marker file only to check the format version. A restore doesn't need it, so ignore other errors.
 	if _, err := readMarker(ctx, t, name); errors.Is(err, errNewerFormat) {
@@ -72,10 +72,9 @@ func (s *Series) readFolders(ctx context.Context, t target.Target, trusted Catal
 	return listed, nil
 }
 
-// olderFiles saves listing a whole folder of backups. It returns the older files as the catalog c records them, and the
-// file name after which the caller must list the folder to find the rest. This works because names begin with a
-// timestamp, so new files sort last. Files dated later than c itself come from a wrong clock, and are ignored when that
-// name is chosen.
+// olderFiles returns a folder's older backup files from the catalog, so that the caller needs to list only the files
+// after the returned name. Names begin with a timestamp, so new files sort last. Timestamps later than the catalog's
+// own come from a wrong clock, and are never used as the cutoff.
 func (c Catalog) olderFiles(series, folder string) (older []target.File, after string) {
 	var last time.Time
 	files := c.files(series)
@@ -104,7 +103,8 @@ func (s *Series) Complete(ctx context.Context, t target.Target) (*Series, error)
 	return s.readFolders(ctx, t, Catalog{})
 }
 
-// ListSeries lists every file of a backup series, and takes their states from c. A small series needs one request.
+// ListSeries lists every file in a backup series, and fills in each file's status from catalog c. Listing a small
+// series takes a single request.
 func ListSeries(ctx context.Context, t target.Target, name string, c Catalog) (*Series, error) {
 	files, err := t.List(ctx, name)
 	if err != nil {
@@ -152,7 +152,8 @@ func FindSeries(ctx context.Context, t target.Target) ([]*Series, error) {
 	return slices.DeleteFunc(found, func(s *Series) bool { return s == nil }), errors.Join(errs...)
 }
 
-// readIfSeries returns the backup series in a folder with the given content, or nil if the folder has none.
+// readIfSeries reads the backup series in the named folder, given the folder's listing. It returns nil if there is
+// none.
 func readIfSeries(ctx context.Context, t target.Target, name string, content target.Page) (*Series, error) {
 	marked := slices.ContainsFunc(content.Files, func(f target.File) bool { return path.Base(f.Name) == markerName })
 	if !marked && !slices.ContainsFunc(content.Folders, func(f string) bool { return slices.Contains(folders, path.Base(f)) }) {

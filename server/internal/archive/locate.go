@@ -25,7 +25,7 @@ const (
 	// clock is set back by 60 s during a restart that takes 5 s, the backups show a jump of only 55 s.
 	restartMargin = 10 * time.Second
 
-	// These limit how many files of changes are read before and after the requested time.
+	// These limit how many change files, and how many bytes, are read on each side of the requested time.
 	nearbyFiles = 8
 	nearbyBytes = 1 << 20
 )
@@ -37,7 +37,7 @@ type fileTimes struct {
 	early, late time.Duration // how far the stamps of entries lie before Since, and after Now
 }
 
-// possibleError returns how wrong the times of the file's entries may be.
+// possibleError returns the margin of error for the timestamps of the file's entries.
 func (f *fileTimes) possibleError() time.Duration {
 	period, outside := time.Duration(f.Now-f.start()), f.late
 	if f.early > maxCommitDelay {
@@ -119,9 +119,9 @@ func (x *extraction) readTimes(ctx context.Context, first int) (*locator, error)
 	return l, nil
 }
 
-// around returns the incremental backups p.changes[first:], with a few of the files before and after them. If no later
-// file has changes, it appends the empty file, if any, which records that the store stayed unchanged until the restore
-// time. In the result, the field at is set only for files that belong to p.
+// around returns the incremental backups p.changes[first:], plus a few neighboring files on each side. If no later file
+// has changes, the result ends with any empty file that shows the store was idle until the restore time. junction.at is
+// set only for the files in p.
 func (c *chains) around(p *plan, first int) []junction {
 	var before, after []junction
 	for _, f := range c.changes {
@@ -193,8 +193,7 @@ func (l *locator) confirmed() bool {
 	return len(l.files) > 0 && l.files[l.lastIn].Confirmed && l.files[l.nextIn].Confirmed
 }
 
-// recordedError returns the possible error in the timestamps just before and after the restore time, according to the
-// clock readings in the nearby backup files.
+// recordedError estimates the clock error around the restore time from the clock readings in nearby backup files.
 func (l *locator) recordedError() (d time.Duration) {
 	if l.last.Time.Sub(l.at.Time) > ClockTolerance { // the full backup is dated before its last entry
 		d = l.last.Time.Sub(l.plan.full.Time)
@@ -226,7 +225,8 @@ func (l *locator) recordedError() (d time.Duration) {
 	return d
 }
 
-// isFuture reports whether, by this machine's clock, t is in the future while the requested restore time is not.
+// isFuture reports whether t is in the future by the local clock. It is always false if the requested restore time is
+// in the future too.
 func (l *locator) isFuture(t time.Time) bool {
 	return time.Until(t) > time.Minute && time.Until(l.at.Time) <= ClockTolerance
 }
@@ -234,7 +234,7 @@ func (l *locator) isFuture(t time.Time) bool {
 // isCertainlyWrong reports whether t is so far in the future that an error of this machine's clock can't explain it.
 func (l *locator) isCertainlyWrong(t time.Time) bool { return l.isFuture(t.Add(-24 * time.Hour)) }
 
-// revisionsAround returns the lowest and the highest revision that the cluster can have had within d of a time.
+// revisionsAround returns lower and upper bounds on the cluster's revision between the times at-d and at+d.
 func (s *Series) revisionsAround(at time.Time, d time.Duration) (low, high int64) {
 	files := slices.SortedFunc(s.All, func(a, b *File) int {
 		return cmp.Or(cmp.Compare(a.To.Seq, b.To.Seq), a.Time.Compare(b.Time))

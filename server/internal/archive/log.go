@@ -23,12 +23,12 @@ type LogOptions struct {
 	// Since and Until are the inclusive bounds of the period to list. The zero Moment means no bound.
 	Since, Until Moment
 	Values       bool // set Event.Value
-	// MaxDeletes is the number of deletes in one revision above which they become one event. 0: no limit.
+	// MaxDeletes limits the deletes listed per revision. Above it, they are merged into one event. 0 means no limit.
 	MaxDeletes int
 	// Current is the revision and the time of the running cluster, if they are known.
 	Current Point
 
-	// Event and Unlisted are called in the order of the revisions. Their errors end Log.
+	// Event and Unlisted are called in revision order. If either returns an error, Log stops.
 	Event    func(Event) error
 	Unlisted func(Unlisted) error
 }
@@ -77,8 +77,8 @@ func Log(ctx context.Context, t target.Target, s *Series, opt LogOptions) error 
 // between them is listed even if its timestamp is wrong. Times outside the backups are left unchanged. Any error wraps
 // [ErrClocks].
 func (opt *LogOptions) locateLimits(ctx context.Context, t target.Target, s *Series) error {
-	// Convert each time limit to the position of the last entry at or before it. opt.Since must instead become the
-	// first entry at or after its time, so for it (step 1), subtract 1 ns from the time and add 1 to the position.
+	// Convert the time limits to journal positions. A lookup finds the last entry at or before a time, which is right
+	// for Until. Since needs the first entry at or after its time, so it looks 1 ns earlier and takes the next entry.
 	for step, limit := range []*Moment{0: &opt.Until, 1: &opt.Since} {
 		if limit.Time.IsZero() {
 			continue
@@ -153,9 +153,8 @@ func (l *logReader) dropFinished() {
 	}
 }
 
-// next returns the backup file that [Log] should read to get the earliest entries after the journal position at, or
-// nil. If several files qualify, it prefers the one from which consecutive files lead furthest, as a restore does, and
-// then the one that ends last.
+// next returns the backup file that [Log] should read after the given journal position, or nil. Like a restore, it
+// prefers the file whose chain of successors reaches furthest. Ties go to the file that ends last.
 func (l *logReader) next(at journal.Position) (best *File) {
 	reach := func(f *File) uint64 { return l.horizon(&link{file: f}) }
 	for i := range l.files {
@@ -170,7 +169,7 @@ func (l *logReader) next(at journal.Position) (best *File) {
 	return best
 }
 
-// route returns the next backup files to read, provided that all are readable.
+// route returns the backup files to read next, assuming that none turns out to be unreadable.
 func (l *logReader) route() (route []junction) {
 	const maxFiles = 16 * aheadFiles
 	l.dropFinished()
@@ -180,7 +179,7 @@ func (l *logReader) route() (route []junction) {
 	return route
 }
 
-// follow reads the given backup files in order, and stops early if another file continues the history better.
+// follow reads the backup files in route, in order. It stops early if l.next chooses a file that is off the route.
 func (l *logReader) follow(ctx context.Context, route []junction) error {
 	ahead := startReadAhead(ctx, l.target, route)
 	defer ahead.stop()
@@ -236,8 +235,8 @@ func (l *logReader) read(ctx context.Context, from opener, f *File) error {
 // has verified the checksum, which is at the end of the file.
 const maxHeldBytes = 8 << 20
 
-// readPart reports the key changes in an ordinary backup file, or in one part of a merged file. If there are too many
-// to buffer until the checksum is reached, it calls verify, which checks the file in a separate read.
+// readPart reports the key changes in an ordinary backup file, or in one part of a merged file. It buffers them until
+// the checksum is verified. If there are too many, it calls verify to check the file in a separate pass.
 func (l *logReader) readPart(part *reader, verify func() error) error {
 	var (
 		held   = eventList{values: l.opt.Values, maxDeletes: l.opt.MaxDeletes}
@@ -311,12 +310,13 @@ func (l *logReader) skipTo(to Point) error {
 	return l.opt.Unlisted(Unlisted{From: from, To: to, OnlyFull: onlyFull, Err: l.cause})
 }
 
-// wants reports whether changes of keys between two restore points may be within opt.Since and opt.Until.
+// wants reports whether any key change between the two restore points may fall in the period opt.Since to opt.Until.
 func (l *logReader) wants(from, to Point) bool {
 	return from.Revision < to.Revision && !l.early(to) && l.opt.Until.compare(from) > 0
 }
 
-// hasOnlyFull reports whether the changes between two journal positions have expired or were never uploaded.
+// hasOnlyFull reports whether only full backups exist between two journal positions, because the change files have
+// expired or were never uploaded.
 func (s *Series) hasOnlyFull(windows []Window, from, to uint64) (only bool) {
 	later := func(f File) bool { return !f.Full && f.To.Seq > from }
 	if !slices.ContainsFunc(s.Changes, later) && !slices.ContainsFunc(s.Missing, later) {

@@ -16,16 +16,16 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// A merged file contains consecutive files of changes, its parts. They are copied byte for byte, because the members
-// can't decrypt them.
+// A merged file contains consecutive incremental backups, called its parts. They are copied byte for byte, because the
+// members can't decrypt them.
 
 // These limits decide which backup files are merged.
 const (
 	maxMergedBytes = 32 << 20
 	maxMergedFiles = 1000
-	// minRecentFiles is how many incremental backups must accumulate after the newest full backup to be merged.
+	// minRecentFiles is how many incremental backups must follow the newest full backup before they are merged.
 	minRecentFiles = 100
-	// minOlderFiles is the fewest incremental backups between two full backups that are worth merging.
+	// minOlderFiles is how many incremental backups must lie between two full backups before they are worth merging.
 	minOlderFiles = 16
 )
 
@@ -56,7 +56,8 @@ func (s *Series) Mergeable(usable func(File) bool) (groups [][]File) {
 		if f.Empty() {
 			continue
 		}
-		// Don't merge across a backward clock jump: the merged file's name has only the last time, and would hide it.
+		// Don't merge across a backward clock jump. A merged file's name has only the last timestamp, which would hide
+		// the jump.
 		wentBack := f.To.Seq > previous.To.Seq && f.Time.Before(previous.Time)
 		previous = f
 		small := f.Size <= aheadBytes
@@ -90,8 +91,8 @@ func (s *Series) Mergeable(usable func(File) bool) (groups [][]File) {
 	return groups
 }
 
-// Copies maps the name of each backup file whose changes are all in a larger merged file to that merged file. Only
-// merged files for which intact returns true count.
+// Copies finds the backup files that are fully contained in a larger merged file, and maps each file's name to that
+// merged file. It considers only the merged files that satisfy the predicate.
 func (s *Series) Copies(intact func(File) bool) map[string]File {
 	merged := slices.DeleteFunc(slices.Clone(s.Changes), func(f File) bool { return !f.Merged || !intact(f) })
 	copies := map[string]File{}
@@ -166,8 +167,8 @@ func (r *reader) copyAsPart(out *bytes.Buffer) error {
 // errStop is returned by the callback of [readFile] if it needs no further parts.
 var errStop = errors.New("no further parts are needed")
 
-// eachPart calls read with a reader of each part of a merged file, or with r itself for any other file.
-// A part has the name of the merged file. Each part has its own checksum, so damage affects no earlier part.
+// eachPart calls the callback once for each part of a merged file, or once with r if the file is not merged. The parts
+// share the file's name, but have their own checksums, so the parts before any damage stay readable.
 func (r *reader) eachPart(read func(*reader) error) error {
 	if !r.file.Merged {
 		return read(r)

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// File is a backup file. All fields but those of target.File and State come from its name.
+// File describes a backup file. Except for the embedded structs, its fields are parsed from the file name.
 type File struct {
 	target.File
 	State

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 )
 
-// Moment selects a restore point by one of its fields, and the others must be zero. The zero value selects the newest.
+// Moment selects a restore point. At most one field may be set. The zero value selects the newest restore point.
 type Moment struct {
 	Time     time.Time // the state that has all changes up to this time
 	Revision int64     // the last state with this revision
@@ -59,9 +59,9 @@ func (c *chains) plan(at Moment) *plan {
 	horizon := c.horizons()
 	var best *link
 	for _, l := range c.follow(s) {
-		// Several chains of incremental backups may lead from the same full backup to the restore point. Take the one
-		// that later files continue furthest. The others are dead ends: they end with the last upload of a killed
-		// member, or were written by a clone of the cluster.
+		// Several chains of incremental backups may lead from one full backup to the restore point. Prefer the chain
+		// that extends furthest past that point. The others are dead ends, left by a killed member or by a clone of the
+		// cluster.
 		if reached(c.end(l)) && (s.prefers(l, best) || l.full == best.full && horizon(l) >= horizon(best)) {
 			best = l
 		}
@@ -77,8 +77,8 @@ func (c *chains) plan(at Moment) *plan {
 	return p
 }
 
-// planFullAtSecond returns a plan to restore a full backup that was taken in the second that begins at at.Time, or nil.
-// Listings show times in whole seconds, and a user must be able to restore a listed backup.
+// planFullAtSecond returns a plan to restore a full backup whose time, truncated to seconds, is at.Time, or nil.
+// Listings show whole seconds, and a user must be able to restore a backup by its listed time.
 func (c *chains) planFullAtSecond(at Moment) *plan {
 	for i := range c.series.Fulls {
 		f := &c.series.Fulls[i]
@@ -99,9 +99,8 @@ func (c *chains) lastFileBefore(at Moment) *File {
 	return nil
 }
 
-// searchFor returns the criteria with which [chains.follow] looks for backup files that restore the requested time or
-// revision. It also returns a function that reports whether a sequence of files with a given end goes far enough for
-// that restore.
+// searchFor returns the criteria that [chains.follow] uses to find the backup files for a given time or revision. It
+// also returns a function that reports whether a chain's end point is late enough.
 func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
 	s.begins = func(full *File) bool { return at.compare(full.Point()) >= 0 }
 	reached = func(p Point) bool { return at.compare(p) <= 0 }
@@ -126,7 +125,7 @@ func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
 	return s, reached
 }
 
-// lastSeqBefore returns the last journal sequence number of the newest backup file whose time is not after t, or 0.
+// lastSeqBefore returns the final journal sequence number in the newest backup file dated t or earlier, or 0.
 func lastSeqBefore(files []File, t time.Time) (seq uint64) {
 	var latest time.Time
 	for i := range files {

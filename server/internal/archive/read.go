@@ -30,8 +30,8 @@ func Check(ctx context.Context, t target.Target, f File) (summary Summary, err e
 	return summary, err
 }
 
-// EndsEncrypted reports whether the newest backups of s are encrypted, according to the catalog or the newest file. If
-// that file is damaged or missing, it returns true if strict is set, and otherwise checks the previous file.
+// EndsEncrypted reports whether the newest backups of s are encrypted, judging by the catalog or the newest file. A
+// damaged or missing file counts as encrypted if strict is set, and is skipped otherwise.
 func (s *Series) EndsEncrypted(ctx context.Context, t target.Target, strict bool) (encrypted bool, err error) {
 	if s.Catalog.Encrypted {
 		return true, nil
@@ -59,7 +59,8 @@ func (s *Series) EndsEncrypted(ctx context.Context, t target.Target, strict bool
 	return encrypted, err
 }
 
-// CheckHealth is like [Check], but classifies the error. The result is Unchecked if the whole target fails.
+// CheckHealth is like [Check], but also returns the file's health. That is Unchecked if the error affects the whole
+// backup target rather than just f.
 func CheckHealth(ctx context.Context, t target.Target, series string, f File) (_ Health, err error) {
 	for range 2 { // the first error may be from an outage that has just ended
 		switch _, err = Check(ctx, t, f); {
@@ -84,8 +85,8 @@ type reader struct {
 	file File
 	src  *bufio.Reader
 	hash hash.Hash
-	// failed is the error of the backup storage or of ctx. It is saved here because it looks like file damage once it
-	// has passed through decryption and decompression.
+	// failed holds any storage or context error. It is saved because decryption and decompression would make it look
+	// like file damage.
 	failed error
 	ended  bool // src has reached the end of the file
 
@@ -168,8 +169,8 @@ func (r *reader) payload(keys *Keys) (io.Reader, error) {
 	return plain, cmp.Or(r.failed, err)
 }
 
-// decode calls read with a decoder of the backup file's records, and verifies the file. read sees data before it is
-// verified, so the caller must discard the effects of read if decode fails.
+// decode passes a decoder for the backup file's records to the callback, and then verifies the file. The callback sees
+// unverified data, so the caller must discard its results if decode fails.
 func (r *reader) decode(keys *Keys, z *decompressor, read func(*decoder) error) (Summary, error) {
 	payload, err := r.payload(keys)
 	if err != nil {

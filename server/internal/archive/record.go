@@ -207,7 +207,7 @@ func (d *decoder) auth() etcdsnap.Auth {
 	}
 }
 
-// tagAndQuotas reads the tag of the next record. If a record of quotas comes first, it also returns those.
+// tagAndQuotas reads an optional quota record, followed by the tag of the next record.
 func (d *decoder) tagAndQuotas() (tag int64, quotas []etcdsnap.Quota) {
 	if tag = d.int(); tag != tagQuotas {
 		return tag, nil
@@ -235,7 +235,7 @@ func (d *decoder) change() etcdsnap.Change {
 	return c
 }
 
-// entry decodes the journal entry that follows the position previous.
+// entry decodes the next journal entry, given the position of the previous one.
 func (d *decoder) entry(previous journal.Position) *journal.Entry {
 	en := &journal.Entry{Stamp: d.int(), Revision: d.int(), Compacted: d.int()}
 	en.Position = previous.Next(en.Stamp, en.Revision)
@@ -285,8 +285,8 @@ func (d *decoder) full(f File, state func(etcdsnap.State) error, version func(et
 	return err
 }
 
-// changes passes the records of the file of changes f to the callbacks. It checks that the entries lead from f.From to
-// f.To.
+// changes decodes the incremental backup f, and passes its records to the callbacks. It checks that the entries run
+// from f.From to f.To.
 func (d *decoder) changes(f File, entry func(*journal.Entry) error, change func(etcdsnap.Change) error) (err error) {
 	at, revision := f.From, f.Revision
 	for err == nil && d.err == nil {

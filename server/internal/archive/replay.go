@@ -99,8 +99,8 @@ func (r *replay) applyChanges(src *reader) error {
 	return err
 }
 
-// load passes c to add if its key has the prefix that is being restored. From time to time load checks the free space,
-// because the store can be much larger than the files.
+// load calls add(c) if c's key is under the prefix being restored. It also checks the free disk space periodically,
+// because the restored store can be much larger than the backup files.
 func (r *replay) load(c etcdsnap.Change, add func(etcdsnap.Change) error) error {
 	const checkBytes = 16 << 20
 	if !bytes.HasPrefix(c.Key, r.opt.Prefix) {

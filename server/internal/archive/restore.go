@@ -38,11 +38,11 @@ type Verified struct {
 	Keys int64       `json:"keys"` // number of keys at the revision
 }
 
-// Verify restores the backups as of a moment in the empty directory dir, which the caller removes, and reads the restored
-// store. If the moment is that of a full backup, the hash must be the one in its summary. Verify leaves a tenth of the
-// disk free, or 1 GiB if that is less. If the disk has too little free space, the error wraps ENOSPC.
+// Verify tests the backups by restoring the given moment into dir and reading the result. When it restores exactly a
+// full backup, it also checks the hash in that backup's summary. The directory must be empty, and the caller must
+// remove it. Verify leaves 10% of the disk or 1 GiB free, whichever is less; if it can't, the error wraps ENOSPC.
 //
-// As with [Extract], a damaged file is not an error if other files lead to the moment; see Extracted.Skipped.
+// Like [Extract], it skips a damaged file if the restore can do without it; see Extracted.Skipped.
 func Verify(
 	ctx context.Context, t target.Target, s *Series, at Moment, dir string, opt ReadOptions,
 ) (out Verified, err error) {

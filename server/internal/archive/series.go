@@ -70,7 +70,7 @@ func compareFiles(a, b File) int {
 	return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Name, b.Name))
 }
 
-// Without returns a copy of s that lacks the backup files for whose names skip returns true.
+// Without returns a copy of s, omitting each backup file for which skip(name) is true.
 func (s *Series) Without(skip func(name string) bool) *Series {
 	out := new(*s)
 	out.Fulls, out.Changes, out.omitted = nil, nil, slices.Clone(s.omitted)

@@ -74,20 +74,19 @@ type ChangesOptions struct {
 	// begins with the oldest change that awaits backup.
 	From         journal.Position
 	FromRevision int64
-	// Since is the Time of the previous backup file, or zero. The view of the store that is backed up must have all
-	// changes that were acknowledged before Until. Now is a time after that view was opened. To limit the effect of a
-	// wrong clock, each entry's timestamp is raised to just after Since if it is earlier, and then lowered to Now if it
-	// is later.
+	// Since is the previous backup file's Time, or zero. The store view being backed up must include all changes
+	// acknowledged before Until, and must have been opened before Now. To limit the effect of a wrong clock, entry
+	// timestamps are clamped to (Since, Now]. If the two bounds conflict, Now wins.
 	Since, Until, Now time.Time
 	Clocks            Clocks
-	// MaxBytes limits the size of the file, which ends with the entry that reaches the limit. The file's Time is then
-	// just before that of the next entry, but no later than Until. 0 means no limit.
+	// MaxBytes is a soft limit on the file size: the entry that reaches it is the last one written. The file's Time is
+	// then set to just before the next entry's time, capped at Until. 0 means no limit.
 	MaxBytes int64
 }
 
-// WriteChanges uploads an incremental backup to t, with the entries of v's journal (the store's list of changes that
-// await backup), oldest first. If there are none, the file has From equal to To, and records that nothing has changed
-// until its Time. The field Tag of the result is not set.
+// WriteChanges uploads the entries of v's journal (the changes that await backup) to t as an incremental backup, oldest
+// first. If the journal is empty, the file has From == To, and records that nothing changed up to its Time. The
+// result's Tag is not set.
 func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt ChangesOptions) (File, error) {
 	times := header{Since: unixNano(opt.Since), Now: opt.Now.UnixNano()}
 	f, size, hasQuotas, err := nextChanges(ctx, v, times, opt)
@@ -146,7 +145,7 @@ func nextChanges(
 	return f, size, hasQuotas, err
 }
 
-// trailer is the fields before the checksum of a backup file: a [Summary], or [Clocks].
+// trailer is the data just before a backup file's checksum: either a [Summary] or [Clocks].
 type trailer interface{ encode() []byte }
 
 // upload writes the backup file f to the target, and returns f with its name and size. The function body writes the
@@ -203,13 +202,13 @@ type compressor struct {
 	full          bool
 }
 
-// compressors holds an idle compressor for full backups (true), and one for files of changes. A sync.Pool would lose
-// them, because a busy member runs several garbage collections between two files.
+// compressors caches one idle compressor each for full backups (key true) and incremental ones (key false). A sync.Pool
+// would drop them, because a busy member runs several garbage collections between two backups.
 var compressors = map[bool]*atomic.Pointer[compressor]{true: {}, false: {}}
 
-// newCompressor returns a compressor for a full backup or for a file of changes. Full backups get a more expensive
-// setting, which also shrinks data without repeated strings, such as base64. Changes don't, because the extra CPU time
-// would slow down the cluster's writes.
+// newCompressor returns a compressor for a full or an incremental backup. Full backups use a more expensive setting,
+// which also shrinks non-repetitive data such as base64. For incremental backups, that CPU cost would slow down the
+// cluster's writes.
 func newCompressor(full bool) *compressor {
 	if c := compressors[full].Swap(nil); c != nil {
 		return c

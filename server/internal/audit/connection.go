@@ -22,8 +22,8 @@ func (l *Log) HandshakeFailed(addr net.Addr, err error) {
 	})
 }
 
-// NodeEvent records the events that show who has tried to connect to the peer port, and who has got a copy of
-// the data there. It ignores all other events.
+// NodeEvent records the events about connection attempts on the peer port, and about copies of the data sent through
+// that port. It ignores all other events.
 func (l *Log) NodeEvent(e event.Event) {
 	if l == nil {
 		return

@@ -96,7 +96,7 @@ func (w *file) Write(lines []byte) (int, error) {
 	return whole, err
 }
 
-// open opens the file, unless the name still refers to the open one.
+// open opens the audit file, or reopens it if its path no longer refers to the file that is open.
 func (w *file) open() error {
 	if w.name == "" {
 		return nil

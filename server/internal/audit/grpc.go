@@ -15,11 +15,11 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// Around returns the options for a gRPC server: the interceptors in api, which check permissions, with one
-// of the log's interceptors before them and one after them.
+// Around wraps the permission-checking interceptors in api with two audit interceptors, and returns the combined gRPC
+// server options.
 //
-// The first interceptor records the calls that api refuses. The last one records all other calls, because it
-// sees each response before api replaces a large response by its encoded bytes.
+// The outer interceptor records the calls that api refuses. The inner one records all other calls, because it sees
+// large responses before api replaces them with encoded bytes.
 func (l *Log) Around(api []grpc.ServerOption) []grpc.ServerOption {
 	if l == nil {
 		return api
@@ -181,7 +181,7 @@ func (s *stream) takeRequest() (req any) {
 	return req
 }
 
-// watchError returns why a watch was not created, or nil. The protocol has only the text of the error.
+// watchError returns the error that prevented a watch from being created, or nil. resp carries only the error's text.
 func watchError(resp *pb.WatchResponse) error {
 	if !resp.GetCanceled() {
 		return nil

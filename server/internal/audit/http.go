@@ -166,7 +166,7 @@ func (r *response) Write(b []byte) (int, error) {
 	return r.ResponseWriter.Write(b)
 }
 
-// result returns the result of the request. body may be nil.
+// result classifies the response for the audit log, for example as succeeded or denied. The body may be nil.
 func (r *response) result(body *reply) result {
 	switch {
 	case r.Status < http.StatusBadRequest && (!r.isChange || r.Status < http.StatusMultipleChoices):

@@ -33,8 +33,8 @@ import (
 const (
 	// maxPending is the memory in bytes for records that are not written yet.
 	maxPending = 32 << 20
-	// batchBytes is the size of a write, unless a single record is larger. A pipe does not mix a
-	// write of this size with those of other writers.
+	// batchBytes is the size of each write, unless a single record is larger. Pipe writes of up to this size are
+	// atomic.
 	batchBytes = 4096
 	// pause is how long the writer lets records collect after it has emptied the queue.
 	pause = 2 * time.Millisecond
@@ -55,7 +55,7 @@ type Config struct {
 	Node    string  // the name of this member
 	Logger  *slog.Logger
 	Clock   clock.Clock // for the times in records
-	// Secrets are texts that must not get into the log, and that can't be recognised by their form.
+	// Secrets lists strings to keep out of the log, for secrets that have no recognizable format.
 	Secrets []string
 
 	// User returns the authenticated user of a request, or "". It must not block.
@@ -128,7 +128,7 @@ func start(cfg Config, out io.WriteCloser) *Log {
 	return l
 }
 
-// Service returns the service that reports lost audit records, and closes the log.
+// Service returns a service that reports lost audit records. Closing the service closes the log.
 func (l *Log) Service() service.Service {
 	if l == nil {
 		return service.Service{}
@@ -146,7 +146,7 @@ func (l *Log) Stats() Stats {
 	return l.stats
 }
 
-// add queues an audit record and releases it. The record is lost if the queue would exceed limit bytes.
+// add queues the audit record built by r, and releases r. It drops the record if the queue would exceed limit bytes.
 func (l *Log) add(r *recordBuilder, limit int) {
 	defer r.release()
 	line := r.finish()
@@ -250,7 +250,7 @@ func (l *Log) writeUnlocked(lines []byte) (int, error) {
 	return n, err
 }
 
-// problem returns why audit records are lost or delayed now, or nil.
+// problem returns the number of lost audit records, and the cause of any current loss or delay.
 func (l *Log) problem() (lost uint64, cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

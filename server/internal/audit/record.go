@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxRecordBytes is the size at which a record is truncated. It is enough for a request of the default
-	// maximum size in which each byte is escaped, so that a long key can't hide the keys after it.
+	// maxRecordBytes is the size at which an audit record is truncated. It fits a request of the default maximum size
+	// even if every byte is escaped, so that a long key can't hide the keys after it.
 	maxRecordBytes = 12 << 20
 	// maxRefusedBytes limits the audit record of a request that had no effect, because anybody can send those.
 	maxRefusedBytes = 16 << 10
@@ -41,7 +41,7 @@ func (l *Log) begin(action string, limit int) *recordBuilder {
 	return r
 }
 
-// finish returns the line, which is valid until the audit record is released.
+// finish ends the record and returns it as a line of JSON. The result is valid until the record is released.
 func (r *recordBuilder) finish() []byte {
 	if r.truncated {
 		r.boolean("truncated", true)
@@ -56,7 +56,7 @@ func (r *recordBuilder) release() {
 	}
 }
 
-// full reports whether the audit record has reached its limit, and then marks it as truncated.
+// full reports whether the audit record has reached its size limit. If so, it marks the record as truncated.
 func (r *recordBuilder) full() bool {
 	r.truncated = r.truncated || len(r.b) >= r.limit
 	return r.truncated
@@ -97,7 +97,7 @@ func (r *recordBuilder) timestamp(name string, t time.Time) {
 	r.b = append(t.UTC().AppendFormat(append(r.b, '"'), "2006-01-02T15:04:05.000000Z"), '"')
 }
 
-// text adds a name or a message to the audit record, without the secrets in it, unless it is empty.
+// text adds a string field to the audit record, with any secrets redacted. An empty string is omitted.
 func (r *recordBuilder) text(name, s string) { r.verbatim(name, r.redact(s)) }
 
 // verbatim adds s to the audit record as it is, unless it is empty. If s is not valid UTF-8, which JSON can't hold,

@@ -8,7 +8,7 @@ import (
 // redacted replaces a secret in an audit record.
 const redacted = "REDACTED"
 
-// secretPattern matches the secrets that have a known form, also if they are cut short.
+// secretPattern matches secrets with a recognizable format, even if they are truncated.
 var secretPattern = regexp.MustCompile(strings.Join([]string{
 	`(?i:muster1-[a-z0-9]{20,}|[a-z2-7]{65,})`, // a cluster token, or the part after its prefix
 	`(?i:AGE-SECRET-KEY-[a-z0-9-]+)`,           // the private key for backups
@@ -16,11 +16,10 @@ var secretPattern = regexp.MustCompile(strings.Join([]string{
 	`[A-Z2-7]{26}\.\d+`,                        // a simple login token
 }, "|"))
 
-// minSecretBytes is the length below which a text is too short to reveal any of the secrets that secretPattern
-// matches.
+// minSecretBytes is the minimum length of a string that can reveal a secret matched by secretPattern.
 const minSecretBytes = 28
 
-// redact returns s without the tokens and private keys in it. People paste them in the place of a user name or an ID.
+// redact removes tokens and private keys from s. People sometimes paste them where a user name or ID belongs.
 func (r *recordBuilder) redact(s string) string {
 	for _, secret := range r.secrets {
 		s = strings.ReplaceAll(s, secret, redacted)
@@ -31,8 +30,8 @@ func (r *recordBuilder) redact(s string) string {
 	return secretPattern.ReplaceAllLiteralString(s, redacted)
 }
 
-// withoutCredentials returns a URL, an address or a path without the parts of a URL that may hold a password.
-// It also accepts URLs that are not valid, because they are recorded too.
+// withoutCredentials strips the user info and the query, which may hold a password, from a URL. It also accepts
+// addresses, paths and malformed URLs, because the audit log records those too.
 func withoutCredentials(location string) string {
 	prefix, rest := "", location
 	if scheme, after, isURL := strings.Cut(location, "://"); isURL {

@@ -24,7 +24,7 @@ const (
 	unknown         result = "unknown"
 )
 
-// refusals are the errors for a caller who may not send a request.
+// refusals maps authentication and permission errors to audit results.
 var refusals = []struct {
 	err    error
 	result result
@@ -37,13 +37,13 @@ var refusals = []struct {
 	{kv.ErrNoPasswordUser, unauthenticated},
 }
 
-// resultOf returns the result of a request that returned err. mayHaveChanged is false if the request
-// changes nothing, or has not reached its handler.
+// resultOf classifies a request's error for the audit log. mayHaveChanged is false if the request is read-only or never
+// reached its handler.
 func resultOf(err error, mayHaveChanged bool) result {
 	if err == nil {
 		return succeeded
 	}
-	// The Lock and Election services return errors in the form of etcd's client.
+	// Also match the client-side form of each error, which the Lock and Election services return.
 	is := func(target error) bool { return errors.Is(err, target) || errors.Is(err, rpctypes.Error(target)) }
 	for _, r := range refusals {
 		if is(r.err) {
@@ -86,7 +86,7 @@ type entry struct {
 	err    string
 }
 
-// record adds the audit record of a request, to which details adds the fields that depend on the action.
+// record queues the audit record for a request. It calls details to add the action-specific fields.
 func (l *Log) record(e entry, details func(*recordBuilder)) {
 	// Reads and failed requests may fill only half of the queue, so that they can't crowd out the records of writes.
 	size, queue := maxRefusedBytes, maxPending/2

@@ -21,7 +21,7 @@ type sender struct {
 	authority    string // the subject of the trusted certificate with which it was verified
 }
 
-// newSender returns the sender at the other end of a connection. state is nil without TLS.
+// newSender identifies the client of a connection by its address and certificate. state is nil without TLS.
 func newSender(via, addr string, state *tls.ConnectionState) sender {
 	s := sender{via: via, addr: addr}
 	if addr == "" || addr == "@" {
@@ -30,8 +30,8 @@ func newSender(via, addr string, state *tls.ConnectionState) sender {
 	if state != nil && len(state.VerifiedChains) > 0 {
 		chain := state.VerifiedChains[0]
 		s.cert, s.serial = chain[0].Subject.String(), fmt.Sprintf("%X", chain[0].SerialNumber.Bytes())
-		// Record the root of the certificate chain as the authority, rather than the direct issuer. A client that has
-		// the cluster token (the cluster's secret) issues its own certificate.
+		// Record the chain's root as the authority rather than the direct issuer, because a client with the cluster
+		// token issues its own certificate.
 		s.authority = chain[len(chain)-1].Subject.String()
 	}
 	return s
@@ -42,8 +42,8 @@ func newSender(via, addr string, state *tls.ConnectionState) sender {
 // client could have set them through HTTP headers.
 const senderKey = "muster-audit-sender-bin"
 
-// senderOf returns the sender of a gRPC call, without the user. It returns false for the calls that the
-// Lock and Election services make, because the request that has caused them is recorded.
+// senderOf returns the sender of a gRPC call, leaving the user unset. It returns false for internal calls from the Lock
+// and Election services, because the client's original request is audited instead.
 func (l *Log) senderOf(ctx context.Context) (sender, bool) {
 	if v := metadata.ValueFromIncomingContext(ctx, senderKey); len(v) >= 6 {
 		if v = v[len(v)-6:]; subtle.ConstantTimeCompare([]byte(v[0]), []byte(l.secret)) == 1 {

@@ -1,12 +1,11 @@
 package budget
 
-// The first request in a queue may need much more memory than is free, and may have to wait long until a slow client
-// releases some. Meanwhile, smaller requests behind it may overtake it. That must not starve the first request. So they
-// may take the memory that it waits for only while it would be blocked even without them, by older reservations. Once
-// those are released, it waits only for the requests that have already overtaken it.
+// A large request at the head of a queue may wait a long time for a slow client to release memory. Smaller requests may
+// overtake it, but must not starve it. So they may take the memory it needs only while older reservations would block
+// it anyway. Once those are released, it waits only for the requests that have already overtaken it.
 
-// place reserves memory for r, which is first in its queue. The memory comes from r's own share of the budget, or from
-// the share for large responses. place reports whether there was enough.
+// place tries to reserve memory for r, which heads its queue, and reports whether it succeeded. It tries r's own share
+// of the budget first, and then the share for large responses.
 func (b *Budget) place(r *Reservation, own *share) bool {
 	switch {
 	case own.used == 0 || own.hasRoom(r.bytes):
@@ -19,8 +18,7 @@ func (b *Budget) place(r *Reservation, own *share) bool {
 	return true
 }
 
-// hasRoomOutOfTurn reports whether the budget share s can give n bytes to a request ahead of the first one in its
-// queue.
+// hasRoomOutOfTurn reports whether s can spare n bytes for a request that skips the queue.
 func (s *share) hasRoomOutOfTurn(n int64) bool {
 	if !s.hasRoom(n) {
 		return false
@@ -29,8 +27,8 @@ func (s *share) hasRoomOutOfTurn(n int64) bool {
 	return first == nil || s.waitsForEarlier(first)
 }
 
-// waitsForEarlier reports whether first, the request at the head of the queue of s, would still lack memory if the
-// requests that overtook it released theirs. If so, letting them overtake has not delayed it.
+// waitsForEarlier reports whether the given request, the head of the queue, is blocked by memory that earlier requests
+// hold. If so, the later requests that overtook it are not what delays it.
 func (s *share) waitsForEarlier(first *waiter) bool {
 	earlier := s.used - first.overtaken
 	return earlier > 0 && earlier+first.wants.bytes > s.size
@@ -45,8 +43,8 @@ func (b *Budget) overtake(r *Reservation, own *share) bool {
 	return s != nil
 }
 
-// roomOutOfTurn returns a share of the memory budget that can give n bytes to a request that is not first in its queue,
-// or nil.
+// roomOutOfTurn finds n bytes for a request that wants to skip its queue. It returns a share of the memory budget that
+// can spare them, or nil.
 func (b *Budget) roomOutOfTurn(n int64, own *share) *share {
 	for _, s := range []*share{own, &b.large} {
 		if s.hasRoomOutOfTurn(n) {
@@ -78,8 +76,8 @@ func (b *Budget) admit() {
 	}
 }
 
-// admitOutOfTurn wakes the requests in the queue of s that may get memory ahead of the first one. The fair-queuing
-// order of their clients doesn't change.
+// admitOutOfTurn wakes the requests that may overtake the head of s's queue. Their clients keep their places in the
+// fair-queuing order.
 func (b *Budget) admitOutOfTurn(s *share) {
 	waiters := s.queue.All()
 	s.queue.least = waiters[0].Value.wants.bytes

@@ -21,7 +21,7 @@ const (
 	DefaultLimit = 256 << 20
 )
 
-// ErrClosed is returned to a request that would have to wait for a closed memory budget.
+// ErrClosed is returned if a request needs to wait for memory but the budget has been closed.
 var ErrClosed = errors.New("the member is stopping")
 
 // ErrTooLarge is returned for a response that needs more than [Budget.MaxResponse] bytes.
@@ -72,11 +72,11 @@ func (b *Budget) Limit() int64 { return b.limit }
 // Close ends all waits with [ErrClosed], now and later. It may be called more than once.
 func (b *Budget) Close() { b.close() }
 
-// StartUnmeasured reports whether a request may build its response without first measuring it and reserving memory. n
-// is the largest possible size in bytes; the actual size is usually small. The result is true while the free memory
-// covers the sum of n over all such requests. These requests never make others wait.
+// StartUnmeasured is a fast path that lets a request build its response without sizing it and reserving memory first. n
+// is the response's worst-case size in bytes. The call succeeds if free memory covers the worst cases of all such
+// requests together. These requests never block others.
 //
-// If the result is true, the caller must pass a response that turns out to be large to [Account.Charge], and then call
+// On success, the caller must call [Account.Charge] if the response turns out to be large, and then
 // [Budget.EndUnmeasured].
 func (b *Budget) StartUnmeasured(n int64) bool {
 	b.mu.Lock()
@@ -146,9 +146,9 @@ func (a *Account) shareFor(n int64) *share {
 	}
 }
 
-// Reserve waits until n bytes are reserved, or returns [ErrClosed], [ErrTooLarge] or the error of ctx. The account's
-// earlier reservations must be released, or belong to responses that are being sent. Reserve first waits for those
-// responses, so a client that does not read gets no more memory.
+// Reserve blocks until it has reserved n bytes, or returns [ErrClosed], [ErrTooLarge] or ctx's error. The caller must
+// first release the account's other reservations, except those of responses being sent. Reserve waits for those
+// responses, so a client that stops reading gets no more memory.
 func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	if most := a.budget.MaxResponse; most > 0 && n > most && a.request.Kind == Unary {
 		return nil, wording.Errorf("%w: it needs %d bytes, and {--max-response-bytes} is %d", ErrTooLarge, n, most)

@@ -53,9 +53,9 @@ func (b *Budget) check() {
 	}
 }
 
-// takeStalled releases the memory that stalled clients hold and that other requests wait for, and returns the
-// connections to close. Closing the connection is the only way to make gRPC drop a queued message. Call takeStalled
-// only while a request is waiting.
+// takeStalled takes memory back from stalled clients if other requests need it, and returns those clients' connections.
+// The caller must close them: that is the only way to make gRPC drop a queued message. Call takeStalled only while a
+// request is waiting.
 func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
 	stalled := map[Conn]*usage{}
 	for r := range b.held {
@@ -69,8 +69,8 @@ func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
 	return stalled
 }
 
-// Holder identifies the client that is most responsible for other requests waiting for memory. It returns the
-// client's address and how many of the awaited bytes it holds. The address is empty for a client inside this process.
+// Holder returns the client that holds the largest part of the memory that other requests are waiting for, and the size
+// of that part. The address is empty for an in-process client.
 func (b *Budget) Holder() (addr string, bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,7 +87,8 @@ func (b *Budget) Each(visit func(r Request, bytes int64)) {
 	}
 }
 
-// largestHolder returns the user, host and key prefix whose responses hold most of the memory for which requests wait.
+// largestHolder groups the reservations that block waiting requests by user, host and key prefix, and returns the
+// largest group.
 func (b *Budget) largestHolder() *usage {
 	all := map[[3]string]*usage{}
 	for r := range b.held {

@@ -38,8 +38,8 @@ type connIntake struct {
 	receiving *semaphore.Weighted // nil before the connection's first large request
 }
 
-// NewIntake returns an Intake that receives large requests into largeBytes of memory. It refuses requests if those in
-// flight need more than maxBytes.
+// NewIntake returns an Intake with largeBytes of memory for receiving large requests. The Intake starts to refuse
+// requests when the total in flight exceeds maxBytes.
 func NewIntake(largeBytes, maxBytes int64) *Intake {
 	return &Intake{
 		largeBytes: largeBytes, maxBytes: maxBytes, conns: map[Conn]connIntake{},
@@ -54,9 +54,9 @@ type Inbound struct {
 	bytes, large int64
 }
 
-// Begin charges a new request to the Intake. bytes is the memory of its message, excluding what [Inbound.Reserve]
-// reserves. ok is false if the request must be refused, because memory is exhausted and its connection uses at least as
-// much as the average connection. The caller must call [Inbound.End] in either case.
+// Begin charges a new request's memory to the Intake. bytes is the message's size in memory, not counting reservations
+// made with [Inbound.Reserve]. Begin reports whether the request is admitted: once memory runs out, only connections
+// with below-average usage get in. The caller must call [Inbound.End] in either case.
 func (r *Inbound) Begin(in *Intake, conn Conn, bytes int64) (ok bool) {
 	*r = Inbound{intake: in, conn: conn, bytes: callBytes + bytes}
 	in.mu.Lock()
@@ -68,9 +68,9 @@ func (r *Inbound) Begin(in *Intake, conn Conn, bytes int64) (ok bool) {
 	return ok
 }
 
-// Reserve waits until n bytes are free for a large request, or returns the error of ctx. The requests of a connection
-// are served in order, and connections take turns. When the caller has received the request, or has failed to, it must
-// call received with the memory that the request really needs.
+// Reserve waits for n bytes of memory in which to receive a large request, or returns ctx's error. Connections take
+// turns, and each connection's requests are served in order. Whether or not the request then arrives, the caller must
+// call received with the number of bytes that it actually needs.
 func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (received func(n int64), _ error) {
 	in, connBytes := r.intake, max(r.intake.largeBytes/connParts, 1)
 	in.mu.Lock()
@@ -131,10 +131,10 @@ func (r *Inbound) End() {
 // Waiting describes the large requests that wait for memory, except those queued behind their own connection's limit.
 func (in *Intake) Waiting() fair.Waiting { return in.large.Waiting() }
 
-// LargeBytes returns the memory for large requests.
+// LargeBytes returns the memory budget for large requests.
 func (in *Intake) LargeBytes() int64 { return in.largeBytes }
 
-// Each calls visit with the memory of each connection's requests. It omits the memory reserved for large requests.
+// Each calls visit for each connection with the bytes that its requests use, excluding large requests' reservations.
 func (in *Intake) Each(visit func(conn Conn, bytes int64)) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -20,9 +20,8 @@ type queue struct {
 	least int64 // no waiter wants fewer bytes
 }
 
-// add queues a request that waits for the memory of r. All requests get the same fair-queuing cost, whatever their
-// size. With a lower cost, a new request could displace the first one in the queue, for which memory is already being
-// kept free.
+// add queues a request for the memory reservation r. Every request has the same fair-queuing cost, regardless of size.
+// Otherwise a small request could overtake the head of the queue, for which memory is already being set aside.
 func (q *queue) add(r *Reservation) *waiter {
 	req := r.account.request
 	w := &waiter{admitted: make(chan struct{}), wants: r}

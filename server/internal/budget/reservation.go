@@ -37,7 +37,7 @@ func (r *Reservation) hold(s *share) {
 	r.account.budget.held[r] = struct{}{}
 }
 
-// count adds n bytes, which may be negative, to the totals of reserved memory that include r.
+// count charges n bytes to r's share of the budget, and records them on any waiter that r overtook. n may be negative.
 func (r *Reservation) count(n int64) {
 	r.share.used += n
 	if r.overtook != nil {
@@ -133,11 +133,11 @@ func (r *Reservation) TryGrow(n int64) bool {
 	return true
 }
 
-// StartSending records that the response now waits only for its client. From then on, the
-// sender must report progress with [Reservation.Sent].
+// StartSending records that the response is ready and is only waiting for the client to read it. From now on, the
+// caller must report progress with [Reservation.Sent].
 //
-// The reservation is released if the client's connection closes, because gRPC does not free
-// the messages that it had queued for such a connection.
+// Closing the client's connection releases the reservation, because gRPC doesn't free messages queued on a closed
+// connection.
 func (r *Reservation) StartSending() {
 	a := r.account
 	a.budget.mu.Lock()
@@ -181,8 +181,7 @@ func (w trackedWriter) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
-// isStalled reports whether the response waits for a client that has read too slowly for too long; see
-// minBytesPerSecond.
+// isStalled reports whether the client has been reading the response too slowly for too long; see minBytesPerSecond.
 func (r *Reservation) isStalled(now time.Time) bool {
 	return r.stop != nil && now.After(r.account.deadline)
 }

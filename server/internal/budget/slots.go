@@ -87,7 +87,7 @@ func newSlotWaiter(f fair.Flow, cost, slots int64) *fair.Waiter[slotWaiter] {
 	return &fair.Waiter[slotWaiter]{Flow: f, Cost: cost, Since: time.Now(), Value: slotWaiter{slots, make(chan struct{})}}
 }
 
-// wait calls add to queue w, frees the slots that the caller holds, and returns nil once w has been given a slot.
+// wait queues w by calling add(w), and releases the caller's slots. It then blocks until w is admitted or ctx ends.
 func (s *Slots) wait(ctx context.Context, w *fair.Waiter[slotWaiter], add func(*fair.Waiter[slotWaiter]), held int64) error {
 	s.mu.Lock()
 	add(w)
@@ -115,7 +115,7 @@ func (s *Slots) wait(ctx context.Context, w *fair.Waiter[slotWaiter], add func(*
 // Release frees the caller's slot.
 func (s *Slots) Release() { s.add(1) }
 
-// add frees n slots, or takes them at once if n is negative.
+// add releases n slots. A negative n takes slots without waiting.
 func (s *Slots) add(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,7 +135,7 @@ func (s *Slots) admitFirst() {
 	close(w.admitted)
 }
 
-// admitWhileIdle admits one more request each time that a processor has nothing to run, until no request waits.
+// admitWhileIdle admits another request whenever a processor is idle, until the queue is empty.
 func (s *Slots) admitWhileIdle() {
 	for polling := true; polling; {
 		socket.Yield()

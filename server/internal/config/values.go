@@ -74,13 +74,13 @@ func SizeVar[T int | int64](flags *pflag.FlagSet, p *T, name string, value T, us
 	Kind[T]{"size", parse, func(n T) string { return units.FormatSize(int64(n)) }}.Var(flags, p, name, usage)
 }
 
-// TTL defines a flag for the seconds that a lease lasts; see [units.ParseSeconds].
+// TTL defines a flag for a lease's TTL in seconds; see [units.ParseSeconds].
 func TTL(flags *pflag.FlagSet, name string, seconds int64, usage string) *int64 {
 	Kind[int64]{"ttl", units.ParseSeconds, func(n int64) string { return fmt.Sprint(n) }}.Var(flags, &seconds, name, usage)
 	return &seconds
 }
 
-// Text returns a flag type that validates its value with parse, but stores it as typed. An empty value is not checked.
+// Text returns a flag type that validates a non-empty value with parse, but stores the original string.
 func Text[T any](name string, parse func(string) (T, error)) Kind[string] {
 	check := func(text string) (_ string, err error) {
 		if text != "" {
@@ -111,7 +111,7 @@ func ValueError(err error) error {
 	return fmt.Errorf("%q is not a whole number, such as 3 or 1000", number.Num)
 }
 
-// FlagError rewrites an error from parsing the command line, so that it gives the plainer cause from [ValueError].
+// FlagError rewrites pflag's error for an invalid flag value to use the simpler wording of [ValueError].
 func FlagError(err error) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		return fmt.Errorf(`invalid argument %q for "--%s" flag: %w`, invalid.GetValue(), invalid.GetFlag().Name, ValueError(err))

@@ -30,14 +30,14 @@ type listResponse struct {
 	Stale   bool    `json:"stale"`
 }
 
-// entry is a key or a folder. A folder stands for all keys that are equal up to the first
-// slash after the requested prefix.
+// entry is a key or a folder in a listing. A folder groups the keys that share the next path segment after the
+// requested prefix.
 type entry struct {
 	Key    []byte `json:"key"`
 	Folder bool   `json:"folder"`
 }
 
-// list returns one page of the keys that have a prefix and that the user may read.
+// list returns one page of the keys under a prefix, omitting those that the user may not read.
 func (c *Console) list(ctx context.Context, r listRequest) (listResponse, error) {
 	var resp listResponse
 	stale, err := c.read(ctx, func(u user) (err error) {

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// scanBytes limits the memory for the names of all locks, and for the keys of one lock.
+	// scanBytes is the memory limit for one scan, which collects either all lock names or the keys of one lock.
 	scanBytes = 24 << 20
 	// keyOverhead is the estimated memory that a name or a key needs besides its bytes.
 	keyOverhead = 128
 )
 
-// lockOf returns the prefix "NAME/" if key has the form "NAME/LEASE", with its own lease in hexadecimal. Otherwise it
-// returns nil. Each client of a lock or an election writes such a key, and nothing else marks a lock in the store.
+// lockOf returns the prefix "NAME/" if key has the form "NAME/LEASE", where LEASE is the key's lease ID in hex.
+// Otherwise it returns nil. Such keys are the only way to recognize a lock or an election: each contender writes one.
 func lockOf(key []byte, lease int64) []byte {
 	var id [17]byte
 	prefix, ok := bytes.CutSuffix(key, strconv.AppendInt(id[:0], lease, 16))
@@ -38,7 +38,8 @@ type locksRequest struct {
 
 func (r locksRequest) keys() (key, end []byte) { return listRequest{Prefix: r.Prefix}.keys() }
 
-// locks returns one page of the locks and elections with a prefix, or of the keys of one lock.
+// locks returns one page of the locks and elections under r.Prefix. If r.Queue is set, it lists one lock's keys
+// instead.
 func (c *Console) locks(ctx context.Context, r locksRequest) (table, error) {
 	r.Offset = max(r.Offset, 0)
 	return c.readTable(ctx, func(t *table) error {
@@ -116,7 +117,7 @@ func (c *Console) readQueue(ctx context.Context, prefix []byte) (queue, error) {
 	return q, ignoreStop(err)
 }
 
-// addQueued adds a row for the key at position i of q to t.
+// addQueued appends to t a row for the i-th key in the lock queue q.
 func (c *Console) addQueued(t *table, q queue, i, clients int) error {
 	k, err := c.Store.LastChange(q.keys[i].Key, q.revision)
 	if err != nil || k == nil {

@@ -77,7 +77,7 @@ func addOperation(e *top.Entry, op, result any) {
 	}
 }
 
-// recordedKey returns the fields Key and Range of a [top.Action] for the keys from key to end.
+// recordedKey converts a request's key range to the Key and Range fields of a [top.Action].
 func recordedKey(key, end []byte) (_ []byte, isRange bool) {
 	if len(end) == 0 {
 		return key, false

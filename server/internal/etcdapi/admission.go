@@ -66,9 +66,9 @@ func (s *Server) withIntake(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 
 type refusalKey struct{}
 
-// Refuse is an interceptor that returns the error of a request that Server.receive has refused. Such a request may not
-// have been read, so no handler may see it. Install Refuse after the interceptors for metrics and auditing, and before
-// any interceptor that waits.
+// Refuse is an interceptor that fails the requests refused by Server.receive. Their messages may be unread, so they
+// must not reach a handler. Install Refuse after the metrics and audit interceptors, and before any interceptor that
+// waits.
 func Refuse(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if err, ok := ctx.Value(refusalKey{}).(error); ok {
 		return nil, err
@@ -84,8 +84,8 @@ type transportStream interface {
 	Read(n int) (mem.BufferSlice, error)
 }
 
-// receive charges a request's memory to inbound, waits until enough is free, and reads the request into req. decode is
-// gRPC's function for reading it. If the request is refused, refusal is the error that [Refuse] will return.
+// receive reserves memory for a request in inbound, waiting if necessary, and reads the request into req. decode is
+// gRPC's decoder for the request. If the request is refused, refusal is the error that [Refuse] will return.
 func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode func(any) error, req proto.Message) (refusal, err error) {
 	client := s.client(ctx)
 	begin := func(bytes int64) (refusal error) {
@@ -134,8 +134,7 @@ func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode fu
 	return nil, s.readMessage(stream, size, req)
 }
 
-// readSize reads the five bytes before a message of gRPC, and returns the size of that message. Its errors have the
-// codes of grpc-go.
+// readSize reads the 5-byte prefix of a gRPC message and returns the message size. Errors use grpc-go's status codes.
 func (s *Server) readSize(stream transportStream) (int64, error) {
 	var header [5]byte
 	if err := stream.ReadMessageHeader(header[:]); err != nil {
@@ -174,7 +173,7 @@ func receiveErr(err error) error {
 	return status.Errorf(codes.Internal, "grpc: failed to read the request: %v", err)
 }
 
-// streamWindow returns how many bytes of an unread request a client may send.
+// streamWindow returns the flow-control window of a stream: the bytes a client may send before the server reads any.
 func (s *Server) streamWindow() int64 {
 	return min(max(s.cfg.Intake.LargeBytes()/unreadRequests, minStreamWindow), maxStreamWindow)
 }

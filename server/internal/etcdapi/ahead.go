@@ -20,7 +20,7 @@ import (
 // wholeLog is an index after the end of the log.
 const wholeLog = math.MaxUint64
 
-// usersAhead predicts the users and roles after the commands that this member knows to be committed.
+// usersAhead predicts the users and roles as they will be once all commands known to be committed are applied.
 func (s *Server) usersAhead() kv.AuthOutlook {
 	return s.cfg.Store.AuthOutlook(s.cfg.Node.Glance().Previewed)
 }
@@ -54,8 +54,8 @@ func (s *Server) usersInLog(ctx context.Context) (kv.AuthOutlook, error) {
 	return o, err
 }
 
-// access returns the auth state and the caller, for checking the permissions of a request that doesn't go through the
-// log; see usersInLog. It returns etcd's gRPC errors.
+// access returns the auth state and the caller's identity. They are used to authorize requests that bypass the Raft
+// log; see usersInLog. Any error is one of etcd's gRPC errors.
 func (s *Server) access(ctx context.Context) (*kv.Auth, kv.Caller, error) {
 	c, err := s.caller(ctx)
 	if err != nil {
@@ -70,8 +70,8 @@ func (s *Server) access(ctx context.Context) (*kv.Auth, kv.Caller, error) {
 	return o.Common, c, s.toGRPC(err)
 }
 
-// commonCaller identifies the caller among the users in o.Common, like callerIn. It refuses a login token that an
-// unapplied command in the log revokes.
+// commonCaller is like callerIn, but looks the caller up in o.Common. It also rejects a login token that will be
+// revoked by an unapplied log entry.
 func (s *Server) commonCaller(ctx context.Context, o kv.AuthOutlook) (kv.Caller, error) {
 	revision := o.Auth.Revision()
 	o.Auth = o.Common
@@ -120,7 +120,7 @@ func (s *Server) knownUsers(ctx context.Context) (_ kv.AuthOutlook, ok bool) {
 	return o, o.Certain && later.Certain && same && tokenIndex(ctx) <= max(through, o.Applied)
 }
 
-// tokenIndex returns the log index of the login that has granted the simple login token of a request, or 0.
+// tokenIndex returns the log index at which the request's simple login token was issued, or 0 if it has none.
 func tokenIndex(ctx context.Context) uint64 {
 	if md, _ := metadata.FromIncomingContext(ctx); len(tokenOf(md)) > 0 {
 		if index, simple := indexOf(tokenOf(md)[0]); simple {

@@ -33,9 +33,9 @@ type Authentication struct {
 	RootPassword string
 }
 
-// caller returns the user who sent the request of ctx. It returns the zero Caller if the request names no user or if
-// authentication is disabled, and an error for an invalid login token. If a committed command changes the user, caller
-// waits until it is applied.
+// caller returns the user who sent the request. It returns the zero Caller if the request is anonymous or
+// authentication is disabled, and an error if the login token is invalid. It first waits for any committed changes to
+// that user to be applied.
 func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 	o := s.usersAhead() // read first: otherwise a change that is applied between the two calls would be missed
 	c, err := s.appliedCaller(ctx)
@@ -116,14 +116,14 @@ func tokenOf(md metadata.MD) []string {
 	return md.Get(rpctypes.TokenFieldNameSwagger)
 }
 
-// hasToken reports whether the request of ctx has a login token, or a password in its place.
+// hasToken reports whether the request in ctx carries a login token or a password.
 func hasToken(ctx context.Context) bool {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return len(tokenOf(md)) > 0
 }
 
-// hasRootCertificate reports whether a client certificate identifies the caller as root. Root exists whenever
-// authentication is enabled, so no change of the users takes a permission from such a caller.
+// hasRootCertificate reports whether a client certificate identifies the caller as root. Such a caller can't lose its
+// permissions, because root always exists while authentication is enabled.
 func (s *Server) hasRootCertificate(ctx context.Context) bool {
 	return s.cfg.Auth.ClientCertAuth && commonName(ctx) == rootName && !hasToken(ctx)
 }
@@ -164,9 +164,9 @@ func (s *Server) callerByToken(ctx context.Context, token string) (kv.Caller, er
 	return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 }
 
-// simpleUser returns the user of a simple (not JWT) login token. It also accepts a token whose login is in the log
-// but not applied yet, provided that no unapplied command changes users or roles. So the caller can check the user's
-// permissions against the applied state.
+// simpleUser returns the user that a simple (non-JWT) login token belongs to. It also accepts a login that is in the
+// log but not yet applied, as long as no change to users or roles is pending. The applied state is then still valid for
+// checking the user's permissions.
 func (s *Server) simpleUser(token string) (user string, ok bool) {
 	if user, ok = s.cfg.Auth.Tokens.user(token); ok {
 		return user, true
@@ -177,7 +177,7 @@ func (s *Server) simpleUser(token string) (user string, ok bool) {
 	return "", false
 }
 
-// simpleUserIn returns the user of a simple login token in the state that o predicts.
+// simpleUserIn returns the user that a simple login token identifies in the predicted auth state o.
 func (s *Server) simpleUserIn(o kv.AuthOutlook, token string) (user string, ok bool) {
 	if s.cfg.Auth.Tokens == nil {
 		return "", false
@@ -203,12 +203,11 @@ func commonName(ctx context.Context) string {
 	return ""
 }
 
-// delegatedUserKey is the metadata key for the user of a request that this process
-// sends to itself. The values are a secret of the process and the user name.
+// delegatedUserKey is the gRPC metadata key that this process sets when it calls itself on behalf of a user. It has two
+// values: a per-process secret and the user name.
 const delegatedUserKey = "muster-on-behalf-bin"
 
-// OnBehalf returns a context for requests that this process sends to its own server
-// on behalf of the caller of an incoming request.
+// OnBehalf returns a context for in-process requests to this server that act as the caller of the request in ctx.
 func (s *Server) OnBehalf(ctx context.Context) context.Context {
 	md, _ := metadata.FromIncomingContext(ctx)
 	out := metadata.MD{}

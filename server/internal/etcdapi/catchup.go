@@ -29,9 +29,9 @@ const (
 	replayPoll = 5 * time.Millisecond
 )
 
-// replayed reports whether a restarted member, which has applied its log up to the given index, has regained its
-// state from before the restart. The member must have applied the entries that it knew to be committed at its start.
-// It must also have applied the rest of the log that it had then, unless leaderWait has passed.
+// replayed reports whether a restarted member has caught up with its state before the restart. The applied index must
+// have reached the commit index at startup. Until leaderWait has passed, it must also have reached the last log index
+// at startup.
 func (s startState) replayed(applied uint64) bool {
 	return applied >= s.committed && (applied >= s.last || time.Since(s.at) >= leaderWait)
 }

@@ -42,7 +42,7 @@ func (s *Server) CountingOptions(exists func(method string) bool) []grpc.ServerO
 	}
 }
 
-// counted is the context of a gRPC call or an HTTP request, with its data for the per-client statistics.
+// counted wraps the context of a gRPC call or HTTP request, and collects data for the per-client statistics.
 type counted struct {
 	context.Context //nolint:containedctx // it is a context itself
 
@@ -63,7 +63,7 @@ func (c *counted) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// countedOf returns the [counted] from which ctx is derived, or an empty one.
+// countedOf returns the [counted] value stored in ctx, or a new one if there is none.
 func countedOf(ctx context.Context) *counted {
 	if c, ok := ctx.Value(countedKey{}).(*counted); ok {
 		return c
@@ -87,10 +87,10 @@ type clientConn interface {
 	RemoteHost() string
 }
 
-// hostKey is the metadata key for the host on whose behalf this process calls its own server.
+// hostKey is the gRPC metadata key that carries the original client's host when this process calls its own server.
 const hostKey = "muster-host-bin"
 
-// hostOf returns the host of the client of ctx.
+// hostOf returns the host of the client that sent the current request.
 func (s *Server) hostOf(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
 		if conn, ok := p.LocalAddr.(clientConn); ok {
@@ -234,8 +234,8 @@ func (s *Server) countWatchError(ctx context.Context, key, end []byte, err error
 	s.recorder.Record(&e, 0)
 }
 
-// CountConnection counts a connection from host as open until closed is called. If the connection ended before its
-// first request, pass its error to closed.
+// CountConnection records an open connection from host, and returns a function to call when it closes. That function
+// takes the error, if any, that ended the connection before its first request.
 func (s *Server) CountConnection(host string) (closed func(error)) {
 	client := top.Client{Host: host}
 	s.recorder.Record(&top.Entry{Client: client, Amounts: top.Amounts{top.Connects: 1}}, 0)

@@ -64,7 +64,7 @@ func CountingDialOptions() []grpc.DialOption {
 	return []grpc.DialOption{grpc.WithChainUnaryInterceptor(unary), grpc.WithChainStreamInterceptor(stream)}
 }
 
-// forwardHost adds the host of the client of ctx to the outgoing metadata.
+// forwardHost adds the client's host to the outgoing gRPC metadata in ctx.
 func forwardHost(ctx context.Context) context.Context {
 	c := countedOf(ctx)
 	if c.host == "" {

@@ -40,8 +40,8 @@ const chunkBytes = 32 << 10
 
 var chunkPool = sync.Pool{New: func() any { return new(make([]byte, 0, chunkBytes)) }}
 
-// largeMessage is an encoded message that holds a reservation of the memory budget. gRPC only queues a message when it
-// is sent, and frees each chunk when it has written it. The reservation shrinks with each chunk that is freed.
+// largeMessage is an encoded message that holds a memory reservation. Sending a message only queues it: gRPC writes and
+// frees the chunks later, one by one, and the reservation shrinks as they are freed.
 type largeMessage struct {
 	mem.NopBufferPool // for Get, which is not called
 
@@ -94,10 +94,9 @@ func streamContext(ctx context.Context) context.Context {
 	return ctx
 }
 
-// firstChunk wraps the first buffer of a large message, and releases the message's memory reservation if gRPC drops
-// the message. gRPC drops a message without freeing its buffers if the stream was reset just before the message was
-// queued. Free can detect that case: SendMsg still calls it for its own reference, and the stream's context has ended
-// by then.
+// firstChunk wraps the first buffer of a large message, so that the message's memory reservation doesn't leak. If a
+// stream is reset just before a message is queued, gRPC drops the message without freeing its buffers. So the
+// reservation is also released if the stream's context ends before SendMsg calls Free for its own reference.
 type firstChunk struct {
 	mem.Buffer
 	stop func() bool // keeps the end of the stream from releasing the reservation
@@ -123,9 +122,9 @@ func (l *largeMessage) Put(chunk *[]byte) {
 	}
 }
 
-// trackedChunk is one buffer of a large response. When gRPC begins to write the buffer, it tells the memory budget
-// that the client is still reading. Reporting this when the buffer is freed would be too late: on a connection served
-// by net/http, gRPC frees all buffers only at the end.
+// trackedChunk is one buffer of a large response. When gRPC starts writing the chunk, the chunk tells the memory budget
+// that the client is still reading. It can't wait until it is freed, because on a connection served by net/http, gRPC
+// frees all buffers only at the end.
 type trackedChunk struct {
 	mem.Buffer
 	reservation *budget.Reservation
@@ -226,7 +225,8 @@ func (e *encoder) value(f protoreflect.FieldDescriptor, v protoreflect.Value) er
 	return e.whole(m.Interface(), size)
 }
 
-// whole encodes m in one piece. size must come from a call of [proto.Size] just before.
+// whole encodes m in one piece. It relies on protobuf's cached sizes, so the caller must have just computed size with
+// [proto.Size].
 func (e *encoder) whole(m proto.Message, size int) (err error) {
 	options := proto.MarshalOptions{UseCachedSize: true}
 	if c := e.room(); size <= chunkBytes-len(*c) {

@@ -16,8 +16,7 @@ import (
 const (
 	// foundingPoll is the interval at which a waiting request checks whether this node is a member.
 	foundingPoll = 25 * time.Millisecond
-	// maxResponseTime is the most time that is set aside before a client's deadline for the response to reach the
-	// client.
+	// maxResponseTime caps the margin that is left before a client's deadline, so that the response arrives in time.
 	maxResponseTime = 250 * time.Millisecond
 )
 
@@ -75,12 +74,11 @@ func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.C
 	return context.WithCancel(ctx)
 }
 
-// ErrDuplicate is returned by a member that refuses all requests, because it belongs to a second cluster that a node
-// founded after losing its data.
+// ErrDuplicate means that the member refuses all requests because its cluster is an accidental duplicate, founded by a
+// node that had lost its data.
 var ErrDuplicate error = wording.Error("it is in a second cluster, which a node founded after losing its data; run `muster why` on it")
 
-// ClusterExists reports whether r, a reason why this node is not a member yet, shows that the cluster has
-// been founded.
+// ClusterExists reports whether r implies that the cluster is already founded. r is why this node hasn't joined yet.
 func ClusterExists(r event.Reason) bool {
 	switch r.Code {
 	case event.CodeJoinPending, event.CodeJoinRefused, event.CodeNotApproved, event.CodeRateLimited, event.CodeRolledBack,

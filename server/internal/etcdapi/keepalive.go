@@ -21,15 +21,15 @@ const (
 	undecidedRetry = 50 * time.Millisecond
 )
 
-// renewal is a request of a keep-alive stream that has no response yet.
+// renewal is a pending request on a keep-alive stream.
 type renewal struct {
 	id      int64
 	arrived time.Time
 }
 
 // LeaseKeepAlive implements etcd's Lease.LeaseKeepAlive. A client renews all its leases on one stream, so requests that
-// arrive while others are in flight are batched. Responses are in request order, except that a renewal that the leader
-// can't confirm or refuse yet doesn't hold up later ones.
+// arrive while others are in flight are batched. Responses are normally sent in request order. If the leader can't
+// decide on a renewal yet, later responses may overtake it.
 func (s *leaseService) LeaseKeepAlive(stream keepAliveStream) error {
 	ctx := stream.Context()
 	requests, received := make(chan renewal, maxKeepAlives), make(chan error, 1)
@@ -113,8 +113,8 @@ func (s *leaseService) keepAliveAtOnce(stream keepAliveStream, id int64) (done b
 	return err == nil, err
 }
 
-// keepAlive renews leases and sends a response for each, except for the leases about which the leader can't decide yet.
-// The header has the revision from before the renewal, as in etcd: the lease still existed then.
+// keepAlive renews a batch of leases and sends the responses. It returns, unanswered, the renewals that the leader
+// can't decide yet. As in etcd, the header has the revision from before the renewal, when the lease still existed.
 func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, batch []renewal) (undecided []renewal, _ error) {
 	header := s.header()
 	users, err := s.usersFor(ctx)

@@ -34,8 +34,8 @@ type leaseService struct {
 	*Server
 }
 
-// LeaseGrant implements etcd's Lease.LeaseGrant. It picks any random ID and enforces the
-// minimum TTL before proposing, because the state machine must be deterministic.
+// LeaseGrant implements etcd's Lease.LeaseGrant. It picks a random ID if the request has none, and enforces the minimum
+// TTL. Both happen before proposing, because the state machine must be deterministic.
 func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	grant := &pb.LeaseGrantRequest{ID: r.GetID(), TTL: max(r.GetTTL(), s.cfg.MinLeaseTTL)}
 	for grant.ID == 0 {
@@ -133,7 +133,7 @@ func (s *leaseService) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest
 	return resp, nil
 }
 
-// mayRenewAtOnce reports whether this member knows, without asking another one, that the caller may renew the lease.
+// mayRenewAtOnce reports whether local state alone shows that the caller may renew the lease.
 func (s *Server) mayRenewAtOnce(ctx context.Context, lease int64) bool {
 	o, known := s.knownUsers(ctx)
 	return known && s.mayRenew(ctx, o, lease) == nil
@@ -186,8 +186,8 @@ func (s *Server) mayUseKeysOf(ctx context.Context, auth *kv.Auth, c kv.Caller, m
 	return s.eachLeaseKey(ctx, leases, func(key []byte) error { return may(auth, c, key, nil) })
 }
 
-// eachLeaseKey calls visit for each key attached to the leases. A unary call queues for CPU time with other long reads,
-// but a keep-alive doesn't wait.
+// eachLeaseKey calls visit for each key attached to the leases. In a unary RPC, it first waits for a CPU slot, like
+// other long reads. In a keep-alive stream, it doesn't wait.
 func (s *Server) eachLeaseKey(ctx context.Context, leases []int64, visit func(key []byte) error) error {
 	if c := callOf(ctx); c != nil && len(leases) > 0 {
 		if err := c.beginScan(); err != nil {

@@ -7,8 +7,7 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// AuthEnabled reports whether authentication is enabled in the state that this member has applied, or after a
-// later command in its log.
+// AuthEnabled reports whether authentication is enabled, or will be by an unapplied command in this member's log.
 func (s *Server) AuthEnabled() bool { return s.cfg.Store.AuthOutlook(wholeLog).Common.Enabled() }
 
 // KnowsUsers reports whether this member has its cluster's list of users, though perhaps an outdated one. While it
@@ -43,8 +42,8 @@ func (s *Server) SyncUsers(ctx context.Context) error {
 	return s.toGRPC(s.catchUp(ctx, route.Latest))
 }
 
-// LoggedIn reports whether the request of ctx has the login token of an existing user. It returns false if the request
-// has no token or authentication is disabled, and etcd's error for an invalid token.
+// LoggedIn reports whether ctx carries the login token of an existing user. It returns false if there is no token or
+// authentication is disabled. If the token is invalid, it returns etcd's error.
 func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 	if !hasToken(ctx) {
 		return false, nil

@@ -110,9 +110,8 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 	return &pb.HashKVResponse{Header: s.headerAt(h.Current), Hash: h.Sum, CompactRevision: h.Compacted, HashRevision: h.Revision}, nil
 }
 
-// MoveLeader implements etcd's Maintenance.MoveLeader. As in etcd, only the leader
-// accepts it, and the response has no header. The target may be any member that clients see as
-// a voter, if its role may lead: a standby gets a vote first.
+// MoveLeader implements etcd's Maintenance.MoveLeader. As in etcd, only the leader accepts it, and the response has no
+// header. The target must appear to clients as a voter, and have a role that may lead. A standby is promoted first.
 func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	st := s.cfg.Node.Status()
 	if st.Leader == 0 || st.Leader != st.Self.ID {
@@ -154,8 +153,7 @@ func (s *maintenanceService) Downgrade(_ context.Context, r *pb.DowngradeRequest
 	return nil, status.Error(codes.Unknown, "etcdserver: unknown method")
 }
 
-// isVersion reports whether etcd accepts the form of a version: with or without a
-// patch number.
+// isVersion reports whether v is a version string that etcd accepts. The patch number is optional.
 func isVersion(v string) bool {
 	_, err := semver.NewVersion(v)
 	if err != nil {

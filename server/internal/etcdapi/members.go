@@ -63,8 +63,7 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 	return &pb.MemberAddResponse{Header: s.headerWithoutRevision(), Member: added, Members: all}, nil
 }
 
-// MemberRemove implements etcd's Cluster.MemberRemove, also for members that were added
-// and have not started.
+// MemberRemove implements etcd's Cluster.MemberRemove. It can also remove a member that was added but never started.
 func (s *clusterService) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
@@ -150,8 +149,8 @@ func learnerNotReady(code string) bool {
 	return code == event.CodeNotActive || code == event.CodeCatchingUp || code == event.CodeNotStable
 }
 
-// standbyNotReady reports whether a removal was refused for lack of a voter, while there is a standby
-// that may soon be ready to vote.
+// standbyNotReady reports whether a removal was refused because no member could take over the vote, although a standby
+// may soon be ready to.
 func (s *Server) standbyNotReady(code string) bool {
 	st := s.cfg.Node.Status()
 	return code == event.CodeLastVoter && slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool {
@@ -159,7 +158,7 @@ func (s *Server) standbyNotReady(code string) bool {
 	})
 }
 
-// headerWithoutRevision returns a header like those of etcd's Cluster service.
+// headerWithoutRevision returns a response header with Revision set to 0, as etcd's Cluster service does.
 func (s *Server) headerWithoutRevision() *pb.ResponseHeader {
 	h := s.header()
 	h.Revision = 0
@@ -211,7 +210,7 @@ func (s *Server) peerScheme(m cluster.Member) string {
 	return s.cfg.PeerScheme
 }
 
-// announcedMember returns a member that has not started, in etcd's form.
+// announcedMember converts a member that was added but has not started yet to etcd's Member type.
 func announcedMember(a cluster.Announced) *pb.Member {
 	return &pb.Member{ID: uint64(a.ID), PeerURLs: a.PeerURLs, IsLearner: a.Learner}
 }
@@ -223,9 +222,9 @@ func isLearner(st *cluster.Status, m cluster.Member) bool {
 	return m.Awaits() || !m.NodeRole.MayVote() || outsideVotingRegion(st, m)
 }
 
-// outsideVotingRegion reports whether m is a learner in another region than the voters. Usually that means that m is
-// outside the zones in which the policy places voters. If no voter is in those zones yet, it is true for the learners
-// inside them too: promoting them may take long, and clients should stay with the current voters meanwhile.
+// outsideVotingRegion reports whether m is a learner outside the voters' region, which normally means outside the
+// policy's voter zones. Until those zones have a voter, it is true for every learner: promotion may be slow, and
+// clients should stay with the current voters meanwhile.
 func outsideVotingRegion(st *cluster.Status, m cluster.Member) bool {
 	votesInside := func(o cluster.MemberStatus) bool {
 		return o.Role == cluster.Voter && o.NodeRole.StoresData() && st.Policy.VotesIn(o.Zone)

@@ -25,7 +25,7 @@ type Relay interface {
 	Deliver(ctx context.Context, m proto.Message, r *budget.Reservation) error
 }
 
-// relay returns the [Relay], such as the JSON gateway, that has made the call of ctx, or nil.
+// relay returns the [Relay], such as the JSON gateway, through which the current call arrived, or nil.
 func (s *Server) relay(ctx context.Context) Relay {
 	if s.cfg.Relay == nil {
 		return nil
@@ -33,7 +33,7 @@ func (s *Server) relay(ctx context.Context) Relay {
 	return s.cfg.Relay(ctx)
 }
 
-// client returns the client on whose behalf the call of ctx was made.
+// client identifies the client behind the request in ctx.
 func (s *Server) client(ctx context.Context) budget.Client {
 	p, ok := peer.FromContext(ctx)
 	if !ok || p.Addr == nil {
@@ -69,8 +69,8 @@ func prefixOf(key, end []byte) []byte {
 	return key[:min(n, 100)]
 }
 
-// holdUntilSent keeps the memory reservation r until the response of the unary call of ctx is sent, or the call has
-// failed. r may be nil. A handler calls it at most once.
+// holdUntilSent keeps the memory reservation r until the current unary call has sent its response or failed. r may be
+// nil. A handler may call holdUntilSent at most once.
 func holdUntilSent(ctx context.Context, r *budget.Reservation) {
 	if r != nil {
 		callOf(ctx).reservation = r
@@ -91,9 +91,9 @@ func (s *Server) handleUnary(ctx context.Context, req any, handler grpc.UnaryHan
 	return s.prepareLarge(ctx, resp.(proto.Message), call.reservation)
 }
 
-// sendUncompressed turns off the compression of responses for the call of ctx. By default, gRPC compresses responses
-// if the client compresses its requests. It would then queue a compressed copy, and the memory budget could not tell
-// when that copy is freed.
+// sendUncompressed turns off response compression for the current RPC. By default, gRPC compresses responses if the
+// client compresses its requests. gRPC would then queue a compressed copy, and the memory budget could not tell when
+// that copy is freed.
 func sendUncompressed(ctx context.Context) {
 	_ = grpc.SetSendCompressor(ctx, encoding.Identity) // it fails if the call has ended
 }
@@ -125,8 +125,7 @@ func (s *Server) sendCharged(stream grpc.ServerStream, a *budget.Account, m prot
 	return stream.SendMsg(prepared)
 }
 
-// fit builds the response of a unary call that reads the keys from key to end, and reserves its memory; see
-// [budget.Fit].
+// fit builds the response to a unary read of the range [key, end), and reserves memory for it; see [budget.Fit].
 func (s *Server) fit(ctx context.Context, key, end []byte, build func(allowed int64) (needed int64, err error)) error {
 	r, err := budget.Fit(ctx, func() *budget.Account { return s.Account(ctx, budget.Unary, key, end) }, build)
 	holdUntilSent(ctx, r)

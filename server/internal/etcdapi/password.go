@@ -16,9 +16,8 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// newPasswordSlots returns the limit on passwords that are hashed at the same time. Hashing
-// is slow on purpose, and anybody may ask for it. So at least half of the processors stay
-// available for other requests.
+// newPasswordSlots returns a semaphore that limits password hashing to half of the CPUs. Hashing is deliberately slow
+// and any client can trigger it, so it could otherwise starve other requests.
 func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, runtime.GOMAXPROCS(0)/2)) }
 
 // WaitingForPasswords describes the requests that wait for a password to be hashed.

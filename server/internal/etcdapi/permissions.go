@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// admitUnary is the interceptor that checks that there is a leader if the client requires one, that the caller has
-// permission, and that the store has space for the request.
+// admitUnary is the admission interceptor for unary calls. It checks for a leader (if the client requires one), for the
+// caller's permission, and for space in the store.
 func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if s.cfg.Exempt(info.FullMethod) {
 		return next(ctx, req)
@@ -71,9 +71,8 @@ func (s readmittedStream) RecvMsg(m any) error {
 	return s.admit()
 }
 
-// admit returns an error if the caller may not call the method, or if this member
-// has not caught up far enough to check that, or if a migration has not copied the
-// data yet.
+// admit checks that the caller is authorized to call the method. It also fails if this member is too far behind to
+// tell, or if a migration is still copying the data.
 func (s *Server) admit(ctx context.Context, method string, req any) error {
 	rule := route.OfRPC(method, req)
 	if rule.State == route.Predicted {
@@ -157,7 +156,8 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	return mayUseRoute(r, auth, c)
 }
 
-// mayUseRoute returns nil if c is root. On a route with the permission [route.User], it also accepts other users.
+// mayUseRoute returns an error unless c may use r's route. Root may use any route, other users only [route.User]
+// routes.
 func mayUseRoute(r *http.Request, auth *kv.Auth, c kv.Caller) error {
 	switch err := auth.MayAdminister(c); {
 	case !errors.Is(err, kv.ErrPermissionDenied), route.RequestOf(r.Context()).Permission != route.User:
@@ -177,8 +177,7 @@ func (s *Server) usersForPassword(ctx context.Context, name string) (*kv.Auth, e
 	return o.Common, s.toGRPC(err)
 }
 
-// checkBasic returns an error unless the name and the password in the header of r are those of a user.
-// It notes the check for the audit log.
+// checkBasic verifies r's HTTP basic authentication credentials, and records the result for the audit log.
 func (s *Server) checkBasic(r *http.Request, auth *kv.Auth) error {
 	name, password, _ := r.BasicAuth()
 	err := s.checkPassword(s.HTTPContext(r), auth, name, password)
@@ -193,7 +192,7 @@ func (s *Server) checkRootPassword(r *http.Request) error {
 	if !ok {
 		return kv.ErrUserEmpty
 	}
-	// Hash the password as a member would, so that guessing is no faster on a node without users.
+	// Use bcrypt as in a normal login, so that passwords can't be guessed faster on a node that has no users yet.
 	ctx, right := s.HTTPContext(r), false
 	compare := func() {
 		right = name == rootName && bcrypt.CompareHashAndPassword(s.rootHash(), []byte(password)) == nil

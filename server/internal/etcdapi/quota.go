@@ -32,8 +32,8 @@ type Reserve interface {
 	Reclaim(ctx context.Context) error
 }
 
-// admitGrowth returns an error if the request would add to the store, and there is no space for it. Otherwise it
-// returns the cost that the caller must pass to Reserve.Done, or 0.
+// admitGrowth reserves space for a request that would grow the store, or returns an error if there is none. If the
+// amount reserved is not 0, the caller must pass it to Reserve.Done.
 func (s *Server) admitGrowth(ctx context.Context, req any) (reserved int64, err error) {
 	m, _ := req.(proto.Message)
 	cost := kv.Cost(m)
@@ -58,14 +58,14 @@ func (s *Server) admitGrowth(ctx context.Context, req any) (reserved int64, err 
 	return cost, nil
 }
 
-// isOutOfSpace reports whether the alarm NOSPACE is raised, and no other.
+// isOutOfSpace reports whether NOSPACE is the only kind of alarm raised.
 func (s *Server) isOutOfSpace() bool {
 	alarms := s.cfg.Store.Alarms()
 	return len(alarms) > 0 && !slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.GetAlarm() != pb.AlarmType_NOSPACE })
 }
 
-// checkQuota returns an error if the quota has no room for cost bytes. It then also raises the alarm NOSPACE, which
-// makes all members refuse writes, unless this member is a learner outside the voter zones.
+// checkQuota returns an error if writing the given number of bytes would exceed the quota. It then also raises the
+// NOSPACE alarm, which stops writes on all members. Learners outside the voter zones don't raise the alarm.
 func (s *Server) checkQuota(ctx context.Context, cost int64) error {
 	if s.cfg.Quota == nil || s.cfg.Quota.Admit(cost) {
 		return nil

@@ -21,7 +21,8 @@ const (
 	// unknownCost is the estimated time to apply a write to a range of keys, until a similar write has been measured.
 	// It is high on purpose, so that during an overload only a few such writes enter the Raft log at a time.
 	unknownCost = 10 * time.Millisecond
-	// maxCost limits an estimate, so that one very slow write doesn't make similar writes wait equally long.
+	// maxCost caps the estimated cost of a write, so that one very slow write doesn't impose long waits on similar
+	// ones.
 	maxCost = 100 * time.Millisecond
 
 	slowWrite      = 100 * time.Millisecond // a write that takes longer to apply is reported
@@ -108,7 +109,7 @@ type pendingWrites struct {
 	count int
 }
 
-// NewRangeWrites returns a RangeWrites that has measured nothing. log may be nil.
+// NewRangeWrites returns an empty RangeWrites. log may be nil.
 func NewRangeWrites(log *slog.Logger) *RangeWrites {
 	return &RangeWrites{
 		log:   cmp.Or(log, slog.New(slog.DiscardHandler)),
@@ -130,7 +131,7 @@ func (r *RangeWrites) costsOf(w RangeWrite) (costs [2]*atomic.Int64) {
 	return costs
 }
 
-// add records that a client on the given host waits for w. The function cost returns the latest estimate for w.
+// add records that a client on host is waiting for w. It returns a function that gives w's latest cost estimate.
 func (r *RangeWrites) add(w RangeWrite, host string) (cost func() time.Duration) {
 	costs := r.costsOf(w)
 	r.mu.Lock()
@@ -204,8 +205,8 @@ func (r *RangeWrites) logSlow(w SlowWrite) {
 	r.log.Warn("a write took long to apply, and has delayed other writes", args...)
 }
 
-// timeOf returns how long the store took to apply the write w, which was proposed after the time since. The actual
-// duration is kept only for a slow write. For any other, timeOf returns estimate.
+// timeOf returns how long the store took to apply w, or the given estimate if w was not recorded as a slow write. It
+// ignores a write that began before the given time.
 func (r *RangeWrites) timeOf(w RangeWrite, since time.Time, estimate time.Duration) time.Duration {
 	if slow, ok := r.Slow(); ok && slow.RangeWrite == w && !slow.Began.Before(since) {
 		return slow.Took

@@ -57,8 +57,7 @@ func (s *Server) ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) e
 	return s.read(ctx, true, read, func(*kv.Auth) error { return nil })
 }
 
-// permissionsChanged reports whether a permission check may be out of date. checked is
-// the auth state that the check used, and now is the current state.
+// permissionsChanged reports whether a permission check may be stale, given the auth state it used and the current one.
 func permissionsChanged(checked, now *kv.Auth) bool {
 	return now.Enabled() && (!checked.Enabled() || checked.Revision() != now.Revision())
 }

@@ -33,7 +33,7 @@ func (s *recheckedStream) SendMsg(m any) error {
 	return s.ServerStream.SendMsg(m)
 }
 
-// check returns the error that ends the stream if its caller has lost the permission.
+// check returns an error, which ends the stream, if the caller no longer has permission.
 func (s *recheckedStream) check() error {
 	ctx, store := s.Context(), s.server.cfg.Store
 	now := store.Auth()
@@ -59,8 +59,8 @@ func (s *recheckedStream) check() error {
 	return nil
 }
 
-// samePassword reports whether a user has the same password hash in a and b. Hashes are salted, so a new user with the
-// name and the password of a deleted one has another hash.
+// samePassword reports whether a user has the same password hash in a and b. Hashes are salted, so a user who was
+// deleted and recreated with the same password doesn't match.
 func samePassword(a, b *kv.Auth, name string) bool {
 	u, _ := a.User(name)
 	v, _ := b.User(name)

@@ -16,8 +16,7 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// requiresLeader reports whether the client accepts only members that know a
-// leader (clientv3.WithRequireLeader).
+// requiresLeader reports whether the client has set clientv3.WithRequireLeader on the request.
 func requiresLeader(ctx context.Context) bool {
 	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
@@ -30,8 +29,8 @@ func (s *Server) hasLeader() bool { return s.cfg.Node.Glance().Leader != 0 }
 // with hasLeader would refuse them.
 func (s *Server) knowsLeader() bool { return s.hasLeader() || s.cfg.Node.Status().Leader != 0 }
 
-// isDisconnected reports whether this member knows a leader, but has lost its connections to that leader or, if it
-// leads itself, to a quorum.
+// isDisconnected reports whether this member is a follower that has lost its connections to the leader, or a leader
+// that has lost its connections to a quorum.
 func (s *Server) isDisconnected() bool {
 	st := s.cfg.Node.Status()
 	voters, lost := 0, 0
@@ -91,8 +90,8 @@ func (s *Server) requireLeaderUnary(ctx context.Context, method string, req any,
 	return resp, err
 }
 
-// requireLeaderStream returns an error if the client requires a leader, and this member knows none even after
-// [Server.awaitLeader]. It also ends the stream when the leader is lost later.
+// requireLeaderStream is the interceptor for streams that require a leader. It rejects the stream if no leader is known
+// after [Server.awaitLeader], and ends it if the leader is lost later.
 func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if !requiresLeader(stream.Context()) || s.cfg.Exempt(info.FullMethod) {
 		return next(srv, stream)
@@ -125,16 +124,16 @@ func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *gr
 	return err
 }
 
-// firstLeaderTimeouts is the number of election timeouts for which calls wait for the first leader of a member.
+// firstLeaderTimeouts is how many election timeouts a call may wait on a member that has not seen a leader yet.
 const firstLeaderTimeouts = 4
 
-// awaitLeader waits until hasLeader returns true, for as long as an election may take.
+// awaitLeader waits until hasLeader returns true, but no longer than an election should take.
 //
-// The clients of a crashed leader reconnect at once, and muster notices the crash at once too, so they arrive during
-// the election. A "no leader" error would end their watches for good, and make Kubernetes list all objects again.
+// When a leader crashes, its clients reconnect immediately, while the election is still in progress. A "no leader"
+// error would end their watches for good, and make Kubernetes relist all objects.
 //
-// All calls share one deadline, so later calls fail at once if the cluster has no quorum. The wait is measured from the
-// loss of the leader or, on a member that has just started, from the first call that had to wait.
+// All calls share one deadline, so later calls fail immediately if the cluster has no quorum. The timeout starts when
+// the leader is lost. On a member that has just started, it starts with the first call that has to wait.
 func (s *Server) awaitLeader(ctx context.Context, method string, hasLeader func() bool) {
 	if hasLeader() || !s.isMember() {
 		return
@@ -175,13 +174,13 @@ type StreamWithContext struct {
 // Context implements grpc.ServerStream.
 func (s StreamWithContext) Context() context.Context { return s.Ctx }
 
-// lostLeader reports whether a context of [ledCalls.begin] has ended because there is no leader.
+// lostLeader reports whether ctx, which comes from [ledCalls.begin], was cancelled because there is no leader.
 func lostLeader(ctx context.Context) bool {
 	return errors.Is(context.Cause(ctx), rpctypes.ErrGRPCNoLeader)
 }
 
 const (
-	// checksPerTimeout is how often in an election timeout a member checks that it has a leader.
+	// checksPerTimeout is how many times per election timeout a member checks that it has a leader.
 	checksPerTimeout = 4
 	// maxLeaderless is how many consecutive checks must find no leader before calls that require one are cancelled. Ten
 	// checks take 2.5 election timeouts, which leaves time for an election. A member needs up to two more to notice
@@ -193,7 +192,7 @@ func (s *Server) leaderCheckInterval() time.Duration {
 	return max(s.cfg.ElectionTimeout/checksPerTimeout, time.Millisecond)
 }
 
-// ledCalls is a set of calls that require a leader. While it is not empty, a timer checks whether there is one.
+// ledCalls is the set of open calls that require a leader. While any are open, a timer checks for leader loss.
 type ledCalls struct {
 	mu       sync.Mutex
 	open     map[context.Context]context.CancelCauseFunc
@@ -219,8 +218,8 @@ func (c *ledCalls) begin(ctx context.Context, interval time.Duration, hasLeader 
 	}
 }
 
-// check cancels all calls if there has been no leader for too long, and schedules the next check. leaderless is the
-// number of earlier checks in a row without a leader.
+// check cancels all calls if the cluster has had no leader for too long, and schedules the next check. Its first
+// argument counts the consecutive checks that have found no leader so far.
 func (c *ledCalls) check(leaderless int, interval time.Duration, hasLeader func() bool) {
 	if leaderless++; hasLeader() {
 		leaderless = 0

@@ -24,10 +24,10 @@ const (
 	recordInterval = 200 * time.Millisecond // how often a running scan is recorded for `muster top`
 )
 
-// WaitingForScans describes the reads that wait for a processor.
+// WaitingForScans describes the queue of long reads (scans) that are waiting for a CPU slot.
 func (s *Server) WaitingForScans() fair.Waiting { return s.scans.Waiting() }
 
-// rangeWithin calls the store's RangeWithin within the limit on concurrent scans. A small read of one key never waits.
+// rangeWithin waits for a free scan slot and calls the store's RangeWithin. A small single-key read needs no slot.
 func (s *Server) rangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
 	if len(r.GetRangeEnd()) == 0 && maxBytes <= budget.Small {
 		return s.cfg.Store.RangeWithin(ctx, r, maxBytes)
@@ -45,7 +45,8 @@ func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error
 	return scan()
 }
 
-// pollInTurn returns the next batch of watch events. Reading a long history queues for CPU time like other long reads.
+// pollInTurn returns the next batch of watch events. If the last poll was slow, it first waits for a CPU slot, as other
+// long reads do.
 func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
 	// If the previous read of watch events was slow, wait for a CPU slot first. The read can't be split into time
 	// slices, so tell the fair queue to expect it to take as long as the previous one.
@@ -74,7 +75,8 @@ func (c *call) beginScan() error {
 // read expects to hold the slot.
 func (c *call) resumeScan(cost time.Duration) error { return c.nextSlice(c.server.scans.Resume, cost) }
 
-// nextSlice calls await to get a CPU slot, records the time waited, and starts a time slice unless await has failed.
+// nextSlice waits for a CPU slot using the given function, and records the delay. On success it starts a new time
+// slice.
 func (c *call) nextSlice(await func(context.Context, fair.Flow, time.Duration) error, cost time.Duration) error {
 	began := time.Now()
 	err := await(c, c.Flow(), cost)

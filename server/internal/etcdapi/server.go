@@ -67,7 +67,7 @@ type Store interface {
 const (
 	// DefaultMaxRequestBytes is the default limit for one write, as in etcd.
 	DefaultMaxRequestBytes = 3 << 19 // 1.5 MiB
-	// overheadBytes is how much larger than the request a message may be, as in etcd.
+	// overheadBytes is the allowance for gRPC overhead on top of the maximum request size, as in etcd.
 	overheadBytes = 512 << 10
 
 	// maxHeaderBytes limits the metadata of a request, like the default of net/http.
@@ -83,8 +83,8 @@ const (
 	// larger message.
 	maxStreamWindow = 256 << 10
 	connWindow      = 16 << 20
-	// unreadRequests sizes the HTTP/2 stream window. A client can send one window of a request before the server reads
-	// it, so the window is made small enough for this many to fit in the memory for large requests.
+	// unreadRequests sizes the HTTP/2 stream window. Each stream can buffer a full window before the server reads it,
+	// so this many windows must fit in the memory budget for large requests.
 	unreadRequests  = 512
 	minStreamWindow = 64 << 10 // the minimum of gRPC
 )
@@ -106,8 +106,8 @@ type Config struct {
 	SnapshotBytesPerSecond int64
 	// Version is the server version that Maintenance.Status returns.
 	Version string
-	// RequestTimeout limits how long a request waits for a leader and a quorum. The
-	// default is 7 s: etcd's 5 s and two election timeouts of 1 s.
+	// RequestTimeout limits how long a request waits for a leader and a quorum. The default is 7 s, as in etcd: 5 s
+	// plus two election timeouts.
 	RequestTimeout time.Duration
 	// MinLeaseTTL is the minimum TTL of a lease in seconds. The default is 2, as in
 	// etcd: one and a half election timeouts of 1 s, rounded up.
@@ -121,9 +121,8 @@ type Config struct {
 	// ProgressInterval is the interval of progress notifications of watches. The
 	// default is [DefaultProgressInterval], the minimum 100 ms.
 	ProgressInterval time.Duration
-	// Ready returns when the member has caught up with a leader for the first time
-	// since it was started. Streams of clients that require a leader wait for it.
-	// Optional.
+	// Ready, if set, blocks until the member has caught up with a leader for the first time since startup. Streams that
+	// require a leader wait until it returns.
 	Ready func(context.Context) error
 	// ElectionTimeout is the cluster's election timeout. Requests and streams with
 	// clientv3.WithRequireLeader end after 2.5 election timeouts without a leader. The
@@ -134,14 +133,15 @@ type Config struct {
 	MaxTxnOps int
 	// Budget is the memory for responses. The default has [budget.DefaultLimit] bytes.
 	Budget *budget.Budget
-	// Intake is the memory for requests. The default has [budget.DefaultLimit] bytes, and refuses nothing.
+	// Intake is the memory budget for incoming requests. The default has [budget.DefaultLimit] bytes and never refuses
+	// a request.
 	Intake *budget.Intake
 	// Log receives warnings about requests that are refused because of overload. Optional.
 	Log *slog.Logger
-	// RangeWrites measures the writes of the store. Without it, all range writes count as expensive.
+	// RangeWrites estimates the cost of writes to key ranges. If it is nil, all such writes count as expensive.
 	RangeWrites *RangeWrites
-	// Relay returns the [Relay], such as the JSON gateway, that has made the call of a handler's context, or nil.
-	// Optional.
+	// Relay takes a handler's context, and returns the [Relay] that made the call, such as the JSON gateway, or nil.
+	// The field is optional.
 	Relay func(context.Context) Relay
 
 	// RelayedTLS returns the original client's TLS state for a call from the JSON gateway, if that client's certificate
@@ -302,7 +302,7 @@ func (s *Server) fill(h *pb.ResponseHeader) {
 
 func (s *Server) header() *pb.ResponseHeader { return s.headerAt(0) }
 
-// headerAt returns a header with the given revision, or the current one for 0.
+// headerAt returns a response header with the given revision. Zero means the current revision.
 func (s *Server) headerAt(revision int64) *pb.ResponseHeader {
 	h := &pb.ResponseHeader{Revision: revision}
 	s.fill(h)

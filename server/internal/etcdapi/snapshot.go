@@ -27,8 +27,8 @@ const (
 	maxSnapshots = 4
 	// defaultSnapshotTimeout is how long a client may take to receive one message.
 	defaultSnapshotTimeout = 5 * time.Minute
-	// noSpaceSpeedup divides the timeout for sending a snapshot while the alarm NOSPACE is raised, because a snapshot
-	// that is being sent keeps compacted history on the disk.
+	// noSpaceSpeedup is the factor by which the NOSPACE alarm shortens the snapshot send timeout. A snapshot in transit
+	// keeps compacted history from being freed.
 	noSpaceSpeedup = 10
 )
 
@@ -40,9 +40,9 @@ func newSnapshotLimit(bytesPerSecond int64) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(bytesPerSecond), max(snapshotChunk, int(bytesPerSecond/4)))
 }
 
-// Snapshot implements etcd's Maintenance.Snapshot. It sends the state of this
-// member at the time of the request, as a database of etcd, followed by
-// its SHA-256. muster's own client can ask for more; see [snapshot.FormatKey] and [snapshot.ProgressKey].
+// Snapshot implements etcd's Maintenance.Snapshot. It sends this member's current state as an etcd database, followed
+// by its SHA-256. muster's own client can also request another format ([snapshot.FormatKey]) and progress reports
+// ([snapshot.ProgressKey]).
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	if s.cfg.CheckData != nil {
 		if err := s.cfg.CheckData(); err != nil {

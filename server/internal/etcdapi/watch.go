@@ -219,9 +219,9 @@ func (ws *watchStream) sendBatch(ctx context.Context) (more bool, err error) {
 	return more, err
 }
 
-// sendEvents sends a batch of events to each of its watches. A revision that spans several batches is sent as
-// fragments, even if the client did not ask for them, so that the client doesn't mistake it for several revisions.
-// sendEvents takes ownership of the memory reservation held, which may be nil.
+// sendEvents sends a batch of events to each of its watches, and takes ownership of the memory reservation, if any. A
+// revision that spans several batches is always marked as fragmented, even if the client didn't ask for fragments.
+// Otherwise the client would take the pieces for separate revisions.
 func (ws *watchStream) sendEvents(b *kv.WatchBatch, held *budget.Reservation) error {
 	ws.record(b)
 	h := ws.headerAt(b.Revision)

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
-// create creates a watch and sends a response, also if the watch is refused.
+// create handles a request to create a watch. It sends a response even if the watch is refused.
 func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) error {
 	spec := watchSpec(r)
 	if err := ws.refusalOf(ctx, r, spec); err != nil {
@@ -85,7 +85,7 @@ func (s *Server) mayWatch(ctx context.Context, key, end []byte) error {
 	return s.toGRPC(err)
 }
 
-// mayContinue returns an error unless c may read the keys of all watches.
+// mayContinue checks that c still has permission to read all keys watched on this stream.
 func (ws *watchStream) mayContinue(auth *kv.Auth, c kv.Caller) error {
 	for _, w := range ws.watches {
 		if err := auth.MayRead(c, w.key, w.end); err != nil {

@@ -58,8 +58,8 @@ func (m *batchMemory) take() *budget.Reservation {
 	return held
 }
 
-// grantTimeout is how long memory that was reserved for paused watches waits for their stream to take it. If the
-// stream is still blocked in sending other events by then, the memory is released.
+// grantTimeout is how long a stream has to claim the memory reserved for its paused watches. If the stream is still
+// blocked sending other events after that, the memory is released.
 const grantTimeout = time.Second
 
 // request starts a goroutine that reserves memory for the watches that have waited longest for it, and sends the
@@ -87,8 +87,8 @@ func (m *batchMemory) request(ctx context.Context) {
 	}()
 }
 
-// resume unpauses the watches that have waited longest for memory. held is the memory reserved for them; if it is
-// nil, they stay paused and the memory is requested again. The caller must call poll next.
+// resume unpauses the watches that have waited longest for memory, and gives them the reservation. If the reservation
+// is nil, they stay paused and the memory is requested again. The caller must call poll next.
 func (ws *watchStream) resume(ctx context.Context, held *budget.Reservation) {
 	m := &ws.memory
 	if held != nil {

@@ -30,8 +30,7 @@ type headerValue struct {
 // streams. A cached response keeps the memory of the original write request alive.
 const maxKeptBytes = 64 << 10
 
-// encode encodes a response without the watch ID. If the last response that was encoded
-// has the same content, encode returns that one.
+// encode encodes a watch response without its watch ID. It reuses the previous result if the content is the same.
 func (s *Server) encode(h *pb.ResponseHeader, events []*mvccpb.Event, fragment bool) (*encodedEvents, error) {
 	header := headerValue{clusterID: h.ClusterId, memberID: h.MemberId, term: h.RaftTerm, revision: h.Revision}
 	if last := s.lastEvents.Load(); last != nil && last.header == header && last.fragment == fragment && slices.Equal(last.events, events) {

@@ -22,8 +22,8 @@ type response interface {
 	GetHeader() *pb.ResponseHeader
 }
 
-// write proposes a request as a command of its caller and returns the response of the
-// state machine. Its errors are those of etcd, ready to be returned to the client.
+// write proposes r on behalf of the calling user, and returns the state machine's response. It returns etcd's errors,
+// ready to send to the client.
 func write[Resp response, Req any](ctx context.Context, s *Server, r Req, encode func(Req) ([]byte, error)) (Resp, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
@@ -65,8 +65,8 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	return resp, nil
 }
 
-// propose proposes cmd. If ctx belongs to a client's call, propose first stores the command's estimated cost in that
-// call, where the node reads it.
+// propose proposes cmd. For a client request, it first records the command's estimated cost, which the node reads
+// through ctx.
 func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (statemachine.Result, error) {
 	c := callOf(ctx)
 	if c == nil {

@@ -22,8 +22,8 @@ func writeWithValues[Resp response, Req any](
 	if err != nil {
 		return resp, s.toGRPC(err)
 	}
-	// Avoid measuring the response if possible. Most writes return at most one key, as a compare-and-swap does, and
-	// looking it up would cost 10% more CPU time.
+	// Avoid measuring single-key responses. They are the common case, as in a compare-and-swap, and looking up the key
+	// would cost 10% more CPU time.
 	var unmeasured int64
 	defer func() { s.cfg.Budget.EndUnmeasured(unmeasured) }()
 	e := estimate{measure: func(r *pb.RangeRequest) int64 {
@@ -64,8 +64,7 @@ func (s *Server) measureFor(ctx context.Context, c kv.Caller, r *pb.RangeRequest
 	return n
 }
 
-// estimate finds out how much memory the response to a write needs, judging by the store's current content. Its methods
-// return bytes.
+// estimate predicts the size in bytes of a write's response from the store's current content.
 type estimate struct {
 	measure func(*pb.RangeRequest) int64
 
@@ -75,8 +74,8 @@ type estimate struct {
 
 func (e *estimate) txn(t *pb.TxnRequest) int64 { return e.largerBranch(t, nil) }
 
-// largerBranch estimates the size of a transaction's response by its larger branch. earlier are the puts that the
-// enclosing transactions execute before t.
+// largerBranch estimates the response size of both branches of t, and returns the larger. The earlier slice holds the
+// puts that enclosing transactions execute before t.
 func (e *estimate) largerBranch(t *pb.TxnRequest, earlier []*pb.PutRequest) int64 {
 	return max(e.branch(t.GetSuccess(), earlier), e.branch(t.GetFailure(), earlier))
 }
@@ -138,7 +137,7 @@ func appendPuts(puts []*pb.PutRequest, op *pb.RequestOp) []*pb.PutRequest {
 	return puts
 }
 
-// putInto returns the size of the puts whose keys r selects.
+// putInto returns the total size of the keys and values that the puts write into r's key range.
 func putInto(r *pb.RangeRequest, puts []*pb.PutRequest) (n int64) {
 	span := keyrange.Of(r.GetKey(), r.GetRangeEnd())
 	for _, p := range puts {

@@ -159,8 +159,8 @@ func undoImport(dir string, r *memberRecord, now memberDir) (Exported, error) {
 	return Exported{Original: true, MovedTo: movedTo}, err
 }
 
-// handOver moves muster's files out of etcd's way, and returns their new location. If from is not "", it also replaces
-// the subdirectory "member" by the one in from. The argument now describes the current "member".
+// handOver moves muster's files out of etcd's way, and returns their new location. The memberDir describes the current
+// "member" subdirectory. If the last argument names a directory, the "member" in that directory replaces it.
 func handOver(dir string, r *memberRecord, now memberDir, from string) (string, error) {
 	var next memberRecord
 	switch {

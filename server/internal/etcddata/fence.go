@@ -52,8 +52,8 @@ func (s Start) fence(r *memberRecord) error {
 	return nil
 }
 
-// swapMember replaces the subdirectory "member" as r.Swap describes, and saves r. After a crash, the next call
-// continues. It moves nothing if the replacement was deleted, or if etcd has run meanwhile and may have new writes.
+// swapMember replaces the "member" subdirectory as planned in r.Swap, and saves r. It resumes a swap that a crash
+// interrupted. It abandons the swap if the replacement is gone, or if etcd has run since and may have new writes.
 func (r *memberRecord) swapMember(dir string) error {
 	planned := r.Swap
 	in, out := filepath.Join(dir, planned.In), filepath.Join(dir, planned.Out)
@@ -98,7 +98,7 @@ func moveMember(from, to string) error {
 	return cmp.Or(fsys.SyncDir(fsys.OS, to), fsys.SyncDir(fsys.OS, from))
 }
 
-// unfenced adds advice for the operator to an error from moving etcd's subdirectory "member".
+// unfenced wraps err, a failure to move the "member" subdirectory out of etcd's reach, with advice for the operator.
 func unfenced(dir string, err error) error {
 	if diskio.IsFull(err) {
 		return err

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/server/internal/restore"
 )
 
-// IsDirectory reports whether path is a data directory of etcd, or looks like one because muster has put a stub file
-// at the path of etcd's database.
+// IsDirectory reports whether path looks like an etcd data directory: it has etcd's database file, or muster's stub in
+// its place.
 func IsDirectory(path string) bool {
 	_, err := os.Stat(etcddir.Database(path))
 	return err == nil
@@ -29,9 +29,8 @@ func IsDirectory(path string) bool {
 // HasServed reports whether dir has a node that may have received writes.
 func HasServed(dir string) bool { return hasNode(dir) && hasServed(dir) }
 
-// Import creates a node in dir from the data directory of a stopped etcd, whose cluster may have
-// had other members. from and dir may be the same directory; the files of a node there are then
-// moved away. walDir is etcd's flag --wal-dir.
+// Import creates a node in dir from the data directory (from) of a stopped etcd, which may be one of several members.
+// If the two directories are the same, any muster node's files there are moved aside. walDir is etcd's --wal-dir.
 func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, log *slog.Logger) (restore.Result, error) {
 	s := Start{Node: &muster.Config{DataDir: from, Name: opt.Name, Cluster: opt.Cluster}, WALDir: walDir}
 	source, err := inspectMember(from)
@@ -69,7 +68,7 @@ func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, 
 	return out, nil
 }
 
-// checkTarget returns an error if dir holds a muster node that importing the etcd directory must not overwrite.
+// checkTarget returns an error if an import into dir would overwrite muster data that must be kept.
 func checkTarget(from, dir string) error {
 	if !hasNode(dir) {
 		return nil
@@ -115,8 +114,8 @@ func importDir(
 	return out, r.confirm(dir, now)
 }
 
-// Restore is like [restore.Run] for a data directory that scripts for etcd may manage. A new directory gets a
-// subdirectory "member" only if likeEtcdutl is set.
+// Restore is like [restore.Run], but supports data directories that are managed by etcd scripts. If dir is new, its
+// "member" subdirectory is created only if likeEtcdutl is set.
 func Restore(
 	ctx context.Context, from restore.Source, dir string, opt restore.Options, likeEtcdutl bool, log *slog.Logger,
 ) (restore.Result, error) {
@@ -128,8 +127,7 @@ func Restore(
 	return out, supersede(dir, likeEtcdutl)
 }
 
-// supersede records that the node in dir, which was just restored, takes the place of etcd's files or of an
-// earlier node there.
+// supersede records that the newly restored node in dir replaces any etcd files or earlier node in that directory.
 func supersede(dir string, likeEtcdutl bool) error {
 	now, err := inspectMember(dir)
 	_, noRecord := os.Stat(filepath.Join(dir, recordFile))

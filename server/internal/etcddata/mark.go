@@ -58,8 +58,9 @@ type mark struct {
 	Sum string `json:"sum,omitempty"`
 }
 
-// loadMark reads markFile, which shows that muster has used etcd's subdirectory "member". The argument now describes
-// that subdirectory. The result is zero if the file is missing, or if etcd's database has changed since it was written.
+// loadMark reads markFile, which records that muster has used etcd's "member" directory. The second argument is that
+// directory's current state. The result is zero if there is no mark, or if etcd's database changed after the mark was
+// written.
 func loadMark(dir string, now memberDir) (m mark, err error) {
 	b, err := os.ReadFile(filepath.Join(dir, markFile))
 	switch {
@@ -99,8 +100,8 @@ func renewMark(dir string) error {
 	return r.save(dir)
 }
 
-// writeStub creates a stub file at the path of etcd's database, so that installers of etcd see that the member
-// exists. It does so only if the subdirectory "member" has no database, and is the one that recordFile describes.
+// writeStub creates a stub in place of etcd's database file, so that etcd installers see an existing member. It does
+// nothing if the "member" subdirectory already has a database, or doesn't match recordFile.
 func writeStub(dir string) error {
 	r, now, err := load(dir)
 	if err != nil || now.Content != placeholder || !r.describes(now) {

@@ -39,10 +39,12 @@ type Start struct {
 	Log       *slog.Logger
 }
 
-// Prepare readies a data directory before a node starts. It imports the subdirectory "member" if that has new etcd
-// files, and moves the node's files away if "member" was replaced or removed. If neither is safe, it returns an error
-// with advice for the operator. Otherwise it moves etcd's files so that etcd can't serve them. Prepare may change how
-// s.Node finds its cluster, and wrap its OnEvent. After a crash, the next call continues.
+// Prepare readies a data directory before a node starts. If the "member" subdirectory holds new etcd files, Prepare
+// imports them. If "member" was replaced or removed, Prepare moves the node's files aside. If it can't proceed safely,
+// it returns an error with advice for the operator. On success, etcd's files have been moved to where etcd can't serve
+// them.
+//
+// Prepare may change how s.Node finds its cluster, and wrap s.Node.OnEvent. After a crash, the next call resumes.
 func Prepare(ctx context.Context, s Start) error {
 	dir := s.Node.DataDir
 	if err := checkNoExport(dir); err != nil {
@@ -112,21 +114,21 @@ func PeerScheme(c *muster.Config) string {
 	return "http"
 }
 
-// KeepsNode reports whether dir has a node, and [Prepare] would let that node start with its data.
+// KeepsNode reports whether dir holds a muster node's data that [Prepare] would accept and leave in place.
 func KeepsNode(dir string) bool {
 	r, now, err := load(dir)
 	return err == nil && r.Retiring == "" && r.earlierData(dir, now) == "" &&
 		(r.describes(now) || r.Member.Content == nothing && !now.hasEtcdFiles()) && hasNode(dir)
 }
 
-// LacksNode reports whether dir has a subdirectory "member" that a muster node has used, but not that node's data.
-// [Prepare] refuses such a directory.
+// LacksNode reports whether a muster node's data is missing from dir, although the node's "member" subdirectory is
+// present. [Prepare] refuses such a directory.
 func LacksNode(dir string) bool {
 	r, now, err := load(dir)
 	return err == nil && !hasNode(dir) && r.isSeparated(now)
 }
 
-// withEtcdFiles implements [Prepare] if the subdirectory "member" has etcd's files. If it imports them, it updates r.
+// withEtcdFiles is the part of [Prepare] that handles a "member" subdirectory with etcd's files. An import updates r.
 func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir) error {
 	dir := s.Node.DataDir
 	switch {
@@ -159,9 +161,9 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 		return s.refuseV2()
 	}
 	opt := restore.Options{Name: s.Node.Name, Cluster: s.Node.Cluster, Seeds: seeds(etcd)}
-	// Normally the members that etcd's files list found the new cluster. But if etcdutl restored the files without
-	// --name and --initial-cluster, they list only a member named "default", and each node would found a cluster of its
-	// own. In that case, take the founders from this node's flags.
+	// Normally the founders are the members listed in etcd's files. But files that etcdutl restored without --name and
+	// --initial-cluster list only a member named "default", so each node would found its own cluster. In that case,
+	// take the founders from this node's flags.
 	fixedFounders := !etcd.Restored || len(etcd.Members) > 1 || etcd.Members[etcd.Self].Name == s.Node.Name
 	s.Log.Info("importing etcd's data", "data_dir", dir, "restored_from_snapshot", etcd.Restored)
 	out, err := importDir(ctx, etcd, dir, opt, fixedFounders, s.Log)
@@ -173,7 +175,8 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 	return err
 }
 
-// withoutEtcdFiles implements [Prepare] if the subdirectory "member" is missing or was made by muster. It updates r.
+// withoutEtcdFiles handles the case of [Prepare] in which etcd's "member" subdirectory is missing or was created by
+// muster. It updates r.
 func (s Start) withoutEtcdFiles(r *memberRecord, now memberDir) error {
 	dir := s.Node.DataDir
 	switch {
@@ -194,8 +197,8 @@ func (s Start) withoutEtcdFiles(r *memberRecord, now memberDir) error {
 	return r.adopt(dir, now)
 }
 
-// adopt records in recordFile that the node's files belong to the current subdirectory "member". If that is missing or
-// empty, adopt first creates placeholderFile in it, so that a later removal can be noticed.
+// adopt ties the node's files to the current "member" subdirectory by describing it in recordFile. If the subdirectory
+// is missing or empty, adopt first creates placeholderFile in it, so that a later wipe can be detected.
 func (r *memberRecord) adopt(dir string, now memberDir) (err error) {
 	member, statErr := os.Stat(filepath.Join(dir, "member"))
 	if isFile := statErr == nil && !member.IsDir(); now.Content == nothing && !isFile {
@@ -217,7 +220,7 @@ func (r *memberRecord) adopt(dir string, now memberDir) (err error) {
 	return r.save(dir)
 }
 
-// wipe moves the node's files away, because the subdirectory "member" was removed.
+// wipe moves the node's files aside. It is called if the operator has removed "member", which is how etcd is wiped.
 func (s Start) wipe(r *memberRecord) error {
 	dir := s.Node.DataDir
 	// If the node was imported from etcd, the operator may have removed the subdirectory "member" only to free disk
@@ -240,8 +243,8 @@ func (s Start) wipe(r *memberRecord) error {
 	return nil
 }
 
-// beforeRestore moves the files of the node in dir away if the subdirectory "member" was removed, as
-// scripts for etcd do before they restore a snapshot. Otherwise it does nothing.
+// beforeRestore moves the existing node's files aside if dir's "member" subdirectory has been deleted. Scripts written
+// for etcd delete that subdirectory before they restore a snapshot.
 func beforeRestore(dir string, log *slog.Logger) error {
 	r, err := loadRecord(dir)
 	switch {
@@ -254,8 +257,8 @@ func beforeRestore(dir string, log *slog.Logger) error {
 	return err
 }
 
-// confirm updates the description of etcd's subdirectory "member" that muster keeps in recordFile. It does nothing
-// unless etcd's data was just imported, or the whole data directory was copied. It also marks an import as finished.
+// confirm finishes an import of etcd's data, or accepts a copied data directory, by saving the current state of the
+// "member" subdirectory in recordFile. In other cases it does nothing.
 func (r *memberRecord) confirm(dir string, now memberDir) error {
 	if !r.Importing && !r.copied {
 		return nil
@@ -264,8 +267,8 @@ func (r *memberRecord) confirm(dir string, now memberDir) error {
 	return r.save(dir)
 }
 
-// replaceNode makes room for a new node in dir. It saves next in recordFile and in *r, and moves the files of the
-// existing node, if any, to a subdirectory.
+// replaceNode makes room for a new node in dir by moving the existing node's files, if any, to a subdirectory. The
+// record next replaces *r and is saved in recordFile.
 func replaceNode(dir string, r *memberRecord, next memberRecord, log *slog.Logger) error {
 	next.Retired = r.Retired
 	if hasNode(dir) {
@@ -284,8 +287,8 @@ func replaceNode(dir string, r *memberRecord, next memberRecord, log *slog.Logge
 	return err
 }
 
-// resumeRecord returns the content of a data directory's recordFile. If that file says that the files of the previous
-// node or the subdirectory "member" have yet to be moved, resumeRecord first moves them.
+// resumeRecord reads dir's recordFile, and completes any pending move that it lists: of the previous node's files, or
+// of the "member" subdirectory.
 func resumeRecord(dir string, log *slog.Logger) (memberRecord, error) {
 	r, err := loadRecord(dir)
 	if err == nil && r.Retiring != "" {

@@ -37,7 +37,7 @@ const (
 	database    content = "etcd" // etcd's database, or the stub
 )
 
-// memberDir identifies the files in the subdirectory "member".
+// memberDir is a fingerprint of the contents of the "member" subdirectory.
 type memberDir struct {
 	Content content `json:"content"`
 	// Sum is a checksum of the start of etcd's database, which changes whenever etcd runs on it.
@@ -62,8 +62,8 @@ func (m memberDir) isMusters() bool { return m.Content == placeholder || m.hasSt
 // subdirectory "member". The record describes that subdirectory, so that muster notices such a change.
 type memberRecord struct {
 	Member memberDir `json:"member"`
-	// Created is the time at which recordFile was created. If the file has another time now, the whole
-	// data directory was copied, and Member.Created means nothing.
+	// Created is the original creation time of recordFile. If the file system reports a different time, the data
+	// directory has been copied, and Member.Created is meaningless.
 	Created time.Time `json:"created"`
 	// Marks lists the IDs that are accepted in markFile; another ID shows that the subdirectory "member" was
 	// replaced. Release 0.3.0 drops the list when it saves recordFile, and any ID is then accepted.
@@ -71,9 +71,9 @@ type memberRecord struct {
 
 	// Importing is set while etcd's data is being imported, until the node's files are complete.
 	Importing bool `json:"importing,omitempty"`
-	// Retiring is the subdirectory to which the files of the previous node have yet to be moved, or "".
+	// Retiring is the destination subdirectory for the previous node's files while their move is pending, or "".
 	Retiring string `json:"retiring,omitempty"`
-	// Swap is set while the subdirectory "member" is replaced.
+	// Swap is set while the "member" subdirectory is being replaced.
 	Swap swap `json:"swap,omitzero"`
 	// EtcdFiles is the subdirectory to which etcd's files were moved before the node's first start, or "".
 	EtcdFiles string `json:"etcd_files,omitempty"`
@@ -108,8 +108,8 @@ type retiredNode struct {
 	Member memberDir `json:"member"` // the subdirectory "member" that they belonged to
 }
 
-// earlierData checks whether an operator has put back the subdirectory "member" of a previous node. If so, it
-// returns the subdirectory to which that node's files were moved. Otherwise it returns "".
+// earlierData detects that an operator has restored a previous node's "member" subdirectory. It returns the
+// subdirectory where that node's muster files were set aside, or "" if there was no such restore.
 func (r *memberRecord) earlierData(dir string, now memberDir) string {
 	if now.Content == nothing || r.describes(now) {
 		return ""
@@ -137,8 +137,8 @@ func (r *memberRecord) isReplacedBy(now memberDir) bool {
 	return !r.copied && !r.Member.Created.Equal(now.Created)
 }
 
-// describes reports whether the subdirectory "member" is still the one that r has recorded, with the same content. The
-// argument is its current state.
+// describes reports whether r matches the given state of the "member" subdirectory, which means that the subdirectory
+// has been neither replaced nor modified.
 func (r *memberRecord) describes(now memberDir) bool {
 	if now.mark.ID != "" && len(r.Marks) > 0 {
 		if !slices.Contains(r.Marks, now.mark.ID) {

@@ -31,8 +31,7 @@ func (r *Refusal) Error() string { return r.Err.Error() + "\n" + r.Advice }
 // Unwrap returns r.Kind and r.Err.
 func (r *Refusal) Unwrap() []error { return []error{r.Kind, r.Err} }
 
-// refuse returns the error for a data directory that can't be used as it is. Each part of the
-// advice is a line.
+// refuse returns the error for an unusable data directory. Each advice string gets its own line.
 func refuse(err error, advice ...string) error {
 	return &Refusal{Err: err, Kind: muster.ErrData, Advice: strings.Join(advice, "\n")}
 }
@@ -92,7 +91,7 @@ func (s Start) refuseCluster(etcd *etcddir.Dir) error {
 	return &Refusal{Err: err, Kind: ErrCluster, Advice: strings.Join(advice, "\n")}
 }
 
-// initialCluster lists the members of etcd that have started, as the flag --initial-cluster does.
+// initialCluster returns the etcd members that have started, in the format of --initial-cluster.
 func (s Start) initialCluster(etcd *etcddir.Dir) string {
 	var list []string
 	for id, m := range etcd.Members {
@@ -139,8 +138,8 @@ func (s Start) refuseWipe() error {
 		"To start without data, empty "+s.path("")+".")
 }
 
-// refusePutBack returns the error for a subdirectory "member" that an operator has put back, and that belongs to a
-// node that has since been replaced. earlier is the directory to which that node's files were moved.
+// refusePutBack returns the error to report when an operator has put back the "member" subdirectory of a node that was
+// since replaced. The first argument is the directory that now holds the old node's files.
 func (s Start) refusePutBack(earlier string, now memberDir) error {
 	return refuse(fmt.Errorf("%s was put back, but muster doesn't keep its data there: the data from that time was moved to %s",
 		s.path("member"), s.path(earlier)),
@@ -153,8 +152,8 @@ func (s Start) refuseCopy() error {
 		"To go back to a copy, replace the whole data directory. To go on with the current data, run:", s.forgetCommand(false))
 }
 
-// refuseSeparated returns the error for a subdirectory "member" that was copied or moved without muster's data, which
-// is stored outside it.
+// refuseSeparated returns the error to report when only the "member" subdirectory was copied or moved, leaving muster's
+// own files behind.
 func (s Start) refuseSeparated(now memberDir) error {
 	lacks := "doesn't have the member's data"
 	if now.hasEtcdFiles() {

@@ -30,9 +30,9 @@ type Cluster struct {
 	Self    uint64
 }
 
-// firstIndex is the index after which the log of a newly created etcd directory begins. It is far higher than any index
-// in an ordinary etcd log. That matters if etcd 3.5 is started with the new database and an old log, perhaps through
-// --wal-dir: it takes all the old entries as already applied, and skips them.
+// firstIndex is the base index of the log in a newly created etcd directory. It is far above any ordinary etcd log
+// index, in case etcd 3.5 is started with the new database but an old log, for example through --wal-dir. etcd then
+// skips the old entries as already applied.
 const firstIndex = 1_000_000_000_000
 
 // Create completes the data directory of a member of a new cluster, as `etcdutl snapshot restore` does. The directory
@@ -67,8 +67,8 @@ func Create(dir, walDir string, c Cluster) error {
 	)
 }
 
-// editDatabase stores the members, and the position in the log up to which the database is current. It deletes
-// the alarms, which name members of the old cluster.
+// editDatabase writes the member list, the term and the consistent index to etcd's database. It also deletes the
+// alarms, because they refer to members of the old cluster.
 func (c Cluster) editDatabase(dir string, term, index uint64) error {
 	db, err := bolt.Open(Database(dir), 0o600, nil)
 	if err != nil {
@@ -94,7 +94,7 @@ func (c Cluster) encodeMember(id uint64) []byte {
 	return b
 }
 
-// encodeV2Store returns a v2 store with the members, from which etcd before 3.6 reads them.
+// encodeV2Store encodes the members as a v2 store, which is where etcd before 3.6 looks for them.
 func (c Cluster) encodeV2Store() []byte {
 	type children = map[string]v2Node
 	members := v2Node{Path: "/0/members", Children: children{}}

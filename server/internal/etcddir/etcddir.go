@@ -33,8 +33,8 @@ var (
 	ErrRunning = errors.New("etcd is running on this directory")
 	// ErrLog is returned if the log is missing or damaged, or doesn't continue the database.
 	ErrLog = errors.New("etcd's write-ahead log can't be used")
-	// ErrAmbiguous is returned if the effect of a request in the log depends on the release of
-	// etcd, which the directory doesn't record.
+	// ErrAmbiguous means that a logged request has different effects in different etcd releases. The data directory
+	// doesn't record which release was running.
 	ErrAmbiguous = errors.New("some releases of etcd execute this request, and others refuse it")
 )
 
@@ -48,13 +48,12 @@ type Member struct {
 	ClientURLs []string `json:"clientURLs,omitempty"`
 }
 
-// Dir is an open data directory. etcd can't start on it until it is closed.
+// Dir is an open etcd data directory. etcd can't use the directory until the Dir is closed.
 type Dir struct {
 	Members map[uint64]Member // by ID, at the end of the log; includes learners
 	Self    uint64            // ID of the member that the directory belongs to
 
-	// Restored reports whether `etcdutl snapshot restore` has made the directory, and the member
-	// has never had a leader since.
+	// Restored is set if `etcdutl snapshot restore` created the directory and the member has not seen a leader since.
 	Restored bool
 	// HasV2Keys reports whether clients have stored keys through the v2 API. Extract omits them.
 	HasV2Keys bool
@@ -107,7 +106,7 @@ func openDatabase(path string) (*bolt.DB, error) {
 	return db, err
 }
 
-// IsAt reports whether path names the directory.
+// IsAt reports whether path refers to the same directory as d.
 func (d *Dir) IsAt(path string) bool { return sameFile(d.path, path) }
 
 // Close releases the directory.

@@ -50,8 +50,7 @@ func (d *Dir) Extract(ctx context.Context, dir string, progress func(percent int
 	})
 }
 
-// apply applies a request to s at the given index. The store refuses the requests that etcd 3.7
-// refuses.
+// apply applies r to s at the given index. If etcd 3.7 would refuse the request, so does the store.
 func (d *Dir) apply(s *kv.Store, index uint64, r request) error {
 	command, err := r.encode()
 	if command == nil || err != nil {
@@ -116,7 +115,7 @@ func mayAddDuplicate(auth *kv.Auth, r *pb.AuthRoleGrantPermissionRequest) bool {
 		})
 }
 
-// minLeaseTTL is the TTL to which etcd raises shorter ones, with its default election timeout.
+// minLeaseTTL is etcd's minimum lease TTL, in seconds, with the default election timeout.
 const minLeaseTTL = 2
 
 // encode returns the command for r, or nil if r doesn't change the store.

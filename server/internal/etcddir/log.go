@@ -61,7 +61,8 @@ func (l *raftLog) add(r *walpb.Record) error {
 	return fmt.Errorf("a record has the unknown type %d", r.GetType())
 }
 
-// readLog sets the fields of d that depend on the log. stored has the members in the database.
+// readLog reads etcd's WAL, and sets the fields of d that depend on it. The map holds the members found in the
+// database.
 func (d *Dir) readLog(walDir string, stored map[uint64]Member) error {
 	paths, err := findSegments(d.path, walDir)
 	if err != nil {

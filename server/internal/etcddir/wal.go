@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 )
 
-// findSegments returns the paths of the files of the log, in order.
+// findSegments returns the paths of the WAL segment files, in order.
 func findSegments(dir, walDir string) ([]string, error) {
 	usual := filepath.Join(dir, "member", "wal")
 	inUsual, err := listSegments(usual)

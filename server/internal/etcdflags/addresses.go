@@ -110,7 +110,7 @@ func (t *translator) clientAddresses() (secure bool) {
 	return slices.ContainsFunc(listen, isSecure)
 }
 
-// join returns a list of URLs without duplicates.
+// join formats urls as a comma-separated list of scheme://host, without duplicates.
 func join(urls []*url.URL) string {
 	var list []string
 	for _, u := range urls {
@@ -186,11 +186,11 @@ func (t *translator) peers() {
 	}
 }
 
-// plainPeers implements [muster.PeerTLS.PlainPeers]: it reports whether the flags say that other members don't use TLS.
-// They do if this node listens on a plain-text peer URL, or if --initial-cluster lists one for another member.
+// plainPeers returns the value for [muster.PeerTLS.PlainPeers]: whether other members may still use plain text. It is
+// true if this node listens on a plain-text peer URL, or if --initial-cluster lists one for another member.
 //
-// --initial-cluster is ignored if it may predate the switch to TLS. That is so if it has no https URL for this node, or
-// if the node already has data, because nobody updates the flag after the first start.
+// --initial-cluster may predate the switch to TLS, since nobody updates it after the first start. So the flag counts
+// only if it lists an https URL for this node and the node has no data yet.
 func (t *translator) plainPeers() bool {
 	var othersPlain, ownSecure bool
 	for _, part := range split(t.given["initial-cluster"]) {

@@ -67,8 +67,8 @@ func (t *translator) findInService(ctx context.Context, own *url.URL, report fun
 	}
 }
 
-// askService registers self if the cluster is not full. It returns the size of the cluster, and the members
-// in the order of their registration. An error with a gRPC status may be temporary.
+// askService registers this member with etcd's discovery service, unless the cluster is full. It returns the members in
+// registration order, and the cluster size. An error with a gRPC status may be temporary.
 func (t *translator) askService(ctx context.Context, endpoint, self string) (members []string, size int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, registryTimeout)
 	defer cancel()

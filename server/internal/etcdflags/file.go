@@ -20,8 +20,7 @@ var sections = map[string]string{
 	"discovery-config.client.secure": "discovery-", "discovery-config.client.auth": "discovery-",
 }
 
-// otherNames maps a key of the configuration file to its flag, for keys where the flag
-// is not the section's prefix plus the key.
+// otherNames maps configuration file keys to flag names that don't follow the usual pattern of section prefix plus key.
 var otherNames = map[string]string{
 	"client-transport-security.allowed-hostname": "client-cert-allowed-hostname",
 	"client-transport-security.allowed-cn":       "client-cert-allowed-cn",

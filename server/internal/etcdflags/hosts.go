@@ -32,9 +32,9 @@ func lookup(host string) []net.IP {
 	return ips
 }
 
-// matchingURL returns the index of the first URL in listed that is also in advertised, or -1. Like etcd, it
-// resolves names if no two URLs are written alike. As the last choice it takes a name that can't be resolved,
-// because the name of a container often appears in DNS only after the container has started.
+// matchingURL returns the index of the first listed URL that matches an advertised one, or -1. Like etcd, it compares
+// the URLs as text first, and then by resolved address. As a last resort it accepts an unresolvable name with the right
+// port, because a container's name often appears in DNS only after the container starts.
 func matchingURL(listed, advertised []*url.URL) int {
 	unresolved := func(l, a *url.URL) bool { return l.Port() == a.Port() && lookup(l.Hostname()) == nil }
 	for _, same := range []func(l, a *url.URL) bool{writtenAlike, resolveAlike, unresolved} {
@@ -59,7 +59,7 @@ func writtenAlike(a, b *url.URL) bool {
 	return a.Port() == b.Port() && host(a) == host(b)
 }
 
-// resolveAlike reports whether two URLs have the same port, and their hosts an IP address in common.
+// resolveAlike reports whether two URLs have the same port and resolve to at least one common IP address.
 func resolveAlike(a, b *url.URL) bool {
 	return a.Port() == b.Port() && (a.Host == b.Host || intersect(lookup(a.Hostname()), lookup(b.Hostname())))
 }

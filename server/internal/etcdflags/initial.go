@@ -75,9 +75,8 @@ func (t *translator) cluster() {
 	}
 }
 
-// initialCluster parses --initial-cluster. It returns one address of each member, by name, and all
-// URLs of this member. `etcdctl member add` prints members that have not started without a name; the
-// key of such a member is "=" and its address.
+// initialCluster parses --initial-cluster. It returns each member's first address, keyed by name, and all of this
+// member's URLs. `etcdctl member add` omits the names of unstarted members, so they get the key "=ADDRESS".
 func (t *translator) initialCluster() (members map[string]string, own []*url.URL) {
 	members = map[string]string{}
 	for _, part := range split(t.given["initial-cluster"]) {
@@ -100,8 +99,7 @@ func (t *translator) initialCluster() (members map[string]string, own []*url.URL
 	return members, own
 }
 
-// ownURL returns the single peer URL that this member advertises. It prefers a URL from the
-// argument, which holds this member's URLs in --initial-cluster.
+// ownURL chooses the peer URL that this member advertises, preferring one that is listed for it in --initial-cluster.
 func (t *translator) ownURL(listed []*url.URL) *url.URL {
 	const flag = "initial-advertise-peer-urls"
 	urls := listed
@@ -152,9 +150,9 @@ func (t *translator) seeds(members map[string]string, listed []*url.URL, own *ur
 	}
 }
 
-// readvertise implements [muster.Config.Readvertise]. As in etcd, a member keeps the address under which
-// its cluster knows it, and `etcdctl member update` changes that. Unlike in etcd, a member that no longer
-// listens at that address moves to the one in its flags.
+// readvertise implements [muster.Config.Readvertise]. As in etcd, a member keeps its registered address until `etcdctl
+// member update` changes it. Unlike in etcd, a member that no longer listens there switches to the address in its
+// flags.
 func (t *translator) readvertise(self cluster.Member, all cluster.Membership) string {
 	switch {
 	case self.MovesTo == "" && self.PeerAddr == t.peerAddr:

@@ -10,11 +10,11 @@ import (
 	"github.com/musterhq/muster/internal/address"
 )
 
-// sockets is a [muster.Network] of Unix sockets. It maps peer addresses to file names. An address
-// that is not in the map is the name of its file, as in etcd's unix://localhost:2380.
+// sockets is a [muster.Network] of Unix sockets that maps peer addresses to socket paths. An unmapped address is itself
+// used as the path, as in etcd's unix://localhost:2380.
 type sockets map[string]string
 
-// add returns the peer address for the file of a socket. A peer address must have the form host:port.
+// add registers a Unix socket path and returns a host:port alias for it, since peer addresses must have that form.
 func (s sockets) add(file string) string {
 	if a, err := address.Parse(file); err == nil && a.Host != "" && a.Port != "0" && a.Lower().String() == file {
 		return file

@@ -16,8 +16,8 @@ import (
 // A new node waits a second before it founds a cluster, in case it is an existing member whose disk was wiped; see
 // [muster.Config.Single]. This file skips that wait if the flags look like those of a test framework, such as envtest.
 
-// isSolitary reports whether the flags would work in etcd only for a single-member cluster. Such a member has no name
-// and advertises etcd's default peer URL, but listens on another port, and only on this machine.
+// isSolitary reports whether the etcd flags can only describe a single-member cluster: they set no name, no peers and
+// no advertised peer URL, and the peer listener is on loopback, at a non-default port.
 func (t *translator) isSolitary() bool {
 	for _, flag := range []string{"name", "initial-cluster", "initial-advertise-peer-urls", "discovery-srv", "discovery-token"} {
 		if t.given[flag] != "" {
@@ -29,11 +29,11 @@ func (t *translator) isSolitary() bool {
 	})
 }
 
-// foundAtOnce makes a single node found its cluster without first waiting to hear from an existing one.
+// foundAtOnce lets a single node found its cluster without first waiting to hear from an existing one.
 //
-// The wait is needed if the node is a wiped member of a larger cluster, and an operator can still add members, because
-// muster advertises the real peer port. So once the node has peers, it leaves a marker in the system's temporary
-// directory, and later nodes with this port wait as usual. A stale marker only costs that wait.
+// That is unsafe for a wiped member of a larger cluster, and this cluster can still grow, because muster advertises the
+// real peer port. So a node that gains peers leaves a marker in the system's temporary directory, which makes later
+// nodes on this port wait as usual. A stale marker only costs that wait.
 func foundAtOnce(c *muster.Config, port string) {
 	record := filepath.Join(os.TempDir(), "muster-has-peers-"+port)
 	_, err := os.Lstat(record)

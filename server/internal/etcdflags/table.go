@@ -64,7 +64,7 @@ var refused = map[string]string{
 	"discovery": "etcd 3.7 has no v2 discovery either: use `--initial-cluster`, `--discovery-srv` or `--discovery-endpoints`",
 }
 
-// ownFlags describes the flags of etcd that have an effect, and no equivalent in `muster serve`.
+// ownFlags describes the etcd flags that muster honors even though `muster serve` has no equivalent.
 var ownFlags = map[string]string{
 	"wal-dir":                            "is read when etcd's data is imported; muster keeps its own log in the data directory",
 	"initial-cluster-state":              "with `existing`, an empty node founds a cluster only with a majority of `new` nodes, and joins without --initial-cluster-token",

@@ -43,7 +43,7 @@ func (t *translator) refuse(name string, cause error) {
 	t.errorf("%w", err)
 }
 
-// withUnit adds the unit to a duration that etcd takes as a plain number.
+// withUnit appends etcd's implied unit to the value of a duration flag, if the value is a bare number.
 func withUnit(name, v string) string {
 	n, err := strconv.ParseInt(v, 0, 64)
 	if err != nil || name == "auto-compaction-retention" { // muster's flag takes plain numbers too
@@ -59,7 +59,7 @@ func withUnit(name, v string) string {
 	return strconv.FormatInt(n, 10) + unit
 }
 
-// replacement returns the value to use in place of v, and why. The reason is "" if v needs no replacement.
+// replacement returns a substitute for an unusable flag value v, and the reason. The reason is "" if v is usable.
 func (t *translator) replacement(name, v string) (used, why string) {
 	n, err := strconv.ParseUint(v, 0, 64)
 	isUint := err == nil
@@ -103,7 +103,7 @@ func knownTokenOptions(v string) string {
 	return strings.Join(known, ",")
 }
 
-// split returns the items of a list that is separated by commas, without spaces and empty items.
+// split splits a comma-separated list, trimming spaces and dropping empty items.
 func split(list string) (items []string) {
 	for item := range strings.SplitSeq(list, ",") {
 		if item = strings.TrimSpace(item); item != "" {

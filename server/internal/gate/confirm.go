@@ -58,8 +58,9 @@ func (g *Gate) syncIfStale(ctx context.Context) error {
 	return err
 }
 
-// ConfirmOptions returns the interceptors that apply [Gate.Confirm] to gRPC calls. They must follow those of the
-// etcd API. A unary read is confirmed again after its handler, which may wait for a read index.
+// ConfirmOptions returns interceptors that run [Gate.Confirm] on gRPC calls. They must be installed after the etcd
+// API's interceptors. A unary read is checked again after its handler returns, since it may have waited for a read
+// index.
 func (g *Gate) ConfirmOptions() []grpc.ServerOption {
 	if g == nil {
 		return nil

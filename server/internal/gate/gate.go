@@ -1,13 +1,13 @@
-// Package gate guards the addresses of the client port whose certificate comes from the cluster's own
-// authority. A caller needs a certificate of that authority or, while authentication is enabled, a user's
-// password. While authentication is enabled, a certificate suffices only if its user exists. The gate decides
-// only whether a request is handled at all; package etcdapi checks permissions.
+// Package gate controls access to the client addresses that use a certificate from the cluster's built-in CA. A caller
+// needs a client certificate from that CA. If authentication is enabled, the certificate's user must exist, and a
+// password is accepted instead of a certificate. The gate decides only whether a request is handled at all; package
+// etcdapi checks permissions.
 //
-// A proxy's certificate has no user. While authentication is disabled, it suffices for requests that don't need root.
-// Otherwise it suffices only for its own renewal.
+// A proxy's certificate names no user. If authentication is disabled, it is accepted for requests that don't need root.
+// If authentication is enabled, it is sufficient only for its own renewal.
 //
-// Connections without TLS are not checked. They belong to an address that was configured as plain text, or to
-// the process itself.
+// Connections without TLS are not checked. They arrive at an address that is configured as plain text, or come from
+// within the process.
 package gate
 
 import (
@@ -119,8 +119,8 @@ func suffices(users Users, chains [][]*x509.Certificate) bool {
 	return userOf(chains) == "root" || users.KnowsUsers() && (!users.AuthEnabled() || users.HasUser(userOf(chains)))
 }
 
-// stillValid reports whether a connection may stay open. It checks against the newest users that this member knows,
-// even if they are not applied.
+// stillValid reports whether a connection may stay open. It takes into account changes to users that this member has
+// received but not yet applied.
 func (g *Gate) stillValid(a *admitted) bool {
 	if len(a.chains) == 0 {
 		return g.UsersAhead.AuthEnabled()
@@ -244,8 +244,8 @@ func (g *Gate) track(conn budget.Conn, chains [][]*x509.Certificate, asUser bool
 // checkInterval is the time between two checks of all open connections.
 const checkInterval = 400 * time.Millisecond
 
-// Run closes the connections whose credentials are no longer valid, until ctx ends. That ends their
-// streams, and makes a client that has got a new certificate use it.
+// Run closes connections whose credentials have become invalid, until ctx ends. Closing ends their streams and forces
+// clients to reconnect with their current certificate.
 func (g *Gate) Run(ctx context.Context) {
 	for g != nil && wait.Sleep(ctx, checkInterval) == nil {
 		for conn, value := range g.conns.Range {
@@ -300,9 +300,8 @@ func (g *Gate) admitCall(ctx context.Context, method string) error {
 	if err != nil {
 		return err
 	}
-	// A proxy's certificate doesn't suffice for requests that need root. Count changes to users among those, because
-	// with them a caller could make itself root. Count a compaction as ordinary key access, so that a proxy may send
-	// it.
+	// A proxy's certificate doesn't suffice for requests that need root. Require root for changes to users, since a
+	// caller could use them to become root. Treat compaction as ordinary key access, so that a proxy may request it.
 	p := rule.Permission
 	if strings.HasPrefix(method, "/"+pb.Auth_ServiceDesc.ServiceName+"/") && p == route.ByRequest {
 		p = route.Root

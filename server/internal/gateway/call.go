@@ -123,8 +123,7 @@ type observable interface {
 	ObserveWrites(func(n int)) (stop func())
 }
 
-// beforeMessage is called before a message from the gRPC server is written to w. Before a
-// stream begins, it is called without a message.
+// beforeMessage tells a callWriter how to write m, the next gRPC response. At the start of a stream, m is nil.
 func beforeMessage(_ context.Context, w http.ResponseWriter, m proto.Message) error {
 	if w, ok := w.(*callWriter); ok {
 		w.chunks = w.chunks || m == nil && w.http1
@@ -152,7 +151,8 @@ func (w *callWriter) Write(b []byte) (int, error) {
 	return len(b), err
 }
 
-// writeLarge writes a large message. b has the JSON of the empty message that was sent in its place.
+// writeLarge writes a large response that bypassed gRPC. b is the JSON of the empty placeholder that gRPC carried
+// instead.
 func (w *callWriter) writeLarge(b []byte) error {
 	m := <-w.call.large
 	m.stop()
@@ -161,7 +161,7 @@ func (w *callWriter) writeLarge(b []byte) error {
 	if !w.chunks {
 		return writeInPlace(r.Track(w.ResponseWriter), b, m.Message)
 	}
-	// Buffer the whole JSON: a message must be one HTTP chunk, and package http makes a chunk of each write.
+	// Buffer the whole JSON: each message must be a single HTTP chunk, and net/http turns every write into a chunk.
 	var line bytes.Buffer
 	line.Grow(base64.StdEncoding.EncodedLen(proto.Size(m.Message)) + 4<<10)
 	if err := writeInPlace(&line, b, m.Message); err != nil {
@@ -176,7 +176,7 @@ func (w *callWriter) writeLarge(b []byte) error {
 	return err
 }
 
-// writeInPlace writes the JSON in b to w, and replaces the empty placeholder message in it by m.
+// writeInPlace writes the JSON in b to w, substituting m for the "{}" placeholder.
 func writeInPlace(w io.Writer, b []byte, m proto.Message) error {
 	before, after, _ := bytes.Cut(b, []byte("{}")) // a stream wraps each message in another object
 	out := jsonWriter{Writer: bufio.NewWriterSize(w, 32<<10)}

@@ -30,7 +30,7 @@ const (
 	connWindow   = 16 << 20
 )
 
-// NewInProcess returns an open connection that has the given options besides its own.
+// NewInProcess opens an in-process gRPC connection. opts are used in addition to the built-in dial options.
 func NewInProcess(opts ...grpc.DialOption) *InProcess {
 	p := &InProcess{Listener: memconn.Listen(bufferBytes)}
 	var err error

@@ -8,14 +8,12 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// jsonPerByte is how much longer a message can be in JSON than in protobuf: bytes
-// are in base64, each of whose letters may be escaped (\u0041), and fields have
-// names.
+// jsonPerByte is the worst-case ratio of a message's JSON size to its protobuf size. JSON adds field names, encodes
+// bytes in base64, and may escape every character (\u0041).
 const jsonPerByte = 8
 
-// limited is a marshaler that refuses messages longer than limit bytes while it reads
-// them. A request can hold any number of messages. The gRPC server would refuse a long
-// message as well, but only after several copies of it are in memory.
+// limited is a marshaler that enforces a size limit on each message as it is read from a request. The gRPC server has a
+// size limit too, but checks it only after the message has been copied several times.
 type limited struct {
 	runtime.Marshaler
 	limit int64

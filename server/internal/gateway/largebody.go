@@ -56,7 +56,7 @@ func (b *largeBody) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// awaitTurn reserves memory for the request, unless it has some already, and then waits for a CPU slot for decoding.
+// awaitTurn reserves memory for the request if it has none yet, and then waits for a CPU slot to decode it.
 func (b *largeBody) awaitTurn() (err error) {
 	ctx, client := b.request.Context(), budget.HTTPClient(b.request)
 	flow := client.Flow("", nil)

@@ -15,8 +15,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// IsStream reports whether a path is that of a method that takes any number of
-// requests on one stream. All other methods take one request.
+// IsStream reports whether path names a method that takes a stream of requests rather than a single request.
 func IsStream(path string) bool {
 	switch path {
 	case "/v3/watch", "/v3/lease/keepalive", "/v3beta/watch", "/v3beta/lease/keepalive":
@@ -35,9 +34,8 @@ func IsWebSocket(r *http.Request) bool {
 // not a stream.
 const MessageTimeout = 20 * time.Second
 
-// invalidTimeout is how long a stream goes on after a message that can't be decoded,
-// so that earlier requests are still answered. Then the stream ends, unlike in etcd,
-// which ignores all later messages of the client.
+// invalidTimeout is how long a stream stays open after an undecodable message, so that earlier requests still get
+// responses. etcd instead keeps the stream open and ignores all further messages.
 const invalidTimeout = time.Second
 
 // serveWebSocket serves one method of the API over a WebSocket, which browsers need for
@@ -103,9 +101,8 @@ func (g *Gateway) addSocket() bool {
 	return !g.stopping
 }
 
-// closeReason returns the status code and text for a WebSocket's close frame. invalid
-// points to the error from decoding a client's message, or is nil if there was no such
-// error.
+// closeReason returns the status code and text for a WebSocket close frame. The argument points to the decoding error
+// if the client sent an invalid message, and is nil otherwise.
 func (g *Gateway) closeReason(invalid *error) (websocket.StatusCode, string) {
 	if invalid != nil {
 		const maxBytes = 123 // RFC 6455, section 5.5
@@ -129,9 +126,8 @@ type socketBody struct {
 	invalid func(error) // called for a message that can't be decoded; nil: the response says so
 }
 
-// receive writes the client's messages to the body of a request until the client
-// closes the WebSocket or ctx ends. If the method takes one request, the body ends
-// after the first message: the gateway calls the method only then.
+// receive copies the client's WebSocket messages to body until the client disconnects or ctx ends. If stream is false,
+// it closes body after the first message, because the gateway waits for EOF before calling the method.
 func receive(ctx context.Context, conn *websocket.Conn, body *io.PipeWriter, stream bool) {
 	if !stream {
 		first, cancel := context.WithTimeout(ctx, MessageTimeout)
@@ -228,7 +224,7 @@ func (w *messageWriter) Write(b []byte) (int, error) {
 	}
 }
 
-// sendPart sends the buffered start of the current line as a WebSocket fragment, once it has partBytes bytes.
+// sendPart flushes the incomplete line as a WebSocket fragment if at least partBytes are buffered.
 func (w *messageWriter) sendPart() (err error) {
 	if len(w.line) < partBytes {
 		return nil
@@ -247,7 +243,7 @@ func (w *messageWriter) sendPart() (err error) {
 	return err
 }
 
-// flush sends the current line, or its rest, unless the line is empty.
+// flush sends the unsent part of the current line. Empty lines are skipped.
 func (w *messageWriter) flush() (err error) {
 	if w.request.Err() != nil || len(w.line) == 0 && w.parts == nil {
 		w.line = nil

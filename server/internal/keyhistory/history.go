@@ -19,8 +19,8 @@ import (
 // LastChange returns the newest change of a key up to a revision, as the method of kv.Store does.
 type LastChange func(key []byte, rev int64) (*mvccpb.KeyValue, error)
 
-// Changes yields the changes of a key, from revision rev (0: the current one) back to the last compaction.
-// A deletion has the Version 0. An error ends the sequence.
+// Changes yields a key's changes, newest first, from rev back to the last compaction. A rev of 0 means the current
+// revision. Deletions have Version 0. An error ends the sequence.
 func Changes(last LastChange, key []byte, rev int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		for rev := rev; ; {
@@ -103,7 +103,7 @@ func indentJSON(value []byte) (indented []byte) {
 	return indented
 }
 
-// diffBytes returns a hunk that quotes both values from the first to the last byte that differs.
+// diffBytes returns a single diff hunk that spans all bytes in which a and b differ.
 func diffBytes(a, b []byte) string {
 	head, tail, shorter := 0, 0, min(len(a), len(b))
 	for head < shorter && a[head] == b[head] {

@@ -80,8 +80,8 @@ func (a localAddr) AfterClose(f func()) (stop func() bool) {
 	return context.AfterFunc(a.conn.closed, f)
 }
 
-// ObserveWrites makes the connection call f with the size of each part that it has written, until stop
-// is called. A connection has one observer at a time.
+// ObserveWrites registers f to receive the size of each chunk written to the connection, until stop is called. A
+// connection has one observer at a time.
 func (a localAddr) ObserveWrites(f func(n int)) (stop func()) {
 	a.conn.observer.Store(&f)
 	return func() { a.conn.observer.Store(nil) }

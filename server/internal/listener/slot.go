@@ -17,8 +17,7 @@ import (
 
 // This file tells package descriptors which connections are in use, so that it closes only idle ones.
 
-// slotOf returns the slot with which a connection counts against the limit on file descriptors, or nil if the
-// connection needs no descriptor.
+// slotOf returns c's slot in the file descriptor pool, or nil if c uses no descriptor.
 func slotOf(c net.Conn) *descriptors.Slot {
 	for {
 		switch outer := c.(type) {

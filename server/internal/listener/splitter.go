@@ -35,8 +35,8 @@ type Config struct {
 	MaxStreams uint32 // concurrent streams of one HTTP/2 connection
 	// Refused is called for each TLS handshake that this side refuses. It must not block.
 	Refused func(client net.Addr, err error)
-	// Opened is called for each new connection. The function that it returns is called once when the connection has
-	// ended, with the error if it has ended before its first request. Neither may block.
+	// Opened is called for each new connection, and returns a callback that is called once when the connection ends.
+	// The callback gets the error if the connection ended before its first request. Neither function may block.
 	Opened func(host string) (closed func(error))
 	// GRPCBytes and HTTPBytes count what is received and sent on the connections of
 	// each server.
@@ -197,7 +197,7 @@ func newQueue(ctx context.Context, addr net.Addr) *queue {
 	return &queue{addr: addr, conns: make(chan net.Conn), stop: ctx.Done(), close: cancel}
 }
 
-// add waits until the connection is accepted. It closes the connection if q is closed.
+// add passes c to a caller of Accept, and blocks until there is one. If q is closed, add closes c instead.
 func (q *queue) add(c net.Conn) {
 	select {
 	case q.conns <- c:

@@ -49,9 +49,8 @@ func (l tlsListener) Accept() (net.Conn, error) {
 	return tls.Server(&offeringConn{Conn: c}, l.cfg), nil
 }
 
-// offeringConn remembers whether the client would also speak HTTP/1.1. Such a client
-// is a proxy, a browser or a general HTTP library, and may send other requests than
-// gRPC calls.
+// offeringConn records whether the client also offered HTTP/1.1. Such a client is a proxy, a browser or a general HTTP
+// library, and may send non-gRPC requests.
 type offeringConn struct {
 	net.Conn
 	http1 bool // set by the TLS handshake
@@ -72,9 +71,9 @@ const (
 	maxDiscardedBytes = 4 << 20
 )
 
-// awaitAlertRead gives the client of a refused handshake the time to read the alert, and returns when that client
-// closes the connection. In TLS 1.3, a client sends its request before it learns that its certificate was refused. If
-// the connection were closed at once, that write could fail, and the client would report "broken pipe" as the cause.
+// awaitAlertRead waits briefly after a failed handshake, so that the client can read the TLS alert and disconnect. A
+// TLS 1.3 client sends its request before it learns that its certificate was rejected. Closing right away could fail
+// that write, and the client would report only "broken pipe".
 func awaitAlertRead(c net.Conn) {
 	t, ok := c.(*tls.Conn)
 	if !ok {
@@ -94,8 +93,7 @@ type configError struct{ error }
 // Unwrap returns the error of the configuration.
 func (e *configError) Unwrap() error { return e.error }
 
-// TLSState returns what was negotiated on a connection of a [Splitter], or nil if the
-// connection is plain text.
+// TLSState returns the TLS state of a connection accepted by a [Splitter], or nil for a plaintext connection.
 func TLSState(c net.Conn) *tls.ConnectionState {
 	if own, ok := c.(*conn); ok {
 		c = own.Conn

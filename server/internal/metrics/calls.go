@@ -63,10 +63,9 @@ func newCalls(add promauto.Factory, requests *prometheus.HistogramVec, extensive
 	return c
 }
 
-// Register creates the metrics for all methods of g. isReadonly tells read-only
-// transactions from writes. Register is called once, after the services are registered
-// and before the server runs. slow is called after unary calls that took slowAfter or
-// longer, unless slowAfter is negative.
+// Register creates the metrics for all methods of g. Call it once, after the services are registered and before the
+// server runs. isReadonly reports whether a transaction is read-only. Unary calls that take at least slowAfter are
+// reported to the SlowCall function; a negative slowAfter disables this.
 func (c *Calls) Register(g *grpc.Server, isReadonly func(*pb.TxnRequest) bool, slowAfter time.Duration, slow SlowCall) {
 	c.isReadonly, c.slowAfter, c.slow = isReadonly, slowAfter, slow
 	for service, info := range g.GetServiceInfo() {

@@ -26,8 +26,7 @@ type Source struct {
 	GRPCBytes *listener.ByteCounts // from and to gRPC clients
 	Budget    *budget.Budget       // the memory for responses
 
-	// Certificates maps the name of a flag to the certificate file that the flag names,
-	// or to "" if the flag is not set.
+	// Certificates maps each certificate flag to its file path, or to "" if the flag is not set.
 	Certificates map[string]string
 
 	// WaitingForPasswords describes the requests that wait for a password to be hashed.
@@ -173,8 +172,8 @@ func (c *collector) collectStore(gauge service.Gauge, counter func(name, help st
 	gauge("etcd_debugging_mvcc_slow_watcher_total", "Watches that lag so far that they read from disk.", float64(watches.Behind))
 }
 
-// countKeys returns the number of keys, or nil if the store can't be read. The first count scans the keys, and may
-// outlast the scrape. Closing the store ends it.
+// countKeys returns the number of keys, or nil if the store can't be read. The first call scans all keys, which may
+// outlast the metrics scrape. The scan is canceled only when the store closes.
 func (c *collector) countKeys() *int64 {
 	n, err := c.from.Store.CountKeys(context.Background())
 	if err != nil {

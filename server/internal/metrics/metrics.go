@@ -88,8 +88,8 @@ func (m *Metrics) Register(r prometheus.Registerer) (unregister func(), err erro
 	return unregister, nil
 }
 
-// removable is a Prometheus collector that forwards to another one, and can be switched off by setting that one to
-// nil. It is needed because a registry can't unregister a collector that describes no metrics.
+// removable wraps a Prometheus collector so that it can be switched off, by storing nil. This is needed because a
+// registry can't unregister a collector that describes no metrics.
 type removable struct{ collector atomic.Pointer[collector] }
 
 // Describe implements prometheus.Collector.
@@ -123,8 +123,8 @@ func (m *Metrics) ReadIndex(took time.Duration, err error) {
 	}
 }
 
-// Outcomes measures how long successful and failed operations take. As in etcd,
-// Prometheus sees each of the two series only after its first value.
+// Outcomes measures the latency of successful and failed operations. As in etcd, each of the two series is exported
+// only after its first observation.
 type Outcomes struct{ success, failure func() prometheus.Observer }
 
 func outcomes(v *prometheus.HistogramVec, labels ...string) Outcomes {

@@ -23,10 +23,9 @@ type Access struct {
 	next      http.Handler
 }
 
-// NewAccess returns a handler that passes allowed requests on to next. Cross-origin
-// requests are allowed from origins, if the request's route allows other sites. Requests
-// without TLS must have one of hosts in their Host header. NewAccess returns an error if
-// an origin is malformed.
+// NewAccess wraps next with checks of the Origin and Host headers. A cross-origin request must come from one of the
+// given origins, and its route must allow other sites. A request without TLS must name one of the given hosts.
+// NewAccess returns an error if an origin is malformed.
 func NewAccess(origins, hosts []string, next http.Handler) (*Access, error) {
 	a := &Access{origins: origins, hosts: hosts, next: next}
 	if slices.Contains(origins, "*") {
@@ -61,8 +60,8 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if protected == nil && gateway.IsWebSocket(r) && fromOtherSite(http.NewCrossOriginProtection(), r) {
-		// An origin that only "*" allows must not use the browser's cookies or client certificate. Browsers enforce
-		// this rule for other requests, but not for WebSockets.
+		// If the origin is allowed only by the "*" wildcard, it must not use the browser's cookies or client
+		// certificate. Browsers enforce this for ordinary requests, but not for WebSockets.
 		r.Header.Del("Cookie")
 		if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
 			http.Error(w, wording.Sprintf("This WebSocket is opened by a page of another web site (%s), "+

@@ -24,7 +24,7 @@ type BodyDeadline struct {
 	bytesPerSecond int64         // a body gets more time for what has arrived at this speed
 }
 
-// NewBodyDeadline returns a handler that passes requests on to next.
+// NewBodyDeadline wraps next in a handler that limits the time for reading a request body.
 func NewBodyDeadline(next http.Handler) *BodyDeadline {
 	return &BodyDeadline{next, gateway.MessageTimeout, minBytesPerSecond}
 }

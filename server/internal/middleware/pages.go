@@ -17,18 +17,18 @@ type pageRules struct {
 	names x509.Certificate // only DNSNames is set, so that names match as in the port's certificate
 }
 
-// RefuseOtherPages makes the Access refuse all cross-origin requests, even reads, unless their origin is allowed. An
-// origin that only "*" allows can't use the browser's client certificate.
+// RefuseOtherPages blocks all cross-origin requests, even reads, unless their origin is allowed. An origin that matches
+// only "*" can't use the browser's client certificate.
 //
-// Without a list of allowed hosts, RefuseOtherPages also prevents DNS rebinding: without TLS, a browser's Host header
-// must be an IP address or one of names, unless the route is public. Other clients may use any name.
+// If no list of allowed hosts is set, it also guards non-public routes against DNS rebinding: in a plain HTTP request
+// from a browser, the Host header must be an IP address or one of the given names. Other clients may use any name.
 //
 // It must be called before the first request.
 func (a *Access) RefuseOtherPages(names []string) {
 	a.pages = &pageRules{x509.Certificate{DNSNames: names}}
 }
 
-// WithoutOtherPages returns a handler that applies only the rules of [Access.RefuseOtherPages].
+// WithoutOtherPages wraps next with the browser checks of [Access.RefuseOtherPages], and no other access checks.
 func (a *Access) WithoutOtherPages(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if a.checkPage(w, r) {

@@ -20,8 +20,8 @@ type Backups struct {
 	// Config is the configuration of Target. If it is set, the restore checks whether another cluster was restored from
 	// these backups before; see [EarlierRestoreError].
 	Config target.Config
-	// Warn must be set if Config is. It is called with an *EarlierRestoreError that doesn't stop the restore, and when
-	// the search for earlier restores fails.
+	// Warn receives non-fatal errors: an *EarlierRestoreError, or a failure to search for earlier restores. It is
+	// required if Config is set.
 	Warn func(error)
 }
 

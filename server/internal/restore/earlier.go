@@ -37,10 +37,10 @@ func (e *EarlierRestoreError) Unwrap() error { return e.Err }
 // neighborTimeout limits the search for other backup series, because a series may have been copied to a huge bucket.
 const neighborTimeout = 30 * time.Second
 
-// checkNeighbors returns an error if backups stored near the restored ones show that another cluster has already used
-// the revisions that the restored cluster would use. In two cases it only warns: if the user has chosen how far to
-// raise the revision, and if the other cluster began with the same state. In the second case, this machine may just be
-// a late member of that cluster.
+// checkNeighbors guards against reusing revisions. It returns an error if neighboring backup series show that another
+// cluster has already used the revisions that the restored cluster would use. It only warns if the user has set the
+// revision bump explicitly. It also only warns if the other cluster began with the same state, because this machine may
+// just be joining that cluster late.
 func (b Backups) checkNeighbors(ctx context.Context, j *job, at archive.Point) error {
 	bump := j.result.BumpRevision
 	if b.Config.Location == "" || bump == 0 {
@@ -71,10 +71,10 @@ func (b Backups) checkNeighbors(ctx context.Context, j *job, at archive.Point) e
 	return nil
 }
 
-// findNeighbors searches beside and inside the folder of b.Series for the backups of other clusters that have already
-// used revisions that the restored cluster would use. The restored cluster will begin at revision+bump. The result same
-// lists the clusters that may have begun at that revision too, and different lists the rest. After an error, the lists
-// may be incomplete.
+// findNeighbors looks for other clusters whose revisions would overlap with those of the restored cluster, which will
+// start at revision+bump. It searches the backups next to and inside b.Series's folder. The first result lists the
+// clusters that may have started at that same revision, and the second lists the rest. After an error, both may be
+// incomplete.
 func (b Backups) findNeighbors(
 	ctx context.Context, fs fsys.FS, revision, bump int64,
 ) (same, different []*archive.Series, _ error) {
@@ -123,9 +123,9 @@ func (b Backups) neighborFolders() []string {
 	return []string{named} // a whole bucket
 }
 
-// explainOccupied adds advice to the error for a restore into a non-empty data directory. If the directory belongs to
-// another cluster than the one that wrote the backups, it probably comes from an earlier restore. The user is likely to
-// delete it and restore again, so the error then says how to avoid reusing that cluster's revisions.
+// explainOccupied adds advice to the error for a non-empty data directory. If the directory and the backups belong to
+// different clusters, the user is probably repeating a restore. The advice then explains how to avoid reusing the
+// revisions of the previously restored cluster.
 func (b Backups) explainOccupied(j *job, at archive.Point, occupied error) error {
 	if b.Config.Location == "" || j.opt.BumpRevision != nil {
 		return occupied

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
 
-// Etcd is a [Source] that restores from the data directory of a stopped etcd. Options.BeforeWrite is called only after
-// all data has been converted, so that callback can safely delete the files of a previous node.
+// Etcd is a [Source] that restores from the data directory of a stopped etcd. It converts all data before it calls
+// Options.BeforeWrite, so the callback can safely delete a previous node's files.
 type Etcd struct {
 	Dir *etcddir.Dir
 }
@@ -49,8 +49,8 @@ func (e Etcd) restore(ctx context.Context, j *job) (err error) {
 	})
 }
 
-// convert converts etcd's data to a muster store in the directory files, which it empties first. It returns the log
-// index and the ID for [job.create].
+// convert empties the given directory, and converts etcd's data to a muster store there. It returns the log index and
+// the ID for [job.create].
 func (e Etcd) convert(ctx context.Context, j *job, files string) (index uint64, id string, err error) {
 	if err := cmp.Or(j.fs.RemoveAll(files), j.fs.MkdirAll(files, 0o700)); err != nil {
 		return 0, "", err

@@ -101,8 +101,8 @@ type job struct {
 	required cluster.Features // by the restored store; set by prepare
 }
 
-// chooseRevisions decides how far the restore raises the revision, and whether it compacts the history, given the
-// source's default.
+// chooseRevisions sets the restore's revision bump, and whether the history is marked as compacted. defaultBump is the
+// source's default, which the options can override.
 func (j *job) chooseRevisions(defaultBump int64) {
 	r := &j.result
 	r.BumpRevision = valueOr(j.opt.BumpRevision, defaultBump)
@@ -124,8 +124,8 @@ func (j *job) beforeWrite() error {
 	return j.opt.BeforeWrite()
 }
 
-// prepare turns the store in the directory files into the first state of the new cluster, and returns its log index.
-// It keeps the source's alarms, as etcdutl does. Backups record no alarms.
+// prepare turns the store in the given directory into the new cluster's initial state, and returns its log index. Like
+// etcdutl, it keeps any alarms that the source has.
 func (j *job) prepare(files string) (index uint64, err error) {
 	r, fs := &j.result, storefs.For(j.fs)
 	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}

@@ -30,7 +30,8 @@ var (
 	public   = Rule{Public, AnyState, Routine, Keep}
 	// rootReads is the access rule for routes that return data or secrets, which only root may read.
 	rootReads = Rule{Root, Latest, Access, Keep}
-	// consoleKeys is for the console's key browser, whose handlers use the checks of etcd's API.
+	// consoleKeys is the access rule for the console's key browser, whose handlers check permissions as the etcd API
+	// does.
 	consoleKeys = Rule{ByRequest, AnyState, Forwarded, Keep}
 	// profiles is the access rule for /debug/pprof, which must work without a quorum. See [OpenProfiles].
 	profiles = Rule{Root, SinceJoinOrCertificate, Routine, Keep}
@@ -42,9 +43,8 @@ var Program = Route{Rule: overview, OtherSites: true}
 // notFound is the route of a path without a handler.
 var notFound = Route{Rule: overview, OtherSites: true}
 
-// OpenProfiles returns r without the restriction on who may fetch profiles, if r is a route of /debug/pprof. It
-// returns other routes unchanged. It is for client ports whose certificate the cluster doesn't issue: as in etcd,
-// anyone gets profiles there.
+// OpenProfiles lifts the access restriction on /debug/pprof routes, and returns other routes unchanged. It is used on
+// client ports without a cluster-issued certificate, where anyone may fetch profiles, as in etcd.
 func OpenProfiles(r Route) Route {
 	if r.Rule == profiles {
 		r.Rule = overview
@@ -52,8 +52,8 @@ func OpenProfiles(r Route) Route {
 	return r
 }
 
-// Sections is the table of HTTP routes. A row without a Rule is a change that only root may make.
-// After an edit, run `go test ./server/internal/route -update`.
+// Sections is the table of HTTP routes. A route with no Rule is treated as a root-only write. After editing the table,
+// run `go test ./server/internal/route -update`.
 var Sections = []Section{
 	{"status", []Route{
 		{Pattern: "GET /v1/status", Rule: overview, Command: "`members`, `status`",

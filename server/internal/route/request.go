@@ -17,7 +17,7 @@ type Request struct {
 	User string
 	// ProofChecked is set once the request header that proves knowledge of a cluster token has been checked.
 	ProofChecked bool
-	// TokenID is the ID of the cluster token that the client has proved to know.
+	// TokenID is the ID of the cluster token that the client authenticated with.
 	TokenID string
 }
 
@@ -59,8 +59,7 @@ func Find(mux *http.ServeMux, r *http.Request) Route {
 	return notFound
 }
 
-// Of returns the route with a pattern of [http.ServeMux]. If the table doesn't list the pattern, the route has
-// the zero Rule.
+// Of looks up a route by its [http.ServeMux] pattern. For an unknown pattern, it returns a route with the zero Rule.
 func Of(pattern string) Route {
 	r := byPattern[pattern]
 	r.Pattern = pattern

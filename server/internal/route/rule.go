@@ -25,10 +25,10 @@ const (
 	Root Permission = iota
 	// Certificate requires a client certificate of the cluster. While authentication is enabled, its user must exist.
 	Certificate
-	// User requires a user while authentication is enabled.
+	// User requires the caller to be authenticated, if authentication is enabled.
 	User
-	// ByRequest depends on the keys or the user that a request names. The state machine checks it for writes, and
-	// the handler for reads.
+	// ByRequest means that the required permission depends on the keys or the user named in the request. The state
+	// machine checks writes, and the handler checks reads.
 	ByRequest
 	// Anyone requires no user.
 	Anyone
@@ -49,7 +49,7 @@ const (
 type State byte
 
 const (
-	// Latest requires a member that has applied everything that was committed before the request. It needs a quorum.
+	// Latest requires the member to have applied every entry committed before the request. This needs a quorum.
 	Latest State = iota
 	// LatestOrRefusing is like Latest, with one exception. While the cluster refuses writes because fewer members can
 	// store them than the setting min-copies requires, a read index may time out. An up-to-date voter then checks the
@@ -57,9 +57,9 @@ const (
 	LatestOrRefusing
 	// SinceStart requires a member that has caught up at least once since it was started.
 	SinceStart
-	// SinceJoin requires a member that has caught up at least once since it joined. After a restart, the member need
-	// not catch up again if the leader confirms that both have the same users, or if it finds no leader. If the member
-	// is itself the leader, it only has to meet the conditions of LatestOrRefusing.
+	// SinceJoin requires that the member has caught up at least once since it joined. A restarted member must catch up
+	// again, unless the leader confirms that its users are current or there is no leader to ask. A leader only has to
+	// satisfy LatestOrRefusing.
 	SinceJoin
 	// SinceJoinOrCertificate is like SinceJoin, but an HTTP request with root's certificate doesn't wait for the member
 	// to catch up, although the certificate may have been revoked. The states below make the same exception.
@@ -67,8 +67,8 @@ const (
 	// Predicted is like SinceJoin, but it is enough that the member has the committed entries in its log, even if it
 	// has not applied them. The handler checks the caller against the users that those entries will produce.
 	Predicted
-	// Local requires a member that has received the cluster's state, and has applied its own log again after a
-	// restart. It needs no quorum.
+	// Local requires that the member has received the cluster's state and, after a restart, has replayed its own log.
+	// It needs no quorum.
 	Local
 	// LocalOrNoCluster is like Local, but also allows a node that is in no cluster. The handler must not give such
 	// a caller any power over a cluster that the node joins later.
@@ -99,13 +99,13 @@ const (
 type Redirect byte
 
 const (
-	// Keep is for requests that the member serves in any case: those about the member itself, and those with which an
-	// operator repairs a cluster.
+	// Keep marks requests that are never redirected: requests about the member itself, and an operator's requests to
+	// repair the cluster.
 	Keep Redirect = iota
 	// KeepWithData is for requests that a member can serve from a stale store. They are redirected to another member
 	// only if this one has not received the cluster's state yet.
 	KeepWithData
-	// KeepWithLog is for requests that a member serves itself if its log is up to date, even if it is not applied yet.
+	// KeepWithLog is for requests that a member can serve locally once its log is up to date, before applying the log.
 	KeepWithLog
 	// SendAway is for requests that are redirected to another member, as they need a recent store or a working disk.
 	SendAway

@@ -19,7 +19,7 @@ func Read(ctx context.Context, remains *muster.Remains, temp string, read func(*
 	})
 }
 
-// withBest rebuilds the newest recoverable state of the member's store below the directory temp, and passes it to use.
+// withBest rebuilds the newest recoverable state of the member's store under temp, and passes it to the callback.
 func (s *saver) withBest(ctx context.Context, temp string, use func(state) error) error {
 	return scratch.Use(s.fs, temp, func(work string) error {
 		s.work = work

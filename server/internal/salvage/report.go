@@ -39,7 +39,7 @@ type Report struct {
 
 func (r *Report) isComplete() bool { return len(r.Missing()) == 0 }
 
-// isBetterThan reports whether r describes newer salvaged data than o, or equally new data of which less is lost.
+// isBetterThan reports whether r salvaged a higher revision than o, or the same revision with less data lost.
 func (r *Report) isBetterThan(o *Report) bool {
 	unnamed := func(r *Report) int { return len(r.Missing()) - len(r.Store.Keys) }
 	return cmp.Or(cmp.Compare(r.Revision, o.Revision), unnamed(o)-unnamed(r), len(o.Store.Keys)-len(r.Store.Keys)) > 0

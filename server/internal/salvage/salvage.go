@@ -31,7 +31,7 @@ import (
 
 // Options configures [Save]. The zero value is valid.
 type Options struct {
-	// Name selects the format of the file by its extension; see [snapshot.SaveAs]. Default: the path.
+	// Name is the file name whose extension selects the output format; see [snapshot.SaveAs]. Default: the output path.
 	Name string
 	// Format is the format of the snapshot in that file.
 	Format snapshot.Format
@@ -44,12 +44,11 @@ type Options struct {
 	Inspect func(*kv.Store) error
 }
 
-// ErrNothingLeft is returned if no part of the directory gives a state with any data. It is a [muster.ErrData].
+// ErrNothingLeft is returned if no data can be salvaged from the directory. It wraps [muster.ErrData].
 var ErrNothingLeft = fmt.Errorf("%w: neither the store, nor a snapshot, nor the beginning of the log can be read", muster.ErrData)
 
-// Save writes a snapshot of the stopped member with the data directory dir to a file at path, which is complete
-// and synced on return. Meanwhile it keeps temporary files beside path.
-// The errors include those of [muster.OpenRemains].
+// Save reads a stopped member's data directory and writes a snapshot to path. The file is complete and synced on
+// return. Temporary files are created next to path. The errors include those of [muster.OpenRemains].
 func Save(ctx context.Context, dir, path string, opt Options) (r Report, err error) {
 	remains, err := muster.OpenRemains(ctx, dir)
 	if err != nil {
@@ -77,8 +76,8 @@ func Save(ctx context.Context, dir, path string, opt Options) (r Report, err err
 	return r, nil
 }
 
-// Stream is like [Save], but calls use with a temporary file, which it creates below the directory temp.
-// An empty temp stands for the system's default.
+// Stream is like [Save], but saves to a temporary file and passes that file to the callback. The file is created under
+// temp or, if temp is empty, under the system's temporary directory.
 func Stream(ctx context.Context, dir, temp string, opt Options, use func(io.Reader) error) (r Report, err error) {
 	fs := fsys.FromContext(ctx)
 	err = scratch.Use(fs, temp, func(temp string) (err error) {
@@ -96,8 +95,8 @@ func Stream(ctx context.Context, dir, temp string, opt Options, use func(io.Read
 	return r, err
 }
 
-// ExplainDirectory returns err, the error of opening dir as a data directory. If dir has another of muster's formats,
-// the result names that format.
+// ExplainDirectory explains a failure to open dir as a data directory. If dir holds a different muster format, the
+// returned error names that format. Otherwise it is err.
 func ExplainDirectory(ctx context.Context, dir string, err error) error {
 	return filekind.Explain(err, fsys.FromContext(ctx), dir, filekind.DataDir, filekind.LibraryDir)
 }
@@ -112,8 +111,8 @@ type saver struct {
 	beforeEntry func(*kv.Store) error // if not nil, it is called before each log entry is applied
 }
 
-// explainNoStore adds a hint to err if dir has no key-value store: it may belong to a program with its own state
-// machine. The text of err is kept, because a server's directory that has lost its store looks the same.
+// explainNoStore adds a hint to err if dir has no key-value store, which suggests that it belongs to a program with its
+// own state machine. It keeps the original message, because dir could also be from a server that lost its store.
 func (s *saver) explainNoStore(dir string, err error) error {
 	if kind := filekind.OfPath(s.fs, dir); kind == filekind.LibraryDir {
 		return fmt.Errorf("%s is %s\nIf it does belong to a server: %w", dir, kind.Describe(dir), err)
@@ -127,8 +126,8 @@ type source struct {
 	name string
 }
 
-// findSources returns all stores and snapshots to which the log can be applied, best first: intact ones before damaged
-// ones, and then by how far the log can be applied to them.
+// findSources returns the stores and snapshots from which log replay can start, best first. They are ordered by least
+// damage, and then by how far the replay would get.
 func (s *saver) findSources(ctx context.Context) ([]source, error) {
 	var all []source
 	add := func(name, dir string, index uint64) error {
@@ -153,7 +152,7 @@ func (s *saver) findSources(ctx context.Context) ([]source, error) {
 	return all, nil
 }
 
-// reach returns the index up to which the log can be applied to a state at the given index.
+// reach returns the last index that replaying the log can reach, starting from the given applied index.
 func (s *saver) reach(applied uint64) uint64 {
 	if lost := s.remains.Lost(applied); len(lost) > 0 {
 		return lost[0].First - 1
@@ -161,7 +160,7 @@ func (s *saver) reach(applied uint64) uint64 {
 	return max(applied, s.remains.LastIndex)
 }
 
-// state is a salvaged store that is open, and to which the log has been applied.
+// state is an open, salvaged store with the log already applied.
 type state struct {
 	store  *kv.Store
 	report Report
@@ -208,7 +207,7 @@ func (s *saver) build(ctx context.Context, from source, dir string) (_ state, er
 	return state{store, r}, nil
 }
 
-// replay applies the log to a store at r.FromIndex, and records the result in r.
+// replay applies the log entries after r.FromIndex to the store, and records the result in r.
 func (s *saver) replay(ctx context.Context, store *kv.Store, r *Report) error {
 	last := s.remains.LastIndex
 	r.Index, r.OpenEnd = r.FromIndex, s.remains.OpenEnd || r.FromIndex > last

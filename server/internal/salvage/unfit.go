@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// Recover rebuilds a cluster from one member like [muster.Recover], but refuses a member that could not start
-// afterwards. The operator would otherwise discard the other members, which may have the last intact copy. Recover
-// calls inspected, if it is not nil, before it changes anything.
+// Recover is like [muster.Recover], but refuses a member that would be unable to start afterwards. Otherwise the
+// operator might discard the other members, and with them the last intact copy. The optional callback gets the member's
+// inspection before anything is changed, and can abort the recovery by returning an error.
 func Recover(
 	ctx context.Context, dir string, opt muster.RecoverOptions, inspected func(*muster.Inspection) error,
 ) (muster.Reformation, error) {

@@ -42,9 +42,9 @@ func Writes(ctx context.Context, dir string, after int64, each func(*mvccpb.Even
 		if err != nil {
 			return err
 		}
-		// Of the intact starting points from which the log can be replayed furthest, take the oldest, so that the
-		// replay sees the writes before a compaction erases them. The filter always keeps sources[0]: intact sources
-		// sort first, and there is at least one, the empty state.
+		// Keep the intact sources from which the log replays furthest. Then pick the oldest, so that the replay sees
+		// the writes before a compaction erases them. sources[0] always remains: intact sources sort first, and the
+		// empty state is always intact.
 		reach := s.reach(sources[0].Applied)
 		sources = slices.DeleteFunc(sources, func(x source) bool { return len(x.Damage) > 0 || s.reach(x.Applied) < reach })
 		last, err := s.choose(ctx, sources[len(sources)-1:])
@@ -58,8 +58,8 @@ func Writes(ctx context.Context, dir string, after int64, each func(*mvccpb.Even
 	return missing, err
 }
 
-// eachChangedKey passes a put event to the callback for every key that exists at revision at, and whose mod revision is
-// in the range (after, at].
+// eachChangedKey emits a put event for each key with after < ModRevision <= at, reading the store at the later
+// revision.
 func eachChangedKey(ctx context.Context, store *kv.Store, after, at int64, each func(*mvccpb.Event) error) error {
 	for req := (&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: at, Limit: 500}); ; {
 		page, err := store.Range(ctx, req)

@@ -24,7 +24,7 @@ const (
 // ErrCreate is wrapped by the error of [Use] if it can't create the directory.
 var ErrCreate = errors.New("can't create a temporary directory")
 
-// Use calls use with a new, private directory below parent, and then removes the directory. An empty parent stands for
+// Use creates a private directory in parent, passes it to the callback, and then removes it. An empty parent means
 // [os.TempDir].
 func Use(fs fsys.FS, parent string, use func(dir string) error) (err error) {
 	removeAbandoned(fs, cmp.Or(parent, os.TempDir()))

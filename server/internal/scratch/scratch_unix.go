@@ -10,7 +10,7 @@ import (
 
 // removeAtExit starts a shell that removes dir when this process ends, unless cancel is called first.
 func removeAtExit(dir string) (cancel func()) {
-	// The shell's input closes when this process ends. The shell ignores the SIGTERM that a service manager then sends.
+	// The shell blocks on stdin until this process exits. It ignores SIGTERM, which a service manager may send then.
 	sh := exec.Command("/bin/sh", "-c", `trap '' HUP INT TERM; read -r line; command -p rm -rf -- "$dir"`)
 	sh.Env, sh.Stderr = []string{"dir=" + dir}, os.Stderr
 	sh.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // to survive a kill of the process group

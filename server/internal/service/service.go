@@ -60,8 +60,8 @@ type Service struct {
 
 	// Requests handles requests from other members, by type.
 	Requests map[byte]muster.RequestHandler
-	// Routes handles HTTP requests under /v1/, by pattern. Each needs a row in the table of package
-	// server/internal/route, or only root may use it.
+	// Routes maps URL patterns under /v1/ to HTTP handlers. A route is restricted to root unless package
+	// server/internal/route lists it.
 	Routes map[string]admin.Func
 	// Why returns reasons for `muster why`. It must not block.
 	Why func() []event.Reason
@@ -152,7 +152,7 @@ func (m *Member) Flush(ctx context.Context) {
 	}
 }
 
-// Close waits for the loops to end after m.Context has ended, and closes the services.
+// Close waits for the services' goroutines to exit, and then closes the services. Cancel m.Context first.
 func (m *Member) Close() {
 	m.running.Wait()
 	for _, s := range m.Services {
@@ -181,7 +181,7 @@ func (m *Member) Gauges(gauge Gauge) {
 	}
 }
 
-// CheckData returns the first error of a service's CheckData.
+// CheckData calls each service's CheckData function, and returns the first error.
 func (m *Member) CheckData() (err error) {
 	for _, s := range m.Services {
 		if s.CheckData != nil && err == nil {
@@ -191,7 +191,7 @@ func (m *Member) CheckData() (err error) {
 	return err
 }
 
-// CheckMembers returns the first error of a service's CheckMembers.
+// CheckMembers calls each service's CheckMembers hook, and stops at the first error.
 func (m *Member) CheckMembers(ctx context.Context) (err error) {
 	for _, s := range m.Services {
 		if s.CheckMembers != nil && err == nil {
@@ -201,7 +201,7 @@ func (m *Member) CheckMembers(ctx context.Context) (err error) {
 	return err
 }
 
-// Proposer has the method Propose of *muster.Node.
+// Proposer proposes commands. *muster.Node implements it.
 type Proposer interface {
 	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
 }

@@ -16,10 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// ProgressKey is the gRPC metadata key by which a client of Maintenance.Snapshot asks muster
-// for progress while it prepares the file. muster then first sends responses without a
-// blob, in which remaining_bytes is the remaining percentage. It sends the first one at once, and
-// the revision in the header of the first blob. etcd ignores the key.
+// ProgressKey is a gRPC metadata key for Maintenance.Snapshot. If a client sets it, muster sends progress responses
+// while it prepares the file, starting immediately. They have no blob, and their remaining_bytes is the percentage
+// still to do. The first response with a blob has the revision in its header. etcd ignores the key.
 const ProgressKey = "muster-snapshot-progress"
 
 // Download is one request for the snapshot of a server.
@@ -45,8 +44,8 @@ func (d *Download) SaveAs(ctx context.Context, path, name string) (size int64, e
 	})
 }
 
-// writeFile writes a snapshot to path, packed as name says, syncs and verifies the file, and returns its
-// size. produce must call write once, with the plain snapshot and its size.
+// writeFile writes a snapshot to path, syncs and verifies the file, and returns its size. The extension of name selects
+// the archive format and compression. produce must call write once, with the plain snapshot and its size.
 func writeFile(
 	ctx context.Context, path, name string, f Format, produce func(write func(content, int64) error) error,
 ) (size int64, err error) {
@@ -117,7 +116,7 @@ func (d *Download) Stream(ctx context.Context, w io.Writer) (size int64, err err
 var errOnlyEtcd = errors.New("this member can't save a native snapshot, because it runs etcd, or muster 0.4.0 " +
 	"or earlier; leave out --format, and then run `muster snapshot convert FILE NEW-FILE --format native`")
 
-// receive requests the snapshot, and calls use as soon as the server has announced its size.
+// receive requests the snapshot, and passes the stream to the callback once the server has announced its size.
 func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error) error {
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, ProgressKey, "1", FormatKey, string(d.Format)))
 	defer cancel()
@@ -147,7 +146,7 @@ func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error
 	return use(&blobReader{stream: stream, blob: m.Blob, size: size, progress: progress}, size)
 }
 
-// verifiedNative returns the content of a native snapshot that a server sends. Writing the content verifies its CRCs.
+// verifiedNative returns a function that copies a native snapshot from r to a writer, verifying its CRCs on the way.
 func verifiedNative(r io.Reader) content {
 	return func(w io.Writer) error {
 		if _, err := snapshotv1.Verify(io.TeeReader(r, w)); err != nil {

@@ -26,7 +26,7 @@ type fileWriter struct {
 	unsynced int
 }
 
-// expect returns an error that wraps ENOSPC unless size bytes fit on the disk.
+// expect records the expected file size. It returns an error wrapping ENOSPC if the file would not fit on the disk.
 func (w *fileWriter) expect(size int64) error {
 	w.expected = size
 	return fsys.CheckSpace(w.fs, w.dir, size)
@@ -46,7 +46,7 @@ func (w *fileWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// descriptors is the directory through which Linux lets a process open its files again.
+// descriptors is the Linux directory through which a process can reopen its open files.
 const descriptors = "/proc/self/fd"
 
 // tempFile is a temporary file. On Linux it is unlinked at once, so that even a killed process
@@ -90,7 +90,7 @@ func (t *tempFile) Close() {
 	}
 }
 
-// tempError adds advice to the error of a temporary file, unless that is nil.
+// tempError adds advice to an error from a temporary file. It returns nil if err is nil.
 func tempError(err error) error {
 	if err == nil {
 		return nil
@@ -127,8 +127,7 @@ type osFile interface {
 	Fd() uintptr
 }
 
-// reopenable returns r if it is a file, and opening it by its name in fs gives the same bytes as reading r.
-// Otherwise it returns nil.
+// reopenable returns r as a file if reopening it by name in fs would yield the same bytes, and nil otherwise.
 func reopenable(fs fsys.FS, r io.Reader) osFile {
 	f, ok := r.(osFile)
 	if !ok {

@@ -10,7 +10,7 @@ import (
 // Format is the format in which a snapshot is saved.
 type Format string
 
-// These are the formats. Their values are sent to servers.
+// Snapshot file formats. Clients send these values to servers.
 const (
 	Etcd                Format = ""
 	Native              Format = "native"

@@ -40,7 +40,8 @@ func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err err
 	return info, err
 }
 
-// WithStore verifies a snapshot, and calls read with a store that has its content. It needs space as [Describe] does.
+// WithStore verifies a snapshot, loads it into a temporary store, and passes that store to read. It needs as much disk
+// space as [Describe].
 func WithStore(ctx context.Context, r io.Reader, opt Options, read func(Loaded) error) error {
 	return withExtracted(ctx, r, opt, func(dir string, f *File) error {
 		return kv.ReadSnapshot(storefs.For(fsys.FromContext(ctx)), dir, func(s *kv.Store) error {
@@ -61,7 +62,8 @@ func (l Loaded) ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Exp
 	return l.Store.ExportNative(ctx, opt)
 }
 
-// withExtracted calls use with a temporary directory that has the snapshot's store, and with the opened file.
+// withExtracted extracts the snapshot in r into a temporary directory, and passes that directory and the open snapshot
+// to the callback.
 func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir string, f *File) error) error {
 	f, err := Open(ctx, r, opt)
 	if err != nil {
@@ -164,7 +166,7 @@ func (f *File) extract(ctx context.Context, dir string) error {
 	return err
 }
 
-// counter reports the total number of bytes that were written to it.
+// counter is an io.Writer that counts bytes and passes the running total to a callback.
 type counter struct {
 	total  int64
 	report func(total int64)

@@ -31,7 +31,7 @@ var extensions = map[string]packing{
 	".zip":  {archive: formatZip},
 }
 
-// packingOf returns the packing that the extension of a file name stands for.
+// packingOf derives the archive format and the compression from a file name's extensions.
 func packingOf(name string) packing {
 	cut := func() packing {
 		ext := filepath.Ext(name)
@@ -48,7 +48,7 @@ func packingOf(name string) packing {
 	return p
 }
 
-// compresses reports whether the file may be smaller than the snapshot.
+// compresses reports whether p uses compression, either explicitly or as part of a zip archive.
 func (p packing) compresses() bool { return p.compression != "" || p.archive == formatZip }
 
 // write writes a snapshot of the given size to w.

@@ -41,8 +41,8 @@ type SaveOptions struct {
 	NoChecksum bool // leave out the checksum; see [FormatKey]
 }
 
-// Save writes a snapshot of everything that s has applied to w. The checksum gets a Write
-// call of its own. Save first prepares a temporary file; see [kv.Store.Export] for its size.
+// Save writes a snapshot of s to w, then the checksum in a separate Write call. The snapshot is first built in a
+// temporary file; see [kv.Store.Export] for its size.
 func Save(ctx context.Context, w io.Writer, s Store, opt SaveOptions) error {
 	db, err := opt.Format.export(ctx, s, opt.Progress)
 	if err != nil {

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// maxDepth limits how many archives and compressions may enclose a snapshot.
+	// maxDepth limits how many layers of archiving and compression may wrap a snapshot.
 	maxDepth = 6
 	// maxZstdWindow limits the memory for decompressing. The program zstd has the same default.
 	maxZstdWindow = 128 << 20
@@ -46,7 +46,7 @@ const (
 	formatZip      format = "zip"
 )
 
-// detect returns the format of a file whose first [blockLen] bytes are start, or "" if it is unknown.
+// detect identifies a file's format from its first [blockLen] bytes. It returns "" for an unknown format.
 func detect(start []byte) format {
 	has := func(offset int, magic string) bool {
 		return len(start) >= offset && bytes.HasPrefix(start[offset:], []byte(magic))
@@ -71,9 +71,9 @@ func detect(start []byte) format {
 	return ""
 }
 
-// unpack calls use with the one snapshot in r, which may be compressed, in an archive, or both.
-// The size that use receives is a lower bound. unpack reads an archive to its end, because a second snapshot may
-// follow, and the result of use counts only if unpack returns nil.
+// unpack finds the snapshot in r, which may be compressed, archived or both. It passes the snapshot and a lower bound
+// on its size to the callback. It then reads the rest of the archive, and fails if there is a second snapshot. The
+// callback's work is therefore valid only if unpack returns nil.
 func unpack(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.Reader, size int64) error) error {
 	s := &search{ctx: ctx, opt: opt, use: use}
 	if opt.Entry != "" {
@@ -121,7 +121,7 @@ type search struct {
 	other *filekind.Error // describes the first packed file that has another of muster's formats
 }
 
-// nameOtherKind returns an error that says which other kind of muster file r is, or nil if r is not one.
+// nameOtherKind returns an error naming r's file type if r is a muster file but not a snapshot, and nil otherwise.
 func (s *search) nameOtherKind(r io.Reader) *filekind.Error {
 	text := filekind.DescribeInput(fsys.FromContext(s.ctx), r, s.head,
 		filekind.Packed, filekind.Tar, filekind.Snapshot, filekind.NativeSnapshot)
@@ -131,8 +131,7 @@ func (s *search) nameOtherKind(r io.Reader) *filekind.Error {
 	return s.other
 }
 
-// noteKind notes the format of a file that begins with start, so that the error can name it if the input has no
-// snapshot.
+// noteKind detects a file's format from its first bytes, for use in the error message if no snapshot is found.
 func (s *search) noteKind(it item, start []byte) {
 	switch kind := filekind.Of(start); {
 	case it.depth == 0:
@@ -145,7 +144,7 @@ func (s *search) noteKind(it item, start []byte) {
 	}
 }
 
-// item is the input of unpack, or a file inside it.
+// item is a stream to unpack: either the original input, or a file nested in it.
 type item struct {
 	io.Reader
 	file  randomAccess // has the same bytes; nil if there is no such file
@@ -299,7 +298,7 @@ func entryName(archive, name string) string {
 	return cmp.Or(path.Join("/", archive, name)[1:], ".")
 }
 
-// decoder reads decoded data, and explains the errors of decoding.
+// decoder wraps the reader that unpacks a snapshot, and makes its errors understandable to the user.
 type decoder struct {
 	io.Reader
 	format format
@@ -336,7 +335,7 @@ func decodeError(f format, err error) error {
 	return etcdsnap.Damaged("the %s file is invalid: %v", f, err)
 }
 
-// errorRecorder remembers why its reader has failed.
+// errorRecorder wraps a reader and records its error.
 type errorRecorder struct {
 	r   io.Reader
 	err error

@@ -34,8 +34,8 @@ func withName(r io.Reader, err error) error {
 	return err
 }
 
-// digest computes the size and checksum of a snapshot that is written to it. The last bytes are the stored checksum, so
-// it hashes them with a delay of [ChecksumLen] bytes.
+// digest is a writer that computes a snapshot's size and checksum. It holds back the last [ChecksumLen] bytes from the
+// hash, because a snapshot ends with its stored checksum.
 type digest struct {
 	native bool
 	size   int64
@@ -81,6 +81,6 @@ func scan(ctx context.Context, r io.Reader, skipHashCheck bool) (*digest, error)
 	return d, nil
 }
 
-// blockLen is a block size: the database in a snapshot of muster or etcd is always a multiple of it long. As in etcd,
-// the file size modulo blockLen therefore tells whether a checksum follows the database.
+// blockLen evenly divides the size of the database in any muster or etcd snapshot. So, as in etcd, the file size modulo
+// blockLen shows whether a checksum has been appended.
 const blockLen = 512

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// AllowNone is the entry of an [Allowlist] that allows no backup target.
+// AllowNone is the [Allowlist] entry that forbids all backup targets.
 const AllowNone = "none"
 
 // Allowlist holds the backup targets that a member may use. It comes from the member's own configuration, because the
@@ -35,12 +35,12 @@ type allowedBucket struct {
 	prefix   string // empty, or ends with a slash
 }
 
-// ParseAllowlist returns the list with the given entries, or nil if there are none. An entry is [AllowNone],
-// the absolute path of a directory, s3://bucket/prefix, or https://host:port/bucket/prefix. It also allows
-// everything below that directory or prefix.
+// ParseAllowlist parses a list of allowed backup targets, and returns nil if it is empty. Each entry is [AllowNone], an
+// absolute directory path, s3://bucket/prefix, or https://host:port/bucket/prefix, and covers everything below that
+// location.
 //
-// own holds the member's own settings for S3. An s3:// entry means the endpoint of own, or else that of the
-// environment or the profile. The only CA file that the list allows is that of own.
+// The second argument holds the member's own S3 settings. They supply the only allowed CA file, and the endpoint for
+// s3:// entries. If they have no endpoint, it comes from the environment or the AWS profile.
 func ParseAllowlist(entries []string, own Config) (*Allowlist, error) {
 	if len(entries) == 0 {
 		return nil, nil
@@ -130,12 +130,12 @@ func (a *Allowlist) checkBucket(c Config) error {
 	case !slices.ContainsFunc(a.buckets, allows):
 		return a.refuse(c.Location + " at " + cmp.Or(server, "the invalid endpoint of the environment"))
 	case c.CAFile != "" && !isSamePath(c.CAFile, a.own.CAFile) && !isSamePath(c.CAFile, env("AWS_CA_BUNDLE")):
-		// Refuse other CA files, because their authority could sign a certificate for the allowed endpoint.
+		// Reject any other CA file: it would let another server impersonate the allowed endpoint.
 		return wording.Errorf("the CA file %s is not allowed: with {--backup-allow}, it must be the member's own "+
 			"{--backup-s3-ca-file} or AWS_CA_BUNDLE", c.CAFile)
 	case c.Region != a.own.Region && (strings.Contains(c.Region, ".") || strings.HasPrefix(strings.ToLower(c.Region), "s3")):
-		// The region becomes part of the host name of AWS's token service (STS). Refuse a name like this one, which
-		// could send the member's web identity token to another host.
+		// The region becomes part of the host name of AWS's token service (STS). A region that contains a dot or starts
+		// with "s3" could therefore send the member's web identity token to another host.
 		return wording.Errorf("the region %s is not allowed: with {--backup-allow}, such a name must be the member's own "+
 			"{--backup-s3-region}", c.Region)
 	}

@@ -49,8 +49,8 @@ func (c Config) scheme() string {
 // IsDirectory reports whether the target is a directory.
 func (c Config) IsDirectory() bool { return c.scheme() == "" || c.scheme() == "file" }
 
-// Directory returns the path of the directory, also if the location is a file:// URL. It returns "" if
-// the location is not a valid directory.
+// Directory returns the target's directory path, whether given as a path or as a file:// URL. It returns "" if the
+// location is not a valid directory.
 func (c Config) Directory() string {
 	if c.Location == "" || !c.IsDirectory() {
 		return ""

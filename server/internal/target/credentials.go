@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// fetchTimeout limits a request for temporary credentials, or the program that prints them.
+	// fetchTimeout limits the time to obtain temporary credentials, whether from a server or from a helper program.
 	fetchTimeout = 20 * time.Second
 	// maxRoles limits the length of a chain of source_profile references in AWS's config files.
 	maxRoles = 8
@@ -138,8 +138,8 @@ func errUnsupported(p profile, name string) error {
 		name, p.origin)
 }
 
-// staticKeys reads and checks the access key ID, the secret key and the session token, from the environment or a
-// profile. spell puts their names in upper or lower case.
+// staticKeys reads and validates the access key ID, secret key and session token. The get function looks up a setting
+// in the environment or a profile, and spell converts the setting's name to the case used there.
 func staticKeys(origin string, get, spell func(string) string) (keys, error) {
 	var values [3]string
 	for i, name := range []string{"aws_access_key_id", "aws_secret_access_key", "aws_session_token"} {
@@ -156,7 +156,7 @@ func staticKeys(origin string, get, spell func(string) string) (keys, error) {
 	return keys{Value: v, origin: origin}, nil
 }
 
-// renewing is a provider of temporary credentials. If a renewal fails, it keeps those that are still valid.
+// renewing provides temporary credentials. If a renewal fails, it keeps using the old credentials until they expire.
 type renewing struct {
 	credentials.Expiry
 	fetch fetchFunc

@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// syncBytes is how much of a file is written between two syncs. On many file systems an fsync of the
-// Raft log has to wait for a running fsync of another file.
+// syncBytes is how many bytes are written to a file between syncs. It keeps each fsync short, because on many file
+// systems the Raft log's fsync has to wait for it.
 const syncBytes = 4 << 20
 
 var temporaryPattern = regexp.MustCompile(`^\.muster-[A-Z2-7]{26,}\.tmp$`)
@@ -81,14 +81,13 @@ func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
 	return d, nil
 }
 
-// isInside reports whether the absolute path is dir or below it, also through symbolic links. Neither
-// has to exist.
+// isInside reports whether the absolute path is dir or lies below it, following symbolic links. Neither has to exist.
 func isInside(path, dir string) bool {
 	dir, err := filepath.Abs(dir)
 	return err == nil && isBelow(resolveLinks(path), resolveLinks(dir))
 }
 
-// isBelow is like isInside, but compares only the names.
+// isBelow is like isInside, but compares the paths lexically.
 func isBelow(path, dir string) bool {
 	rel, err := filepath.Rel(dir, path)
 	return err == nil && filepath.IsLocal(rel)
@@ -197,9 +196,8 @@ func (d *directory) fill(f fsys.File, path string, r io.Reader) error {
 	}
 }
 
-// checkReserve returns an error if the next write of a backup could take disk space that the member needs for its own
-// data. Backups leave free the space that the member reserves, plus twice the threshold at which a node reports low
-// disk space.
+// checkReserve returns an error if the next backup write could use disk space that the member needs for its own data.
+// Backups must leave room for the member's reserve plus twice the low-disk-space threshold.
 func (d *directory) checkReserve() error {
 	u, err := d.fs.Usage(d.dataDir)
 	reserve := min(u.Total/10, 2<<30)
@@ -270,8 +268,8 @@ func (d *directory) ReadDir(ctx context.Context, folder, after string, limit int
 	var entries []File // those of the page, and at least one more if another page follows
 	var lastFolder string
 	wanted := func(name string) bool {
-		// Even with enough entries for a page, go on until the names sort after the last folder. The page sorts the
-		// folder "a" as "a/", so the file "a.b" belongs before it, although the walk visits that file later.
+		// Even if the page is full, continue until the names sort after the last folder. The walk visits folder "a"
+		// before file "a.b", but the page lists "a.b" before "a/".
 		complete := limit > 0 && len(entries) > limit && name > lastFolder
 		return !complete && follows(name+"/", after)
 	}
@@ -300,9 +298,9 @@ func (d *directory) Clean(ctx context.Context, folder string, age time.Duration)
 	})
 }
 
-// walk calls visit for each regular file and folder below a folder, in the order of the names within each folder.
-// It enters a folder unless visit returns fs.SkipDir. If wanted is not nil, walk looks only at the names that it accepts.
-// A missing folder is empty. After an error, visit may still be running.
+// walk calls visit for each regular file and subfolder under folder, sorted by name within each folder. It descends
+// into a subfolder unless visit returns fs.SkipDir. The optional function wanted filters the names. A missing folder is
+// treated as empty. If walk returns an error, a call to visit may still be running.
 func (d *directory) walk(
 	ctx context.Context, folder string, wanted func(name string) bool, visit func(name string, info fs.FileInfo) error,
 ) error {

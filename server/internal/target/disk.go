@@ -61,8 +61,8 @@ func (d disk) start(ctx context.Context, f func() error) <-chan error {
 	return result
 }
 
-// finish waits for the result of a file operation, for at most cancelGrace after ctx has ended. So unless the disk
-// hangs, no file changes after the caller has returned.
+// finish waits for a file operation to complete. If ctx ends, it waits up to cancelGrace longer, so that files are not
+// modified after the caller returns, unless the disk hangs.
 func finish(ctx context.Context, result <-chan error) error {
 	select {
 	case err := <-result:
@@ -85,8 +85,8 @@ func pipe(ctx context.Context) (*io.PipeReader, *io.PipeWriter) {
 	return pr, pw
 }
 
-// run calls f and waits for it, until ctx ends or the disk stalls. If f has many steps, it calls
-// progress after each, and stops if that returns an error.
+// run calls f and waits until it returns, ctx ends or the disk stalls. A long-running f should call progress after each
+// step, and stop if it gets an error.
 func (d disk) run(ctx context.Context, f func(progress func() error) error) error {
 	ctx, dog := newWatchdog(ctx, d.timeout)
 	defer dog.close()
@@ -97,8 +97,8 @@ func (d disk) run(ctx context.Context, f func(progress func() error) error) erro
 	return finish(ctx, d.start(ctx, func() error { return f(progress) }))
 }
 
-// write calls store with the content of r. Only the caller's goroutine reads r, so r is not used after
-// write has returned. The reader that store gets returns io.EOF only if r did.
+// write pipes the content of r to the store callback. It reads r on the calling goroutine, so r is not used after write
+// returns. The callback sees io.EOF only if r returned io.EOF.
 func (d disk) write(ctx context.Context, r io.Reader, store func(io.Reader) error) error {
 	ctx, dog := newWatchdog(ctx, d.timeout)
 	defer dog.close()
@@ -124,7 +124,8 @@ func (d disk) write(ctx context.Context, r io.Reader, store func(io.Reader) erro
 	return finish(ctx, result)
 }
 
-// read returns a reader of the file that open returns.
+// read opens a file with the given function and returns a reader for it. Opening and reading time out if the disk
+// hangs.
 func (d disk) read(ctx context.Context, open func() (io.ReadCloser, error)) (io.ReadCloser, error) {
 	ctx, dog := newWatchdog(ctx, d.timeout)
 	pr, pw := pipe(ctx)

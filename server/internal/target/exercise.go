@@ -11,7 +11,7 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// TestContent is the content of the file with which [Exercise] is called.
+// TestContent is the content of the test file for [Exercise].
 const TestContent = "muster tests whether it can write here.\n"
 
 // Exercise tests whether t supports the operations that backups need. name is a file that the caller has just written
@@ -71,7 +71,7 @@ func compareContent(ctx context.Context, t Target, name string, offset int64, wa
 	return err
 }
 
-// tryAbort begins a multipart upload, and aborts it as Clean would.
+// tryAbort tests the operations that Clean needs, by listing multipart uploads, and starting and aborting one.
 func (b *bucket) tryAbort(ctx context.Context, key string) error {
 	if _, err := b.listUploads(ctx, key, ""); err != nil {
 		return err

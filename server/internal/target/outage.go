@@ -28,13 +28,13 @@ const (
 	maxOutage = 2 * time.Minute
 	// maxFirstConnect replaces maxOutage if no connection has succeeded yet, because the address may be wrong.
 	maxFirstConnect = 10 * time.Second
-	// maxFileOutage replaces maxOutage for a file that can't be opened while the target responds to other reads.
+	// maxFileOutage is used instead of maxOutage when one file can't be opened but other reads from the target work.
 	maxFileOutage = 30 * time.Second
 	// noticeInterval is the time between two messages about an outage.
 	noticeInterval = 15 * time.Second
 )
 
-// waiting is a backup target whose reads wait for the end of an outage.
+// waiting wraps a backup target so that reads wait out an outage.
 type waiting struct {
 	Target
 	notify  func(message string)
@@ -42,7 +42,7 @@ type waiting struct {
 	gaveUp  atomic.Bool // so that a caller that goes on to other files doesn't wait for each
 }
 
-// Waiting returns a target whose reads wait for the end of an outage of t; see Options.Wait.
+// Waiting wraps t so that reads wait out an outage instead of failing; see Options.Wait.
 func Waiting(t Target, notify func(message string)) Target {
 	return &waiting{Target: t, notify: notify}
 }
@@ -107,7 +107,7 @@ func (w *waiting) respondsToReads(ctx context.Context) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// waitingFile repeats the failed reads of a [resumingFile].
+// waitingFile wraps a [resumingFile] to retry failed reads.
 type waitingFile struct {
 	io.ReadCloser
 	ctx    context.Context

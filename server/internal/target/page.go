@@ -11,15 +11,15 @@ type Page struct {
 	More    bool     `json:"more"`              // there may be another page, which begins after the last name
 }
 
-// follows reports whether an entry belongs on a page that begins after the given name. An entry is the name
-// of a file, or that of a folder and a slash.
+// follows reports whether entry belongs in a listing that starts after the given name. An entry is a file name, or a
+// folder name with a trailing slash.
 func follows(entry, after string) bool {
 	name := strings.TrimSuffix(entry, "/")
 	return entry > after && name != after && checkName(name) == nil
 }
 
-// NewPage returns the result of [Target.ReadDir], given the files at any depth below the folder. A name
-// that ends with a slash stands for a folder.
+// NewPage builds a [Target.ReadDir] result from a recursive listing of the folder. Names that end in a slash are
+// folders.
 func NewPage(files []File, folder, after string, limit int) Page {
 	below, _ := folderPrefix(folder)
 	var entries []File

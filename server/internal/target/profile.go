@@ -90,12 +90,12 @@ func (p profile) get(name string) string { return trim(p.values[name]) }
 // selected returns the AWS profile that the environment selects.
 func (all profiles) selected() profile { return all[profileName()] }
 
-// region returns the region of the environment or of the selected profile, or "".
+// region returns the region set in the environment or in the selected profile, or "".
 func (all profiles) region() string {
 	return cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION"), all.selected().get("region"))
 }
 
-// endpoint returns the URL of the AWS service s3 or sts that the environment or the selected AWS profile sets, or "".
+// endpoint returns the URL configured for an AWS service ("s3" or "sts") in the environment or selected profile, or "".
 func (all profiles) endpoint(service string) string {
 	p, nested := all.selected(), service+".endpoint_url"
 	return cmp.Or(env("AWS_ENDPOINT_URL_"+strings.ToUpper(service)), env("AWS_ENDPOINT_URL"),
@@ -105,8 +105,7 @@ func (all profiles) endpoint(service string) string {
 // env returns the trimmed value of an environment variable.
 func env(name string) string { return trim(os.Getenv(name)) }
 
-// trim removes what editors, echo and files of variables leave around a value: spaces, line breaks,
-// a byte order mark, and a pair of quotation marks.
+// trim strips the whitespace, byte order mark and enclosing quotes that editors, echo and env files add to a value.
 func trim(s string) string {
 	s = strings.TrimFunc(s, isPadding)
 	if len(s) >= 2 && s[0] == s[len(s)-1] && (s[0] == '"' || s[0] == '\'') {

@@ -51,7 +51,8 @@ func (b *bucket) list(ctx context.Context, folder, delimiter, after string, limi
 	return nil, false, errEndlessListing
 }
 
-// listPage sends one request. next is empty on the last page. A page in the middle may have no entries.
+// listPage fetches one page of a listing. The continuation token, next, is empty on the last page. Earlier pages may
+// have no entries.
 func (b *bucket) listPage(ctx context.Context, below, delimiter, after, token string, size int) (entries []File, next string, _ error) {
 	var start string
 	if after > below && token == "" {

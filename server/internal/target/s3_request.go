@@ -24,9 +24,9 @@ import (
 const (
 	// dialTimeout leaves the resolver time to ask a second name server, which it does after five seconds.
 	dialTimeout = 6 * time.Second
-	// maxAttempts is how often the client sends a request, within about three seconds.
+	// maxAttempts is the maximum number of times that a request is sent. The retries span about three seconds.
 	maxAttempts = 6
-	// joinBytes scales the timeout for completing a multipart upload: the server gets one timeout per joinBytes.
+	// joinBytes gives S3 more time to complete a large multipart upload: one extra timeout per joinBytes uploaded.
 	joinBytes = 128 << 20
 	// maxDocument limits the size of a response that is not a file. A page of a listing has at most
 	// 1000 keys of 1024 bytes, which encoding can triple.
@@ -216,9 +216,8 @@ func (c *call) send(ctx context.Context, req *http.Request, timeout time.Duratio
 	return &checked, err
 }
 
-// checkDocument returns the status that a response stands for, or an error if the response is not from S3.
-// Without this check, the client would mistake any document with the status 200 for an empty listing, and the
-// 404 of a proxy for a missing file.
+// checkDocument verifies that a response comes from S3, and returns its effective HTTP status. Otherwise the client
+// would mistake any 200 response for an empty listing, and a proxy's 404 for a missing file.
 func checkDocument(method string, resp *http.Response, body []byte) (status int, err error) {
 	root, success := rootElement(body), resp.StatusCode/100 == 2
 	switch {
@@ -276,6 +275,6 @@ func (r responseBody) Read(p []byte) (n int, err error) {
 	if err == nil || err == io.EOF {
 		return n, err
 	}
-	// The error is not wrapped: a caller would take io.ErrUnexpectedEOF for a file that is too short.
+	// Don't wrap the error: a caller would mistake io.ErrUnexpectedEOF for a truncated file.
 	return n, cmp.Or[error](context.Cause(r.ctx), unavailable{errors.New("the response keeps breaking off: " + err.Error())})
 }

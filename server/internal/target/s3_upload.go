@@ -15,8 +15,8 @@ import (
 // usualPartSize is the default part size of a multipart upload. Files up to this size are sent in one request.
 const usualPartSize = 8 << 20
 
-// partSize returns the part size for a multipart upload, such that the 10,000 parts that S3 allows hold four times the
-// expected size.
+// partSize returns the part size for a multipart upload. The upload can grow to four times sizeHint without exceeding
+// S3's limit of 10,000 parts.
 func partSize(sizeHint int64) uint64 {
 	return uint64(min(max(usualPartSize, (sizeHint/2500>>20+1)<<20), 512<<20))
 }
@@ -49,7 +49,7 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader, sizeHint int
 	return b.wrap("write", name, err)
 }
 
-// uploadSource reads the content of an upload until its context ends or it is closed.
+// uploadSource wraps the reader of an upload. Reads fail once the context ends or the uploadSource is closed.
 type uploadSource struct {
 	ctx context.Context
 	r   io.Reader

@@ -37,7 +37,7 @@ type Target interface {
 	// entries, or all if limit is 0. A missing folder is treated as in List. Up to 1000 entries usually cost one
 	// request, but a server that does not sort by name has to list the whole folder.
 	ReadDir(ctx context.Context, folder, after string, limit int) (Page, error)
-	// Delete removes a file. A missing file is no error.
+	// Delete removes a file. It returns nil if the file doesn't exist.
 	Delete(ctx context.Context, name string) error
 	// Clean removes the temporary files or parts that interrupted calls of Put have left below a folder, if
 	// they are older than age.
@@ -62,11 +62,11 @@ type File struct {
 type Options struct {
 	// FS is the file system of a directory. Nil means that of the operating system.
 	FS fsys.FS
-	// Create makes Open create the directory and Folder if they are missing. The methods of Target never create
-	// the directory, so that backups don't end up on the disk below a mount point. Buckets are never created.
+	// Create makes Open create the directory and Folder if they are missing. Target's methods never create the
+	// directory, so that backups don't go to the local disk when a volume is unmounted. Buckets are never created.
 	Create bool
-	// Folder names a folder that the directory must contain. If the directory is a mount point, it still exists
-	// while its disk is not mounted, and only the missing folder shows that. Buckets ignore Folder.
+	// Folder names a folder that must exist in the directory. It detects an unmounted disk, whose mount point still
+	// exists but lacks the folder. Buckets ignore Folder.
 	Folder string
 	// DataDir is the data directory of the member that writes. A target inside of DataDir is refused. If both
 	// are on one file system, Put fails before it uses the last free space.
@@ -100,7 +100,7 @@ func Open(ctx context.Context, c Config, opt Options) (Target, error) {
 	return Waiting(t, opt.Wait), nil
 }
 
-// Read returns at most limit bytes of a file, from an offset on.
+// Read returns up to limit bytes of a file, starting at offset.
 func Read(ctx context.Context, t Target, name string, offset, limit int64) ([]byte, error) {
 	r, err := t.Open(ctx, name, offset)
 	if err != nil {
@@ -129,7 +129,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// folderPrefix returns the start of the names below a folder: "", or the folder and a slash.
+// folderPrefix returns the name prefix of the files in a folder: folder + "/", or "" for the root.
 func folderPrefix(folder string) (string, error) {
 	if folder == "" {
 		return "", nil

@@ -130,7 +130,8 @@ func (t *Tracer) sendLinks(ctx context.Context, group *sync.WaitGroup) {
 		group.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, linkTimeout)
 			defer cancel()
-			// Ignore errors: a member without tracing refuses the request, and the traces only lack its spans.
+			// Ignore errors, such as a refusal from a member without tracing. At worst, that member's spans are
+			// missing.
 			_, _ = t.node.Ask(ctx, m.ID, req)
 		})
 	}
@@ -150,8 +151,8 @@ func (t *Tracer) receive(_ context.Context, _ cluster.NodeID, body []byte) ([]by
 	return nil, nil
 }
 
-// finishWrites creates the spans of the pending writes that this member has applied, or
-// has waited for longer than applyTimeout.
+// finishWrites creates the spans for pending writes that have been applied on this member or have exceeded
+// applyTimeout.
 func (t *Tracer) finishWrites() {
 	writes := t.pending.takeAll()
 	if len(writes) == 0 {
@@ -167,8 +168,7 @@ func (t *Tracer) finishWrites() {
 	}
 }
 
-// createSpans creates a span for each stage of the write w whose time the node has recorded. member is the name of this
-// member.
+// createSpans creates a tracing span for each recorded stage of the write w. member is this member's name.
 func (t *Tracer) createSpans(w write, member string) {
 	parent := trace.ContextWithSpanContext(context.Background(), trace.NewSpanContext(trace.SpanContextConfig{
 		TraceID: w.Trace, SpanID: w.Span, TraceFlags: trace.FlagsSampled, Remote: !w.local,

@@ -1,3 +1,3 @@
-// Package replication tests whole servers in virtual time whose logs differ or lag: after a disk
-// was put back to an older state, and while a member catches up from a snapshot.
+// Package replication tests servers whose logs differ or lag, because a disk was rolled back or a member is catching up
+// from a snapshot. The tests run whole servers in virtual time.
 package replication

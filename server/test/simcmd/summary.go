@@ -24,7 +24,7 @@ func newSummary(begun time.Time) *summary {
 	return &summary{begun: begun, printed: begun, counters: map[string]int{}}
 }
 
-// progressInterval is the time between two lines of progress.
+// progressInterval is how often a progress line is printed.
 const progressInterval = 10 * time.Second
 
 func (s *summary) add(r sim.Result) {

@@ -80,8 +80,8 @@ func main() {
 func run() error {
 	tag, settings := *repo+":"+*version, config()
 	if *kubeadm != "" {
-		// kubeadm appends /etcd to the image repository. Run as root, which owns kubeadm's files, and declare no
-		// volume, because kubeadm mounts the data directory.
+		// Adapt the image to kubeadm, which appends /etcd to the repository name. The image runs as root because root
+		// owns kubeadm's files, and declares no volume because kubeadm mounts the data directory.
 		tag = *repo + "/etcd:" + kubeadmTag(*kubeadm, *version)
 		settings.User, settings.WorkingDir, settings.Volumes = "0:0", "/", nil
 	}

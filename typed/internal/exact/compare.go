@@ -102,7 +102,7 @@ type place struct {
 	hidden  bool // the value is directly in an unexported field, or with NoLoss anywhere below one
 }
 
-// errIf returns err if the values differ, unless the comparison looks only for lost data.
+// errIf returns err if differ is true. At level NoLoss, which checks only for lost data, it always returns nil.
 func (c *comparer) errIf(differ bool, err error) error {
 	if differ && c.Level > NoLoss {
 		return err
@@ -172,7 +172,8 @@ func (c *comparer) reference(t *typeInfo, a, b reflect.Value) (enter bool, err e
 	return a.Pointer() != b.Pointer() && c.isNew(t, a), nil
 }
 
-// parts compares the fields, the elements or the targets of a and b, and then calls the methods Equal and Hash.
+// parts compares a and b recursively, through their fields, elements or pointers, and then with their Equal and Hash
+// methods.
 func (c *comparer) parts(t *typeInfo, a, b reflect.Value) error {
 	at, proves := c.place, t.proves && (c.strict || t.known)
 	at.covered = at.covered || proves
@@ -224,8 +225,8 @@ func (c *comparer) field(f *field, a, b reflect.Value) error {
 	return err
 }
 
-// holdsData reports whether it counts as data loss if a non-empty value of type t is empty in its copy. It returns
-// false for a struct with exported fields, because those fields are checked one by one instead.
+// holdsData reports whether data is lost when a copy leaves a value of type t empty. It returns false for structs with
+// exported fields, which are checked field by field instead.
 func (t *typeInfo) holdsData() bool {
 	return !t.isUnreadable() && t.kind != reflect.Interface && len(t.encoded) == 0
 }

@@ -134,8 +134,8 @@ func (d *decoder) sharedValue(t *typeInfo, v reflect.Value) error {
 	return err
 }
 
-// bind remembers the newly allocated pointer, slice or map v if the encoded data refers to it again later, so that
-// those references decode to the same memory. That must happen before its content is decoded, which may refer to v.
+// bind registers v, a newly allocated pointer, slice or map, so that any later references to it decode to the same
+// memory. Call bind before decoding v's contents, which may refer back to v.
 func (d *decoder) bind(v reflect.Value) {
 	if d.unbound {
 		d.shared[len(d.shared)-1], d.unbound = reflect.ValueOf(v.Interface()), false
@@ -229,7 +229,7 @@ func doesNotFit(t reflect.Type) error {
 	return fmt.Errorf("the stored value has another type, or is too large for %v", t)
 }
 
-// setInteger sets v to n, or to the complement of n if negative is true.
+// setInteger sets v to n, or to ^n if negative is true.
 func setInteger(v reflect.Value, n uint64, negative bool) error {
 	signed := int64(n)
 	if negative {
@@ -261,11 +261,12 @@ func setFloat(v reflect.Value, f float64) error {
 	return setInteger(v, uint64(f), false)
 }
 
-// maxSpare limits the memory spent on restoring slice capacities: the unused capacity of all decoded slices may exceed
-// their content by this many bytes. Otherwise slices cut from one buffer would each allocate the rest of that buffer.
+// maxSpare caps the memory spent on restoring slice capacities. Without it, slices of one large buffer would each
+// allocate the rest of that buffer. The total unused capacity may exceed the total length by at most this many bytes.
 const maxSpare = 64 << 20
 
-// capacity returns the capacity for a slice of type t with n elements.
+// capacity returns the capacity to allocate for a decoded slice of length n: n+spare, or just n if that would exceed
+// the decoder's budget for unused capacity.
 func (d *decoder) capacity(t *typeInfo, n int, spare uint64) int {
 	size := max(1, int64(t.elem.typ.Size()))
 	if d.spare -= int64(n) * size; spare == 0 || spare > uint64((maxSpare-d.spare)/size) {
@@ -358,9 +359,8 @@ func (d *decoder) fields(t *typeInfo, v reflect.Value) error {
 			f, rest = rest[0], rest[1:]
 		} else {
 			f, rest = t.fieldNamed(string(name)), t.encoded
-			// Treat the encoded field as unknown if the struct has no field with its name. Do the same if the name
-			// matches only when case is ignored and the struct's field already has a value, which must not be
-			// overwritten.
+			// Treat the encoded field as unknown if no struct field matches its name. A case-insensitive match counts
+			// only if the struct field is still empty, so that it never overwrites a value.
 			if name := string(name); f == nil || f.name != name && !isEmpty(f.of(v)) {
 				if hasData, err := d.skip(d.tag()); err != nil || hasData && d.strictness != IgnoreUnknown {
 					return inField(name, cmp.Or(err, ErrUnknownField))

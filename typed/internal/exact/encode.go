@@ -15,7 +15,7 @@ import (
 	"unsafe"
 )
 
-// ErrInvalidUTF8 is the error for a command with a string that JSON would change.
+// ErrInvalidUTF8 means that a command contains a string with invalid UTF-8, which JSON encoding would corrupt.
 var ErrInvalidUTF8 = errors.New("a string is not valid UTF-8; use []byte for binary data")
 
 // Encode writes the value to w. shared is the result of [FindShared] for the value. Types with unexported fields are
@@ -51,10 +51,9 @@ func AppendSmall(b []byte, value any, limit int) (_ []byte, ok bool) {
 	return e.buf, err == nil && len(e.buf) <= limit
 }
 
-// MarshalCommand is like [Append], but has the same restrictions as the earlier JSON encoding of commands. It rejects
-// invalid UTF-8, NaN, infinities, and values whose own marshaling methods fail. These methods may change a value, as
-// long as they lose no data; see [NoLoss]. Of a time zone only the offset is kept, which means the same on all
-// machines.
+// MarshalCommand is like [Append], but keeps the restrictions of the older JSON encoding of commands. It rejects
+// invalid UTF-8, NaN, infinities, and values whose marshaling methods fail. Those methods may alter a value as long as
+// no data is lost; see [NoLoss]. Time zones are reduced to their offset, which means the same on every machine.
 func MarshalCommand(value any) ([]byte, error) {
 	buffer := commandBuffers.Get().(*[4 << 10]byte)
 	defer commandBuffers.Put(buffer)
@@ -149,8 +148,8 @@ func (e *encoder) value(t *typeInfo, v reflect.Value) (err error) {
 	return err
 }
 
-// refer writes a back reference and returns true if the shared memory was encoded earlier. Otherwise the caller must
-// write it.
+// refer writes a back reference and returns true if the shared memory s has already been encoded. Otherwise it returns
+// false, and the caller must encode the contents.
 func (e *encoder) refer(s span) bool {
 	n, written := e.numbers[s]
 	if written {
@@ -162,7 +161,7 @@ func (e *encoder) refer(s span) bool {
 	return written
 }
 
-// part encodes a slice or a pointer that refers to some elements of the shared memory r.
+// part encodes a slice or pointer v that points into r, a memory region shared with other values.
 func (e *encoder) part(r *region, t *typeInfo, v reflect.Value) error {
 	size := t.elem.typ.Size()
 	offset, total := int((v.Pointer()-r.start)/size), int((r.end-r.start)/size)

@@ -54,10 +54,10 @@ func (f *FieldHashes) add(position, hash uint64) {
 	}
 }
 
-// Clone returns a copy that Add doesn't change.
+// Clone returns a copy of f that is unaffected by later calls to f.Add.
 func (f FieldHashes) Clone() FieldHashes { return f.Since(FieldHashes{}) }
 
-// Since returns the hashes of only those command results that were added to f after the clone earlier was made.
+// Since returns the hashes of the command results added to f since it was cloned. The argument is that clone.
 func (f FieldHashes) Since(earlier FieldHashes) FieldHashes {
 	f.sum, f.inner = f.sum-earlier.sum, slices.Clone(f.inner)
 	for i := range f.inner {
@@ -68,8 +68,8 @@ func (f FieldHashes) Since(earlier FieldHashes) FieldHashes {
 
 // Part converts the hashes to a statemachine.HashPart, labeled with the field names of typ.
 //
-// Pass true for stored if snapshots hold the value in this package's encoding. The result then says that fields added
-// by an upgrade must start out empty, except in types whose unmarshaling method may fill them.
+// The last argument says whether snapshots store the value in this package's encoding. If so, the result records that
+// fields added by an upgrade must start out empty, unless the type has an unmarshaling method that may fill them.
 func (f FieldHashes) Part(name string, typ reflect.Type, stored bool) statemachine.HashPart {
 	return f.part(name, infoOf(typ), stored)
 }
@@ -91,7 +91,7 @@ func (f FieldHashes) part(name string, t *typeInfo, stored bool) statemachine.Ha
 	return p
 }
 
-// at returns the hashes for the i-th field, or for the elements. They are empty if no such value has been hashed.
+// at returns the hashes of a struct's i-th field or a container's elements, or the zero value if none were hashed.
 func (f FieldHashes) at(i int) FieldHashes {
 	if f.inner == nil {
 		return FieldHashes{}

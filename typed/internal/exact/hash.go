@@ -52,9 +52,9 @@ func hashString(s string) uint64 {
 	return h
 }
 
-// A hasher hashes a value. The hash doesn't depend on the order of maps or of fields. Zero, nil and empty values hash
-// to 0 and add nothing to the hash of a struct, so the hash survives encodings that omit them, and unused new fields.
-// Hashes are stored in the log and in the data directory, so they must not change.
+// A hasher hashes a Go value, independently of map and field order. Zero, nil and empty values hash to 0 and don't
+// affect a struct's hash, so an encoding may omit them, and a struct may gain unused fields. The algorithm must not
+// change, because hashes are stored in the log and in the data directory.
 type hasher struct {
 	walk
 	command  bool // see Digest
@@ -99,8 +99,8 @@ func Hash(state any, budget int) (sum uint64, fields FieldHashes, partial bool, 
 	return sum, fields, h.cuts > 0, err
 }
 
-// Sample is like [Hash], but calls no Hash method, so that it is always quick. It returns 0 after an error, or if all
-// data of the state may be in fields that it doesn't hash, such as unexported ones.
+// Sample is a fast variant of [Hash] that never calls Hash methods. It returns 0 on error, or if it may have missed all
+// of the data, as when the state has only unexported fields.
 func Sample(state any, budget int) uint64 {
 	h := hasher{sample: true, shallow: true}
 	if sum, err := h.root(state, scope{budget: budget}); err == nil && (sum != 0 || infoOf(reflect.TypeOf(state)).visible) {
@@ -313,8 +313,8 @@ func (h *hasher) byMethods(t *typeInfo, v reflect.Value) (sum uint64, ok bool) {
 	return sum, true
 }
 
-// encoded hashes a value within a command through the output of its marshaling method. It returns false if that method
-// fails, or if the output covers only an embedded field.
+// encoded hashes part of a command by marshaling it. It returns false if the marshaling method fails, or encodes only
+// an embedded field.
 func (h *hasher) encoded(t *typeInfo, v reflect.Value) (sum uint64, ok bool) {
 	encode := func(v reflect.Value) (_ []byte, err error) {
 		defer Recover(&err)

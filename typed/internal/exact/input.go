@@ -30,8 +30,8 @@ func (in *Input) Buffered() []byte { return in.data }
 
 func (in *Input) fail(err error) { in.data, in.r, in.err = nil, nil, cmp.Or(in.err, err) }
 
-// has reports whether n more bytes exist, and reads them into data. The buffer grows only as data arrives,
-// so a wrong length allocates little.
+// has tries to buffer n bytes in in.data, and reports whether it could. The buffer grows only as input arrives, so a
+// corrupt length can't cause a huge allocation.
 func (in *Input) has(n int) bool {
 	if len(in.data) < n && in.r != nil {
 		b := bytes.NewBuffer(append(in.buf[:0], in.data...))
@@ -86,7 +86,7 @@ func (in *Input) UpTo(limit int) int {
 	return 0
 }
 
-// Length reads the number of the items that follow, each of which has at least one byte.
+// Length reads an item count. Each item takes at least one byte, so a count beyond the remaining input is an error.
 func (in *Input) Length() int {
 	if n := in.Uvarint(); n <= math.MaxInt && in.has(int(n)) {
 		return int(n)

@@ -74,8 +74,8 @@ func (r *Report) noteOmitted(f *field, path string) {
 	}
 }
 
-// findUnproven sets r.Unproven if some fields can't be compared without an Equal or Hash method, and lists in
-// r.Unhashed the types whose unexported fields are not hashed.
+// findUnproven looks for parts of the type that can't be verified. It sets r.Unproven if comparing a field requires a
+// missing Equal or Hash method. Types whose unexported fields are not hashed go into r.Unhashed.
 func (r *Report) findUnproven(root *typeInfo) {
 	var paths []string
 	root.eachType(root.typ.String(), func(t *typeInfo, f *field, path string) bool {
@@ -148,7 +148,7 @@ func (t *typeInfo) nameConflict() string {
 	return ""
 }
 
-// hasOwnTags reports whether this package and package json may encode different fields of t, as with `typed` tags.
+// hasOwnTags reports whether t's encoded fields may differ from its JSON fields, for example because of `typed` tags.
 func (t *typeInfo) hasOwnTags() bool {
 	return slices.ContainsFunc(t.declared, func(f *field) bool { return f.tag.Get("typed") != "" }) ||
 		slices.ContainsFunc(t.omitted, func(f *field) bool { return f.tag.Get("json") != "-" })

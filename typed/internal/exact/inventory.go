@@ -6,9 +6,8 @@ import (
 	"strings"
 )
 
-// Inventory lists the exported fields that hold data in a value, and counts the values in it. It is stored beside
-// data in an encoding such as gob, which silently skips unknown fields. Comparing it with the decoded value reveals
-// such a loss.
+// Inventory lists a value's non-empty exported fields and counts its elements and nonzero scalars. It is stored with
+// the encoded value to detect data loss on decoding, because encodings such as gob silently skip unknown fields.
 type Inventory struct {
 	Fields []string // the paths of the fields that are not empty, such as "Pools.Owner"
 	Values int      // the number of elements, and of scalars that are not zero
@@ -53,9 +52,8 @@ func (t *typeInfo) innermost() *typeInfo {
 	return t
 }
 
-// Check returns an [ErrUnknownField] if decoding has lost data: a field that held data before encoding is missing or
-// empty in the decoded value, and the total number of values has fallen. If the total has not fallen, the field was
-// only renamed.
+// Check returns an [ErrUnknownField] if decoding lost data, that is, if a field in the inventory is now missing or
+// empty. As long as the total number of values has not dropped, it assumes that such a field was only renamed.
 func (inventory Inventory) Check(decoded any) error {
 	now, err := TakeInventory(decoded)
 	if err != nil || now.Values >= inventory.Values {

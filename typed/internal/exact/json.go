@@ -12,8 +12,7 @@ import (
 	"strconv"
 )
 
-// UnmarshalJSON is like json.Unmarshal, but returns an error for data that is lost because the type of target
-// has changed.
+// UnmarshalJSON is like json.Unmarshal, but fails instead of silently dropping data when target's type has changed.
 func UnmarshalJSON(data []byte, target any, s Strictness) error {
 	t, v := root(target)
 	return s.unmarshalJSON(data, t, v)
@@ -93,8 +92,8 @@ func (c jsonCheck) member(t *typeInfo, keys map[any]bool) error {
 	return inMap(c.value(t.elem))
 }
 
-// jsonField returns the field into which package json decodes the given name, or nil. Unlike fieldNamed, it also
-// searches embedded types, such as pointers, whose fields package json promotes and this package doesn't.
+// jsonField returns the field that package json would decode name into, or nil. Unlike fieldNamed, it also finds fields
+// that only package json promotes, such as those of an embedded pointer.
 func (t *typeInfo) jsonField(name string, outer []*typeInfo) *field {
 	found := t.fieldNamed(name)
 	for _, f := range t.encoded {
@@ -110,8 +109,7 @@ func (t *typeInfo) jsonField(name string, outer []*typeInfo) *field {
 	return found
 }
 
-// unknown reads a JSON value for which the destination type has no field. Unless the value is empty, it returns the
-// given error.
+// unknown consumes the JSON value of an unknown field. It returns the given error if the value is not empty.
 func (c jsonCheck) unknown(lost error) error {
 	var raw json.RawMessage
 	if err := c.Decode(&raw); err != nil || !c.hasData(parseJSON(raw)) {
@@ -139,8 +137,8 @@ func (c jsonCheck) leaf(t *typeInfo, raw []byte) error {
 	if err != nil || bytes.Equal(again, raw) {
 		return nil
 	}
-	// A JSON field that is missing after decoding and encoding again need not be lost: the type's unmarshaling method
-	// may have moved its data to a new field. The field is lost if decoding gives the same value without it.
+	// A JSON field may vanish in a round trip without being lost, if the type's unmarshaler moved its data to another
+	// field. So count the field as lost only if removing it from the input leaves the decoded value unchanged.
 	before, missing := parseJSON(raw), map[string]missingField{}
 	c.findMissing(missing, t, "", before, parseJSON(again))
 	if len(missing) > max(16, (64<<20)/len(raw)) { // each name costs a pass over the document
@@ -175,7 +173,7 @@ func parseJSON(data []byte) (document any) {
 	return document
 }
 
-// isRounded reports whether the decimal number changes when it is stored in a float of the given size and printed.
+// isRounded reports whether a decimal number loses precision in a float of the given bit size.
 func isRounded(number string, bits int) bool {
 	exact, err := strconv.ParseFloat(number, 64)
 	if err != nil {
@@ -204,8 +202,8 @@ func (f missingField) without(document any, name string) []byte {
 	return data
 }
 
-// findMissing compares two parsed JSON documents, before and after, and adds to missing each non-empty field that only
-// the first has. t is the Go type of the documents, or nil if it is unknown.
+// findMissing compares two parsed JSON documents, and records in the map each non-empty field that only the first has.
+// t is the documents' Go type, or nil if unknown.
 func (c jsonCheck) findMissing(missing map[string]missingField, t *typeInfo, path string, before, after any) {
 	t = t.target()
 	switch before := before.(type) {
@@ -234,7 +232,7 @@ func (c jsonCheck) findMissing(missing map[string]missingField, t *typeInfo, pat
 
 var fieldName = regexp.MustCompile(`^[\pL_][\pL\d_-]*$`)
 
-// hasData reports whether a result of parseJSON is not empty.
+// hasData reports whether a value returned by parseJSON is non-empty.
 func (c jsonCheck) hasData(document any) bool {
 	switch v := document.(type) {
 	case map[string]any:

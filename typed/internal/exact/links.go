@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// ErrUnshared means that two references share memory in the original value, but not in its copy. No method Equal or
-// Hash shows that difference.
+// ErrUnshared means that two references share memory in the original value, but not in its copy. An Equal or Hash
+// method can't detect this.
 var ErrUnshared = errors.New("the copy no longer shares this memory with another field; " +
 	"store a clone or a key, or tag an index `typed:\"derived\"`")
 
@@ -33,15 +33,15 @@ func (l *links) add(s span, copied uintptr) {
 	l.compared[0] = append(l.compared[0], link{s, copied - s.start, len(l.compared[0])})
 }
 
-// sort sorts and merges the recorded memory ranges, after the last call of add. It reports whether all ranges that
-// overlap in the original value overlap in the same way in its copy.
+// sort sorts and merges the recorded memory ranges once all have been added. It reports whether the copy preserves
+// aliasing: ranges that overlap in the original must overlap identically in the copy.
 func (l *links) sort() (ok bool) {
 	l.compared[0], ok = merge(l.compared[0])
 	return ok
 }
 
-// merge sorts memory ranges and joins those that overlap. It reports whether overlapping ranges always have the same
-// offset to their copies, which means that the copies overlap in the same way.
+// merge sorts memory ranges and joins those that overlap. ok reports whether the ranges' copies overlap in the same
+// way, that is, whether overlapping ranges are always equally far from their copies.
 func merge(all []link) (merged []link, ok bool) {
 	slices.SortFunc(all, func(a, b link) int { return cmp.Or(byStart(a.span, b.span), a.order-b.order) })
 	merged, ok = all[:1], true
@@ -64,21 +64,22 @@ func (l *links) find(side int, s span) *link {
 	return nil
 }
 
-// keeps reports whether a deep copy preserves aliasing. s is a memory range of the original value, and copied is the
-// address of that range in the copy. All references to the range must lead to the same address in the copy.
+// keeps reports whether a deep copy preserves aliasing: all references to the memory range s in the original must map
+// to one address in the copy. copied is the address that the current reference maps to.
 func (l *links) keeps(s span, copied uintptr) bool {
 	x := l.find(0, s)
 	return x == nil || x.distance == copied-s.start
 }
 
-// isRecord reports whether t is a map or pointer type that may be application data stored in a container, and so may be
-// shared with other fields. It is false for a container's internals, such as tree nodes or the digits of a decimal.
+// isRecord reports whether a map or pointer of type t inside a container may hold application data, which other fields
+// may share. It returns false for a container's internals, such as tree nodes or the digits of a decimal.
 func (t *typeInfo) isRecord() bool {
 	return t.kind == reflect.Map || t.kind == reflect.Pointer && (!t.elem.known && !t.elem.recursive && !t.elem.isBytes ||
 		slices.ContainsFunc(t.elem.declared, func(f *field) bool { return !f.hidden }))
 }
 
-// census counts the pointers, slices or maps of one type within an unexported field, by whether they share memory.
+// census counts how many references in an unexported field share memory, and how many don't. It covers the pointers,
+// slices or maps of one type.
 type census struct {
 	own      int // memory that no other field has referred to
 	outside  int // memory that another field refers to
@@ -107,7 +108,7 @@ func (l *links) comparePrivate(w *walk, t *typeInfo, a, b reflect.Value) error {
 	return cmp.Or(originalErr, copiedErr)
 }
 
-// scan counts the references in v by the type that they refer to.
+// scan counts the references in v, grouped by type.
 func (l *links) scan(w *walk, side int, t *typeInfo, v reflect.Value) (counts map[reflect.Type]census, err error) {
 	todo, limit := []part{{t: t, v: v}}, w.depth+1000
 	later := func(values ...any) {

@@ -40,7 +40,8 @@ var (
 	binaryMethod = methodOf(tagBinary, binaryCoder.MarshalBinary, binaryCoder.UnmarshalBinary)
 	gobMethod    = methodOf(tagGob, gobCoder.GobEncode, gobCoder.GobDecode)
 	protoMethod  = methodOf(tagBinary, proto.Marshal, func(m proto.Message, data []byte) error { return proto.Unmarshal(data, m) })
-	// userinfoMethod lets a url.URL be encoded by its fields. Its own methods change or refuse some URLs.
+	// userinfoMethod encodes a url.Userinfo, so that a url.URL can be encoded field by field. URL's own marshaling
+	// methods alter or reject some URLs.
 	userinfoMethod = methodOf(tagText, func(u *url.Userinfo) ([]byte, error) { return []byte(u.String()), nil }, parseUserinfo)
 )
 
@@ -99,9 +100,9 @@ func (m *method) decode(v reflect.Value, data []byte) (err error) {
 	return m.unmarshal(v.Addr().Interface(), bytes.Clone(data))
 }
 
-// withMethods encodes a value whose type has marshaling methods. It prefers these methods to encoding the fields,
-// because a later version of the program may rely on them to read the data. The methods may lose data, which only
-// decoding their output again can show.
+// withMethods encodes a value whose type has marshaling methods. It prefers them to field-by-field encoding, because a
+// later version of the program may need them to read the data. Since the methods may be lossy, it checks their output
+// with a round trip.
 func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 	rules := Rules{Level: identical}
 	if e.command {
@@ -163,7 +164,7 @@ func (e *encoder) methodData(m *method, v reflect.Value, data []byte) {
 	e.bytes(m.tag, data)
 }
 
-// rawMessage encodes a json.RawMessage, whose methods would turn nil into null and remove spaces.
+// rawMessage encodes a json.RawMessage verbatim. JSON marshaling would turn nil into null and strip whitespace.
 func (e *encoder) rawMessage(v reflect.Value) error {
 	switch {
 	case v.IsNil():

@@ -24,16 +24,15 @@ func (d *decoder) patched(t *typeInfo, v reflect.Value) error {
 	if err := d.next(t, v); err != nil {
 		return err
 	}
-	// Overwrite the exported fields with their separately stored values (see patchFor). Fields that were added to the
-	// type since keep the values that the unmarshaling method has set.
+	// Overwrite the exported fields with their separately stored values (see patchFor). A field added after the value
+	// was stored keeps whatever the unmarshaling method set.
 	defer func(before bool) { d.patching = before }(d.patching)
 	d.patching = true
 	return d.plain(d.tag(), t, v)
 }
 
-// keeps reports whether the decoder should decode into the existing pointer, slice or map v instead of allocating a
-// new one. It does so only while it corrects a value that an unmarshaling method has filled (see patchFor). A slice
-// or map must also have the length n.
+// keeps reports whether to reuse the pointer, slice or map v instead of allocating a new one. The decoder reuses values
+// only while patching the result of an unmarshaling method (see patchFor). A reused slice or map must have length n.
 func (d *decoder) keeps(v reflect.Value, n int) bool {
 	return d.patching && !v.IsNil() && (v.Kind() == reflect.Pointer || v.Len() == n)
 }

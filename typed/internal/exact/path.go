@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// ErrUnknownField means that the encoded data has a field that is not empty, and that the destination type lacks.
+// ErrUnknownField means that the encoded data has a non-empty field that the destination type lacks.
 var ErrUnknownField = errors.New("the data has this field, but the type doesn't")
 
 var errTooDeep = errors.New("the value is nested too deeply, or refers to itself")
 
-// pathError is an error about a part of a value. The path has no keys of maps, because they may be secret.
+// pathError is an error at a path within a value. The path omits map keys, because they may be secret.
 type pathError struct {
 	steps []string // the innermost first
 	err   error

@@ -22,7 +22,7 @@ import (
 const choices = "give the type that encodes it a Hash method, which returns another hash for other data, or at least an " +
 	"Equal method; or tag the field `typed:\"derived\"` and build it in Rebuild; or tag it `typed:\"-\"` if it may be lost"
 
-// proof holds the functions and settings with which values of a type are hashed, and shown to equal their copies.
+// proof describes how to hash values of a type, and how to verify that a copy equals its original.
 type proof struct {
 	equal func(a, b reflect.Value) bool
 	hash  func(reflect.Value) (uint64, error)
@@ -59,7 +59,7 @@ var knownProofs = map[reflect.Type]proof{
 	}},
 }
 
-// byString returns settings that hash and compare values of type T by the string that format returns for them.
+// byString returns a [proof] that hashes a value v of type T by hashing the string format(v).
 func byString[T any](format func(*T) string) proof {
 	zero, text := format(new(T)), func(v reflect.Value) string { return format(v.Addr().Interface().(*T)) }
 	return proof{known: true, hash: func(v reflect.Value) (uint64, error) { return hashString(text(v)) - hashString(zero), nil }}

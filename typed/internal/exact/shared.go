@@ -32,7 +32,7 @@ func rootSpan(value any) span {
 	return s
 }
 
-// region is memory to which a value has more than one reference.
+// region is a range of memory that is shared by several references within one value.
 type region struct {
 	span
 	limit    uintptr   // the end of the largest capacity
@@ -40,7 +40,7 @@ type region struct {
 	hasParts bool      // the references differ, and each covers some elements of one array
 }
 
-// Shared maps each pointer, slice or map that shares memory with another to that region of memory.
+// Shared maps each aliased pointer, slice or map to the memory region that it shares with others.
 type Shared map[span]*region
 
 func (shared Shared) find(t *typeInfo, v reflect.Value) (*region, bool) {
@@ -52,7 +52,7 @@ func (shared Shared) find(t *typeInfo, v reflect.Value) (*region, bool) {
 	return r, ok
 }
 
-// within reports whether the fields or elements of v share memory with anything.
+// within reports whether any field or element of v refers to memory that is recorded as shared.
 func (shared Shared) within(t *typeInfo, v reflect.Value) bool {
 	if len(shared) == 0 || !t.references {
 		return false

@@ -15,8 +15,8 @@ const (
 	zoneNamed // from the time zone database
 )
 
-// appendTime appends the seconds since 1970, the nanoseconds, the offset and the kind of the location as varints,
-// and the name of the location. If portable is true, only the offset is kept, which means the same on all machines.
+// appendTime encodes t as four varints (Unix seconds, nanoseconds, zone offset and location kind) followed by the
+// location's name. If portable is true, the location is reduced to its offset, which is machine-independent.
 func appendTime(b []byte, t time.Time, portable bool) []byte {
 	name, offset := t.Zone()
 	kind := zoneFixed

@@ -68,7 +68,7 @@ func (c *jsonConverter) after(prefix string, t *typeInfo) error {
 	return c.value(c.tag(), t)
 }
 
-// value converts the next value to the JSON that package json expects for t, which is nil if it is not known.
+// value converts the next value to JSON, in the form that package json expects for type t. t is nil if unknown.
 func (c *jsonConverter) value(tag byte, t *typeInfo) error {
 	t = t.target()
 	if c.w != nil && c.keys == 0 && len(c.out) >= bufferBytes {
@@ -172,7 +172,7 @@ func (c *jsonConverter) items(begin, end string, item func() error) (err error) 
 	return err
 }
 
-// mapKey converts a key of a map. A key that is not a string becomes a string with its JSON.
+// mapKey converts a map key to JSON, and quotes the result unless it is already a string.
 func (c *jsonConverter) mapKey() error {
 	start := len(c.out)
 	c.keys++
@@ -195,7 +195,7 @@ func (c *jsonConverter) fields(t *typeInfo) error {
 	return nil
 }
 
-// field converts a field of the struct t, and adds a comma unless it has written nothing.
+// field converts the named field of struct type t to JSON. Its output, if any, ends with a comma.
 func (c *jsonConverter) field(t *typeInfo, name string) error {
 	f, start := t.fieldNamed(name), len(c.out)
 	if (f == nil || f.dropped) && c.skipDerived() {

@@ -26,8 +26,8 @@ func Implements[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
 }
 
-// WithUnexported takes a pointer to a struct, and returns a pointer to the same memory whose type has only exported
-// fields, so that all fields are encoded and decoded. It returns nil if a nested part would still be left out.
+// WithUnexported makes a struct's unexported fields visible to encoding and decoding. It casts the struct pointer to a
+// type with the same layout and only exported fields. It returns nil if a nested field would still be omitted.
 func WithUnexported(value any) any {
 	t, v := root(value)
 	if t.kind == reflect.Struct {
@@ -116,7 +116,7 @@ var unknownType = &typeInfo{}
 // zero returns an addressable zero value.
 func (t *typeInfo) zero() reflect.Value { return reflect.New(t.typ).Elem() }
 
-// fieldNamed returns the encoded field with the name, or nil. As in package json, the case may differ.
+// fieldNamed returns the encoded field with the given name, or nil. As in package json, the match is case-insensitive.
 func (t *typeInfo) fieldNamed(name string) *field {
 	var folded *field
 	for _, f := range t.encoded {
@@ -227,8 +227,8 @@ func (t *typeInfo) findCycles() {
 	})
 }
 
-// chooseMethods makes the encoder ignore t's binary marshaling methods, unless t also has JSON or text methods, or
-// can't be encoded field by field.
+// chooseMethods decides whether the encoder uses t's binary marshaling methods. They are used only if t also has JSON
+// or text methods, or if t can't be encoded field by field.
 func (t *typeInfo) chooseMethods() {
 	withoutMethods := func(p *typeInfo) bool { return p.methods == nil }
 	if t.methods != nil && !t.hasJSONMethods() && !t.contains(withoutMethods, func(p *typeInfo) bool {
@@ -247,7 +247,8 @@ func (t *typeInfo) describeEncoding() {
 	t.references = t.contains(always, (*typeInfo).isReference)
 }
 
-// describeKey disables the marshaling methods of a map's key type if it lacks UnmarshalText, as package json does.
+// describeKey decides how the keys of map type t are encoded. As in package json, the key type's marshaling methods are
+// ignored unless it has UnmarshalText.
 func (t *typeInfo) describeKey() {
 	if t.key != nil && t.key.kind != reflect.Struct && t.key.complete && !Implements[encoding.TextUnmarshaler](t.key.typ) {
 		t.key = new(*t.key)
@@ -255,8 +256,8 @@ func (t *typeInfo) describeKey() {
 	}
 }
 
-// addEncoded adds to t.encoded the exported fields of the struct from, which is t itself or is embedded in t at index.
-// Fields that a `typed` tag excludes are added too, because older data may contain them.
+// addEncoded appends a struct's exported fields to t.encoded. The struct is either t itself or is embedded in t at the
+// given index. Even fields excluded by a `typed` tag are added, because older data may contain them.
 func (t *typeInfo) addEncoded(from *typeInfo, index []int) {
 	for _, f := range slices.Concat(from.declared, from.omitted) {
 		switch index := slices.Concat(index, f.index); {
@@ -275,7 +276,7 @@ func (t *typeInfo) addEncoded(from *typeInfo, index []int) {
 
 func always(*typeInfo) bool { return true }
 
-// contains reports whether t or a type that it is built from matches. It ignores the inner types for which enter
+// contains reports whether match returns true for t or for a type nested in t. It skips nested types for which enter
 // returns false.
 func (t *typeInfo) contains(enter, match func(*typeInfo) bool) bool {
 	return match(t) || t.reaches(enter, match)
@@ -325,7 +326,7 @@ func isEmpty(v reflect.Value) bool {
 	return v.IsZero() || (v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0
 }
 
-// MakeMaps replaces *value by an empty map if it is a map. In a struct, it replaces the maps in all exported fields.
+// MakeMaps initializes *value to an empty map or, for a struct, does so for each exported map field, recursively.
 func MakeMaps(value any) { makeMaps(reflect.ValueOf(value).Elem()) }
 
 func makeMaps(v reflect.Value) {

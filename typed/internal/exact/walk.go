@@ -23,8 +23,8 @@ type walk struct {
 	locked  map[uintptr]bool
 }
 
-// each calls visit for the parts of the addressable value v, and adds the path to its first error. It leaves out the
-// unexported fields unless hidden is true.
+// each calls visit for each field or element of v, which must be addressable. It returns the first error, annotated
+// with its path within v. Unexported fields are visited only if hidden is true.
 func (w *walk) each(t *typeInfo, v reflect.Value, hidden bool, visit func(part) error) error {
 	if w.depth == maxDepth {
 		return errTooDeep
@@ -103,8 +103,8 @@ func (w *walk) withLock(mutex reflect.Value, f func() error) error {
 	return f()
 }
 
-// isNew reports whether the walk has yet to visit the content of v. It remembers references of recursive types, so
-// that a cycle ends, and large slices and maps. Remembering other references would only cost memory.
+// isNew reports whether the walk has yet to visit the contents of v. To save memory, it tracks only large slices and
+// maps, and references of recursive types, which may form cycles. Anything else always counts as new.
 func (w *walk) isNew(t *typeInfo, v reflect.Value) bool {
 	const large = 16
 	if s, ok := spanOf(t, v); ok && (t.recursive || t.kind != reflect.Pointer && !t.isBytes && v.Len() > large) {
@@ -116,7 +116,7 @@ func (w *walk) isNew(t *typeInfo, v reflect.Value) bool {
 	return true
 }
 
-// put sets an entry of a map, which it makes if necessary.
+// put sets (*m)[key] to value, allocating the map if it is nil.
 func put[K comparable, V any](m *map[K]V, key K, value V) {
 	if *m == nil {
 		*m = map[K]V{}
@@ -124,7 +124,8 @@ func put[K comparable, V any](m *map[K]V, key K, value V) {
 	(*m)[key] = value
 }
 
-// eachExported calls visit for a value, and for its exported parts at any depth whose types are wanted.
+// eachExported calls visit for value and, recursively, for its exported parts. It skips any part whose type is rejected
+// by the wanted callback.
 func eachExported(value any, wanted func(*typeInfo) bool, visit func(part) error) error {
 	var w walk
 	var step func(p part) error

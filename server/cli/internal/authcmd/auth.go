@@ -71,7 +71,7 @@ func enableAuth(ctx context.Context, s *session.Session, _ []string) error {
 	return s.PrintChange(resp, err, "Authentication Enabled")
 }
 
-// printNames prints a response that lists names, or returns err.
+// printNames prints a response that lists names. If err is not nil, it returns err instead.
 func printNames(s *session.Session, resp session.Response, err error, names []string) error {
 	if err != nil {
 		return err

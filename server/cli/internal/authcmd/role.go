@@ -84,7 +84,7 @@ func revokePermissionCommand(p *process.Process) *cobra.Command {
 	return cmd
 }
 
-// showRole prints the permissions of a role. The argument before is printed first.
+// showRole prints a role's permissions. In text output, they are preceded by the string in before.
 func showRole(ctx context.Context, s *session.Session, role, before string) error {
 	resp, err := authClient(s).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: role})
 	if role == "root" && before != "" && errors.Is(err, rpctypes.ErrGRPCRoleNotFound) { // root can be granted without `role add`

@@ -39,7 +39,7 @@ func longCommand(p *process.Process, cmd *cobra.Command, run session.Run) *cobra
 	})
 }
 
-// sourceCommand is like longCommand, for a command that reads backups and needs no cluster with --from.
+// sourceCommand is like longCommand, for a command that reads backups. With --from, it runs without a cluster.
 func sourceCommand(source *backupsource.Source, cmd *cobra.Command, run session.Run) *cobra.Command {
 	return longCommand(source.Process, cmd, func(ctx context.Context, s *session.Session, args []string) error {
 		s.Local = source.Direct()

@@ -123,8 +123,8 @@ func describeState(f backups.Listed) string {
 	return strings.Join(notes, ", ")
 }
 
-// describeGrace formats a message that an event (what) will happen when the grace period for expired backup files ends.
-// left is the remaining time.
+// describeGrace appends a phrase such as "after 2h of running time" to a message. The duration is what remains of the
+// grace period for expired backup files.
 func describeGrace(what string, left time.Duration) string {
 	if left > time.Hour {
 		left = left.Round(time.Minute)

@@ -25,8 +25,7 @@ type setResult struct {
 	previous backups.Settings
 }
 
-// previewExpiry returns which of the cluster's backups would be deleted under the new settings, next. It returns nil
-// if they don't change the retention.
+// previewExpiry predicts which backups the new settings would delete. It returns nil if the retention is unchanged.
 func previewExpiry(
 	ctx context.Context, s *session.Session, st backups.Status, next backups.Settings,
 ) (*backups.Preview, error) {
@@ -57,7 +56,7 @@ func firstRelease(s backups.Settings) string {
 	return "0.3.0"
 }
 
-// maxPreviewRows is the number of expiring full backups that the text shows.
+// maxPreviewRows is the maximum number of expiring full backups listed in the text output.
 const maxPreviewRows = 20
 
 // monthsAsMinutes matches a value of --keep that ends in 0m to 24m. That means minutes, but the user probably meant

@@ -193,7 +193,7 @@ func (u *undoRun) howToFreeSpace() string {
 
 // compare compares the backed-up state with the cluster, and stores the result in u.plan.
 func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch string) error {
-	// This request also fails early if the user may not read the keys.
+	// Fetching the revision also serves as an early check that the user may read the keys.
 	now, err := undo.Revision(ctx, cluster, u.options)
 	if err != nil {
 		return err

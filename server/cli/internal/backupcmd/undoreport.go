@@ -120,7 +120,7 @@ func describeStep(s *undo.Step) string {
 	return text
 }
 
-// printResult prints what was written, or in JSON the plan and what was written.
+// printResult prints the outcome of `muster backup undo`. JSON output also includes the plan.
 func (u *undoRun) printResult() error {
 	w, r := bufio.NewWriter(u.session), &u.report
 	r.Compared, r.Plan = u.plan.Revision, u.plan.Counts
@@ -175,7 +175,7 @@ func (u *undoRun) printHowToRevert(w io.Writer) {
 	output.Printf(w, "To undo this undo: %s\n", undoCommandLine(u.options, u.report.Before, args))
 }
 
-// undoCommandLine returns the command that brings the keys of opt back to a revision. flags are quoted already.
+// undoCommandLine returns the command that reverts the selected keys to a revision. The flags must already be quoted.
 func undoCommandLine(opt undo.Options, revision int64, flags []string) string {
 	key, rest := shell.QuoteBytes(opt.Prefix), strings.Join(append(flags, "--at-revision", fmt.Sprint(revision)), " ")
 	switch {

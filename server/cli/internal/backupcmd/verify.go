@@ -110,7 +110,7 @@ func (v *verification) print(w io.Writer, st backups.Status) {
 	}
 }
 
-// verifyInCluster has the cluster verify its backups, unless they are off, and returns the resulting backup status.
+// verifyInCluster asks the cluster to verify its backups, if they are enabled, and returns the backup status.
 func verifyInCluster(ctx context.Context, p *process.Process, s *session.Session, v *verification) (backups.Status, error) {
 	st, err := s.BackupStatus(ctx)
 	v.Problems = st.Problems

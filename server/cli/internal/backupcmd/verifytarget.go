@@ -90,9 +90,8 @@ func (v *verification) checkFiles(ctx context.Context, b *backupsource.Source) e
 	return nil
 }
 
-// readFiles checks each backup file that has no entry in the map health yet, and stores the result there. It reports
-// whether a file with data has vanished since the listing. A bad file is no error; a failure of the backup storage as
-// a whole is.
+// readFiles verifies the backup files not checked yet and adds the results to the health map. It reports whether a data
+// file has vanished since the listing. It returns an error if the storage fails, but not if a file is bad.
 func (v *verification) readFiles(
 	ctx context.Context, b *backupsource.Source, health map[string]archive.Health,
 ) (vanished bool, _ error) {

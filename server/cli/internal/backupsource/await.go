@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// OpenCurrent is like Open, but also lets the cluster upload the changes that are not backed up yet. It returns the
-// cluster's revision at the time of the call, or 0 with --from. The backups may still end before that revision.
+// OpenCurrent is like Open, but also waits for the cluster to back up its pending changes. It returns the cluster's
+// revision at the time of the call, or 0 with --from. The backups are not guaranteed to reach that revision.
 func (b *Source) OpenCurrent(ctx context.Context, s *session.Session) (revision int64, err error) {
 	if b.Direct() {
 		return 0, b.Open(ctx, s)
@@ -39,8 +39,8 @@ func (b *Source) OpenCurrent(ctx context.Context, s *session.Session) (revision 
 	return revision, b.AwaitMoment(ctx, s)
 }
 
-// shipped reports whether the uploaded backups cover the time or revision in b.Moment, or have changes after it. A
-// later full backup is not enough, because a full backup can be uploaded before the changes that precede it.
+// shipped reports whether uploads have reached the time or revision in b.Moment. A later full backup doesn't prove
+// that, because it can be uploaded before the changes that precede it.
 func (b *Source) shipped() bool {
 	at := b.Moment
 	if at.Time.IsZero() && at.Revision == 0 {
@@ -58,8 +58,7 @@ func (b *Source) shipped() bool {
 		slices.ContainsFunc(b.Series.Windows(), contains)
 }
 
-// shipmentMargin is how long a command waits for the cluster's next upload of changes, in addition to the time within
-// which that upload is due (--max-loss).
+// shipmentMargin is how long a command keeps waiting for the next incremental backup after it is due (--max-loss).
 const shipmentMargin = 20 * time.Second
 
 // AwaitMoment waits until the backups cover the time or revision in b.Moment, if the cluster is about to upload those
@@ -98,8 +97,8 @@ func (b *Source) AwaitMoment(ctx context.Context, s *session.Session) error {
 	return nil
 }
 
-// AwaitLatest waits until the backups cover the time or revision in b.Moment, like AwaitMoment. If b.Moment selects the
-// newest state, it asks the cluster to upload its pending changes.
+// AwaitLatest is like AwaitMoment, but if b.Moment selects the newest state, it asks the cluster to upload any pending
+// changes.
 func (b *Source) AwaitLatest(ctx context.Context, s *session.Session) error {
 	if b.Moment != (archive.Moment{}) {
 		return b.AwaitMoment(ctx, s)
@@ -118,9 +117,9 @@ func (b *Source) requestShipment(ctx context.Context, s *session.Session) error 
 	return b.followIdleCluster(ctx, s)
 }
 
-// followIdleCluster lists the backup files again. If the cluster reports no change between its last upload and the
-// requested time, it moves b.Moment back to the time of that upload. The state is the same, and an idle cluster may
-// not upload again for minutes.
+// followIdleCluster avoids waiting for an idle cluster's next upload, which may be minutes away. It lists the backup
+// files again. If the cluster reports no change between its last upload and the requested time, b.Moment is moved back
+// to that upload, which holds the same state.
 func (b *Source) followIdleCluster(ctx context.Context, s *session.Session) error {
 	st, statusErr := s.BackupStatus(ctx)
 	if statusErr == nil && st.Time.IsZero() && b.Direct() {
@@ -141,9 +140,8 @@ func (b *Source) followIdleCluster(ctx context.Context, s *session.Session) erro
 // maxClockDifference is how far this machine's clock may differ from the cluster's without a warning.
 const maxClockDifference = 2 * archive.ClockTolerance
 
-// compareClock warns, and stores the difference in b.clockLead, if this machine's clock is more than
-// maxClockDifference off the cluster's. before and after are the local times around the request that returned the
-// cluster's time.
+// compareClock checks the local clock against the cluster's time, given the local times before and after it was
+// fetched. If the skew exceeds maxClockDifference, compareClock prints a warning and sets b.clockLead.
 func (b *Source) compareClock(cluster, before, after time.Time) {
 	lead := max(before.Sub(cluster), 0) + min(after.Sub(cluster), 0)
 	if lead.Abs() > maxClockDifference && b.clockLead == 0 {

@@ -87,8 +87,8 @@ func (b *Source) hintForMissingMoment() string {
 	return "For a restore point that is named above, use " + b.revisionArgument("N") + "."
 }
 
-// revisionArgument returns the command-line text that selects a revision, for use in hints. That is a flag, except
-// for `muster backup diff`, which has no such flag.
+// revisionArgument formats a revision for a hint: "--at-revision N", or "the revision N" if the command lacks that
+// flag.
 func (b *Source) revisionArgument(revision any) string {
 	if b.Flags.Lookup("at-revision") == nil {
 		return fmt.Sprint("the revision ", revision)
@@ -96,7 +96,7 @@ func (b *Source) revisionArgument(revision any) string {
 	return fmt.Sprint("--at-revision ", revision)
 }
 
-// InScratch calls use with a new directory below --temp-dir, and removes the directory.
+// InScratch creates a temporary directory under --temp-dir, passes it to the callback, and then removes it.
 func (b *Source) InScratch(use func(dir string) error) error {
 	err := scratch.Use(fsys.OS, b.tempDir, use)
 	if errors.Is(err, scratch.ErrCreate) {
@@ -105,8 +105,8 @@ func (b *Source) InScratch(use func(dir string) error) error {
 	return err
 }
 
-// WithStore calls use with a temporary store that has the keys with a prefix, as they were at the selected restore
-// point. If prefix is nil, the store has all keys with their history.
+// WithStore restores the keys under prefix, as of the selected restore point, into a temporary store, and passes the
+// store to the callback. A nil prefix restores all keys along with their history.
 func (b *Source) WithStore(ctx context.Context, prefix []byte, use func(*kv.Store, RestorePoint) error) error {
 	return b.InScratch(func(dir string) error {
 		var x archive.Extracted
@@ -128,8 +128,8 @@ type RestorePoint struct {
 	At time.Time `json:"at,omitzero"` // as --at was understood
 }
 
-// RestorePoint describes x, a state that was read from the backups, and adds the name of the backup folder and the
-// requested time. It prints warnings if files were damaged, or if x may differ from the requested state.
+// RestorePoint combines the extracted state x with the backup folder's name and the requested time. It prints warnings
+// if files were damaged, or if x may differ from the requested state.
 func (b *Source) RestorePoint(x archive.Extracted) RestorePoint {
 	for _, damage := range x.Skipped {
 		output.Printf(b.Process.Err, "warning: %s; the state was restored from other files\n", damage)
@@ -161,7 +161,7 @@ func (p RestorePoint) Print(w io.Writer) {
 	output.Field(w, "revision", "%d, the state of %s", p.Revision, output.TimeWithUTC(p.Time.Local()))
 }
 
-// Verify checks that the backups can restore the state that at selects, by restoring it in a temporary directory.
+// Verify checks that the backups can be restored to the given moment, by restoring them into a temporary directory.
 func (b *Source) Verify(ctx context.Context, at archive.Moment) (v archive.Verified, err error) {
 	err = b.InScratch(func(dir string) error {
 		return b.Read(ctx, func(opt archive.ReadOptions) (err error) {

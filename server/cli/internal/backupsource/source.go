@@ -102,7 +102,7 @@ func (b *Source) s3Flags() []string {
 	return b.Changed("s3-endpoint", "s3-region", "s3-path-style", "s3-ca-file")
 }
 
-// GivenFlag returns the name of a flag on the command line that applies only to backups, or "".
+// GivenFlag returns the name of a backup-only flag that the user has set, or "" if there is none.
 func (b *Source) GivenFlag() string {
 	return append(slices.Concat(b.MomentFlags(), b.s3Flags(), b.Changed("identity")), "")[0]
 }
@@ -147,8 +147,8 @@ func (b *Source) Parse() (err error) {
 	return nil
 }
 
-// Open lists the backup files, and looks up the restore point that --at-hold names. s is used only without --from.
-// The caller calls Close, also after an error.
+// Open lists the backup files, and looks up the restore point named by --at-hold. It ignores s if --from is set. The
+// caller must call Close even if Open fails.
 func (b *Source) Open(ctx context.Context, s *session.Session) (err error) {
 	if b.Direct() {
 		err = b.openTarget(ctx)
@@ -233,8 +233,8 @@ func (b *Source) Close() {
 	}
 }
 
-// FindSeries opens the location that --from names, and returns the series there: the folders that each hold one
-// cluster's backups. There is at least one.
+// FindSeries returns the backup series at the --from location. A series is a folder with one cluster's backups. On
+// success, there is at least one.
 func (b *Source) FindSeries(ctx context.Context) (all []*archive.Series, err error) {
 	defer func() { err = explainTarget(ctx, b.Config, err) }()
 	if b.Target, err = target.Open(ctx, b.Config, readOptions(b.Process)); err != nil {
@@ -258,7 +258,7 @@ func (b *Source) Location(s *archive.Series) string {
 	return strings.TrimSuffix(b.Config.Location, "/") + "/" + s.Name
 }
 
-// NestedLocations returns the values of --from that select the backup folders that are nested in the folder of s.
+// NestedLocations returns a --from value for each backup series nested in the folder of s.
 func (b *Source) NestedLocations(s *archive.Series) (locations []string) {
 	for _, name := range s.Nested {
 		locations = append(locations, b.Location(&archive.Series{Name: name}))
@@ -281,7 +281,7 @@ func (b *Source) Arguments() (args []string) {
 	return args
 }
 
-// describeChoices returns the flag that selects each of the backup folders in all, and what its backups cover.
+// describeChoices lists the given backup series, each with its --from flag and the period that it covers.
 func (b *Source) describeChoices(all []*archive.Series) (text string) {
 	for _, s := range all {
 		period := "nothing can be restored"

@@ -41,11 +41,11 @@ type probeResult struct {
 	final   bool
 }
 
-// choose returns the endpoint to which a request should be sent: the first member that shows that it
-// has a quorum and stores data, or else the best that responds. A single endpoint is not probed.
+// choose picks the endpoint for a request. It prefers the first member to confirm that it has a quorum and stores data,
+// and falls back to the best one that responds. If there is only one endpoint, it is not probed.
 //
-// A successful connection proves nothing, because the kernel accepts it for a stopped process too. And
-// a write that was sent to such a process can't be sent elsewhere: it is applied when the process continues.
+// Connecting is not enough, because the kernel accepts connections even for a suspended process. A write sent to such a
+// process can't be retried elsewhere, because it is applied when the process resumes.
 func (c *Client) choose(ctx context.Context, endpoints []string) (string, error) {
 	if len(endpoints) == 1 {
 		return endpoints[0], nil

@@ -34,10 +34,10 @@ const (
 //
 // Pass it to the constructors of package etcdserverpb. A Conn serves one request at a time.
 type Conn struct {
-	// Warn, if not nil, is called with the error while Watch or KeepAlive can't find a member to serve it.
+	// Warn, if not nil, receives the error when Watch or KeepAlive can't find an available member.
 	Warn func(error)
-	// RepeatWrites makes the Conn also retry a write whose outcome is unknown. Set it only if every write
-	// is safe to apply twice, or after later requests.
+	// RepeatWrites makes the Conn also retry writes whose outcome is unknown. Set it only if every write can safely be
+	// applied twice and out of order.
 	RepeatWrites bool
 
 	client    *Client
@@ -47,7 +47,7 @@ type Conn struct {
 	member    *grpc.ClientConn // to endpoint, or nil
 }
 
-// Conn returns a new Conn. The caller closes it.
+// Conn returns a new connection to the cluster's etcd API. The caller must close it.
 func (c *Client) Conn() *Conn {
 	return &Conn{client: c, endpoints: slices.Clone(c.Endpoints), silence: maxSilence}
 }
@@ -164,7 +164,7 @@ func (c *Conn) checkQuorum(ctx context.Context) error {
 	return nil
 }
 
-// ended reports whether ctx is done or past its deadline. The server may notice the deadline before ctx does.
+// ended reports whether ctx is done or past its deadline. The server can report a timeout before ctx.Err is set.
 func ended(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
 	return ctx.Err() != nil || limited && time.Until(deadline) <= 0
@@ -192,7 +192,7 @@ func mayConnectLater(err error) bool {
 		errors.Is(err, errNoResponse)
 }
 
-// connect chooses a member, connects to it and logs in, unless there is a connection.
+// connect chooses a member, connects to it and logs in. It does nothing if c is already connected.
 func (c *Conn) connect(ctx context.Context) (err error) {
 	if c.member != nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/server/internal/config"
 )
 
-// etcdctlFlags are the global flags of etcdctl that are not just other names for flags of muster.
+// etcdctlFlags holds etcdctl's global flags, except those that are aliases of muster flags.
 type etcdctlFlags struct {
 	dialTimeout       time.Duration
 	insecureTransport bool

@@ -60,12 +60,12 @@ func (c *Client) connect(ctx context.Context, endpoint string, token *loginToken
 	return conn, nil
 }
 
-// errOnlyHTTP means that a gRPC connection failed and an HTTP request then succeeded. That
-// also happens if a starting member opens its port between the two.
+// errOnlyHTTP means that a gRPC connection failed but a subsequent HTTP request succeeded. It can be a false alarm if
+// the member was starting, and opened its port between the two attempts.
 var errOnlyHTTP = errors.New("HTTP works, but gRPC does not")
 
-// whyUnconnected returns why no gRPC connection could be made. gRPC doesn't report the
-// reason, so whyUnconnected sends a request over HTTP.
+// whyUnconnected diagnoses a failed gRPC connection. gRPC doesn't report the cause, so whyUnconnected tries an HTTP
+// request.
 func (c *Client) whyUnconnected(ctx context.Context, endpoint string) error {
 	one := &admin.Client{Addr: endpoint, Do: func(req *http.Request) (*http.Response, error) { return c.request(endpoint, req) }}
 	if _, err := admin.Get[server.Versions](ctx, one, "/version"); err != nil {
@@ -74,7 +74,7 @@ func (c *Client) whyUnconnected(ctx context.Context, endpoint string) error {
 	return &unreachableError{endpoint, errOnlyHTTP}
 }
 
-// statusError is a gRPC error, with only its message as the text.
+// statusError wraps a gRPC error so that it prints only the status message.
 type statusError struct{ error }
 
 func (e statusError) Error() string {

@@ -71,8 +71,8 @@ func (c *Client) Poller() *admin.Client {
 // loginPause is how long [Client.Forwarder] waits to try again after a login that returned no token.
 const loginPause = 5 * time.Second
 
-// Forwarder returns a function that sends requests as [Client.Reader] does, but keeps the connections open. To a
-// request without an Authorization header, it adds a login token for --user, or the password if login fails.
+// Forwarder is like [Client.Reader], but returns a send function that reuses connections. If a request has no
+// Authorization header, send authenticates it as --user, with a login token or else with the password.
 func (c *Client) Forwarder() (send func(*http.Request) (*http.Response, error), closeIdle func()) {
 	base := *c
 	base.transport = &http.Transport{TLSClientConfig: c.tls, DialContext: address.Dialer(c.Network), MaxIdleConnsPerHost: 8}
@@ -114,7 +114,7 @@ func (c *Client) Forwarder() (send func(*http.Request) (*http.Response, error), 
 	}, base.transport.CloseIdleConnections
 }
 
-// tryLogin returns a login token from the member at u, or "" after a second, for example if there is no quorum.
+// tryLogin logs in to the member at u and returns the token. It gives up after a second, since there may be no quorum.
 func (c *Client) tryLogin(ctx context.Context, u *url.URL) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

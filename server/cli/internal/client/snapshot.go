@@ -16,9 +16,9 @@ type Freshness struct {
 	Revision int64 // 0 if unknown
 }
 
-// ReadMember connects to the best member, waits briefly for it to catch up, and calls read, which may take any time.
-// read must call responded when the member has accepted its request. ReadMember gives up if the member doesn't serve
-// within --timeout, or later doesn't respond to a ping for that long.
+// ReadMember connects to the best member, waits briefly for it to catch up, and runs the read callback with no time
+// limit. The callback must call responded() once the member accepts its request. ReadMember gives up if the member
+// takes longer than --timeout to start serving or to answer a ping.
 func (c *Client) ReadMember(
 	ctx context.Context, read func(ctx context.Context, member grpc.ClientConnInterface, responded func()) error,
 ) (f Freshness, err error) {

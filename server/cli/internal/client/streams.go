@@ -114,7 +114,7 @@ func (c *Conn) Range(ctx context.Context, req *pb.RangeRequest, handle func(part
 	return err
 }
 
-// progressInterval is the time between two requests for the revision that a watch has reached.
+// progressInterval is how often a watch sends a progress request.
 const progressInterval = time.Second
 
 // CompactedError reports that a watch can't continue, because the revisions before Revision are gone.
@@ -125,15 +125,14 @@ func (e *CompactedError) Error() string {
 	return fmt.Sprintf("required revision has been compacted; the oldest one that can be watched is %d", e.Revision)
 }
 
-// Watch calls handle with each response that has events, and with the notifications that req asks for,
-// until handle fails or ctx ends. After the loss of its member it continues on another, and neither misses nor
-// repeats an event. Only the start is limited by --timeout.
+// Watch passes events, and any notifications that req asks for, to handle until handle fails or ctx ends. If the member
+// fails, Watch resumes on another without missing or repeating an event. --timeout applies only to creating the watch.
 func (c *Conn) Watch(ctx context.Context, req *pb.WatchCreateRequest, handle func(*pb.WatchResponse) error) error {
 	return c.watch(ctx, req, 0, handle)
 }
 
-// Deletions returns the deletions of a key, oldest first, from the last compaction up to revision rev at least.
-// It also returns the revision of that compaction, or 0.
+// Deletions returns a key's deletions since the last compaction, oldest first. The list is complete through revision
+// rev, and may go further. compacted is the revision of the last compaction, or 0.
 func (c *Conn) Deletions(ctx context.Context, key []byte, rev int64) (list []*mvccpb.KeyValue, compacted int64, err error) {
 	req := &pb.WatchCreateRequest{Key: key, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}}
 	for req.StartRevision = 1; req.StartRevision <= rev; req.StartRevision = compacted {
@@ -152,7 +151,8 @@ func (c *Conn) Deletions(ctx context.Context, key []byte, rev int64) (list []*mv
 	return nil, compacted, nil
 }
 
-// watch implements Watch. If until is not 0, the watch ends at that revision, and fails if no member can serve it.
+// watch implements Watch. A nonzero until is the revision at which the watch ends; such a watch fails if no member can
+// serve it.
 func (c *Conn) watch(ctx context.Context, req *pb.WatchCreateRequest, until int64, handle func(*pb.WatchResponse) error) error {
 	req, started := proto.CloneOf(req), false
 	return c.persist(ctx, &started, func(ctx context.Context, timer *time.Timer) error {
@@ -224,9 +224,9 @@ func receiveWatch(stream pb.Watch_WatchClient) (*pb.WatchResponse, error) {
 	return nil, fmt.Errorf("the watch was cancelled: %s", reason)
 }
 
-// KeepAlive renews a lease three times per TTL, until handle fails, ctx ends or the lease has expired. It calls
-// handle after each renewal, with the time until which the lease is certain not to expire. After the loss of its
-// member it continues on another. Only the first renewal is limited by --timeout.
+// KeepAlive renews a lease three times per TTL, until the callback fails, ctx ends or the lease expires. After each
+// renewal, it calls handle with the earliest time at which the lease could expire. If the connected member fails,
+// KeepAlive switches to another. --timeout applies only to the first renewal.
 func (c *Conn) KeepAlive(ctx context.Context, id int64, handle func(resp *pb.LeaseKeepAliveResponse, until time.Time) error) error {
 	for started := false; ; started = true {
 		var resp *pb.LeaseKeepAliveResponse

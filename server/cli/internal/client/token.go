@@ -77,8 +77,8 @@ func (t *clusterToken) load(flags *pflag.FlagSet, env map[string]string, hasCert
 const otherToken = "Use a valid cluster token, or a certificate (--cacert, --cert and --key).\n" +
 	"`muster token create` makes another cluster token; docs/operate/security/certificates.md says what to do if all are lost."
 
-// prove adds a header to req that shows that the client knows the cluster token. It does so only for requests for a
-// certificate or a token that are sent without TLS, whose caller the member would otherwise treat as anonymous.
+// prove adds a header to req proving that the client knows the cluster token. Only certificate and token requests over
+// plain HTTP get the header; without it, the member would treat them as anonymous.
 func (t *clusterToken) prove(req *http.Request) error {
 	if t.secret == "" || req.URL.Scheme != "http" || req.GetBody == nil || !strings.Contains(req.URL.Path, "/v1/trust/") {
 		return nil
@@ -117,7 +117,8 @@ func (t *clusterToken) explain(endpoint string, err error) error {
 	return nil
 }
 
-// isPeerPort reports whether e is about the certificate that a peer port presents to callers without a cluster token.
+// isPeerPort reports whether e shows that the client has reached a peer port. Such a port presents a special
+// certificate to callers without a cluster token.
 func isPeerPort(e *tls.CertificateVerificationError) bool {
 	return e.UnverifiedCertificates[0].Subject.CommonName == "this cluster requires a token"
 }
@@ -165,7 +166,7 @@ func (c *Client) ClusterFor(ctx context.Context, ttl time.Duration) (migrationst
 	return out, err
 }
 
-// IssueWithKey creates a private key, and has the cluster issue a certificate for it. The key is in PEM.
+// IssueWithKey generates a private key and requests a certificate for it from the cluster. The key is PEM-encoded.
 func (c *Client) IssueWithKey(ctx context.Context, t pki.Terms) (issued admin.Certificate, key []byte, err error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

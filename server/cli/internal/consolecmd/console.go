@@ -97,8 +97,8 @@ func (p *proxy) checkAccess(ctx context.Context) error {
 	return refused
 }
 
-// openBrowser reports whether it has started a program that opens link. By convention, BROWSER is a list of
-// commands, in which %s stands for the link.
+// openBrowser tries to open link in a web browser, and reports whether it started one. It honors $BROWSER, a list of
+// commands in which %s stands for the link.
 func openBrowser(env map[string]string, link string) bool {
 	commands := filepath.SplitList(env["BROWSER"])
 	switch {

@@ -27,9 +27,8 @@ func Inside(env map[string]string) bool { return env["MUSTER_CONTAINER"] == "tru
 // Name returns the name of a program, without its directory and without ".exe".
 func Name(program string) string { return strings.TrimSuffix(filepath.Base(program), ".exe") }
 
-// Command translates a command line. The image has several symbolic links to muster, and
-// each name selects a command. Command returns the arguments for muster. If external is
-// true, it returns the command line of another program instead.
+// Command translates a container's command line into muster arguments. The image has several symlinks to muster, and
+// the program name selects the subcommand. If external is true, the result is another program's command line.
 func Command(program string, args []string, env map[string]string) (_ []string, external bool) {
 	onlyFlags := len(args) == 0 || strings.HasPrefix(args[0], "-")
 	switch Name(program) {
@@ -53,7 +52,7 @@ func Command(program string, args []string, env map[string]string) (_ []string, 
 	return args, false
 }
 
-// selectsCluster reports whether muster's own variables say how to find the cluster.
+// selectsCluster reports whether one of muster's environment variables specifies how to found or join a cluster.
 func selectsCluster(env map[string]string) bool {
 	return slices.ContainsFunc([]string{"config", "single", "seeds", "expect", "discover", "join-only"},
 		func(flag string) bool { return env[config.Variable(flag)] != "" })
@@ -67,7 +66,7 @@ func EtcdVariables(env map[string]string) []string {
 	})
 }
 
-// isSetting reports whether a variable sets a flag of etcd or Bitnami's authentication.
+// isSetting reports whether an environment variable sets an etcd flag or a Bitnami authentication option.
 func isSetting(variable string) bool {
 	name, ok := strings.CutPrefix(variable, "ETCD_")
 	return variable == allowNone || variable == rootPassword || variable == configFile ||

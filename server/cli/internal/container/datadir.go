@@ -15,8 +15,8 @@ import (
 // must keep its directory, or it would serve an empty store.
 
 // bitnamiDataDir returns the data directory to use when muster replaces Bitnami's etcd image, or "" for etcd's default.
-// given is the value of ETCD_DATA_DIR. Bitnami's image ignores that variable, so it is obeyed only in special cases,
-// such as when the directory already holds data.
+// The argument is the value of ETCD_DATA_DIR. Like Bitnami's image, muster normally ignores it, but there are
+// exceptions, such as a directory that already holds data.
 func (s *Settings) bitnamiDataDir(given string) string {
 	hasVolume, usual := s.inVolume(bitnamiData), bitnamiData
 	if !hasVolume && s.mounted(home) {
@@ -71,8 +71,8 @@ func (s *Settings) mergeInto(file map[string]string) {
 	keep("initial-cluster-token", "etcd-cluster", cluster)
 }
 
-// noteKept adds a note for the log that the member keeps using the data directory dir, because its data is there.
-// wanted is the directory that a new member would use.
+// noteKept adds a log message saying that the member stays in dir, which holds its data, instead of moving to the
+// preferred directory.
 func (s *Settings) noteKept(dir, wanted string) {
 	s.note("using %s instead of %s, because it has this member's data", s.abs(dir), s.abs(wanted))
 	if !s.inVolume(dir) {

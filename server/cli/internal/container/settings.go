@@ -77,8 +77,8 @@ func EtcdSettings(env map[string]string, mounted func(dir string) bool) (*Settin
 	return s, nil
 }
 
-// Parse is like [etcdflags.Parse] with the environment s.Env. Like Bitnami's image, it merges
-// the variables ETCD_CFG_... into the settings of a configuration file. It may add to s.Notes.
+// Parse calls [etcdflags.Parse] with s.Env. As in Bitnami's image, the ETCD_CFG_... variables are merged into the
+// configuration file's settings. Parse may append to s.Notes.
 func (s *Settings) Parse(args []string, serve *pflag.FlagSet) (*etcdflags.Result, error) {
 	return etcdflags.Parse(args, s.Env, serve, s.mergeInto)
 }
@@ -94,7 +94,7 @@ func (s *Settings) take(variable string) string {
 	return value
 }
 
-// readFiles replaces each variable NAME_FILE by NAME, with the content of the file.
+// readFiles resolves environment variables of the form NAME_FILE: it sets NAME to the contents of the named file.
 func (s *Settings) readFiles() error {
 	for _, variable := range EtcdVariables(s.Env) {
 		name, ok := strings.CutSuffix(variable, "_FILE")
@@ -143,8 +143,8 @@ func (s *Settings) renameCfg() error {
 	return nil
 }
 
-// checkBitnami returns an error if Bitnami's image would not start, or if it would do
-// something to the data that muster does not do.
+// checkBitnami rejects settings that Bitnami's etcd image would reject too, and that image's snapshot restore settings,
+// which muster doesn't support.
 func (s *Settings) checkBitnami() error {
 	if s.RootPassword == "" && !isYes(s.Env[allowNone]) {
 		return fmt.Errorf("%s is empty or not set: set it, or set %s=yes to let clients connect without a password",

@@ -31,8 +31,8 @@ type Options struct {
 	Muster func(ctx context.Context, out io.Writer, args []string)
 }
 
-// Run runs a cluster until stop receives a value or the user types "quit". A temporary
-// directory is deleted at the end.
+// Run runs a demo cluster until stop receives a value or the user types "quit". If opt.Dir is empty, the data goes in a
+// temporary directory that is deleted on return.
 func Run(ctx context.Context, opt Options, stop <-chan struct{}) (err error) {
 	fate := "kept"
 	if opt.Dir != "" {

@@ -92,7 +92,7 @@ func put(ctx context.Context, s *session.Session, req *pb.PutRequest, ttl int64)
 	return s.PrintResponse(resp, v)
 }
 
-// putViews returns the ways to print the response to a put. The text is that of etcdctl.
+// putViews returns the output formats for a put response. The text format matches etcdctl's.
 func putViews(s *session.Session, resp *pb.PutResponse, lease int64) session.Views {
 	previous := func(w io.Writer) { s.WriteKeys(w, "Prev", resp.GetPrevKv()) }
 	return session.Views{

@@ -61,7 +61,7 @@ func Alarm(p *process.Process) *cobra.Command {
 		command("disarm", "Clear all alarms, and list them", true))
 }
 
-// disarmAll clears alarms, and returns those that were still raised.
+// disarmAll clears the given alarms, and returns the ones that were active before the call.
 func disarmAll(ctx context.Context, s *session.Session, alarms []*pb.AlarmMember) (*pb.AlarmResponse, error) {
 	cleared := &pb.AlarmResponse{}
 	for _, alarm := range alarms {

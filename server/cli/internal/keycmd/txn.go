@@ -168,7 +168,8 @@ func parseRequest(line string) (*pb.RequestOp, error) {
 	return nil, fmt.Errorf("want get, put or del, not %q", words[0])
 }
 
-// parseWords parses the flags in words, and calls request with the remaining arguments to build a request.
+// parseWords parses the flags of one transaction operation, and builds a request from the remaining arguments using the
+// given function.
 func parseWords[R any](request func(args []string) (*R, error), flags *pflag.FlagSet, words []string) (*R, error) {
 	if err := flags.Parse(words[1:]); err != nil {
 		return nil, config.FlagError(err)

@@ -23,7 +23,7 @@ type WatchEvent struct {
 	Previous *keyValue `json:"prev_kv,omitempty"`
 }
 
-// watchJSON is a line of the output of watch with -w json, which has all fields of etcdctl.
+// watchJSON is one line of `watch -w json` output. It includes every field that etcdctl prints.
 type watchJSON struct {
 	Header            *pb.ResponseHeader
 	Events            []*mvccpb.Event

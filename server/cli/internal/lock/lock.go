@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// maxGrace limits how long before the lease expires a command is told to stop.
+	// maxGrace is the maximum grace period between telling the command to stop and the expiry of the lease.
 	maxGrace = 2 * time.Second
 	// retryInterval is the time between attempts while no member can serve a request.
 	retryInterval = 100 * time.Millisecond
@@ -142,8 +142,8 @@ func read(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-// awaitTurn takes the lock, by setting l.Key, if key is the oldest key with the prefix. Otherwise it waits until the
-// next older key is deleted. created is the create revision of key.
+// awaitTurn makes one attempt to acquire the lock. If key is the oldest under prefix, it succeeds and sets l.Key.
+// Otherwise it waits for key's predecessor to be deleted. created is key's create revision.
 func (l *Lock) awaitTurn(ctx context.Context, prefix, key []byte, created int64) error {
 	resp, err := pb.NewKVClient(l.conn).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
 		read(&pb.RangeRequest{Key: key}),
@@ -166,7 +166,7 @@ func (l *Lock) awaitTurn(ctx context.Context, prefix, key []byte, created int64)
 	return nil
 }
 
-// awaitDelete waits until the key of kv, which existed at the given revision, is deleted.
+// awaitDelete waits until kv.Key is deleted. The key must have existed at the given revision.
 func awaitDelete(ctx context.Context, conn *client.Conn, kv *mvccpb.KeyValue, revision int64) error {
 	for {
 		err := conn.Watch(ctx, &pb.WatchCreateRequest{
@@ -186,8 +186,8 @@ func awaitDelete(ctx context.Context, conn *client.Conn, kv *mvccpb.KeyValue, re
 	}
 }
 
-// inBackground calls f in a goroutine with its own connection, and retries while no member can serve it.
-// After any other result of f, the lock counts as lost.
+// inBackground runs f in a goroutine with its own connection, retrying after temporary errors. If f returns for any
+// other reason, the lock is considered lost.
 func (l *Lock) inBackground(f func(*client.Conn) error) {
 	conn := l.client.Conn()
 	l.running.Go(func() {

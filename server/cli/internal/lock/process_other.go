@@ -9,12 +9,12 @@ import (
 	"syscall"
 )
 
-// Notify relays the signals that would end this process to c.
+// Notify relays termination signals to c.
 func Notify(c chan<- os.Signal) { signal.Notify(c, os.Interrupt, syscall.SIGTERM) }
 
 func isolate(*exec.Cmd) {}
 
-// signalGroup kills p, because this system has no other signals.
+// signalGroup always kills p, because this platform can't send any other signal.
 func signalGroup(p *os.Process, _ os.Signal) {
 	_ = p.Kill() // fails if it has ended
 }

@@ -42,8 +42,8 @@ func (l *Lock) await(done <-chan struct{}) (os.Signal, error) {
 	return nil, context.Cause(l.held)
 }
 
-// Run runs cmd, passes signals on to it, and returns an error with its exit code if that is not 0. If the lock
-// is lost, Run ends the command and its children.
+// Run runs cmd and forwards signals to it. A nonzero exit code is returned as an error. If the lock is lost, Run
+// terminates the command and its children.
 func (l *Lock) Run(cmd *exec.Cmd) error {
 	// Stay on this thread, because Linux kills the child process when the thread that started it exits.
 	runtime.LockOSThread()

@@ -22,7 +22,7 @@ func TuneGC(ctx context.Context) {
 			return
 		}
 		now := readHeap()
-		// Skip small changes, because each change stops all goroutines.
+		// Skip small adjustments, because setting the GC percentage stops the world.
 		if next := gcPercent(previous, now); next < percent*4/5 || next > percent*5/4 {
 			debug.SetGCPercent(next)
 			percent = next
@@ -66,8 +66,7 @@ const (
 	moderateGrowth   = 32 << 20         // the most bytes by which the heap grows to reach that interval
 )
 
-// gcPercent returns GOGC for a program whose heap was measured after two consecutive
-// collections.
+// gcPercent computes a GOGC value from the heap statistics of two consecutive garbage collections.
 func gcPercent(previous, now heap) int {
 	bytesPerSecond := (now.allocated - previous.allocated) / max(now.at.Sub(previous.at), time.Millisecond).Seconds()
 	growth := max(growthPerScanned*now.scanned, bytesPerSecond*minInterval.Seconds())

@@ -57,8 +57,8 @@ func cgroupLimit(root fs.FS) (lowest Limit) {
 	return lowest
 }
 
-// readLimit returns the limit in a file of a control group. In version 1, memory.stat has the
-// lowest limit of the group and its ancestors, including those that a container can't see.
+// readLimit reads a memory limit from a cgroup file. In cgroup v1, memory.stat reports the lowest limit among the group
+// and its ancestors, even ancestors hidden from a container.
 func readLimit(root fs.FS, file string) Limit {
 	b, _ := fs.ReadFile(root, file) // a missing file sets no limit
 	text := string(b)
@@ -91,9 +91,8 @@ func (l Limit) ResponseBytes() int64 {
 	return max(int64(l)/4, 1<<20)
 }
 
-// GoLimit returns the default of GOMEMLIMIT, above which Go collects garbage more often.
-// Without it, the garbage of several large requests in a row adds up. It leaves a quarter
-// of the limit for memory that Go does not manage.
+// GoLimit returns the default for GOMEMLIMIT, which keeps garbage from piling up during a run of large requests. The
+// result leaves at least a quarter of l for memory that Go does not manage.
 func (l Limit) GoLimit(cacheBytes, responseBytes int64) int64 {
 	forRequests := max(1<<30, 2*min(responseBytes, math.MaxInt64/4))
 	if l == 0 {

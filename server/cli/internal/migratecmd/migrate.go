@@ -172,9 +172,8 @@ To use the members for something else, start them with empty data directories.`,
 	})
 }
 
-// settled reports whether a command can stop waiting for the switchover from etcd to muster. That is so once the
-// switchover has finished, or has been given up and etcd accepts writes again. It is also so if a problem keeps etcd's
-// writes from being enabled again.
+// settled reports whether a command can stop waiting for the switchover from etcd to muster. Either the switchover has
+// finished, or it was abandoned and the attempt to re-enable etcd's writes has succeeded or failed.
 func settled(st migration.Status) bool {
 	if st.Phase == migrationstate.Finished {
 		return st.Activity == "" // the leader may be comparing again
@@ -182,7 +181,7 @@ func settled(st migration.Status) bool {
 	return st.Phase != migrationstate.Finishing && (!st.Stopped || st.Problem != "")
 }
 
-// migrationChange is a request that changes a migration, and says how to wait for its effect.
+// migrationChange describes how to request a change to a migration, and how to wait for it to take effect.
 type migrationChange struct {
 	send     func(context.Context) error
 	done     func(migration.Status) bool

@@ -2,7 +2,7 @@ package output
 
 import "github.com/musterhq/muster/cluster"
 
-// Role returns the word for a member in the column ROLE of a table.
+// Role returns the text for a member in a table's ROLE column.
 func Role(role cluster.Role, node cluster.NodeRole, leads bool) string {
 	switch {
 	case leads:

@@ -44,7 +44,7 @@ func Table(w io.Writer, header []string, rows [][]string) {
 	}
 }
 
-// Dash returns "-" for an empty cell of a table.
+// Dash returns the table cell s, or "-" if s is empty.
 func Dash(s string) string { return cmp.Or(s, "-") }
 
 // Field prints a line with a name and a value.

@@ -89,9 +89,8 @@ func idOf(name string, ms []event.MemberReport) cluster.NodeID {
 	return 0
 }
 
-// withoutRepeats filters the reasons reported by the member whose ID is owner. It drops a
-// reason that was already printed or that a more informative reason covers. links holds the
-// connection problems found by comparing all members' reports.
+// withoutRepeats returns the given member's reasons, minus those already printed or covered by a more informative
+// reason. The links argument lists the connection problems found by comparing all members' reports.
 func withoutRepeats(owner cluster.NodeID, reasons, links, printed []event.Reason) []event.Reason {
 	named := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == event.CodeNoQuorumReachable })
 	return slices.DeleteFunc(slices.Clone(reasons), func(r event.Reason) bool {

@@ -63,7 +63,7 @@ func (p *Process) PrintError(err error) {
 	}
 }
 
-// Subprocess returns a command with this program's output, no input, and additional variables.
+// Subprocess returns a command that shares p's stdout and stderr, has no stdin, and adds env to its environment.
 func (p *Process) Subprocess(command []string, env ...string) *exec.Cmd {
 	c := exec.Command(command[0], command[1:]...)
 	c.Stdout, c.Stderr, c.Env = Unchecked(p.Out), p.Err, append(os.Environ(), env...)

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/output"
 )
 
-// progressShown is set by each line of progress, and reset by ShowElapsed.
+// progressShown records that a progress line has been printed. ShowElapsed resets it.
 var progressShown atomic.Bool
 
 // ShowElapsed prints the elapsed time whenever a command has printed no progress for two seconds, until stop is

@@ -51,7 +51,7 @@ func SkipByteOrderMark(r *bufio.Reader) (*bufio.Reader, error) {
 	return bufio.NewReader(bytes.NewReader(b)), err
 }
 
-// AskPassword prints question to prompt, and reads a line without echo from in, which must be a terminal.
+// AskPassword prints the question, and reads a password without echoing it. The reader must be a terminal.
 func AskPassword(in io.Reader, prompt io.Writer, question string) (string, error) {
 	fmt.Fprint(prompt, question)
 	b, err := term.ReadPassword(int(in.(*os.File).Fd()))

@@ -34,7 +34,7 @@ func (o *CheckedOutput) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// Check returns err, the error of a command, combined with the error of a failed write if there was one.
+// Check combines a command's error with any error from writing its output.
 func (o *CheckedOutput) Check(err error) error {
 	failure := context.Cause(o.ctx)
 	if failure == nil {

@@ -10,15 +10,14 @@ const (
 	timerSlack        = 500 * time.Microsecond
 )
 
-// RaiseTimerSlack lets the kernel end the sleeps of this process up to timerSlack late. It keeps a slack that the
-// operator has chosen, and does nothing in a program that is built with cgo.
+// RaiseTimerSlack saves CPU time by letting the kernel delay this process's wakeups by up to timerSlack. It does
+// nothing if the operator has set a timer slack, or if the program is built with cgo.
 //
-// During and after each sync of the log, the Go runtime polls with sleeps of a few microseconds. Far below saturation,
-// that takes a tenth of a member's CPU time. Timers hardly notice the slack, because the runtime already rounds their
-// waits to milliseconds.
+// During and after each log sync, the Go runtime polls every few microseconds. Under light load, this polling takes a
+// tenth of a member's CPU time. The slack barely affects timers, which the runtime already rounds to milliseconds.
 func RaiseTimerSlack() {
 	if currentTimerSlack() == defaultTimerSlack {
-		// New threads inherit the timer slack. Errors are ignored, because they only cost some CPU time.
+		// New threads inherit the timer slack. Ignore errors: without the slack, the process just uses more CPU time.
 		_, _, _ = syscall.AllThreadsSyscall(syscall.SYS_PRCTL, syscall.PR_SET_TIMERSLACK, uintptr(timerSlack), 0)
 	}
 }

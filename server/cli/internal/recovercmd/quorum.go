@@ -292,9 +292,9 @@ func (c *quorumCall) printResult(w io.Writer) {
 		}
 	}
 	for _, u := range c.Unasked {
-		// A node with an empty data directory normally joins the rebuilt cluster by itself. But an uncommitted log
-		// entry may already have added it as a member, and the recovery would then remove it with the other members. So
-		// list it as lost if it is meant to store data and there are uncommitted entries.
+		// A node with an empty data directory normally joins the rebuilt cluster automatically. But if an uncommitted
+		// entry has already added the node, the recovery removes it along with the other members. So if there are
+		// uncommitted entries, list an empty data node as lost.
 		if u.Joins && (!u.Member.NodeRole.StoresData() || best.Committed == best.LastIndex) {
 			running = append(running, u.Name)
 		} else {

@@ -113,8 +113,8 @@ func (c *restoreCall) safeCommand(e *restore.EarlierRestoreError) string {
 	return c.command(archive.Extracted{Point: e.Point}, e.SafeBump, c.opt.Name)
 }
 
-// command returns a command that restores the state x for the member with this name. It doesn't depend on the current
-// time, the time zone or the working directory, or on whether more backups have been taken since.
+// command returns a `muster restore` command line that restores state x on the named member. The command gives the same
+// result at any time, in any time zone or working directory, and after further backups.
 func (c *restoreCall) command(x archive.Extracted, bump int64, member string) string {
 	b := c.backups
 	args := append([]string{"muster restore"}, b.Arguments()...)

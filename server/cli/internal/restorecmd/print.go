@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/server/internal/restore"
 )
 
-// printRestore describes a restore from any source, and the next steps. command restores the same state on another
-// machine; only a restore from backups has one.
+// printRestore prints the result of a restore, and the next steps. For a restore from backups, command is the command
+// line that repeats it on another machine.
 func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
 	printRevisions(w, r)
 	if len(r.Alarms) > 0 {
@@ -56,7 +56,7 @@ on every node, or the data is served in plain text. Its clients then need new ce
 `)
 }
 
-// printRevisions prints where the revisions continue, and what that means for the clients of the old cluster.
+// printRevisions prints the restored cluster's starting revision, and how it affects clients of the old cluster.
 func printRevisions(w io.Writer, r *restore.Result) {
 	history := "with history"
 	if r.MarkCompacted {

@@ -208,7 +208,7 @@ func (c *restoreCall) hasEtcdLayout() bool {
 	return c.likeEtcdutl || strings.Contains(c.initialCluster, ",")
 }
 
-// fromPath restores the source that the argument FILE names.
+// fromPath restores from the path given as the FILE argument.
 func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 	run := c.fromSnapshot
 	switch info, err := os.Stat(path); {

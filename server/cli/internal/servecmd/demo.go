@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/usage"
 )
 
-// Demo returns the command `muster demo`. run carries out the commands of muster that are typed in the demo.
+// Demo returns the command `muster demo`. The run function executes the muster commands that the user types.
 func Demo(p *process.Process, run func(ctx context.Context, out io.Writer, args []string)) *cobra.Command {
 	opt := demo.Options{Program: "muster", In: p.In, Out: p.Out, Muster: run}
 	if exe, err := os.Executable(); err == nil && strings.Contains(filepath.ToSlash(exe), "/go-build") {

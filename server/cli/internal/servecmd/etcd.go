@@ -35,7 +35,7 @@ func EtcdArgs(args []string) []string {
 	return slices.Concat([]string{etcdCommand}, args[1:i], args[i+1:])
 }
 
-// Program returns which style of flags, such as muster's or etcd's, messages should use for the command line args.
+// Program determines from the command line whether messages should refer to muster's flags or to etcd's.
 func Program(args []string) wording.Program {
 	if slices.Index(EtcdArgs(args), etcdCommand) == 0 {
 		return wording.EtcdFlags

@@ -21,11 +21,11 @@ import (
 // forcedFile exists in the data directory if the last start had --force-new-cluster.
 const forcedFile = "force-new-cluster"
 
-// forceNewCluster carries out etcd's flag --force-new-cluster before the node starts, and returns a
-// warning for the log, or "". force is the value of the flag.
+// forceNewCluster applies etcd's --force-new-cluster flag, whose value is force, before the node starts. It returns a
+// warning to log, or "".
 //
-// The flag acts only if the previous start didn't have it. etcd drops the other members at each start,
-// so a flag that is left in a unit file splits the cluster after members have been added again.
+// The flag is ignored if the previous start also had it. etcd instead drops the other members on every start, so a flag
+// forgotten in a unit file splits the cluster once members are added again.
 func forceNewCluster(
 	ctx context.Context, p *process.Process, flags *serveflags.Flags, force bool,
 ) (warning string, err error) {
@@ -73,8 +73,8 @@ func writeDurably(path string) error {
 	return fsys.SyncDir(fsys.OS, filepath.Dir(path))
 }
 
-// reform makes a stopped member the only member of its cluster, unless the other members could go on serving as a
-// second cluster.
+// reform turns a stopped member into a single-member cluster. It refuses if the other members could keep serving, which
+// would split the cluster.
 func reform(
 	ctx context.Context, p *process.Process, flags *serveflags.Flags, stored *muster.Inspection,
 ) (warning string, err error) {

@@ -84,16 +84,15 @@ processes. If it finds none, it uses its own environment variables.`,
 	return cmd
 }
 
-// namesMember reports whether the health check should use the address in MUSTER_ENDPOINT. It should not if the variable
-// is set for the member's whole container. The address may then be that of a service that routes only to healthy
-// members, so the check could never pass.
+// namesMember reports whether MUSTER_ENDPOINT names the member to check. A value set for the member's whole container
+// doesn't count: it may name a service that routes only to healthy members, so the check could never pass.
 func namesMember(env map[string]string, local []container.Member) bool {
 	name := config.Variable("endpoint")
 	return env[name] != "" && !(container.Inside(env) && len(local) == 1 && local[0].Env[name] == env[name])
 }
 
-// checkOne checks the health of the member that the client named points to or, if named is nil, of the only local
-// member. It returns an error if the choice is ambiguous.
+// checkOne checks the health of a single member. The client argument selects the member by its endpoint; if it is nil,
+// the only local member is checked. An ambiguous choice is an error.
 func (p healthProbe) checkOne(ctx context.Context, host address.Host, local []container.Member, named *client.Client) error {
 	var chosen server.Config
 	var dir string

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/server/internal/config"
 )
 
-// AdaptToImage adapts the commands serve and restore to the container image. Their usual
-// defaults contain the host name, which changes with each new container.
+// AdaptToImage gives `serve` and `restore` defaults that suit the container image. The usual defaults depend on the
+// host name, which changes with each new container.
 func AdaptToImage(p *process.Process, serve, restore *cobra.Command) {
 	name, dir := serve.Flag("name").Value, serve.Flag("data-dir").Value
 	_ = dir.Set(container.DataDir) // every string is valid

@@ -111,8 +111,8 @@ func serve(ctx context.Context, p *process.Process, flags *serveflags.Flags, war
 	return serveStandalone(ctx, p, cfg, flags, log)
 }
 
-// ignoreAuditSignals ignores the signals that an audit log can cause, which would end the member. A write to
-// standard output raises SIGPIPE when the reader has ended. Scripts that rotate a file often send SIGHUP.
+// ignoreAuditSignals keeps signals related to the audit log from killing the member: SIGPIPE when the reader of
+// standard output exits, and SIGHUP from log rotation scripts.
 func ignoreAuditSignals(audit server.Audit) {
 	switch audit.File {
 	case "":

@@ -108,9 +108,9 @@ func (m *standalone) retries(err error, node *muster.Config) bool {
 	return true
 }
 
-// keepsDefaultName reports whether a node whose start has failed with err must be started as
-// [etcdflags.DefaultMemberName] instead. Scripts for etcdutl often restore without --name, and then start the member
-// under its usual name. etcd renames the member in that case, but the name of a muster node is fixed.
+// keepsDefaultName reports whether a start that failed with err should be retried under the name
+// [etcdflags.DefaultMemberName]. Scripts often run etcdutl's restore without --name, and then start the member under
+// its usual name. etcd renames the member in that case, but a muster node can't change its name.
 func keepsDefaultName(err error, flags *serveflags.Flags, node muster.Config) bool {
 	if !errors.Is(err, muster.ErrData) || node.Name == etcdflags.DefaultMemberName || flags.HasName() && !flags.EtcdFlags {
 		return false

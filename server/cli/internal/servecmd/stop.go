@@ -26,9 +26,9 @@ const (
 	printTime = 500 * time.Millisecond
 )
 
-// stopSignals returns a channel that receives a value for each SIGINT and SIGTERM, and a
-// function that the caller must call to stop listening. The callback late, if not nil, is
-// called if the process is still running stopTime+closeTime after the first signal.
+// stopSignals returns a channel that receives a value for each SIGINT or SIGTERM, and a function that the caller must
+// call to stop listening. If the process is still running stopTime+closeTime after the first signal, the optional
+// callback is called.
 func stopSignals(p *process.Process, late func()) (signals <-chan struct{}, ignore func()) {
 	in := p.Signals
 	if in == nil {

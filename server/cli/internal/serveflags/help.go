@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// common lists the flags that a first cluster needs, in the order of `muster serve --help`.
+// common lists the flags needed for a basic cluster, in the order that `muster serve --help` shows them.
 var common = []string{
 	"name", "data-dir",
 	"single", "seeds", "join-only",

@@ -204,8 +204,7 @@ func (f *Flags) registerAuth(set *pflag.FlagSet) {
 	set.BoolVar(&f.auditReads, "audit-reads", true, "with --audit-log, record reads too; refused reads are always recorded")
 }
 
-// registerStore registers the flags for the key-value store. Those that etcd has too have
-// the same meaning.
+// registerStore registers the key-value store's flags. Flags shared with etcd have the same meaning as in etcd.
 func (f *Flags) registerStore(set *pflag.FlagSet) {
 	l := &f.server.Limits
 	config.SizeVar(set, &l.QuotaBytes, "quota-backend-bytes", 0,
@@ -233,8 +232,8 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 			"the default is half of the container's or service's memory limit, if there is one")
 }
 
-// parseRetention parses --auto-compaction-retention. --auto-compaction-mode may not have been parsed yet, so it assumes
-// the periodic mode. Values meant for the revision mode pass too, because a plain number is accepted as hours.
+// parseRetention parses --auto-compaction-retention. It assumes periodic mode, because --auto-compaction-mode may not
+// have been parsed yet. A revision count is accepted too, since it parses as a number of hours.
 func parseRetention(text string) (server.AutoCompaction, error) {
 	c, err := server.ParseAutoCompaction("periodic", text)
 	if err != nil {
@@ -414,7 +413,7 @@ func (f *Flags) joinToken() (string, error) {
 	return string(b), nil
 }
 
-// readPassword returns the only line of a file.
+// readPassword reads a password from a file, which must contain a single line.
 func readPassword(path string) (string, error) {
 	b, err := textfile.ReadLimited(path, textfile.MaxSettings)
 	if err == nil {

@@ -134,7 +134,7 @@ func (s *Session) WriteKeys(w io.Writer, prefix string, kvs ...*mvccpb.KeyValue)
 	}
 }
 
-// WriteField writes a line of the format "fields".
+// WriteField writes one name and value in the output format of -w fields.
 func WriteField(w io.Writer, name string, value any) {
 	if b, ok := value.([]byte); ok {
 		value = fmt.Sprintf("%q", b)
@@ -142,7 +142,7 @@ func WriteField(w io.Writer, name string, value any) {
 	fmt.Fprintf(w, "%q : %v\n", name, value)
 }
 
-// WriteLeaseField writes the ID of a lease in the format "fields".
+// WriteLeaseField writes a lease ID in the "fields" output format.
 func (s *Session) WriteLeaseField(w io.Writer, name string, id int64) {
 	if s.hex {
 		WriteField(w, name, fmt.Sprintf("%016x", id))

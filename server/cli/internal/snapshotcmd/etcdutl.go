@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/usage"
 )
 
-// Etcdutl returns the root command of the program under the name etcdutl. It has none of muster's
-// other commands, because some of etcdutl's, such as migrate, have the same name and another meaning.
+// Etcdutl returns the root command to use when muster is invoked as etcdutl. It omits muster's own commands, because
+// some names, such as migrate, mean something else in etcdutl.
 func Etcdutl(p *process.Process) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "etcdutl",

@@ -40,8 +40,8 @@ func ShowReading(p *process.Process, opt *snapshot.Options, activity string) {
 	opt.Progress = func(percent int) { progress("%s: %d %%", activity, percent) }
 }
 
-// Read calls read with the file, or with standard input if file is "-". A signal ends the
-// context of read, and makes the reader fail.
+// Read opens the named file, or standard input for "-", and passes it to the callback. A signal cancels the callback's
+// context and interrupts a blocked read.
 func Read(ctx context.Context, p *process.Process, file string, read func(context.Context, io.Reader) error) error {
 	if strings.HasPrefix(file, "s3://") {
 		return NotAFileError(file)
@@ -83,7 +83,7 @@ func NotAFileError(path string) error {
 		path, shell.Quote(path))
 }
 
-// Describe returns how messages refer to file: by its name, or by the text in stream if the name is "-".
+// Describe returns the name to use for a file in messages. For "-", it returns the given stream name.
 func Describe(file, stream string) string {
 	if file == "-" {
 		return stream
@@ -91,7 +91,7 @@ func Describe(file, stream string) string {
 	return file
 }
 
-// mayBlock reports whether r is neither a regular file nor a directory.
+// mayBlock reports whether reading from r may block. Only regular files and directories are assumed not to.
 func mayBlock(r io.Reader) bool {
 	f, ok := r.(*os.File)
 	if !ok {

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
-// CheckName returns an error if a snapshot may not be saved as file. An empty file, as from
-// mktemp, may always be replaced.
+// CheckName checks that a snapshot may be saved under the given file name. An empty file, such as one from mktemp, may
+// be replaced even if overwrite is false.
 func CheckName(file string, overwrite bool) error {
 	switch info, err := os.Lstat(file); {
 	case file == "":
@@ -43,8 +43,8 @@ func WarnUncompressed(p *process.Process, file string) {
 	}
 }
 
-// WriteWhole calls write with a temporary name beside file, and then renames the result. So an incomplete
-// file is never taken for a snapshot. WriteWhole fails if another command is writing the same file.
+// WriteWhole creates a file atomically, so that a partial file is never mistaken for a snapshot. The callback writes to
+// a temporary path, which is then renamed. WriteWhole fails if another command is writing the same file.
 func WriteWhole(file string, write func(part string) error) error {
 	part := file + ".part"
 	lock, err := fsys.OS.Lock(part + ".lock")

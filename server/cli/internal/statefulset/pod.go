@@ -31,7 +31,7 @@ import (
 )
 
 const (
-	// pollInterval is the time between two reads of the number of replicas.
+	// pollInterval is how often the StatefulSet's replica count is polled.
 	pollInterval = 2 * time.Second
 	// startTime is how long a starting pod tries to reach the API before it starts anyway.
 	startTime = 10 * time.Second
@@ -48,8 +48,8 @@ type Pod struct {
 	zoneLabel     string
 	joinTokenFile string // where the kubelet mounts the join token of the Secret
 
-	// ClusterTokenCopy, if set, makes the pods share a [muster.Config.Token] through a Kubernetes Secret, and names the
-	// file on the pod's volume that holds a copy. If it is empty, the cluster token comes from the flags.
+	// ClusterTokenCopy is the path of a copy of the cluster token ([muster.Config.Token]) on the pod's volume. If it is
+	// set, the pods share the token through a Kubernetes Secret. Otherwise the token comes from the flags.
 	ClusterTokenCopy string
 }
 
@@ -183,7 +183,7 @@ func (p *Pod) SetDataAside() error {
 	return fsys.SyncDir(fsys.OS, filepath.Dir(aside))
 }
 
-// asideDir returns the directory for the data of a member that was removed from the given cluster.
+// asideDir returns where a member's data is moved after the member has been removed from the given cluster.
 func (p *Pod) asideDir(id cluster.ClusterID, generation uint64) string {
 	return fmt.Sprintf("%s.removed-%s-%d", filepath.Clean(p.base.DataDir), id, generation)
 }

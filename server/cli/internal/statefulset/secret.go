@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster"
 )
 
-// The keys of the Secret, and the file in which the pod may have a copy of the join token.
+// Keys in the Kubernetes Secret, and the path at which the pod may mount the join token.
 const (
 	clusterIDKey     = "cluster-id"
 	clusterTokenKey  = "cluster-token"
@@ -37,10 +37,9 @@ func (p *Pod) localJoinToken() string {
 	return cmp.Or(p.base.JoinToken, string(mounted))
 }
 
-// fillSecret stores clusterID and the tokens from own, this pod's settings, in the shared Kubernetes Secret. Values
-// that the Secret has already are kept. It returns own with the values that are then in effect. An empty clusterID is
-// not stored, and an empty token is replaced by a random one. A token from the flags has priority, and is never
-// stored.
+// fillSecret adds clusterID and this pod's tokens to the shared Kubernetes Secret, without overwriting existing values.
+// It takes the pod's settings and returns them updated with the values now in effect. An empty clusterID is skipped,
+// and a missing token is generated at random. A token set by a flag takes precedence and is never stored.
 func (p *Pod) fillSecret(ctx context.Context, clusterID string, own Settings) (Settings, error) {
 	path := "/api/v1/namespaces/" + p.api.namespace + "/secrets/" + p.secretName()
 	for {

@@ -81,7 +81,7 @@ func nextStep(st *cluster.Status, set string, want ordinals) (step, error) {
 	case successor != 0 && surplus(set, st.Self.Name, want):
 		return step{lead: successor}, nil
 	}
-	// Remove first the members that the quorum needs least.
+	// Start with the members that matter least for the quorum.
 	rank := func(m cluster.MemberStatus) int {
 		switch {
 		case m.ID == st.Leader:

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// removalTime is how long a stopping member waits to be removed after a scale-down, if the quorum doesn't need it.
-	// A member that can't find out whether the StatefulSet still includes it waits equally long.
+	// removalTime is how long a stopping member waits to be removed after a scale-down, unless the quorum needs it. The
+	// same limit applies if the member can't tell whether the StatefulSet was scaled down.
 	removalTime = 45 * time.Second
 	// quorumTime is how long a member delays its stop while the quorum needs it. The chart's
 	// terminationGracePeriodSeconds is longer.

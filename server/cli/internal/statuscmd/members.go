@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/usage"
 )
 
-// MemberRow is one member in the JSON output of members.
+// MemberRow is one member in the JSON output of `muster members`.
 type MemberRow struct {
 	cluster.Member
 	Leader    bool `json:"leader"`

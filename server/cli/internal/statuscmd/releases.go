@@ -37,7 +37,7 @@ func addReleases(ctx context.Context, s *session.Session, st *admin.ClusterStatu
 			group.Go(func() {
 				c := s.Only(m.ClientAddr)
 				c.User, c.Password = "", "" // the user has not named this address
-				// Check the ID, because the address may lead to a different node from this machine.
+				// Check the ID: when dialed from this machine, the address may reach a different node.
 				if view, err := c.Status(ctx); err == nil && view.Self.ID == m.ID {
 					views[i], st.Members[i].Release = view, releaseOf(ctx, c)
 				}

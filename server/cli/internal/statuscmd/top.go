@@ -198,8 +198,8 @@ func formatTop(r top.Report, q top.Query, width int) string {
 	return b.String()
 }
 
-// nameCell returns the name and the client of a row in at most width characters. If they don't fit, it leaves out
-// the client, and then the middle of the name.
+// nameCell formats a row's name and client to fit the given width. If necessary, it first drops the client, and then
+// elides the middle of the name.
 func nameCell(row top.Row, width int) string {
 	name := cmp.Or(row.Name, "(other)")
 	if row.Truncated {

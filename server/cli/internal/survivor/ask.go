@@ -83,9 +83,9 @@ type survey struct {
 	peerResponds map[string]func() bool // by peer address; waits for the result of the probe
 }
 
-// probePeers schedules a probe of the peer port of each member that the survivor a lists. The probe overlaps with the
-// request to the member's client port, so a dead member costs one timeout instead of two. A member whose client port
-// responds quickly is not probed, because it might report the probe as a refused connection.
+// probePeers schedules a peer-port probe for each of a.Members. The probe runs concurrently with the request to the
+// member's client port, so a dead member costs one timeout instead of two. If the client port responds quickly, the
+// probe is skipped, because the member might report it as a refused connection.
 func (q *survey) probePeers(ctx context.Context, a *Asked) {
 	for _, m := range a.Members {
 		if q.peerResponds[m.PeerAddr] == nil {
@@ -107,7 +107,7 @@ func (q *survey) probePeers(ctx context.Context, a *Asked) {
 	}
 }
 
-// ask asks the endpoints that were not asked before, and reports whether there were any.
+// ask queries the endpoints, skipping those already queried. It reports whether any were new.
 func (q *survey) ask(ctx context.Context, endpoints []string) bool {
 	endpoints = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(endpoints))), func(e string) bool {
 		_, asked := q.errs[e]
@@ -148,8 +148,8 @@ func (s *Survey) Reserve(ctx context.Context, c *client.Client) error {
 	return s.reserve(ctx, c, s.Survivors)
 }
 
-// KeepReserved calls [Survey.Reserve] repeatedly until ctx ends, because the member from which the cluster is rebuilt
-// may take long to restart.
+// KeepReserved renews the reservations made by [Survey.Reserve] until ctx ends. They could otherwise expire while the
+// member chosen for the recovery restarts.
 func (s *Survey) KeepReserved(ctx context.Context, c *client.Client) {
 	for wait.Sleep(ctx, recovery.HoldTime/3) == nil {
 		_ = s.reserve(ctx, c, s.Survivors[1:]) // fails once the survivors restart to join
@@ -179,9 +179,9 @@ func (s *Survey) reserve(ctx context.Context, c *client.Client, survivors []Aske
 
 func byName(a, b Asked) int { return cmp.Compare(a.Name, b.Name) }
 
-// members returns the cluster members that satisfy keep, without duplicates, and the most up-to-date first. Ties go to
-// a running member that can restart by itself, which saves the operator work, and are then broken by name, so that the
-// choice doesn't depend on the endpoint.
+// members returns the distinct members for which keep returns true, most up-to-date first. In a tie, it prefers a
+// running member that can restart itself, which saves the operator work. Remaining ties are broken by name, so that the
+// order doesn't depend on the endpoint.
 func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
 	for _, atOnce := range []bool{true, false} {
 		for _, a := range slices.SortedStableFunc(slices.Values(q.nodes), byName) {
@@ -196,8 +196,8 @@ func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
 	return members
 }
 
-// listedEndpoints returns the client addresses of the members that the survivors list, and that have not responded yet.
-// A member whose directory was read is asked too, because the directory may be a copy.
+// listedEndpoints returns the client addresses still to query: those of the members that are known to a survivor but
+// have not responded. Reading a member's directory is not a response, because the directory may be a copy.
 func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
 	for _, a := range survivors {
 		for _, m := range a.Members {
@@ -210,7 +210,7 @@ func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
 	return endpoints
 }
 
-// explain records in u why that member has not reported its state.
+// explain records in u why u.Member could not be queried.
 func (q *survey) explain(u *Unasked) {
 	m := u.Member
 	i := slices.IndexFunc(q.nodes, func(a Asked) bool {

@@ -131,9 +131,9 @@ func (c *Comparison) compare(ctx context.Context, member *muster.Inspection, sto
 	return nil
 }
 
-// compareLaterSeries looks for backup folders that the cluster began after the folder that the stopped member knows. If
-// one has a newer state than the member, it records that in c. Older folders are ignored: any extra writes in them were
-// given up on purpose by an earlier `muster recover force-new`.
+// compareLaterSeries checks the backup series that began after the last one known to the stopped member. If one is
+// ahead of the member, it records that in c. Older series are ignored: an earlier `muster recover force-new` has
+// deliberately discarded any extra writes in them.
 func (c *Comparison) compareLaterSeries(ctx context.Context, t target.Target, to backups.Destination, member *muster.Inspection) {
 	all, _ := archive.FindSeries(ctx, t) // the folders of other clusters may be unreadable
 	all = slices.DeleteFunc(all, func(s *archive.Series) bool { return !strings.Contains(s.Name, member.ClusterID.String()) })
@@ -148,9 +148,8 @@ func (c *Comparison) compareLaterSeries(ctx context.Context, t target.Target, to
 	}
 }
 
-// hasPosition reports whether the store's history includes at, a position in the journal of changes that is kept for
-// backups. Comparing sequence numbers is not enough, because the member's Raft log may end with entries that the
-// cluster has replaced by others.
+// hasPosition reports whether the store's history includes the given backup journal position. Comparing sequence
+// numbers is not enough, because the member's Raft log may end with entries that the cluster has overwritten.
 func hasPosition(ctx context.Context, store journal.Store, at journal.Position) (has bool, err error) {
 	switch j := store.State(); {
 	case at.Seq >= j.End.Seq:
@@ -167,7 +166,7 @@ func hasPosition(ctx context.Context, store journal.Store, at journal.Position) 
 	return has, err
 }
 
-// folder returns the backup location c, narrowed to the subfolder named series, which holds one cluster's backups.
+// folder returns a copy of c that points to the subfolder of the given backup series.
 func folder(c target.Config, series string) target.Config {
 	c.Location = strings.TrimSuffix(c.Location, "/") + "/" + series
 	return c

@@ -63,8 +63,8 @@ func (s *Survey) CheckQuorum() error {
 		return fmt.Errorf("%w: %s is connected to a majority of the voters", ErrQuorum, s.Survivors[i].Name)
 	}
 	// Check whether the survivors could elect a leader without a recovery. The candidate is the most up-to-date intact
-	// voter that stores data. Count only the voters whose logs are not ahead of the candidate's, as that of a witness
-	// may be.
+	// voter that stores data. A witness may have a newer log and refuse its vote, so count only voters that are not
+	// ahead.
 	votes := func(a *Asked) bool {
 		return a.Damage == "" && !a.LogInDoubt && a.Outdated == "" && !a.BestCopy && !a.Joint && a.Role() == cluster.Voter
 	}
@@ -80,8 +80,8 @@ func (s *Survey) CheckQuorum() error {
 	return nil
 }
 
-// countVoters looks at the voters in the given member's configuration. It returns how many of them have survived and
-// satisfy counts, and how many there are in all.
+// countVoters counts the voters in the given member's configuration. It returns the number of surviving voters that
+// satisfy the predicate, and the total.
 func (s *Survey) countVoters(of *Asked, counts func(*Asked) bool) (n, all int) {
 	for _, m := range of.Members {
 		if m.Role != cluster.Voter {

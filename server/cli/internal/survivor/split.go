@@ -17,12 +17,12 @@ import (
 	"github.com/musterhq/muster/internal/address"
 )
 
-// peerProbeTimeout limits each step of a request to the peer port of another member. It is long, because
-// a busy member that is taken for dead would let --force-new-cluster split the cluster.
+// peerProbeTimeout limits each step of a request to another member's peer port. It is generous, because mistaking a
+// busy member for a dead one would let --force-new-cluster split the cluster.
 const peerProbeTimeout = 5 * time.Second
 
-// WhySplit checks whether forcing a new cluster from a stopped member would leave two clusters running. It asks the
-// other members, and returns why they could go on serving, or "" if nothing shows that.
+// WhySplit probes the other members to check whether forcing a new cluster from a stopped member would leave two
+// clusters running. It describes the evidence, or returns "" if it finds none.
 func WhySplit(ctx context.Context, host address.Host, stored *muster.Inspection) string {
 	responds, lists := make([]bool, len(stored.Members)), make([][]string, len(stored.Members))
 	var wg sync.WaitGroup

@@ -20,8 +20,7 @@ func Inspect(ctx context.Context, dir string) (muster.Inspection, error) {
 	return r, err
 }
 
-// CommittedRevision returns the revision of a stopped member without the entries that may not be committed, or 0 if
-// the member's store can't be read.
+// CommittedRevision returns a stopped member's revision as of its commit index, or 0 if its store can't be read.
 func CommittedRevision(ctx context.Context, member *muster.Inspection) (revision int64) {
 	if remains, err := muster.OpenRemains(ctx, member.Dir); err == nil {
 		defer remains.Close()

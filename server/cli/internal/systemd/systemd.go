@@ -68,7 +68,7 @@ func (n *Notifier) Status(status string) error { return n.send(statusLine(status
 // Stopping reports that the service is about to end.
 func (n *Notifier) Stopping(status string) error { return n.send("STOPPING=1", statusLine(status)) }
 
-// statusLine returns the message that sets the status, without line feeds.
+// statusLine formats status as a single-line STATUS= message for systemd.
 func statusLine(status string) string {
 	return "STATUS=" + strings.Join(strings.Fields(status), " ")
 }
@@ -102,7 +102,7 @@ func (n *Notifier) send(assignments ...string) error {
 	if n == nil {
 		return nil
 	}
-	// A leading @ means an abstract socket, in package net as in the protocol.
+	// Both systemd and package net treat a leading @ as an abstract socket.
 	c, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: n.socket, Net: "unixgram"})
 	if err != nil {
 		return err

@@ -59,7 +59,7 @@ type ClientFiles struct {
 	CA      string    `json:"cacert"`
 }
 
-// unsafeInFileName matches the characters of a user name that are replaced to get a file name that needs no quoting.
+// unsafeInFileName matches the characters to replace when a user name is turned into a shell-safe file name.
 var unsafeInFileName = regexp.MustCompile(`^[.-]|[^\pL\pN_.@+-]`)
 
 // filesOf returns the paths of a user's certificate, key and CA file in dir.
@@ -135,7 +135,8 @@ Either flag ` + usage.NoDowngrade("0.5.0") + `.`,
 	})
 }
 
-// checkRenewal returns an error if one of the certificate files exists, unless it was issued for the same user.
+// checkRenewal returns an error if f would overwrite existing files. Only a certificate that the cluster issued for the
+// same user may be replaced.
 func (f ClientFiles) checkRenewal() error {
 	text, _ := os.ReadFile(f.Cert) // a file that can't be read is not replaced
 	if cert, err := firstCertificate(text); err == nil && cert.Subject.CommonName == f.User && client.IssuedByCluster(cert) {

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// copyOwner gives f the owner and the group of another file, so that a service can still read a file that a job running
-// as root has replaced.
+// copyOwner copies another file's owner and group to f, so that a file stays readable to its service when root replaces
+// it.
 func copyOwner(f *os.File, other fs.FileInfo) error {
 	stat, ok := other.Sys().(*syscall.Stat_t)
 	if !ok {

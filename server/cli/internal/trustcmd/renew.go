@@ -87,9 +87,9 @@ No renewal is valid after the end that --max-ttl has given the certificate.`,
 	})
 }
 
-// isOwnAuthority returns a function that reports whether a CA certificate belongs, or once belonged, to the client's
-// cluster. That is so if it is in current, the cluster's authorities in PEM, or has signed a certificate in certFile.
-// The check is needed because the client's CA file may also list the authorities of other clusters.
+// isOwnAuthority returns a predicate that recognizes the present and past CAs of the client's cluster. It is needed
+// because the client's CA file may also list other clusters' CAs. A CA matches if it is in the PEM bundle current, or
+// has signed a certificate in certFile.
 func isOwnAuthority(certFile, current string) func(*x509.Certificate) bool {
 	text, _ := os.ReadFile(certFile) // after an error, a retired authority stays in the file
 	chain, authorities := certs.Parse(text), certs.Parse([]byte(current))

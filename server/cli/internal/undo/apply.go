@@ -35,7 +35,7 @@ type ApplyOptions struct {
 	Omitted  func(*Step, Reason) // called for each key that was to be written and is not
 }
 
-// Result describes what [Plan.Apply] has done, also if it has failed.
+// Result describes what [Plan.Apply] did. It is valid even if Apply failed.
 type Result struct {
 	Before  int64 // a revision of the cluster just before the first write
 	After   int64 // the revision after the last transaction
@@ -44,7 +44,7 @@ type Result struct {
 }
 
 const (
-	// maxBatchBytes limits the keys and values in a transaction of several keys.
+	// maxBatchBytes limits the total size of the keys and values in a multi-key transaction.
 	maxBatchBytes = 256 << 10
 	// retryTimeout is how long a transaction is retried while the cluster can't serve it.
 	retryTimeout = 30 * time.Second
@@ -194,8 +194,8 @@ func transaction(steps []*Step) *pb.TxnRequest {
 	return txn
 }
 
-// omitModified takes the response of a transaction whose comparisons of mod revisions have failed, and returns the
-// planned writes whose keys have not changed.
+// omitModified handles a transaction that failed its mod revision comparisons. It drops the steps whose keys have
+// changed, and returns the rest.
 func (a *applier) omitModified(ctx context.Context, steps []*Step, resp *pb.TxnResponse) (rest []*Step, _ error) {
 	reads := resp.GetResponses()
 	for i, s := range steps {
@@ -221,8 +221,8 @@ func (a *applier) omitModified(ctx context.Context, steps []*Step, resp *pb.TxnR
 // firstKey returns the first key of a response, or nil.
 func firstKey(resp *pb.RangeResponse) *mvccpb.KeyValue { return cmp.Or(resp.GetKvs()...) }
 
-// omitEndedLeases rechecks the leases of the planned writes, and returns the writes that are still possible. If all
-// leases still exist, it returns refusal, the error of the transaction.
+// omitEndedLeases rechecks the leases of a refused transaction, and returns the steps that are still possible. If all
+// the leases still exist, they were not the cause, so it returns the original error.
 func (a *applier) omitEndedLeases(ctx context.Context, steps []*Step, refusal error) (rest []*Step, _ error) {
 	clear(a.leases)
 	for _, s := range steps {
@@ -254,7 +254,7 @@ func isTooLarge(err error) bool {
 	return status.Code(err) == codes.ResourceExhausted // gRPC's own limit for a message
 }
 
-// split retries a transaction that was too large in two halves, and lowers the size limit for later transactions.
+// split halves an oversized transaction and retries each half. It also lowers the size limit for later transactions.
 func (a *applier) split(ctx context.Context, steps []*Step, refusal error) error {
 	if len(steps) == 1 {
 		a.report.Omitted(steps[0], TooLarge)

@@ -98,15 +98,15 @@ type Plan struct {
 	// These fields determine the order of the puts and deletes; see [Plan.Fit].
 	deletesLast           bool
 	earlyKeys, earlyBytes int64 // puts that add this many keys and bytes precede all other writes
-	// These limits of a transaction are lowered when the cluster refuses one as too large.
+	// The limits on a transaction's size. They are lowered when the cluster rejects a transaction as too large.
 	maxSteps, maxBytes int
 }
 
-// partBytes is the approximate size of the parts in which the earlier state is read.
+// partBytes is the approximate batch size for reading the earlier state that an undo restores.
 const partBytes = 1 << 20
 
-// Compare compares the earlier state with the cluster, and writes the plan to a new file at path. The
-// caller removes the file.
+// Compare compares the cluster with its earlier state, and writes an undo plan to a new file at path. The caller must
+// remove the file.
 func Compare(ctx context.Context, c Cluster, earlier Store, path string, opt Options) (*Plan, error) {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -158,7 +158,7 @@ func eachPair(ctx context.Context, earlier, later State, visit func(old, current
 	next, stop := iter.Pull2(keysOf(ctx, earlier))
 	defer stop()
 	old, readErr, _ := next()
-	// visitOld visits the earlier keys before limit, or all that are left if limit is nil.
+	// visitOld visits the earlier state's remaining keys below limit. A nil limit means all of them.
 	visitOld := func(limit []byte) error {
 		for ; old != nil && (limit == nil || bytes.Compare(old.Key, limit) < 0); old, readErr, _ = next() {
 			if err := visit(old, nil); err != nil {

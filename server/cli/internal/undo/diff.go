@@ -11,7 +11,7 @@ import (
 // State is an iterator over a store's keys at one revision. It calls visit for each, in order, until visit fails.
 type State func(ctx context.Context, visit func(*mvccpb.KeyValue) error) error
 
-// StateOf returns the keys of a store that opt selects.
+// StateOf returns a State that visits the keys in s selected by opt.
 func StateOf(s Store, opt Options) State {
 	return func(ctx context.Context, visit func(*mvccpb.KeyValue) error) error {
 		return s.RangeStream(ctx, opt.request(), partBytes, func(part *pb.RangeResponse) error { return eachKey(part, visit) })

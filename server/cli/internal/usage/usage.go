@@ -1,4 +1,4 @@
-// Package usage has the checks of arguments, the flags and the texts of help that several commands share.
+// Package usage provides the argument checks, flags and help text that several commands share.
 package usage
 
 import (
@@ -43,8 +43,8 @@ func IgnoreFlags(flags *pflag.FlagSet, names ...string) {
 // WhichCommand is the last line of the help text of commands that are easily confused with each other.
 const WhichCommand = "docs/operate/failures/which-command.md tells backup, snapshot, restore, recover and migrate apart."
 
-// NoDowngrade returns a phrase for help texts, which says that using a command or flag rules out a downgrade to
-// releases before the given one. The caller puts the subject of the sentence in front.
+// NoDowngrade returns help text saying that a command or flag prevents a downgrade below the given release. The caller
+// prepends the subject of the sentence.
 func NoDowngrade(release string) string {
 	return "prevents a downgrade below " + release + " (docs/operate/upgrading.md)"
 }

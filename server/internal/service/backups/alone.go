@@ -16,12 +16,11 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// Regular backups need Raft commands, to choose the uploading member and to record its progress. So when the cluster
-// can't commit, and when a member stops, that member backs up its data alone: it uploads the missing files, and changes
-// nothing else. A store has only committed changes, so the files of several members can overlap but not contradict each
-// other.
+// Regular backups rely on Raft to choose the uploader and to record its progress. This file lets a member back up its
+// data without Raft, when the cluster can't commit or the member is stopping. The member only uploads the missing
+// files. Stores hold only committed changes, so different members' files may overlap but never conflict.
 
-// saved is the outcome of a member's attempts to back up one state of its store by itself. It is not replicated.
+// saved records how far a member has got in backing up one state of its store on its own. It is not replicated.
 type saved struct {
 	version, end uint64         // identify the state: the version of the backup record, and the end of the journal
 	point        *archive.Point // where the changes on the target end; nil until an attempt has succeeded
@@ -52,8 +51,8 @@ func (s *backups) savedSince(st *state) saved {
 	return saved{version: st.version, end: end}
 }
 
-// saveWhileStuck backs up this member's data by itself whenever the store has stopped changing and the regular uploads
-// are stuck, for example after the loss of the quorum.
+// saveWhileStuck is the fallback for when regular uploads are stuck, as after quorum loss. Once the store stops
+// changing, it backs up this member's data without help from the other members.
 func (s *backups) saveWhileStuck(ctx context.Context) {
 	var retry backoff
 	var last journal.State
@@ -124,7 +123,7 @@ func (s *backups) saveAtStop(ctx context.Context) {
 	}
 }
 
-// serveSave takes a full backup on this member. The client decides how long that may take.
+// serveSave takes a full backup on this member. It has no timeout of its own: the client can cancel the request.
 func (s *backups) serveSave(_ context.Context, r *http.Request) (any, error) {
 	got, err := s.saveAlone(r.Context(), func(bool) bool { return true })
 	if err != nil {
@@ -213,9 +212,9 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	if err == nil && len(s.Fulls) == 0 && !archive.IsSeries(ctx, u.target, u.series) {
 		err = fmt.Errorf("%s does not have the series %s", u.target, u.series)
 	}
-	// Reading the catalog (the stored list of backup files) costs a request, so do it in only two cases. If the
-	// replicated state st reports damaged files, the catalog may list more of them. If st doesn't say who has written
-	// catalogs here, only the catalog's content shows whether it was written under newer settings.
+	// Reading the catalog (the stored list of backup files) costs a request, so read it only if st reports damage or
+	// lists no catalog writers for this folder. In the first case, the catalog may list more damaged files. In the
+	// second, only its content shows whether it was written under newer settings.
 	if err == nil && (len(st.Damage) > 0 || len(st.Writers[cmp.Or(st.Markers[u.self.ID], st.Marker)]) == 0) {
 		s.Catalog, err = archive.ReadCatalog(ctx, u.target, u.series, s.Catalogs)
 		s.SetCatalog(s.Catalog)
@@ -226,7 +225,8 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	return s, err
 }
 
-// checkMissedKeys returns an error if the newest backup is encrypted, but this member has no public key.
+// checkMissedKeys detects that this member may have missed the setup of backup encryption. It returns an error if the
+// newest backup is encrypted but the member has no public key.
 func (u *uploader) checkMissedKeys(ctx context.Context, s *archive.Series) error {
 	if len(u.policy.Recipients) > 0 {
 		return nil
@@ -260,8 +260,8 @@ func lastKnownCurrent(ctx context.Context, v journal.View, r *backupRecord, now 
 	return now, err
 }
 
-// shipRest uploads the changes of v that the backups s lack, and adds the new files to s. It returns the restore point
-// at the end of the last file.
+// shipRest uploads the changes in v that are missing from the backup series s, and adds the new files to s. It returns
+// the restore point at the end of the last file.
 func (u *uploader) shipRest(
 	ctx context.Context, v journal.View, r *backupRecord, s *archive.Series, until time.Time,
 ) (end archive.Point, _ error) {
@@ -285,7 +285,8 @@ func (u *uploader) shipRest(
 	return end, nil
 }
 
-// takeUnrecordedFull uploads and verifies a full backup of v, which was the cluster's state at the given time.
+// takeUnrecordedFull uploads and verifies a full backup of v, the cluster's state at the given time, without recording
+// the backup in the replicated state.
 func (u *uploader) takeUnrecordedFull(ctx context.Context, v journal.View, at time.Time) (*Full, error) {
 	taken, file, err := u.writeFull(ctx, v, at)
 	if err == nil {

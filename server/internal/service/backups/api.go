@@ -107,7 +107,7 @@ type Held struct {
 	Warning string `json:"warning,omitempty"`
 }
 
-// Saved is the response to a request that one member takes a full backup by itself.
+// Saved is a member's response when it is asked to take a full backup on its own.
 type Saved struct {
 	Done    string   `json:"done"`
 	Full    *Full    `json:"full"`

@@ -23,8 +23,8 @@ type catalog struct {
 	newest    uint64          // the highest generation that may be on the target
 }
 
-// newCatalog returns the uploading member's list of backup files, starting from the catalog that is stored in the
-// series s. uptime is the total time for which backups have run, according to the cluster's replicated state.
+// newCatalog returns the uploader's in-memory catalog of backup files, initialized from the one stored in s. uptime is
+// how long backups have run in total, according to the cluster's replicated state.
 func newCatalog(s *archive.Series, uptime time.Duration) *catalog {
 	c := &catalog{writer: archive.NewWriter(), exclusive: newMutex()}
 	c.latest.Store(new(s.Catalog))
@@ -79,8 +79,8 @@ func (m *maintainer) storeCatalog(ctx context.Context) error {
 	})
 }
 
-// storeLastCatalog updates the stored list of backup files (the catalog) when this member is about to stop uploading,
-// so that readers can tell if the newest files get lost. A restore needs no catalog, so a failure is only logged.
+// storeLastCatalog updates the catalog of backup files once more before this member stops uploading, so that readers
+// can detect the loss of the newest files. A failure is only logged, because a restore needs no catalog.
 func (s *backups) storeLastCatalog(ctx context.Context) {
 	u := s.uploader.Load()
 	if u == nil || !u.isOpen() {
@@ -122,9 +122,8 @@ func (u *uploader) writeCatalog(ctx context.Context) (archive.CatalogID, error) 
 	return id, nil
 }
 
-// essentials returns the entries of the backup catalog c, reduced to what decides whether c must be uploaded again. It
-// leaves out empty backup files and the time at which each file was last checked, because both change even in an idle
-// cluster.
+// essentials returns the parts of catalog c in which a change warrants a new upload. It omits empty backup files and
+// last-checked times, because both change even in an idle cluster.
 func essentials(c archive.Catalog) (files []archive.CatalogEntry) {
 	for _, e := range c.Files {
 		if f, _, _ := archive.ParseName(e.Name); !f.Empty() {

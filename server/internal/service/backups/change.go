@@ -15,7 +15,7 @@ import (
 // Settings.SSEKeyID, it selects the S3 server's default key.
 const None = "none"
 
-// These are groups of settings, by their names in JSON.
+// Groups of backup settings, listed by JSON field name.
 var (
 	// serverOptions are the settings for connecting to an S3 server.
 	serverOptions = []string{"s3_endpoint", "s3_region", "s3_path_style", "s3_ca_file"}
@@ -23,7 +23,7 @@ var (
 	safeguards = []string{"keep", "grace", "encrypt_to", "s3_sse", "s3_sse_key_id"}
 )
 
-// values maps the names of settings to their values, both as in JSON. Empty settings are left out.
+// values maps the JSON name of each non-empty setting to its JSON value.
 type values map[string]string
 
 func (s Settings) values() values {
@@ -48,7 +48,7 @@ func (v values) settings() (s Settings) {
 	return s
 }
 
-// text returns the value of a setting for a message.
+// text formats the value of the named setting for display.
 func (v values) text(name string) string {
 	return cmp.Or(strings.ReplaceAll(strings.Trim(v[name], "[]"), `"`, ""), None)
 }
@@ -73,16 +73,15 @@ func (s Settings) with(o Settings, names ...string) Settings {
 // Change is a request to change the backup settings.
 type Change struct {
 	Settings
-	// Only lists the JSON names of the settings to change. A listed setting with an empty value gets its default, which
-	// for encryption is off. If Only is nil, all settings change, except that empty settings of retention and
-	// encryption keep their values.
+	// Only lists the settings to change, by JSON name. An empty value resets a listed setting to its default; for
+	// encryption, that means off. If Only is nil, all settings change, but empty retention and encryption settings keep
+	// their current values.
 	//
-	// Members without [Feature2] ignore Only, so Settings should also have the values that don't change.
+	// Members without [Feature2] ignore Only, so Settings should include the unchanged values too.
 	Only []string `json:"only,omitzero"`
 }
 
-// Apply returns the backup settings that result if c is applied to current, with defaults. It fails if they are
-// invalid.
+// Apply applies c to the current backup settings and fills in defaults. It returns an error if the result is invalid.
 func (c Change) Apply(current Settings) (Settings, error) {
 	p, err := c.apply(current)
 	return p.withDefaults(), err
@@ -114,8 +113,8 @@ func (c Change) apply(current Settings) (policy, error) {
 	return s.parse()
 }
 
-// omitsKeys reports whether c replaces all backup settings and names no public keys for encryption, although the
-// current settings have some. Earlier releases took such a request as an order to stop encrypting.
+// omitsKeys reports whether c replaces all backup settings, and in doing so drops all encryption keys. Earlier releases
+// treated this as a request to turn encryption off.
 func (c Change) omitsKeys(current Settings) bool {
 	return c.Only == nil && len(c.Recipients) == 0 && len(current.Recipients) > 0
 }

@@ -53,7 +53,8 @@ func (c Client) Ship(ctx context.Context) error {
 	return err
 }
 
-// Hold names a restore point, and keeps it until it is released. If h has no position, it keeps the newest full backup.
+// Hold gives a restore point a name, and protects it from expiry until the hold is released. If h has no position, the
+// newest full backup is held.
 func (c Client) Hold(ctx context.Context, h archive.Hold) (Held, error) {
 	return admin.Post[Held](ctx, c.Admin, "/v1/backup/hold", h)
 }
@@ -72,8 +73,8 @@ func (c Client) Save(ctx context.Context) (Saved, error) {
 	return admin.Post[Saved](ctx, c.Admin, "/v1/backup/save", nil)
 }
 
-// Verify requests that all backup files are read back, and that the newest restore point is restored and compared with
-// the cluster. It returns the number of the request, which has ended when Status.VerifyJob.Done reaches it.
+// Verify requests a job that reads back all backup files, restores the newest restore point and compares it with the
+// cluster. It returns the job's number. The job has finished once Status.VerifyJob.Done reaches that number.
 func (c Client) Verify(ctx context.Context) (uint64, error) {
 	return c.request(ctx, "/v1/backup/verify")
 }
@@ -122,9 +123,9 @@ func (r remote) listInPages(ctx context.Context) (Listing, error) {
 	return l, nil
 }
 
-// Target returns read-only access to the cluster's backup folder, through the member that uploads the backups. Each
-// request ends after timeout. A request that fails because a member is gone is retried for another timeout, so that the
-// cluster can choose a new uploading member.
+// Target returns a read-only view of the cluster's backup folder, served by the uploading member. The timeout applies
+// to each request. If a request fails because a member is gone, it is retried for up to one more timeout period, while
+// the cluster chooses a new uploader.
 func (c Client) Target(timeout time.Duration) target.Target { return remote{c.Admin, timeout} }
 
 // chunk is a part of a backup file.
@@ -169,7 +170,7 @@ func getRetrying[Response any](ctx context.Context, r remote, path string, query
 	return response, err
 }
 
-// isRefusal reports whether a member has refused a request, or has reported a lasting error of the target.
+// isRefusal reports whether err is permanent: the member refused the request, or the backup target has a lasting error.
 func isRefusal(err error) bool {
 	e, ok := errors.AsType[*admin.Error](err)
 	codes := []string{admin.CodeRefused, admin.CodeInvalid, admin.CodePermissionDenied, admin.CodeUnauthenticated}

@@ -14,10 +14,9 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// dissent remembers the largest recent difference between the members' clocks, so that incremental backups can record
-// that their timestamps may be wrong. It is kept after the clocks agree again, for two reasons. The changes that were
-// made meanwhile may be uploaded much later. And if only an empty backup file has recorded the difference, that file
-// will be deleted.
+// dissent remembers the largest recent clock skew between members, so that incremental backups can flag their
+// timestamps as unreliable. The value is kept after the clocks agree again, because changes made during the skew may be
+// uploaded much later. Recording it in an empty backup file is not enough, since such files get deleted.
 type dissent struct {
 	mu   sync.Mutex
 	size time.Duration
@@ -59,8 +58,8 @@ func (s *backups) timeOfFile(ctx context.Context, from journal.Position, since t
 	return t.Now, archive.Clocks{Compared: true, Confirmed: t.Confirmed}
 }
 
-// correctionPeriod applies when the clock has gone back during a restart. If it moves forward at least as far during
-// another restart within this period, that is taken as a possible correction of the clock.
+// correctionPeriod is how long after a backward clock jump a forward jump may count as its correction. This applies
+// only to jumps across restarts; see afterRestart.
 const correctionPeriod = 7 * 24 * time.Hour
 
 // recordJumps records each jump of the cluster's wall clock against the monotonic clock, until ctx ends. shipped is the
@@ -121,8 +120,8 @@ func (s *backups) peekClock() cluster.Time {
 	return s.Node.ClusterTime(ctx)
 }
 
-// uploaderTime returns the current time for deciding whether a backup is overdue. If the members' clocks disagree,
-// there are two candidates for that time. It returns the one that is closer to the timestamp of the last upload.
+// uploaderTime estimates the current time on the uploader's clock, to decide whether a backup is overdue. If the
+// members' clocks disagree, it picks the reading closer to the timestamp of the last upload.
 func (s *backups) uploaderTime(st *state) time.Time {
 	if !st.On {
 		return s.Member.Clock.Now()

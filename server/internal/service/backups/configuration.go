@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// configurations records the backup settings in the members' configurations, as they were given. A member compares
-// its configuration with them to find out what the operator has changed.
+// configurations records the backup settings that each member was last started with, so that a restarted member can
+// tell which settings the operator has changed.
 type configurations struct {
 	Members map[string]Settings `json:"members"` // by name, as of the member's last start
 	Latest  Settings            `json:"latest"`  // each setting as it was last changed on any member
@@ -43,8 +43,8 @@ func (s *backups) retryConfiguration(ctx context.Context, settings Settings) {
 	}
 }
 
-// tryConfiguration applies the backup settings that have changed in this member's configuration to the cluster. It
-// leaves the others alone, so an operator's `muster backup set` survives a restart.
+// tryConfiguration updates the cluster's backup settings from this member's configuration. It applies only the settings
+// whose configured value has changed, so that a restart doesn't undo an operator's `muster backup set`.
 func (s *backups) tryConfiguration(ctx context.Context, given Settings) error {
 	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout)
 	defer cancel()
@@ -96,8 +96,8 @@ func (s *backups) warnOfOverrides(ctx context.Context, given Settings) {
 	}
 }
 
-// configure records the configuration with which the member self has started, and applies what has changed in it.
-// It returns the resulting settings.
+// configure records a member's startup configuration, and applies the backup settings that have changed in it. It
+// returns the resulting settings.
 func (r *backupRecord) configure(self string, given Settings, members *cluster.Status, now time.Time) (policy, error) {
 	if r.Configurations == nil {
 		r.Configurations = &configurations{Latest: r.inferConfiguration(given)}
@@ -115,9 +115,9 @@ func (r *backupRecord) configure(self string, given Settings, members *cluster.S
 	return p, nil
 }
 
-// update records given, the backup settings in the configuration of the member self, and returns the names of the
-// settings that the operator has changed. In a rolling restart, only the first member that starts with a new value
-// reports it as changed. A member that restarts with its old configuration doesn't undo the change.
+// update records the backup settings that this member was started with, and returns the names of those the operator has
+// changed. In a rolling restart, only the first member to start with a new value reports a change. Restarting another
+// member with its old configuration doesn't undo the change.
 func (c *configurations) update(self string, given Settings, members []cluster.MemberStatus) []string {
 	own, known := c.Members[self]
 	if !known {
@@ -142,9 +142,9 @@ func (c *configurations) update(self string, given Settings, members []cluster.M
 	return changed
 }
 
-// applicable returns the names of the backup settings that the cluster should take from a member's configuration. given
-// is that configuration, previous is its former value, and changed names their differences. current holds the cluster's
-// settings. The result is not nil.
+// applicable returns the names of the backup settings to copy to the cluster after a member's configuration has changed
+// from previous to given. changed lists the settings that differ, and current holds the cluster's settings. The result
+// is never nil.
 func applicable(changed []string, previous, given, current Settings) []string {
 	names := []string{}
 	moved := current.Location != previous.Location && current.Location != given.Location // by `muster backup set`
@@ -166,7 +166,7 @@ func applicable(changed []string, previous, given, current Settings) []string {
 	return names
 }
 
-// defaultMayWeaken reports whether the default of a setting may protect the backups less than its value in s.
+// defaultMayWeaken reports whether resetting the named setting to its default could leave the backups less protected.
 func defaultMayWeaken(name string, s Settings) bool {
 	current, err := s.parse()
 	reset, _ := s.with(Settings{}, name).parse()
@@ -182,9 +182,9 @@ func checksum(s Settings) string {
 	return fmt.Sprintf("%x", sha256.Sum256(encoded))
 }
 
-// inferConfiguration reconstructs the backup settings that were last applied from a member's configuration, when r has
-// only their checksum. It searches for a combination with that checksum in which each setting is absent, or has its
-// value in given, or has the cluster's current value.
+// inferConfiguration recovers the backup settings last applied from a member's configuration, of which r stores only a
+// checksum. It tries combinations until one matches, with three candidates for each setting: the given value, the
+// cluster's current value, and unset.
 func (r *backupRecord) inferConfiguration(given Settings) Settings {
 	if r.Configuration == "" {
 		return Settings{}
@@ -212,8 +212,8 @@ func (r *backupRecord) inferConfiguration(given Settings) Settings {
 	if search(slices.Collect(maps.Keys(all))) {
 		return guess.settings()
 	}
-	// No combination matches the checksum, so it is unknown which settings the operator has changed. Return given
-	// without the settings that can't lose or expose a backup. Only those then count as changed, and get applied.
+	// No combination matches, so there is no telling which settings the operator changed. Apply only the harmless ones,
+	// which can't lose or expose a backup. Leaving them out of the result makes the caller treat them as changed.
 	harmless := []string{"every", "max_loss", "max_pending"}
 	if len(r.Settings.Recipients) == 0 {
 		harmless = append(harmless, "encrypt_to")

@@ -29,7 +29,7 @@ var errSettingsChanged = errors.New("the settings have changed meanwhile")
 const howToEndEncryption = "to end encryption, run `muster backup set --encrypt-to none` with the program of " +
 	`the members' release, or send "encrypt_to": ["none"]`
 
-// readChange reads the body of a request, in which max_pending may be a number, or a string with a unit.
+// readChange decodes a [Change] from the request body. max_pending may be a number, or a string with a unit.
 func readChange(r *http.Request) (Change, error) {
 	var body struct {
 		Change
@@ -57,7 +57,7 @@ func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
 	}
 }
 
-// trySet changes the backup settings, after the members have tried to write to the target.
+// trySet asks the members to test that they can write to the backup target, and then changes the backup settings.
 func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	if _, err := s.Node.ReadIndex(ctx); err != nil {
 		return nil, err
@@ -94,9 +94,8 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	}
 	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
 	if !sameTarget && slices.ContainsFunc(p.features(), func(f cluster.Feature) bool { return !members.Features.Has(f) }) {
-		// The new settings need a feature that the cluster doesn't yet require of its members, and requiring it can't
-		// be undone. So first test that the backup target works. The test doesn't create the cluster's backup folder,
-		// which would be left behind if s.require then failed.
+		// The new settings need a new cluster feature, and enabling one is irreversible, so first test that the backup
+		// target works. The test doesn't create the backup folder, which would be left behind if s.require then failed.
 		if err := refuseUnlessOneWrites(s.probeAll(ctx, &backupRecord{Settings: p.Settings}, members.Members, true)); err != nil {
 			return nil, err
 		}
@@ -147,7 +146,7 @@ func (r *backupRecord) seriesFor(members *cluster.Status) string {
 	return r.Series
 }
 
-// require makes the cluster require of all members the features that the backup settings p need.
+// require enables the cluster features that the backup settings p depend on.
 func (s *backups) require(ctx context.Context, p policy) error {
 	for _, feature := range p.features() {
 		if err := s.Node.Require(ctx, feature); err != nil {
@@ -256,8 +255,8 @@ func (s *backups) serveDismiss(ctx context.Context, _ *http.Request) (any, error
 	return done, err
 }
 
-// serveJob returns a handler that requests a full backup or a verification. job returns the matching field of the
-// replicated backup state.
+// serveJob returns a handler that requests a job, either a full backup or a verification. The callback selects the
+// job's field in the replicated backup state.
 func (s *backups) serveJob(what string, job func(*backupRecord) *Job) admin.Func {
 	return func(ctx context.Context, _ *http.Request) (any, error) {
 		response := requested{Done: what + " is requested"}

@@ -95,9 +95,9 @@ func (u *uploader) checkWriters(ctx context.Context, s *archive.Series, marker s
 	return u.leaveSeries(ctx, "another copy of this cluster has written "+foreign.Name)
 }
 
-// finalLead is added to the generation number of the last catalog (list of backup files) that a cluster writes before
-// it moves to a new backup series. A clone of the cluster may still write catalogs to the old series. The higher number
-// makes this catalog still sort as the newest when the clone next lists them.
+// finalLead is added to the generation number of the last catalog (list of backup files) that a cluster writes to a
+// backup series before leaving it. A clone of the cluster may still be writing catalogs to that series. The head start
+// ensures that the clone's next listing shows the final catalog as the newest.
 const finalLead = 1000
 
 // leaveSeries moves the cluster's future backups to a new folder, and returns errReplaced to end this uploader.
@@ -116,13 +116,12 @@ func (u *uploader) leaveSeries(ctx context.Context, cause string) error {
 	return errReplaced
 }
 
-// maxWriters is the number of recent uploading processes whose IDs the cluster remembers, in order to recognize its own
-// backup catalogs. The writers of the catalogs that are still stored are remembered in addition.
+// maxWriters is how many recent uploader IDs the cluster remembers, so that it can recognize its own backup catalogs.
+// IDs that still have a stored catalog are kept beyond this limit.
 const maxWriters = 4
 
-// addWriter records the ID of the process that is about to write catalogs (lists of backup files) to the current backup
-// folder, so that the cluster can tell its own catalogs from those of a clone. catalogs lists those that the folder
-// already has.
+// addWriter registers a process that is about to write catalogs (lists of backup files) to the current backup folder.
+// This lets the cluster tell its own catalogs from a clone's. The last argument lists the folder's existing catalogs.
 func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 	known := r.Writers[r.Marker]
 	if slices.Contains(known, writer) {
@@ -134,7 +133,7 @@ func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 			known = append(known, id.Writer)
 		}
 	}
-	// Keep the writer IDs of backup folders that are no longer in use under the key "".
+	// If a backup folder is no longer in use, move its writer IDs to the key "".
 	writers := map[string][]string{}
 	for _, marker := range slices.Sorted(maps.Keys(r.Writers)) {
 		all := r.Writers[marker]
@@ -146,10 +145,11 @@ func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 	writers[r.Marker], r.Writers = known, writers
 }
 
-// findForeign looks in s for a backup file that a clone of this cluster has written. It returns the first file that
-// ends at a state that is not in the history of the store view v. Failing that, it returns the newest catalog (list of
-// files) if an unknown process wrote it, or else the zero File. Provided that v is up to date, such a file means that
-// the members' disks were copied or rolled back.
+// findForeign searches s for a backup file written by a clone of this cluster. If the store view v is current, such a
+// file means that the members' disks were copied or rolled back.
+//
+// It returns the earliest file whose end position is not in v's history. Failing that, it returns the newest catalog if
+// its writer is unknown, or else the zero File.
 func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archive.Series, marker string) (first archive.File, err error) {
 	j := v.Journal()
 	unmatched, last := map[journal.Position]archive.File{}, j.Start.Seq

@@ -20,13 +20,13 @@ type damage struct {
 	Dismissed bool      `json:"dismissed,omitempty"`
 }
 
-// wanted describes missing backup files by the journal entries that they contain: those with After < Seq <= Through.
+// wanted is the range of journal entries, After < Seq <= Through, whose backup files are missing.
 type wanted struct {
 	After   uint64 `json:"after,omitempty"`
 	Through uint64 `json:"through,omitempty"`
 }
 
-// isIn reports whether the backup series s has the missing files again.
+// isIn reports whether the files in series s cover the whole range w.
 func (w wanted) isIn(s *archive.Series) bool { return lastReached(s, w.After) >= w.Through }
 
 // maxDamage limits the replicated reports of damaged backup files. All further damage is merged into one report.
@@ -70,7 +70,7 @@ type inventory struct {
 	Locked   int `json:"locked,omitempty"`   // number of files that the target refuses to delete
 }
 
-// lastReached returns the highest journal sequence number up to which the backup series s has all changes after seq.
+// lastReached follows the incremental backups in s from seq, and returns the last sequence number before any gap.
 func lastReached(s *archive.Series, seq uint64) uint64 {
 	for _, f := range s.Changes {
 		if f.From.Seq <= seq {
@@ -107,8 +107,8 @@ func (m *maintainer) findMissing(st *state) (found []damage) {
 	return found
 }
 
-// report stores the result of a check of the backup files in the cluster's replicated state. It adds the damage reports
-// in found, and removes earlier reports whose files are intact again. before is the state from before the listing.
+// report records the result of a backup file check in the cluster's replicated state. It adds the newly found damage,
+// and drops damage reports that no longer apply. before is the replicated state from before the files were listed.
 func (m *maintainer) report(ctx context.Context, before *state, found []damage, intact map[string]bool) error {
 	listed, redundant := map[string]bool{}, m.files.Redundant()
 	anyBad, archived := len(m.files.Missing) > 0, 0

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// maxCopyDelay is the longest time for which a backup file is kept after it was merged into a larger one. The delay
-// lets commands finish that have already listed the file.
+// maxCopyDelay is the longest that a backup file is kept after being merged into a larger one. The delay gives running
+// commands time to read a file that they have already listed.
 const maxCopyDelay = 5 * time.Minute
 
 // deletion is a backup file that is due to be deleted.
@@ -94,20 +94,21 @@ func (m *maintainer) deleteDue(ctx context.Context, mayExpire bool) (err error) 
 		}
 	}
 	m.files = m.files.Without(func(name string) bool { return deleted[name] })
-	// Remove damage reports only now that their files are deleted, or the files would be reported again.
+	// Remove the damage reports after deleting the files. Otherwise the files would be reported again.
 	return cmp.Or(err, fileErr, m.update(ctx, func(e *edit) {
 		e.Damage = slices.DeleteFunc(e.Damage, func(d damage) bool { return deleted[d.Name] })
 		e.Inventory.Locked = len(m.refused)
 	}))
 }
 
-// checkMerged reads merged files again just before the small backup files in them are deleted, because the last check
-// may be hours old. It returns the deletions that are safe. health caches the results by name.
+// checkMerged returns the deletions in due that are safe. Before a small backup file is deleted, it verifies the merged
+// file that replaces it, because the last check may be hours old. health caches the results by file name.
 func (m *maintainer) checkMerged(
 	ctx context.Context, due []deletion, health map[string]archive.Health,
 ) (safe []deletion, err error) {
 	for _, d := range due {
-		// Skip the check on a retry. A bucket may refuse a deletion for weeks, and each read costs money.
+		// Don't verify the merged file again when retrying a deletion. Retries can go on for weeks, and each read costs
+		// money.
 		if _, isRetry := m.refused[d.name]; d.into == nil || isRetry {
 			safe = append(safe, d)
 			continue
@@ -153,7 +154,8 @@ func (m *maintainer) deleteFiles(ctx context.Context, files []deletion) ([]error
 	})
 }
 
-// noteDeletion logs the result of deleting a backup file. It returns err, unless that is a refusal or errNotTried.
+// noteDeletion logs the result of deleting a backup file. It swallows permission errors and errNotTried, and returns
+// any other error.
 func (m *maintainer) noteDeletion(d deletion, err error) error {
 	switch retry, again := m.refused[d.name]; {
 	case errors.Is(err, errNotTried):

@@ -68,8 +68,8 @@ func (m *maintainer) unwanted(st *state) []archive.File {
 	return m.files.Unwanted(m.policy.keep, st.Verified.Name, st.Holds)
 }
 
-// markOnlyFull flags the full backups whose incremental backups have expired and are about to be deleted, so that
-// readers don't report those as lost.
+// markOnlyFull flags the full backups whose incremental backups have expired and are about to be deleted. The flag
+// keeps readers from reporting the deleted files as lost.
 func (m *maintainer) markOnlyFull() {
 	var through uint64
 	for _, f := range m.files.Changes {
@@ -80,10 +80,9 @@ func (m *maintainer) markOnlyFull() {
 	m.files.MarkOnlyFull(through)
 }
 
-// hasPassed reports whether taken, the timestamp of a backup, is in the past. If the members' clocks disagree, it must
-// be in the past even by the clock that is behind. The check is needed because retention periods are counted back from
-// that timestamp, so one far in the future would make all older backups expire. hasPassed returns an error if no other
-// member has confirmed the time, or if the operator must correct a clock.
+// hasPassed reports whether a backup's timestamp is in the past, going by the slower clock if the members disagree.
+// Retention periods count back from that timestamp, so one far in the future would expire all older backups. hasPassed
+// returns an error if no other member has confirmed the time, or if the operator must correct a clock.
 func (s *backups) hasPassed(ctx context.Context, taken time.Time) (bool, error) {
 	const margin = 10 * time.Minute
 	t, members := s.Node.ClusterTime(ctx), s.Node.Status()

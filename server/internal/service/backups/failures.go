@@ -80,7 +80,7 @@ type storedBackupRecord struct {
 	Legacy map[string]failure `json:"failures,omitempty"`
 }
 
-// withCodes converts s to a backupRecord, in which failures that were stored in the legacy form are keyed by task too.
+// withCodes returns s as a backupRecord, after re-keying its legacy failure entries by task code.
 func (s *storedBackupRecord) withCodes() *backupRecord {
 	for _, t := range tasks {
 		if f, ok := s.Legacy[t.legacyKey]; ok {

@@ -55,7 +55,7 @@ func (u *uploader) takeFull(ctx context.Context) error {
 		return err
 	}
 	return u.update(ctx, func(e *edit) {
-		// If new damage was found meanwhile, keep a full backup due: the damaged file may be newer than this backup.
+		// If new damage was found meanwhile, leave FullDue set: the damaged file may be newer than this backup.
 		same := slices.EqualFunc(e.Damage, known, func(a, b damage) bool { return a.Text == b.Text })
 		e.Uploaded, e.FullDue = &taken, e.FullDue && !same
 	})
@@ -79,8 +79,8 @@ func (u *uploader) findCurrentFull(ctx context.Context, st *state, now time.Time
 	return file, found && file.Tag == last.Tag && file.Size == last.Bytes && age >= 0 && age < u.policy.keep.Window
 }
 
-// writeFull uploads a full backup of v, which was the cluster's state at the given time. It fails and leaves no file if
-// other members contradict the backup's hash.
+// writeFull uploads a full backup of v, the cluster's state at the given time. It checks the backup's hash against
+// those of the other members; if that check fails, it returns an error and leaves no file.
 func (u *uploader) writeFull(ctx context.Context, v journal.View, at time.Time) (taken full, file archive.File, err error) {
 	began := time.Now()
 	st, err := v.State()
@@ -109,9 +109,9 @@ func (f *Full) describe() string {
 	return fmt.Sprintf("%s has backed up revision %d: %s", f.Member, f.Revision, f.Checked)
 }
 
-// agreedBy returns the name of another member whose data hash equals this member's. It fails if the hashes differ,
-// unless a majority agrees with this member. If nobody has responded, it returns "" and no error, because a cluster
-// whose other members are down needs its backup most.
+// agreedBy returns the name of another member with the same data hash. If the hashes disagree and this member is not in
+// the majority, it returns an error. If no other member responded, it returns "" and nil: backups matter most when the
+// other members are down.
 func agreedBy(members *cluster.Status, v compare.Verdict, revision int64) (string, error) {
 	otherNames := func(ids []cluster.NodeID) (names []string) {
 		for _, id := range ids {

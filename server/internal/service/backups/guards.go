@@ -10,16 +10,16 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// keyRequired is stored in place of the public keys if the cluster's earlier backups were encrypted, but it doesn't
-// know with which keys. It is not a valid key, so no release can write a backup until an operator replaces it. That
-// prevents unencrypted backups. Members of release 0.4.0 preserve it too.
+// keyRequired is a placeholder for the public keys when earlier backups were encrypted but their keys are unknown. It
+// prevents unencrypted backups: it is not a valid key, so no release can write a backup until an operator replaces it.
+// Members running release 0.4.0 also preserve it.
 const keyRequired = "required"
 
 // RecordRequiringKey is the initial backup state of a cluster that was restored from encrypted backups. The cluster
 // must require [Feature] and [Feature2]. All restored nodes need the same value, so it must never change.
 const RecordRequiringKey = `{"settings":{"encrypt_to":["` + keyRequired + `"]}}`
 
-// CheckKeys returns an error if an operator must still either set public keys for the backups or turn encryption off.
+// CheckKeys returns an error if the backups are waiting for an operator to set a public key or disable encryption.
 func (s Settings) CheckKeys() error {
 	if !slices.Equal(s.Recipients, []string{keyRequired}) {
 		return nil
@@ -28,9 +28,9 @@ func (s Settings) CheckKeys() error {
 		"re-formed: run `muster backup set` with `--encrypt-to KEY`, or choose plain text with `--encrypt-to none`")
 }
 
-// checkPrevious reads the backups that the cluster wrote before it recovered from a lost quorum. That proves that the
-// target is mounted, and shows whether encryption was turned on without the surviving member's knowledge. On success it
-// returns errReplaced, so that the uploader restarts.
+// checkPrevious reads the backups written before the cluster was recovered from quorum loss. This proves that the
+// target is mounted. It also shows whether they were encrypted, since the surviving member may have missed that
+// setting. On success it returns errReplaced to restart the uploader.
 func (u *uploader) checkPrevious(ctx context.Context, st *state) error {
 	t, err := u.openTarget(ctx, u.policy.Config, target.Options{Create: st.mayCreate(u.self.ID), Folder: st.Previous})
 	if err != nil {
@@ -58,10 +58,10 @@ func (r *backupRecord) leavePrevious(needsKey bool) {
 	r.Epoch++
 }
 
-// checkRetention returns an error if a member of an earlier release could delete too many backups under the new
-// settings p. If the target changes, release 0.4.0 drops the named restore points that the new target lacks. If the
-// retention gets shorter, 0.3.0 deletes the expired files without a grace period. The first check is skipped in a
-// cluster that sets voter-zones, because neither release can be a member of such a cluster.
+// checkRetention returns an error if the new settings p could make a member on an older release delete too many
+// backups. After a change of target, release 0.4.0 drops the named restore points that the new target lacks. After the
+// retention is shortened, 0.3.0 deletes expired files without a grace period. The target check is skipped if
+// voter-zones is set, because that setting rules out both releases.
 func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy) error {
 	old := r.Settings
 	if len(r.Holds) > 0 && !p.HasAddressOf(old) && len(s.Node.Status().Policy.VoterZones) == 0 {
@@ -78,8 +78,8 @@ func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy)
 	return nil
 }
 
-// allSupportFeature2 reports whether all members run a release with [Feature2]. ifSilent is assumed for a member that
-// doesn't respond.
+// allSupportFeature2 reports whether all members support [Feature2]. An unresponsive member counts as supporting it if
+// ifSilent is true.
 func (s *backups) allSupportFeature2(ctx context.Context, ifSilent bool) bool {
 	members := s.Node.Status()
 	if members.Features.Has(Feature2) || len(members.Policy.VoterZones) > 0 { // that setting is newer than Feature2

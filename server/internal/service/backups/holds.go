@@ -125,8 +125,9 @@ func (r *backupRecord) addHold(h archive.Hold) error {
 	return nil
 }
 
-// checkHolds sets r.LostHolds to the named restore points that the backups s can't restore. It checks only those in
-// earlier, which existed before s was listed, because the listing may lack the files of newer ones.
+// checkHolds sets r.LostHolds to the holds (named restore points) that can no longer be restored from s. The last
+// argument gives the holds that existed before s was listed. Newer holds are skipped, because the listing may not
+// include their files.
 func (r *backupRecord) checkHolds(s *archive.Series, earlier []archive.Hold) {
 	r.LostHolds = nil
 	for _, h := range r.Holds {
@@ -136,7 +137,7 @@ func (r *backupRecord) checkHolds(s *archive.Series, earlier []archive.Hold) {
 	}
 }
 
-// adoptHolds adds the named restore points in the catalog of s to r, in case the cluster has used this target before.
+// adoptHolds copies the holds (named restore points) from s's catalog to r. A previously used target may have some.
 func (r *backupRecord) adoptHolds(s *archive.Series) {
 	for _, h := range s.Catalog.Holds {
 		if !slices.ContainsFunc(r.Holds, func(other archive.Hold) bool { return other.Name == h.Name }) {
@@ -145,8 +146,8 @@ func (r *backupRecord) adoptHolds(s *archive.Series) {
 	}
 }
 
-// serveRelease removes a named restore point (a hold). The grace period of its files begins with the uploader's next
-// maintenance pass.
+// serveRelease removes a named restore point (a hold). Its files can then expire, with a grace period that starts at
+// the uploader's next maintenance pass.
 func (s *backups) serveRelease(ctx context.Context, r *http.Request) (any, error) {
 	var h archive.Hold
 	if err := admin.ReadJSON(r, &h); err != nil {

@@ -18,8 +18,8 @@ const (
 	checkTimeout = 4 * time.Second
 )
 
-// idleInterval returns how often an idle cluster writes an empty file of changes to a bucket, to record that nothing
-// has changed.
+// idleInterval returns how often an idle cluster uploads an empty incremental backup to a bucket, to record that
+// nothing has changed.
 func idleInterval(maxLoss time.Duration) time.Duration {
 	return max(maxLoss/2, min(12*maxLoss, 2*time.Minute))
 }
@@ -82,8 +82,8 @@ func (r *backupRecord) restorable() *archive.Point {
 	return &p
 }
 
-// shipIfIdle asks the uploading member to write an empty backup file soon, which records that the store has not changed
-// until now. An idle cluster writes such files only rarely; shipIfIdle does nothing unless one was skipped.
+// shipIfIdle brings an idle cluster's newest restore point up to date by requesting the upload of an empty backup file.
+// Idle clusters skip most of these uploads; if none has been skipped, shipIfIdle does nothing.
 func (s *backups) shipIfIdle() {
 	if u := s.uploader.Load(); u != nil && !s.current().LastFile.IsZero() {
 		u.requestShipping()

@@ -5,7 +5,8 @@ import (
 	"syscall"
 )
 
-// inode returns the time at which a file was created, or 0 if it is unknown. Like an inode number, it differs in a copy.
+// inode uses the file's creation time in place of an inode number, since both change when a file is copied. It returns
+// 0 if the time is unknown.
 func inode(info fs.FileInfo) uint64 {
 	if s, ok := info.Sys().(*syscall.Win32FileAttributeData); ok {
 		return uint64(s.CreationTime.HighDateTime)<<32 | uint64(s.CreationTime.LowDateTime)

@@ -52,7 +52,7 @@ type Expiry struct {
 	GraceLeft time.Duration `json:"grace_left_ns"`
 }
 
-// add counts a backup file that will be deleted when the cluster has run for the given time.
+// add counts f as a file awaiting deletion. left is its remaining grace period, measured in cluster uptime.
 func (e *Expiry) add(f archive.File, left time.Duration) {
 	if *e == (Expiry{}) {
 		e.Oldest, e.GraceLeft = f.Time, left
@@ -80,7 +80,7 @@ func graceLeft(f archive.File, uptime, grace time.Duration) time.Duration {
 	return min(max(f.Expired+grace-uptime, 0), grace)
 }
 
-// NewListing describes the backups s. The function damaged identifies damaged files beyond those that s marks.
+// NewListing returns a listing of the backup series s. A file is shown as damaged if s or the callback says so.
 func NewListing(location string, s *archive.Series, damaged func(name string) bool) Listing {
 	l := Listing{Target: location, Series: s.Name, Fulls: []Listed{}}
 	usable, redundant := s.Usable().Without(damaged), s.Redundant()
@@ -107,13 +107,13 @@ func NewListing(location string, s *archive.Series, damaged func(name string) bo
 	return l
 }
 
-// Preview describes the files that a change of the backup settings deletes sooner than the current settings would.
+// Preview describes the files that would be deleted earlier if the new backup settings took effect.
 type Preview struct {
 	Expiry
 	Listed []Listed `json:"full_backups"`
 }
 
-// NewPreview returns how changing the settings to next would affect the backups s. st is the current backup status.
+// NewPreview predicts how new settings would affect the backups in s, given the current status st.
 func NewPreview(s *archive.Series, st Status, next Settings) (Preview, error) {
 	p := Preview{Listed: []Listed{}}
 	before, err := st.Settings.parse()

@@ -49,10 +49,9 @@ func (u *uploader) maintain(ctx context.Context) {
 	}
 }
 
-// affectsFilesSince reports whether the backup state has changed since last in a way that requires checking the backup
-// files at once. That is so if a new full backup was verified, the named restore points have changed, or fewer damage
-// reports are open. It is also so after a jump of the clock: the catalog must record the jump, and the names of new
-// files may sort before the known ones.
+// affectsFilesSince compares st with an earlier state, and reports whether the backup files must be checked right away.
+// They must if a new full backup was verified, the named restore points changed, a damage report was closed, or the
+// clock jumped. A jump must be recorded in the catalog, and can make new file names sort before known ones.
 func (st *state) affectsFilesSince(last *state) bool {
 	return st.Verified != nil && (last.Verified == nil || st.Verified.Name != last.Verified.Name) ||
 		!slices.EqualFunc(st.Holds, last.Holds, sameHold) || len(st.openDamage()) < len(last.openDamage()) ||
@@ -95,7 +94,7 @@ func (m *maintainer) step(ctx context.Context, t task, do func(context.Context) 
 
 var errPaused = errors.New("the step waits for its next attempt")
 
-// passWithin makes the next maintenance pass begin no later than after d.
+// passWithin schedules the next maintenance pass to start within d.
 func (m *maintainer) passWithin(d time.Duration) {
 	if at := time.Now().Add(d); at.Before(m.next) {
 		m.next = at
@@ -109,8 +108,8 @@ const (
 	maxPassInterval = 3 * time.Minute
 )
 
-// interval returns the time between two maintenance passes. It grows with the number of files, because S3 lists 1000
-// per request.
+// interval returns the time between maintenance passes. It grows with the number of backup files, because listing them
+// costs one S3 request per 1000 files.
 func (m *maintainer) interval() time.Duration {
 	d := minPassInterval
 	if !m.policy.IsDirectory() && m.current().openDamage() == nil && len(m.current().LostHolds) == 0 {
@@ -129,8 +128,8 @@ const (
 	parallelFiles = 8
 )
 
-// forEach calls do with the numbers from 0 to n-1, several at a time. It stops at the first error. If limited is set,
-// it also stops after stepTime, and the next pass then follows at once.
+// forEach calls do concurrently for each index in [0, n), and stops at the first error. If limited is set, it also
+// stops after stepTime, and schedules the next maintenance pass immediately.
 func (m *maintainer) forEach(ctx context.Context, n int, limited bool, do func(context.Context, int) error) error {
 	group, running := errgroup.WithContext(ctx)
 	group.SetLimit(parallelFiles)

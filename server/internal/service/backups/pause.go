@@ -2,11 +2,10 @@ package backups
 
 import "context"
 
-// This file pauses backups while cluster.Status.AvoidWrites is set. That happens when a voter has stopped in a cluster
-// with a witness (a voter without data). As long as nothing is written, the stopped voter stays up to date, and the
-// witness's vote can elect it when it returns. Backups would end that, because they record their progress with Raft
-// commands. So they pause until a client writes or the voter returns. They continue anyway if changes await backup, or
-// if an operator is waiting.
+// This file pauses backups while cluster.Status.AvoidWrites is set, which happens when a voter stops in a cluster with
+// a witness (a voter without data). As long as nothing is written, the stopped voter stays up to date, and can be
+// elected with the witness's vote when it returns. Backups record their progress in the Raft log, so they pause until a
+// client writes or the voter returns. They don't pause if there are changes to back up, or if an operator is waiting.
 
 // allShipped reports whether this member knows that all changes to the store have been backed up.
 func (s *backups) allShipped() bool {
@@ -23,13 +22,14 @@ func (s *backups) hasUrgentWork(st *state) bool {
 	return st.NowJob.pending() || st.VerifyJob.pending() || (!unbroken || st.FullDue) && st.fullIsLate(s.uploaderTime(st))
 }
 
-// paused reports whether backups should wait: the cluster avoids or refuses writes, and no backup work is urgent.
+// paused reports whether backups should wait. They do while the cluster is avoiding or refusing writes, provided that
+// all changes are uploaded and no work is urgent.
 func (s *backups) paused() bool {
 	return (s.Node.Status().AvoidWrites || s.writesRefused()) && s.allShipped() && !s.hasUrgentWork(s.current())
 }
 
-// awaitResume blocks backup work while the cluster refuses writes, or avoids them (cluster.Status.AvoidWrites). In the
-// second case, it returns early if the upload of changes is overdue, or other backup work is urgent.
+// awaitResume pauses backup work while the cluster refuses writes or cluster.Status.AvoidWrites is set. AvoidWrites is
+// ignored if an incremental upload is overdue or other backup work is urgent.
 func (s *backups) awaitResume(ctx context.Context) error {
 	for ctx.Err() == nil && (s.Node.Status().AvoidWrites || s.writesRefused()) {
 		st := s.current()

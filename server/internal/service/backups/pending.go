@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// lowDiskWait applies when the disk is low on space, and holds compacted history only because it is not backed up yet.
-// If the uploads make no progress for this long, the member drops that history without a backup.
+// lowDiskWait is how long a member that is low on disk space tolerates stalled backup uploads. After that, it drops the
+// compacted history that it was keeping for the backup.
 const lowDiskWait = 3 * time.Second
 
 // limitPending limits the size of the journal, the store's list of changes that await backup. If the journal keeps
@@ -43,10 +43,10 @@ func (s *backups) limitPending(ctx context.Context) {
 	}
 }
 
-// dropPending drops the changes that are not backed up yet, if keeping them could harm the cluster. needsSpace reports
-// whether the disk needs the space of the compacted history.
+// dropPending discards the changes that await backup, if keeping them could harm the cluster. They keep compacted
+// history on disk, and needsSpace reports whether that space is needed.
 func (s *backups) dropPending(ctx context.Context, needsSpace func() bool) {
-	// Catch up before deciding, because a lagging member may see changes as pending that were already uploaded.
+	// Catch up before deciding, because a lagging member may not know yet that its pending changes were uploaded.
 	if s.whyDrop(s.current(), s.journal.State(), needsSpace()) == "" || s.readIndex(ctx) != nil {
 		return
 	}
@@ -76,8 +76,8 @@ func (s *backups) whyDrop(st *state, j *journal.State, needsSpace bool) string {
 	if st.policy.maxLoss == 0 {
 		return "changes are not shipped"
 	}
-	// The store keeps uncompacted history anyway, so until a compaction, the changes that await backup cost only the
-	// space of the list that refers to them.
+	// The store keeps uncompacted history anyway. Until the pending changes are compacted, only their journal entries
+	// take extra space.
 	_, compacted := s.Store.Revision()
 	holdsHistory := j.Holds(compacted)
 	if limit := st.policy.MaxPending; j.OwnBytes > limit || holdsHistory && j.Bytes > limit {

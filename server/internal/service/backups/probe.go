@@ -23,7 +23,7 @@ type probeRequest struct {
 	Target target.Config `json:"target"`
 	Series string        `json:"series"` // empty: no marker is read or written
 	Create bool          `json:"create"` // see target.Options
-	// Exercise, if not 0, makes the member test every operation that backups need, and limits the time for that.
+	// Exercise is the timeout for a test of every operation that backups need. 0 skips the test.
 	Exercise time.Duration `json:"exercise,omitempty"`
 }
 
@@ -172,14 +172,12 @@ func isShared(markers map[cluster.NodeID]string) bool {
 const notShared = "the members don't share the target: each backup is only on the member that took it, " +
 	"and is lost with that member's disk"
 
-// mayCreate reports whether a member may create the cluster's backup folder and its parent directory if they are
-// missing. Once backups have been written, a missing folder usually means that a disk is not mounted, so it must not be
-// created.
+// mayCreate reports whether a member may create the backup folder and its parent if they are missing. Once backups have
+// begun, a missing folder usually means an unmounted disk, and must not be recreated.
 //
-// A member that has never seen the folder may create it in two cases: if each member is known to have its own
-// directory, or if backups have not begun yet. They count as begun once two members have seen the folder, a backup was
-// verified, or the target was used before. This is derived rather than stored, because release 0.4.0 would drop a new
-// field.
+// So the member must never have seen the folder, and either backups have not begun or each member is known to use its
+// own directory. Backups have begun if two members have seen the folder, a backup was verified, or the target was used
+// before. This is computed rather than stored, because release 0.4.0 would drop a new field.
 func (r *backupRecord) mayCreate(id cluster.NodeID) bool {
 	begun := len(r.Markers) > 1 || r.Verified != nil || slices.Contains(r.Used, r.Settings.address())
 	return r.Markers[id] == "" && (!begun || !isShared(r.Markers))

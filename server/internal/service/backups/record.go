@@ -33,8 +33,8 @@ type backupRecord struct {
 	// Configuration is the checksum of the backup settings that a member has last applied from its configuration.
 	Configuration string `json:"configuration,omitempty"`
 	Configured    bool   `json:"configured,omitempty"` // the settings are still those from that configuration
-	// Configurations has the backup settings in each member's configuration. A member of an older release may drop this
-	// field. That is tolerated, because the settings are then reconstructed from the checksum in Configuration.
+	// Configurations holds the backup settings that each member was started with. If a member running an older release
+	// drops this field, it is rebuilt using the checksum in the Configuration field.
 	Configurations *configurations `json:"configurations,omitempty"`
 
 	Series string `json:"series"`
@@ -58,9 +58,9 @@ type progress struct {
 
 	Shipped *point `json:"shipped,omitempty"` // the end of the last file of changes
 	Gap     *gap   `json:"gap,omitempty"`     // the last gap between two files of changes
-	// LastFile is the time of the last incremental backup that was really uploaded. It is set only while an idle
-	// cluster skips uploads, and just advances Shipped.Time, the time up to which the backups are current. If a member
-	// of an older release drops this field, the uploading member sets it again.
+	// LastFile is the time of the last incremental backup that was actually uploaded. It is set only while the cluster
+	// is idle, when the uploader advances Shipped.Time without writing files. If a member running an older release
+	// drops this field, the uploader sets it again.
 	LastFile time.Time `json:"last_file,omitzero"`
 	// Dropped is the last time at which the cluster gave up on backing up its pending changes, and discarded the list
 	// of them. A member of an older release may leave this field unset; see lastKnownCurrent.
@@ -125,8 +125,7 @@ type full struct {
 // newest returns the newest full backup that is not known to be damaged, or nil.
 func (r *backupRecord) newest() *full { return cmp.Or(r.Uploaded, r.Verified) }
 
-// endsGap reports whether the full backup f, which may be nil, was taken after the last period whose changes were not
-// uploaded.
+// endsGap reports whether the full backup f was taken after the latest gap in the uploaded changes. f may be nil.
 func (r *backupRecord) endsGap(f *full) bool {
 	return f != nil && f.Position.Seq >= r.ChainStart
 }
@@ -177,7 +176,7 @@ func newSeriesName(st *cluster.Status) string {
 // pending reports whether any request for the job is unfinished.
 func (j *Job) pending() bool { return j.Requested > j.Done }
 
-// end records the result of the requests up to number n, unless they have ended already.
+// end marks all requests up to number n as done and records their result, unless they are already done.
 func (j *Job) end(n uint64, result string, err error) {
 	if n <= j.Done {
 		return

@@ -41,8 +41,8 @@ type request struct {
 	Outage bool `json:"outage,omitempty"`
 }
 
-// outage is the response if the backup target is unavailable. It carries the text of the target.ErrUnavailable, which
-// would lose its type if it were sent between members as an error.
+// outage is the response that a member sends when the backup target is unavailable. An ordinary error would no longer
+// match target.ErrUnavailable after crossing the network.
 type outage struct {
 	Text string `json:"outage"`
 }
@@ -139,8 +139,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 	return json.Marshal(resp)
 }
 
-// readTarget handles a request to list or read backup files. The member that uploads the backups uses its open
-// connections, and its catalog in memory, which has the latest states of the files.
+// readTarget handles a request to list or read backup files. If this member is the uploader, it reuses its open
+// connections and its in-memory catalog, which is the most up to date.
 func (s *backups) readTarget(ctx context.Context, req request) (_ any, err error) {
 	var t target.Target
 	var latest archive.Catalog
@@ -209,8 +209,8 @@ func (s *backups) askReader(ctx context.Context, name string, req request) (any,
 	}
 	req.Outage = true
 	reader := st.Uploader
-	// The member that uploads the backups normally reads them too. Read them here if no member uploads, or if the
-	// cluster can't commit: the uploading member may then be down, and no other can take over.
+	// Reads normally go to the member that uploads the backups. Read locally if there is no uploader, or if the cluster
+	// can't commit and so couldn't replace an uploader that is down.
 	if reader == 0 || s.writesRefused() || s.readOnly() && isShared(st.Markers) {
 		reader = s.Node.Glance().Self
 	}
@@ -243,7 +243,7 @@ func (s *backups) serveFile(_ context.Context, r *http.Request) (any, error) {
 	return s.askReader(r.Context(), req.Name, request{File: &req})
 }
 
-// serveList describes the backup series as the uploader sees it.
+// serveList handles a request to list the backups, normally by asking the member that uploads them.
 func (s *backups) serveList(_ context.Context, r *http.Request) (any, error) {
 	return s.askReader(r.Context(), "", request{List: true})
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// scrub lists the backup files, and looks for missing and damaged ones. It reads all new and rewritten files, and some
-// of the unchanged ones. If all is set, it reads every file. It fails only if the target or the cluster does.
+// scrub looks for missing and damaged backup files. It reads every new or rewritten file and some unchanged ones, or
+// every file if all is set. It returns an error only if the backup target or the cluster fails.
 func (m *maintainer) scrub(ctx context.Context, all bool) error {
 	before := m.current()
 	m.listed = m.Clock.Now()
@@ -43,8 +43,8 @@ func (m *maintainer) scrub(ctx context.Context, all bool) error {
 		m.catalog.setFiles(m.files, m.listed)
 		return readErr
 	}
-	// Upload the list of backup files (the catalog) before recording in Inventory.Seq how far the files were checked.
-	// If another member takes over the uploads, it needs that list to know which files must exist up to that point.
+	// Upload the catalog (the list of backup files) before advancing Inventory.Seq, which records how far the files
+	// have been checked. A member that takes over the uploads needs the catalog to know which files must exist.
 	m.updateCatalog(ctx)
 	if before.Shipped == nil {
 		return nil
@@ -66,8 +66,8 @@ func (m *maintainer) setKnownStates(st *state) {
 	}
 }
 
-// readBack reads backup files, and sets their states. It returns reports of new damage, and the names of the intact
-// files.
+// readBack verifies backup files by reading them, and records each file's health. It returns the newly found damage,
+// and the names of the intact files.
 func (m *maintainer) readBack(
 	ctx context.Context, files []*archive.File, all bool,
 ) (found []damage, intact map[string]bool, err error) {
@@ -110,8 +110,8 @@ func (r *backupRecord) restoresNewest(f archive.File) bool {
 	return r.Verified != nil && (f.Name == r.Verified.Name || f.To.Seq > r.Verified.Position.Seq)
 }
 
-// Backup files are read again at a limited number of bytes per second, to detect damage. A smaller file than
-// minFileCost counts as that many bytes, because even a tiny file costs a request.
+// minFileCost is the minimum number of bytes that a backup file counts against the scrub's rate limit, because even a
+// tiny file costs a request.
 const minFileCost = 64 << 10
 
 // rereadRate returns the bytes per second at which unchanged backup files of the given total size are read again. A

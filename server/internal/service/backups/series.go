@@ -47,8 +47,8 @@ func (u *uploader) open(ctx context.Context) (err error) {
 	return err
 }
 
-// checkSeries checks the marker file of the backup series, and that this cluster has written s. If another copy of the
-// cluster has, checkSeries starts a new series and returns errReplaced.
+// checkSeries checks the marker file of the backup series s, and verifies that this cluster wrote the series. If
+// another copy of the cluster has written to it, checkSeries starts a new series and returns errReplaced.
 func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
 	marker, err := archive.Mark(ctx, u.target, u.series)
 	if err == nil {
@@ -69,8 +69,8 @@ func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
 	})
 }
 
-// allowingLag calls list, which lists backup files. If the result is not complete, it calls list once more after a
-// pause, because a listing may lag behind the writes, for example on a network file system.
+// allowingLag runs a listing of backup files, and retries it once after a pause if it is incomplete. Listings can lag
+// behind writes, for example on a network file system.
 func (u *uploader) allowingLag(ctx context.Context, list func() (complete bool, err error)) error {
 	if complete, err := list(); complete || err != nil {
 		return err
@@ -85,9 +85,9 @@ func (u *uploader) allowingLag(ctx context.Context, list func() (complete bool, 
 // maxListingLag is how long a new file may be absent from a listing before it counts as missing.
 const maxListingLag = 5 * time.Second
 
-// recordMarker records the random ID that this member reads from the marker file, which identifies the backup folder.
-// If the previous uploading member has read another ID, the two don't share the same storage. This member then can't
-// see the earlier backups, so a full backup is due.
+// recordMarker records the backup folder's ID, which this member has read from the marker file. If the previous
+// uploader read a different ID, the two members don't share storage. This member then can't see the earlier backups, so
+// it needs a new full backup.
 func (u *uploader) recordMarker(e *edit, marker string) {
 	members := u.Node.Status()
 	old := e.Markers[u.self.ID]
@@ -101,10 +101,10 @@ func (u *uploader) recordMarker(e *edit, marker string) {
 		}
 	}
 	e.setMarker(u.self.ID, marker)
-	// The ID in the backup folder's marker file may differ from the one that the last uploading member read. Usually
-	// this member then sees other storage, so start over with a full backup. But if the two members used to read the
-	// same ID, the storage is the same, and the marker file was deleted and recreated. Keep e.Inventory in that case,
-	// so that any other deleted files are reported.
+	// If this member reads a different ID from the backup folder's marker file than the previous uploader did, it
+	// probably sees different storage, so start over with a full backup. The exception is if both members used to read
+	// the same ID: then the storage is the same, and the marker file was deleted and recreated. Keep e.Inventory in
+	// that case, so that any other deleted files are reported.
 	if marker != e.Marker && (old == "" || old != e.Marker) {
 		e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: u.Clock.Now(), Seq: e.journal.Start.Seq}
 	}

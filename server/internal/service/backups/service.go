@@ -88,11 +88,11 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 	}
 }
 
-// The loops of the service wait for a change of the backup record, or for the time at which their next task is due.
+// Timing of the service's loops, which sleep until the backup record changes or their next task is due.
 const (
 	// minPause is the shortest wait in a backup loop. It prevents spinning if a task is still due after an attempt.
 	minPause = 50 * time.Millisecond
-	// clockCheckInterval limits a wait that depends on the wall clock, which may jump without notice.
+	// clockCheckInterval is how often a wait for a wall-clock time rereads the clock, in case the clock has jumped.
 	clockCheckInterval = time.Second
 	// diskCheckInterval is the time between two checks of the free disk space.
 	diskCheckInterval = 500 * time.Millisecond
@@ -147,7 +147,7 @@ type backoff struct {
 	until time.Time
 }
 
-// failed starts the next pause, which is between least and most.
+// failed records a failure and starts the next backoff delay, within the given bounds.
 func (b *backoff) failed(least, most time.Duration) {
 	b.pause = wait.Backoff(b.pause, least, most)
 	b.until = time.Now().Add(b.pause)
@@ -159,7 +159,7 @@ func (b *backoff) remaining() time.Duration { return max(time.Until(b.until), 0)
 // over reports whether the pause has ended.
 func (b *backoff) over() bool { return !time.Now().Before(b.until) }
 
-// mutex is a lock for which a caller stops waiting when its context ends. Waiting callers get it in order.
+// mutex is a FIFO lock whose waiters can be canceled through their context.
 type mutex chan struct{}
 
 func newMutex() mutex { return make(mutex, 1) }

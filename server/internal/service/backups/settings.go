@@ -23,7 +23,7 @@ type policy struct {
 	grace    time.Duration
 }
 
-// These are the lowest values of the backup settings.
+// Minimum values of the backup settings.
 const (
 	minEvery      = time.Second
 	minMaxLoss    = 100 * time.Millisecond
@@ -79,7 +79,7 @@ func (s Settings) Check() error {
 	return err
 }
 
-// withDefaults returns s with the defaults in place of empty settings, and without [None].
+// withDefaults returns a copy of s with defaults filled in, and with each [None] replaced by the zero value.
 func (s Settings) withDefaults() Settings {
 	s.Every, s.Keep, s.MaxLoss = cmp.Or(s.Every, DefaultEvery), cmp.Or(s.Keep, DefaultKeep), cmp.Or(s.MaxLoss, DefaultMaxLoss)
 	s.MaxPending, s.Grace = cmp.Or(s.MaxPending, DefaultMaxPending), cmp.Or(s.Grace, DefaultGrace)
@@ -95,7 +95,7 @@ func (s Settings) withDefaults() Settings {
 	return s
 }
 
-// normalized returns s with defaults, and with one spelling for equal durations, such as 1d and 24h.
+// normalized returns s with defaults filled in and durations in canonical form, so that 1d and 24h compare equal.
 func (s Settings) normalized() Settings {
 	s = s.withDefaults()
 	for _, text := range []*string{&s.Every, &s.Grace, &s.MaxLoss} {

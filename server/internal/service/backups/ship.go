@@ -74,14 +74,14 @@ func (s *shipper) isUrgent() bool {
 	return s.shipNow.Load() || large
 }
 
-// requestShipping has the pending changes uploaded at once.
+// requestShipping requests an immediate upload of the pending changes.
 func (u *uploader) requestShipping() {
 	u.shipNow.Store(true)
 	u.Changes.Notify()
 }
 
-// flushTimeout limits a request to upload the pending changes to the backup target at once. A member that is stopping
-// allows twice this time for its last upload.
+// flushTimeout is the timeout for an on-demand upload of pending changes to the backup target. A member that is
+// stopping allows twice as long for its final upload.
 const flushTimeout = 2 * time.Second
 
 // askForFlush asks the member that uploads the backups to upload the pending changes now.
@@ -91,8 +91,8 @@ func (s *backups) askForFlush(ctx context.Context) {
 	_, _ = ask[any](ctx, s, s.current().Uploader, request{Flush: true}) // the record shows the result
 }
 
-// flush uploads one file with the pending changes, if this member is the uploader. It does not wait for the periodic
-// upload. If both write a file, one of the two is redundant.
+// flush immediately uploads the pending changes as one file, if this member is the uploader. It may race with the
+// periodic upload, which at worst leaves a redundant file.
 func (s *backups) flush(ctx context.Context) error {
 	u := s.uploader.Load()
 	if u == nil || !u.isOpen() || u.policy.maxLoss == 0 || s.paused() {
@@ -139,7 +139,7 @@ func (s *shipper) write(ctx context.Context, quorumTimeout time.Duration) error 
 	})
 }
 
-// record notes the uploaded file s.last in the replicated backup state, and removes its changes from the pending ones.
+// record adds the uploaded file s.last to the replicated backup state, so that its changes are no longer pending.
 func (s *shipper) record(ctx context.Context) error {
 	if s.paused() {
 		return nil
@@ -150,7 +150,7 @@ func (s *shipper) record(ctx context.Context) error {
 	})
 }
 
-// startOf returns the restore point just before the pending changes j, with the time of the last upload.
+// startOf returns the restore point at which j's pending changes begin. Its time is that of the last upload.
 func (r *backupRecord) startOf(j *journal.State) archive.Point {
 	p := archive.Point{Position: j.Start, Revision: j.StartRevision}
 	if r.Shipped != nil {
@@ -159,7 +159,8 @@ func (r *backupRecord) startOf(j *journal.State) archive.Point {
 	return p
 }
 
-// writeChanges writes the file of changes that follows the given point. v must have all writes acknowledged by until.
+// writeChanges writes an incremental backup that starts at the given point. v must include all writes acknowledged by
+// the given time.
 func (u *uploader) writeChanges(ctx context.Context, v journal.View, after archive.Point, until time.Time) (archive.File, error) {
 	opt := archive.ChangesOptions{WriteOptions: u.writeOptions(), Since: after.Time, Until: until, MaxBytes: maxFileBytes}
 	opt.Now, opt.Clocks = u.timeOfFile(ctx, after.Position, after.Time)
@@ -167,8 +168,8 @@ func (u *uploader) writeChanges(ctx context.Context, v journal.View, after archi
 	return archive.WriteChanges(ctx, u.target, v, opt)
 }
 
-// addShipped records that an incremental backup was uploaded. The file may overlap the previous one, if flush ran
-// concurrently, or if the command that recorded the previous file was applied after it had timed out.
+// addShipped records the upload of an incremental backup. The file may overlap the previous one: flush may have run
+// concurrently, or the command that recorded the previous file may have timed out and still been applied.
 func (r *backupRecord) addShipped(file archive.File) {
 	if r.Shipped != nil && file.To.Seq < r.Shipped.Position.Seq {
 		return

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Disk is the disk of a member, as the backups use it.
+// Disk is the backup service's interface to a member's disk.
 type Disk interface {
 	// Usage measures the store and the disk. Space that is reserved for deletes and compactions doesn't count as free.
 	Usage() admin.DiskUsage
@@ -22,8 +22,8 @@ type Disk interface {
 	OnShortage(yield func(context.Context) bool)
 }
 
-// yieldWait is how long the upload of pending changes may take before they are dropped for lack of disk space. It also
-// limits the wait for canceled backup work to end.
+// yieldWait is how long a member that is short of disk space waits for pending changes to upload before it drops them.
+// It also limits the wait for canceled backup work to end.
 const yieldWait = time.Second
 
 // yield gives up the disk space that backups use on this member, and reports whether there was any.
@@ -88,9 +88,8 @@ func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context
 	return err
 }
 
-// trackHeld keeps the store's size statistics up to date while compacted history is kept for backups, and frees the
-// space of that history afterwards. Both steps read the whole store, so to limit the load, trackHeld pauses 20 times as
-// long as it has worked.
+// trackHeld measures the compacted history that is held for backups, and reclaims its space once it is released. Both
+// steps scan the whole store, so trackHeld limits the load by sleeping 20 times as long as it worked.
 func (s *backups) trackHeld(ctx context.Context) {
 	if !s.Changes.Await(ctx, service.NoTimeout, s.Store.JournalSpace().WasEverOn) {
 		return

@@ -7,10 +7,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// onStall returns the function to call when an operation on the backup target has timed out. Its purpose is to fail
-// early if an operator is waiting for a backup or a verification, which could otherwise take one timeout per file. It
-// tests the target, and records a failure if the target is down. If the target is up, it still fails a verification
-// that has now timed out twice.
+// onStall returns the handler for timeouts of the backup target. The handler makes an operator's backup or verify
+// request fail fast, rather than wait for one timeout per file. It probes the target and records a failure if the
+// target is down. Even if the target is up, it fails a verification on the second timeout.
 func (u *uploader) onStall(ctx context.Context) func(error) {
 	var stalledJob atomic.Uint64 // number of the verify request that was pending at the previous timeout
 	return func(err error) {

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// status returns the state of the backups. It also works without a quorum, but is not OK then.
-// It fails on a node that has not received the cluster's state.
+// status returns the status of the backups. Without a quorum it still returns a result, but with OK set to false. It
+// fails if this node has not received the cluster's state yet.
 func (s *backups) status(ctx context.Context) (Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*s.ElectionTimeout)
 	defer cancel()
@@ -97,8 +97,8 @@ func (s *backups) why() []event.Reason {
 	return s.reasons(st, s.uploaderTime(st))
 }
 
-// reasons returns what is wrong with the backups. All members return the same texts about the uploader,
-// so `muster why` shows them once.
+// reasons returns the current backup problems. Upload problems are worded identically on all members, so that `muster
+// why` can deduplicate them.
 func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	if cause := s.notSet.Load(); cause != nil {
 		reasons = append(reasons, diagnose.BackupNotSet(*cause))
@@ -160,8 +160,8 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 // overdueMargin is added to each deadline, to allow for a change of the uploader and for clock skew.
 const overdueMargin = 3 * time.Second
 
-// nearest returns whichever of a and b is closer to now. Normally both are in the past, so that is the later one. But a
-// wrong clock may have recorded a time far in the future, and counting from that time would hide an overdue backup.
+// nearest returns whichever of a and b is closer to now. That is normally the later one, but simply taking the later
+// one would let a timestamp far in the future, from a bad clock, hide an overdue backup.
 func nearest(now, a, b time.Time) time.Time {
 	if now.Sub(a).Abs() < now.Sub(b).Abs() {
 		return a
@@ -179,7 +179,7 @@ func (st *state) fullIsLate(now time.Time) bool {
 	return now.Sub(last).Abs() > st.policy.every+grace+overdueMargin
 }
 
-// shippedUntil returns the time up to which the changes are on the target, or when uploading began.
+// shippedUntil returns the time up to which changes have been uploaded. Before the first upload, it returns r.Since.
 func (r *backupRecord) shippedUntil(now time.Time) time.Time {
 	if r.Shipped != nil {
 		return nearest(now, r.Since, r.Shipped.Time)
@@ -187,12 +187,12 @@ func (r *backupRecord) shippedUntil(now time.Time) time.Time {
 	return r.Since
 }
 
-// shippingIsLate reports whether the newest state on the backup target is older than the maximum loss.
+// shippingIsLate reports whether the backups lag behind the cluster by more than the max-loss setting allows.
 func (st *state) shippingIsLate(now time.Time) bool {
 	return st.policy.maxLoss > 0 && now.Sub(st.shippedUntil(now)).Abs() > st.policy.maxLoss+overdueMargin
 }
 
-// formatTime formats a time for a message, in a form that --at accepts. It is the same on all members.
+// formatTime formats t in a form that --at accepts. It uses UTC, so that all members print the same text.
 func formatTime(t time.Time) string { return units.FormatTime(t.UTC().Truncate(time.Second)) }
 
 func (s *backups) gauges(gauge service.Gauge) {

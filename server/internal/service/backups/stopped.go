@@ -15,7 +15,7 @@ type Destination struct {
 	Shared bool      // all members see the same files
 }
 
-// DestinationOf returns the destination that is recorded in the store of a member.
+// DestinationOf returns the backup destination recorded in a member's journal state.
 func DestinationOf(j *journal.State) (Destination, error) {
 	r, err := decodeRecord(j.Record)
 	return Destination{Target: r.Settings.Config, Series: r.Series, Since: r.Since, Shared: isShared(r.Markers)}, err

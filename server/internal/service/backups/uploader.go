@@ -106,8 +106,8 @@ func (u *uploader) takeFulls(ctx context.Context) {
 	}
 }
 
-// attempt runs the backup task t once, and records in the replicated backup state whether it has failed. A failure
-// increases the backoff in retry, and a success resets it.
+// attempt runs the backup task t once, and records its success or failure in the replicated backup state. A failure
+// increases the retry backoff, and a success resets it.
 func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(context.Context) error) error {
 	before, began := u.current(), time.Now()
 	err := do(ctx)
@@ -138,10 +138,10 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 	return err
 }
 
-// recordFailure stores the error of a backup task in the replicated backup state. before is that state when the task
-// began. If an operator's request for a backup or a verification depends on the task, another member becomes the
-// uploader and serves the request. The request fails instead if no other member can write to the target, or if the
-// previous uploader has failed in the same task.
+// recordFailure records a backup task's error in the replicated backup state. The caller passes the state from when the
+// task began. If an operator's backup or verify request depends on the task, recordFailure hands the uploader role to
+// another member. It fails the request instead if no other member can write to the target, if the previous uploader
+// failed at the same task, or if the backup is damaged.
 func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err error) {
 	blocksJobs := (t == taskOpen || t == taskFull || t == taskVerify) && (before.NowJob.pending() || before.VerifyJob.pending())
 	predecessorFailed := before.hasFailed(t) && before.Failures[t].Epoch != u.epoch
@@ -183,12 +183,11 @@ func (u *uploader) update(ctx context.Context, change func(*edit)) error {
 	})
 }
 
-// viewFunc is one of the methods of [journal.Store] that open a view, a consistent, read-only state of the store.
+// viewFunc is a [journal.Store] method that opens a consistent, read-only view of the store.
 type viewFunc func(context.Context, func(context.Context, journal.View) error) error
 
-// view calls read with a consistent, read-only view of the store, and with the backup service's state as of that view.
-// It returns an error if this member's data is known to be wrong, during a migration, and if this member is no longer
-// the uploader.
+// view passes a consistent, read-only view of the store to the callback, along with the matching backup state. It fails
+// if this member's data is known to be wrong, a migration is running, or this member is no longer the uploader.
 func (u *uploader) view(ctx context.Context, open viewFunc, read func(context.Context, journal.View, *backupRecord) error) error {
 	if err := u.CheckData(); err != nil {
 		return err

@@ -72,10 +72,10 @@ func (u *uploader) recordVerified(ctx context.Context, f full) error {
 // are uploaded. Each uploaded file restarts the timeout.
 const backlogTimeout = 30 * time.Second
 
-// awaitEarlierChanges waits until the changes that precede the full backup f are uploaded, and reports whether they
-// are. Until then, the moments just before f can't be restored. If an operator has requested f, the wait lasts as long
-// as the upload makes progress, because the operator may be about to wipe the members' disks. Upload errors are
-// reported by the [shipper], not here.
+// awaitEarlierChanges waits for the upload of the changes that precede the full backup f, and reports whether it
+// completed. Without them, the moments just before f can't be restored. If an operator requested f, the wait continues
+// while the upload makes progress, because the operator may be about to wipe the disks. The [shipper] reports upload
+// errors.
 func (u *uploader) awaitEarlierChanges(ctx context.Context, f full) bool {
 	start, advanced := u.journal.State().Start, time.Now()
 	for st := u.current(); f.Job > st.NowJob.Done && u.journal.State().Start.Seq < f.Position.Seq; st = u.current() {
@@ -92,10 +92,10 @@ func (u *uploader) awaitEarlierChanges(ctx context.Context, f full) bool {
 	return u.awaitShipped(ctx, f.Position) == nil || u.journal.State().Start.Seq >= f.Position.Seq
 }
 
-// setVerified records that the full backup f is verified, and ends the requests that f fulfills.
+// setVerified marks the full backup f as verified, and completes the pending backup requests that f satisfies.
 func (e *edit) setVerified(f full) {
-	// A requested backup must cover all earlier writes. If there was no write since f was taken, f therefore fulfills
-	// the later requests too.
+	// If nothing was written since backup f was taken, a new backup would be the same, so f satisfies later requests
+	// too.
 	if e.journal.End == f.Position && !e.FullDue {
 		f.Job = e.NowJob.Requested
 	}
@@ -133,8 +133,8 @@ func (u *uploader) checkFull(ctx context.Context, f *full, file archive.File) er
 	return err
 }
 
-// restoreAndCompare restores the backups up to a journal position in a scratch directory, and compares its hash with
-// want.
+// restoreAndCompare restores the backups into a scratch directory, up to the given journal position, and checks that
+// the restored store's hash equals want.
 func (u *uploader) restoreAndCompare(
 	ctx context.Context, work *activity, s *archive.Series, at journal.Position, want uint32,
 ) (archive.Verified, error) {
@@ -183,8 +183,8 @@ func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 		if errors.Is(err, archive.ErrDamaged) && e.openDamage() == nil {
 			e.addDamage(damage{Text: errorText(err), Found: m.Clock.Now()})
 		}
-		// The job fails with the first report of damage. If the target could not be read, it fails with that error
-		// instead, because the reports may be out of date.
+		// Use the first unresolved damage report as the job's error. But if the target was unreadable, keep the read
+		// error, because the reports may be out of date.
 		if open := e.openDamage(); len(open) > 0 && (scrubbed || errors.Is(err, archive.ErrDamaged)) {
 			err = errors.New(open[0].Text)
 		} else if err == nil && len(e.LostHolds) > 0 {

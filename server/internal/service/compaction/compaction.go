@@ -17,9 +17,9 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Service returns the service that compacts the history on the same schedule as etcd. It keeps the revisions of the
-// given period or, if period is 0, the given number of revisions. If both are 0, it compacts nothing. If initial is
-// set, it compacts only if [Mark] was called when the cluster was created, and no data was migrated into it.
+// Service returns the auto-compaction service, which follows etcd's schedule. It retains history for the given period
+// or, if period is 0, for the given number of revisions. If both are 0, it compacts nothing. Setting initial restricts
+// compaction to clusters that were marked at creation (see [Mark]) and hold no migrated data.
 func Service(m *service.Member, period time.Duration, revisions int64, initial bool) service.Service {
 	requests := map[byte]muster.RequestHandler{
 		service.CompactionRequest: func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return nil, checkMark(m) },
@@ -59,7 +59,7 @@ type compactor struct {
 	due      chan due      // from sample to lead
 }
 
-// due is a revision up to which the history may be compacted, with the time from which that is allowed.
+// due is a scheduled compaction: a revision, and the earliest time at which to compact up to it.
 type due struct {
 	revision int64
 	at       time.Time

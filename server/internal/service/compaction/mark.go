@@ -11,14 +11,14 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// markFile returns the path of an empty file whose presence says that the cluster was created without data, and
-// compacts automatically by default. The name has the cluster's ID, because a restore may put another cluster into the
-// same directory. This is a file, not replicated state, so that earlier releases can be members too.
+// markFile returns the path of an empty marker file. If the file exists, the cluster was created empty, and automatic
+// compaction is on by default. The file name includes the cluster ID, because a restore may reuse the directory for
+// another cluster. Using a file instead of replicated state lets members run earlier releases.
 func markFile(dataDir string, id cluster.ClusterID) string {
 	return filepath.Join(dataDir, "compacts-"+id.String())
 }
 
-// Mark records in a data directory that the cluster was created with automatic compaction as its default.
+// Mark creates a marker file in dataDir, which says that automatic compaction is on by default in this cluster.
 func Mark(fs fsys.FS, dataDir string, id cluster.ClusterID) error {
 	return fsys.WriteFile(fs, markFile(dataDir, id), func(fsys.File) error { return nil })
 }
@@ -29,8 +29,8 @@ func checkMark(m *service.Member) error {
 	return err
 }
 
-// awaitMark waits until this member has the file that enables compaction by default (see [Mark]), which it copies from
-// any other member that stores data. It returns false if ctx ends first.
+// awaitMark waits until this member has the marker file that enables compaction by default (see [Mark]). It polls the
+// other data members, and creates the file if any of them has it. It returns false if ctx ends first.
 func awaitMark(ctx context.Context, m *service.Member) bool {
 	for pause := 100 * time.Millisecond; checkMark(m) != nil; pause = min(2*pause, time.Minute) {
 		if m.Node.Ready(ctx) != nil || wait.Sleep(ctx, pause) != nil {

@@ -35,7 +35,7 @@ type response struct {
 type Store interface {
 	// HashKV returns the hash of the keys as of a revision; 0 stands for the current one.
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
-	// HashState returns a hash of the state that is not versioned by revision, and the applied index.
+	// HashState returns the applied index and a hash of the store's unversioned (non-MVCC) state.
 	HashState(ctx context.Context) (sum uint32, index uint64, err error)
 }
 
@@ -65,8 +65,8 @@ type Node interface {
 	Ask(ctx context.Context, to cluster.NodeID, req []byte) ([]byte, error)
 }
 
-// KeysAt returns the function that asks a member for the hash of its keys at at.Revision. A member that is behind gets
-// a few seconds to catch up. A member that has compacted up to another revision than at.Compacted has no comparable hash.
+// KeysAt returns a function that fetches a member's key hash as of at.Revision. A lagging member gets a few seconds to
+// catch up. The hash is comparable only if the member's compacted revision equals at.Compacted.
 func KeysAt(node Node, at kv.KeysHash) compare.HashFunc { return keysAt(node, at, shortRetry, 0) }
 
 // A lagging member is asked for its hash up to maxAttempts times, shortRetry or longRetry apart. The limit keeps one
@@ -95,7 +95,7 @@ func keysAt(node Node, at kv.KeysHash, retry, mayPause time.Duration) compare.Ha
 	}
 }
 
-// ask sends a request to a member, and reports whether it has decoded a response into resp.
+// ask sends req to a member and decodes the response into resp. It reports whether it succeeded.
 func ask(ctx context.Context, node Node, to cluster.NodeID, requestType byte, req, resp any) bool {
 	body, _ := json.Marshal(req) // never fails for this package's requests
 	b, err := node.Ask(ctx, to, append([]byte{requestType}, body...))

@@ -30,7 +30,7 @@ const (
 	maxPause    = time.Hour
 	// hashSpeed is an upper bound on the bytes of the store that a member hashes per second.
 	hashSpeed = 500 << 20
-	// askTimeout limits a request that reads no keys.
+	// askTimeout is the timeout for requests that read no keys.
 	askTimeout = 5 * time.Second
 )
 
@@ -80,7 +80,7 @@ type report struct {
 	Pause time.Duration   `json:"pause"` // until the sender compares again
 }
 
-// monitorRequest delivers the result of a comparison to a member. Without a result, it asks for the member's stateHash.
+// monitorRequest sends a member the result of a hash comparison or, if Report is nil, requests its stateHash.
 type monitorRequest struct {
 	Report *report `json:"report,omitempty"`
 }
@@ -130,7 +130,7 @@ func (m *Monitor) isDue() bool {
 	return time.Since(compared) >= min(time.Duration(pauseFactor*m.Size()/hashSpeed)*time.Second, maxPause)
 }
 
-// CompareNow compares the members that respond, and returns an error if any are known to differ.
+// CompareNow compares the data hashes of all responding members, and returns an error if any are known to differ.
 func (m *Monitor) CompareNow(ctx context.Context) error {
 	if len(m.Node.Status().Members) > 1 {
 		if cancel := m.cancel.Load(); cancel != nil {
@@ -181,8 +181,8 @@ func (m *Monitor) broadcast(ctx context.Context, r report) {
 	group.Wait()
 }
 
-// compareKeys compares the keys of all members at the current revision. It waits for the other members' hashes 20 times
-// as long as its own hash took, plus their throttling and p.timeout.
+// compareKeys compares all members' key hashes at the current revision. The timeout for the other members is 20 times
+// the local hashing time, plus any throttling delay, plus p.timeout.
 func (m *Monitor) compareKeys(ctx context.Context, p patience) (compare.Verdict, error) {
 	return confirmed(func() (compare.Verdict, error) {
 		if _, err := m.Node.ReadIndex(ctx); err != nil {
@@ -204,9 +204,9 @@ func (m *Monitor) compareKeys(ctx context.Context, p patience) (compare.Verdict,
 	})
 }
 
-// compareState compares the hash of the store's unversioned state, which includes its current revision, between this
-// member and those that have applied the same log index. That detects a member whose revision is too high or too low.
-// Comparing only the keys would miss such a member until later writes got the wrong revisions.
+// compareState detects a member whose revision is too high or too low. It compares hashes of the store's unversioned
+// state, which includes the revision, among the members at this member's applied index. Comparing keys alone would miss
+// the problem until later writes got the wrong revisions.
 func (m *Monitor) compareState(ctx context.Context) (compare.Verdict, error) {
 	return confirmed(func() (compare.Verdict, error) {
 		own, index, err := m.Store.HashState(ctx)
@@ -222,9 +222,8 @@ func (m *Monitor) compareState(ctx context.Context) (compare.Verdict, error) {
 	})
 }
 
-// confirmed calls once to compare the members' data, and calls it again if it finds a difference. A member is reported
-// as wrong only if both comparisons say so, so that a single bad disk read blames nobody. If the second comparison
-// confirms no difference, the verdict is empty.
+// confirmed runs the given comparison, and repeats it if the members' data differs. To rule out a single bad disk read,
+// it reports only members that were wrong both times. If there are none, the verdict is empty.
 func confirmed(once func() (compare.Verdict, error)) (compare.Verdict, error) {
 	first, err := once()
 	if err != nil || len(first.Wrong) == 0 {
@@ -266,8 +265,8 @@ func (m *Monitor) Respond(ctx context.Context, _ cluster.NodeID, req []byte) ([]
 	return nil, nil
 }
 
-// record stores r, the result of a comparison of the members' data, and logs when a difference appears or all have
-// gone. Unless wait is 0, it schedules this member's next comparison after that time.
+// record stores the result of comparing the members' data. It logs each new difference, and logs again once all are
+// resolved. If wait > 0, it schedules this member's next comparison after that delay.
 func (m *Monitor) record(r report, wait time.Duration) {
 	st := m.Node.Status()
 	m.mu.Lock()
@@ -293,7 +292,7 @@ func (m *Monitor) record(r report, wait time.Duration) {
 	}
 }
 
-// gauges reports whether the data differs, and when it was last compared.
+// gauges emits two metrics: whether the members' data differs, and when it was last compared.
 func (m *Monitor) gauges(gauge service.Gauge) {
 	gauge("muster_data_differs", "Whether the data of the members is known to differ: 1, or 0.", float64(min(len(m.Why()), 1)))
 	if t := m.Compared(); !t.IsZero() {
@@ -320,8 +319,8 @@ func (m *Monitor) checkSelf() error {
 	return nil
 }
 
-// Why returns a reason for each difference. If a majority shows which member is wrong,
-// Reason.Peer is that member.
+// Why returns a reason for each hash mismatch between members. Reason.Peer is the member that disagrees with the
+// majority, if there is a majority.
 func (m *Monitor) Why() []event.Reason {
 	st := m.Node.Status()
 	m.mu.Lock()

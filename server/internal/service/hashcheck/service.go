@@ -21,8 +21,8 @@ type Schedule struct {
 	AtStart bool          // this member checks once when it has started
 }
 
-// Service returns the service that compares the members' data. If monitor is true, a [Monitor] does so
-// in the background. The member responds to the comparisons of others in any case.
+// Service returns the service that compares the members' data. If monitor is true, it runs a [Monitor] in the
+// background. Either way, it answers other members' comparison requests.
 func Service(m *service.Member, monitor bool, check Schedule) service.Service {
 	x := &Monitor{Node: m.Node, Store: m.Store, Size: m.Store.Used, Guard: m.Guard, Log: m.Log}
 	started := time.Now()
@@ -54,9 +54,9 @@ func Service(m *service.Member, monitor bool, check Schedule) service.Service {
 	}
 }
 
-// checkForAlarm compares the keys of all members and raises the alarm CORRUPT for those that differ. If monitored is
-// set, it raises none for a member in the standby region: that member turns its clients away by itself, and an alarm
-// would stop all writes.
+// checkForAlarm compares the keys of all members, and raises the CORRUPT alarm for each member that differs. If
+// monitored is set, members in the standby region are exempt: they turn clients away on their own, and an alarm would
+// stop all writes.
 func checkForAlarm(ctx context.Context, m *service.Member, x *Monitor, monitored bool) {
 	const timeout = 10 * time.Minute // each member reads its whole store
 	ctx, cancel := context.WithTimeout(ctx, timeout)

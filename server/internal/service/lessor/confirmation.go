@@ -11,8 +11,8 @@ const DefaultGrace = time.Second
 // leader within that time.
 const DefaultMaxAge = 100 * time.Millisecond
 
-// confirmation records when the leader of a term asked a quorum whether it still leads, by the
-// monotonic clock and by the wall clock.
+// confirmation records when a leader asked a quorum to confirm its leadership. It holds both a monotonic and a
+// wall-clock reading.
 type confirmation struct {
 	term            uint64 // 0 if there was none
 	clock, wallTime time.Time
@@ -33,9 +33,8 @@ func (l *Lessor) confirm(c confirmation) {
 	}
 }
 
-// isConfirmedLocked reports whether a quorum has confirmed the leadership in the given
-// term, and the confirmation is younger than the given age, counted from when it was
-// requested. It returns false if a clock went back.
+// isConfirmedLocked reports whether a quorum has recently confirmed this member as leader in the given term. The
+// confirmation must have been requested less than age ago. The result is false if a clock has jumped backward.
 func (l *Lessor) isConfirmedLocked(term uint64, age time.Duration) bool {
 	then, now := l.confirmation, l.confirmationNow(term)
 	clock, wallTime := now.clock.Sub(then.clock), now.wallTime.Sub(then.wallTime)

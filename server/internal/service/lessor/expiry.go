@@ -16,7 +16,7 @@ const (
 	leaseWork     = 3 // the work of a revocation, without its keys
 	batchWork     = 160 * (leaseWork + 1)
 	batchInterval = 5 * time.Millisecond
-	// These bound the work of revocations that are proposed but not applied. hasRoom picks a limit between them.
+	// These are the bounds of the limit that hasRoom places on revocation work in flight (proposed but not applied).
 	minPendingWork = 2 * batchWork
 	maxPendingWork = 8 * batchWork
 )
@@ -76,7 +76,7 @@ func (r *revoker) revokeExpired(ctx context.Context, cutoff time.Duration) {
 	}
 }
 
-// hasRoom forgets the batches that have failed or are applied, and reports whether another batch may be proposed.
+// hasRoom reports whether another batch of revocations may be proposed. It first drops failed and applied batches.
 func (r *revoker) hasRoom() bool {
 	applied := r.cfg.Node.Glance().Applied
 	r.pending = slices.DeleteFunc(r.pending, func(b *batch) bool {
@@ -90,9 +90,9 @@ func (r *revoker) hasRoom() bool {
 	for _, b := range r.pending {
 		work += b.work
 	}
-	// Limit the revocations in flight to a minimum, plus the batches that are proposed during two commits. So a slow
-	// disk or network gets more batches in flight. It is two commits because a batch may first wait for the previous
-	// fsync. Use the fastest commit seen: slower ones mean that the members are busy, which must not raise the limit.
+	// Allow more revocations in flight when the disk or network is slow. The limit is a fixed minimum plus the batches
+	// proposed in twice the commit latency (twice, because a batch may first wait for the previous fsync). Use the
+	// lowest latency seen, so that delays caused by load don't raise the limit.
 	return work < min(minPendingWork+int64(2*r.fastest/batchInterval)*batchWork, maxPendingWork)
 }
 

@@ -22,8 +22,8 @@ const (
 	leftRequest  = 'l'
 
 	maxRenewals = 10_000 // in one request
-	// maxAskingLeft limits the time-to-live requests in flight to the leader. They wait until the leader has applied
-	// its log, and it handles only 64 requests per peer at a time. Without a limit, they could crowd out renewals.
+	// maxAskingLeft limits the lease TTL queries in flight to the leader, so that they can't crowd out renewals. The
+	// leader handles only 64 requests per peer at a time, and a TTL query blocks until the leader has applied its log.
 	maxAskingLeft = 32
 )
 
@@ -177,7 +177,7 @@ func (f *forwarder) send(k *Keeper) {
 	}
 }
 
-// next returns the renewals for the next request, and all their leases.
+// next dequeues the next batch of renewals to forward, and returns it with the lease IDs that it covers.
 func (f *forwarder) next() (batch []*forwarded, ids []int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

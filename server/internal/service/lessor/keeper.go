@@ -161,12 +161,12 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 	}
 }
 
-// defersTakeOver reports whether a new leader starts to track lease expiry without first committing the command that
-// takes the leases over. It does so in a cluster with a witness (a voter without data). There, a member that has just
-// stopped would miss the command, and the witness's vote could then no longer elect it.
+// defersTakeOver reports whether a new leader should track lease expiry without first committing a lease takeover
+// command. This matters in a cluster with a witness (a voter without data): a member that has just stopped would miss
+// the command, and so could no longer win the witness's vote.
 //
-// The command protects against late revocations by a former leader. Postponing it is safe, because in all releases that
-// support witnesses, a former leader drops its revocations instead of forwarding them to the new leader.
+// The takeover command guards against late revocations from a former leader. Deferring it is safe because, in every
+// release that supports witnesses, a former leader drops its revocations instead of forwarding them.
 func (k *Keeper) defersTakeOver() bool {
 	st := k.cfg.Node.Status()
 	refused := st.Degraded != nil && st.Degraded.Refused // no lease could be revoked, so none should expire
@@ -200,8 +200,8 @@ func (k *Keeper) confirm(ctx context.Context) error {
 func (k *Keeper) glance() cluster.Glance {
 	g := k.cfg.Node.Glance()
 	if g.Leader == 0 {
-		// Take the leader from the node's full status, unless it is this member. This member may have been elected
-		// after g was read, and g.Term would then not be the term in which it leads.
+		// Use the leader from the node's full status only if that is another member. If this member was elected after g
+		// was read, g.Term may be stale.
 		if leader := k.cfg.Node.Status().Leader; leader != g.Self {
 			g.Leader = leader
 		}

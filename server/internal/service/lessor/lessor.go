@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// maxStep is the most that leases age between two reads of the clock, even if the process was paused for longer.
+	// maxStep caps the time deducted from leases between two clock readings, even if the process was paused for longer.
 	maxStep = time.Second
-	// maxQuorumWait is the most that leases age while the leader waits for a quorum.
+	// maxQuorumWait caps the TTL that leases lose while the leader waits for a quorum.
 	maxQuorumWait = 200 * time.Millisecond
 	// revokeRetry is the time after which the revocation of an expired lease is retried, as in etcd.
 	revokeRetry = 3 * time.Second
@@ -47,8 +47,8 @@ type Lessor struct {
 	confirmation confirmation
 	pausedAt     time.Time // time after this doesn't count for leases; zero unless the leader waits for a quorum
 
-	// renewedEarly holds the leases that this member renewed as the new leader of renewedTerm, before it began to track
-	// expiry. TakeOver gives them their whole TTL, instead of the remaining TTL in their checkpoints.
+	// renewedEarly holds the leases that this member renewed between winning renewedTerm and calling TakeOver. TakeOver
+	// gives them their full TTL instead of the checkpointed remainder.
 	renewedEarly map[int64]bool
 	renewedTerm  uint64
 
@@ -213,7 +213,8 @@ func (l *Lessor) addLocked(x kv.Lease, granted bool) {
 	wait.Notify(l.added)
 }
 
-// awaitLease blocks while this lessor tracks expiry but has no leases, or until ctx ends.
+// awaitLease waits for a lease to be added, or for ctx to end. It returns at once if the lessor already has leases or
+// is not tracking expiry.
 func (l *Lessor) awaitLease(ctx context.Context) {
 	l.mu.Lock()
 	none := l.leases != nil && len(l.leases) == 0
@@ -226,10 +227,9 @@ func (l *Lessor) awaitLease(ctx context.Context) {
 	}
 }
 
-// extendLocked sets e to expire in the given number of seconds. If e was inherited
-// from an earlier leader, the seconds count from no earlier than the end of the grace
-// period. nth is e's position in a batch of renewals, and breaks ties when leases are
-// listed.
+// extendLocked sets lease e to expire in the given number of seconds. For a lease inherited from an earlier leader, the
+// countdown starts only after the grace period. nth is e's position in a batch of renewals, and breaks ties when leases
+// are listed.
 func (l *Lessor) extendLocked(e *lease, seconds int64, nth int) {
 	from := l.now
 	if !e.granted {
@@ -262,8 +262,8 @@ func (l *Lessor) readClockLocked() time.Duration {
 }
 
 // awaitQuorum calls confirm, which asks a quorum whether this member still leads, and returns its error. Clients can't
-// renew their leases during that call, so the leases lose at most maxQuorumWait of their TTL, however long it takes. If
-// there are no leases, awaitQuorum returns nil without calling confirm.
+// renew their leases meanwhile, so the lease clock is paused if the call takes longer than maxQuorumWait. If there are
+// no leases, awaitQuorum returns nil without calling confirm.
 func (l *Lessor) awaitQuorum(confirm func() error) error {
 	l.mu.Lock()
 	if len(l.leases) == 0 {
@@ -298,7 +298,7 @@ func (l *Lessor) Expired(limit int) (ids []int64, term uint64) {
 	return ids, l.term
 }
 
-// anyExpired returns the current value of l.now, and reports whether Expired would return a lease.
+// anyExpired returns the lessor's current time, and reports whether any lease is due to be revoked.
 func (l *Lessor) anyExpired() (now time.Duration, expired bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -306,8 +306,8 @@ func (l *Lessor) anyExpired() (now time.Duration, expired bool) {
 	return now, l.expiring.due(now) != nil
 }
 
-// nextExpired is like Expired, but returns one lease that had expired at the cutoff, an earlier value of l.now.
-// again is true if the lease was returned before.
+// nextExpired is like Expired, but returns a single lease that had expired by the cutoff, an earlier value of l.now.
+// The second result reports whether the lease has been returned before.
 func (l *Lessor) nextExpired(cutoff time.Duration) (id int64, again, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -324,10 +324,9 @@ func (l *Lessor) nextExpiredLocked(cutoff time.Duration) (id int64, again, ok bo
 	return e.id, again, true
 }
 
-// Checkpoints returns up to 1000 lease checkpoints (records of a lease's remaining TTL) that are due, or nil. The
-// caller passes all three results to kv.EncodeLeaseCheckpoint and proposes the resulting command. That command may be
-// applied at any later time. So from now on, the lessor treats these leases as having a checkpoint, which their next
-// renewal must clear.
+// Checkpoints returns up to 1000 due lease checkpoints (records of remaining TTLs), or nil. The caller encodes the
+// results with kv.EncodeLeaseCheckpoint and proposes the command. Since it may be applied at any time, the leases count
+// as checkpointed immediately, and their next renewal must clear the checkpoint.
 func (l *Lessor) Checkpoints() (r *pb.LeaseCheckpointRequest, term, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

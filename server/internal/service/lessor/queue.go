@@ -11,7 +11,7 @@ type queue struct {
 	list  []*lease
 }
 
-// position is the position of a lease in one queue.
+// position holds a lease's index and due time in one queue.
 type position struct {
 	index int // -1 if the lease is not in the queue
 	at    time.Duration
@@ -35,7 +35,7 @@ func (q *queue) remove(e *lease) {
 	}
 }
 
-// due returns the first lease if its time has come, and nil otherwise.
+// due returns the lease at the head of the queue if its deadline has been reached, or nil.
 func (q *queue) due(now time.Duration) *lease {
 	if len(q.list) == 0 || q.list[0].position[q.which].at > now {
 		return nil

@@ -113,7 +113,7 @@ func (r *Renewal) renewAtOnce(now Leadership) bool {
 	return r.results != nil
 }
 
-// noteReset tells the lessor that the command that resets the leases' checkpoints is committed.
+// noteReset tells the lessor that the reset of the leases' checkpoints has been committed.
 func (r *Renewal) noteReset(now Leadership) {
 	r.l.wasReset(r.reset, r.resetSeq)
 	for _, c := range r.reset.Checkpoints {
@@ -146,8 +146,8 @@ func withOutlook(r Result, o kv.LeaseOutlook) Result {
 // AtOnce reports whether the leases were renewed without asking a quorum.
 func (r *Renewal) AtOnce() bool { return r.round.term == 0 }
 
-// Results returns one result per lease, in the order of the IDs. After the step Propose, the outcome is Retry for the
-// leases whose checkpoints the command resets.
+// Results returns one result per lease, in the order of the IDs. If Next has just returned Propose, the leases that are
+// waiting for that command to reset their checkpoints have the outcome Retry.
 func (r *Renewal) Results() []Result { return r.results }
 
 // renewAtOnce renews leases without contacting a quorum. It changes nothing and
@@ -169,13 +169,11 @@ func (l *Lessor) renewAtOnce(term uint64, ids []int64) []Result {
 	return results
 }
 
-// renew renews leases and returns one result per ID. The caller must have waited for a read index after the renewal
-// request arrived. The outcome is NotFound for each lease that the lessor doesn't know, and for all leases until it
-// has taken them over.
+// renew renews leases and returns one result per ID. The caller must have waited for a read index after the request
+// arrived. Unknown leases get NotFound, as do all leases until the lessor has taken over in this term.
 //
-// A lease with a checkpoint is not renewed, and its outcome is Retry. The results
-// reset and seq then describe a command that clears the checkpoints. The caller must
-// propose that command, call wasReset, and try again.
+// A checkpointed lease is not renewed, and gets Retry. In that case renew also returns a command that clears the
+// checkpoints, and its sequence number. The caller must propose the command, call wasReset, and try again.
 func (l *Lessor) renew(term uint64, ids []int64) (results []Result, reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -211,10 +209,9 @@ func (l *Lessor) renewLocked(ids []int64) (results []Result, reset *pb.LeaseChec
 	return results, reset, l.seq
 }
 
-// renewEarly renews leases at a new leader that has not begun to track lease expiry yet (see [Lessor.TakeOver]). It is
-// for leases with a checkpoint of their remaining TTL, and notes that they get their whole TTL when tracking begins. It
-// returns the command that clears their checkpoints, as renew does. It returns nil if tracking has already begun in
-// term, or if term is outdated.
+// renewEarly renews leases with a checkpointed TTL on a new leader, before [Lessor.TakeOver]. The leases get their full
+// TTL at the takeover. Like renew, it returns the command that clears their checkpoints. It returns nil if the term is
+// stale or its takeover has already happened.
 func (l *Lessor) renewEarly(term uint64, ids []int64) (reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -239,9 +236,9 @@ func (l *Lessor) isExpiredLocked(e *lease) bool { return e.revoking || e.deadlin
 // or was proposed and may still be applied.
 func (e *lease) hasCheckpoint() bool { return e.checkpoint != 0 || e.checkpointSeq != 0 }
 
-// wasReset records that a command that clears lease checkpoints was committed. reset and seq are the results of renew.
-// The leader numbers its checkpoint commands, and the store refuses one that arrives after a higher number. So
-// checkpoints that were proposed before the command seq can no longer take effect, and wasReset forgets them.
+// wasReset records that the checkpoint-clearing command returned by renew has been committed. It forgets those leases'
+// checkpoints with a sequence number below seq. They can no longer take effect, because the store rejects checkpoint
+// commands that arrive out of order.
 func (l *Lessor) wasReset(reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -14,9 +14,9 @@ import (
 
 const (
 	retryInterval = 50 * time.Millisecond
-	// leaderTimeout limits one request to the leader, and one background confirmation of the leadership.
+	// leaderTimeout is the timeout for each request to the leader and each background leadership check.
 	leaderTimeout = 3 * time.Second
-	// maxUndecided is how long Renew retries an [Undecided] lease before it returns the results of the others.
+	// maxUndecided is how long Renew retries an [Undecided] lease before returning the results for the other leases.
 	maxUndecided = 2 * retryInterval
 )
 
@@ -182,9 +182,9 @@ func (k *Keeper) countRenewed(results []Result) []Result {
 	return results
 }
 
-// resetCheckpoints proposes the command that clears the checkpoints of the leases that r renews, and returns the
-// results of r. If the commit takes long, it continues in the background, and the leases with checkpoints get the
-// outcome Retry. That keeps the other leases of r from waiting for a disk.
+// resetCheckpoints proposes a command to clear the checkpoints of r's leases, and returns r's results. A slow commit
+// continues in the background, so that it doesn't delay the leases that have no checkpoint. The checkpointed leases
+// then get the outcome Retry.
 func (k *Keeper) resetCheckpoints(r *Renewal, command []byte) []Result {
 	before, after := r.Results(), make(chan []Result, 1)
 	reset := func() {
@@ -208,7 +208,7 @@ func (k *Keeper) resetCheckpoints(r *Renewal, command []byte) []Result {
 	}
 }
 
-// confirmInAdvance has a quorum confirm the leadership in the background if the last confirmation is getting old, so
+// confirmInAdvance reconfirms leadership with a quorum in the background if the last confirmation is getting old, so
 // that later lease renewals need not wait.
 func (k *Keeper) confirmInAdvance(term uint64) {
 	if !k.lessor.NeedsConfirmation(term) || !k.confirming.CompareAndSwap(false, true) {

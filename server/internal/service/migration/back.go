@@ -63,7 +63,7 @@ var (
 	errUsersChanged = fmt.Errorf("%w: users or roles have changed since the snapshot", errDiffers)
 )
 
-// isPermanent reports whether another attempt of the migration back to etcd would be useless after err.
+// isPermanent reports whether err makes it pointless to retry the migration back to etcd.
 func isPermanent(err error) bool {
 	for _, target := range []error{
 		errDiffers, errHistoryLost, errSameCluster, errAlarm, errLimits, errOldEtcd, errTempDir, errDisarmed, errQuotas,
@@ -94,7 +94,7 @@ func (b *back) giveUp(ctx context.Context, muster migrationstate.Cluster, err er
 	return fmt.Errorf("%w; muster takes writes again", err)
 }
 
-// resume clears the alarm by which a migration has stopped writes to the cluster c.
+// resume re-enables writes to cluster c by clearing the alarm that a migration raised.
 func resume(ctx context.Context, c migrationstate.Cluster) error {
 	r, err := connect(ctx, c, 0)
 	if err != nil {
@@ -194,7 +194,7 @@ func (b *back) finish(ctx context.Context) (int64, error) {
 	return final.Revision, err
 }
 
-// verify compares the history, users, passwords and roles, by a snapshot of each cluster.
+// verify takes a snapshot of each cluster and compares their history, users, passwords and roles.
 func (b *back) verify(ctx context.Context) error {
 	return scratch.Use(fsys.FromContext(ctx), "", func(dir string) error {
 		b.report("comparing snapshots of both sides in " + dir)
@@ -265,8 +265,8 @@ func (b *back) compare(ctx context.Context) error {
 	return b.compared.advance(ctx)
 }
 
-// synchronize compares etcd with muster, copies muster's leases to etcd, and checks that no other client has written
-// there. last is true once writes to muster have ended.
+// synchronize compares etcd's data with muster's, copies muster's leases to etcd, and checks that no other client has
+// written to etcd. last marks the final round, after writes to muster have stopped.
 func (b *back) synchronize(ctx context.Context, last bool) error {
 	if err := b.compare(ctx); err != nil {
 		return err

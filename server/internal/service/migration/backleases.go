@@ -34,9 +34,8 @@ func (b *back) prepareLeases(ctx context.Context, changes []*mvccpb.KeyValue) er
 	return nil
 }
 
-// copyLease makes sure that etcd has a lease with the ID and the TTL that it has in muster.
-// If muster has already revoked the lease, any TTL will do. known is the TTL that the lease
-// is known to have in etcd, or 0.
+// copyLease ensures that lease id exists in etcd with the same TTL as in muster. If muster has already revoked it, any
+// TTL will do. The last argument is the lease's TTL in etcd, or 0 if unknown.
 func (b *back) copyLease(ctx context.Context, id, known int64) error {
 	ours, err := b.muster.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id})
 	if err != nil || known != 0 && known == ours.GrantedTTL {
@@ -86,8 +85,8 @@ func (b *back) readMinTTL(ctx context.Context) error {
 // syncLeases grants and revokes leases in etcd to match those in muster. Replaying watch events is not enough, because
 // a lease without keys causes no events.
 //
-// If all is true, it also compares the TTLs of the leases that both sides have. b.keeper learns etcd's TTLs by renewing
-// the leases, so it must have just done so.
+// With all == true, it also compares the TTLs of leases that exist on both sides. b.keeper must then have just renewed
+// the leases, because that is how it learns their TTLs in etcd.
 func (b *back) syncLeases(ctx context.Context, all bool) error {
 	b.replaying.Lock() // a lease must not get a key just before it is revoked
 	defer b.replaying.Unlock()
@@ -118,8 +117,8 @@ func (b *back) syncLeases(ctx context.Context, all bool) error {
 		}
 	}
 	if err = group.Wait(); errors.Is(err, errOtherTTL) {
-		// A lease has the wrong TTL in etcd, and can't be replaced while it has keys. If muster has revisions that are
-		// not copied yet, they may delete those keys, so report no error and let the next call try again.
+		// A lease has the wrong TTL in etcd, but can't be replaced while it has keys. Revisions still to be copied from
+		// muster may delete those keys. If any are pending, ignore the error and let the next call retry.
 		if revision, err := b.muster.revision(ctx); err != nil || revision > b.copied.Load() {
 			return err
 		}

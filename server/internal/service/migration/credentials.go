@@ -24,7 +24,7 @@ import (
 // release would drop them from the migration record.
 const EncryptionFeature cluster.Feature = "migration-encrypted-credentials"
 
-// keyInterval is the time between two checks of the keys with which a member decrypts the credentials for etcd.
+// keyInterval is how often a member checks its keys for decrypting the etcd credentials.
 const keyInterval = 500 * time.Millisecond
 
 var errKeyMissing = errors.New("no member that responds has the key that decrypts the credentials for etcd; " +
@@ -55,8 +55,8 @@ func (m *Migrator) respondKey(_ context.Context, from cluster.NodeID, body []byt
 	return json.Marshal(k)
 }
 
-// askUntil sends req to the members concurrently, and passes each response to enough until that
-// returns true. Otherwise it returns an error with the failures of the members.
+// askUntil sends req to the members concurrently, and returns nil once the callback returns true for a response. If it
+// never does, the error lists the members' failures.
 func (m *Migrator) askUntil(ctx context.Context, members []cluster.MemberStatus, req keyRequest, enough func([]byte) bool) error {
 	body, err := json.Marshal(req)
 	if err != nil {
@@ -94,9 +94,9 @@ func (m *Migrator) askUntil(ctx context.Context, members []cluster.MemberStatus,
 	return errors.New(strings.Join(failures, "; "))
 }
 
-// protect returns source, the settings for connecting to etcd, in a form that is safe to store in the next update of r,
-// the migration's replicated state. If source has secrets, protect encrypts its credentials with a new key, and returns
-// when a quorum has stored that key. The other members fetch the key when they have applied the update.
+// protect encrypts any secrets in source, the etcd connection settings, so that the result can be stored in the next
+// update of the replicated record r. It uses a new key, and waits until a quorum has stored that key. The remaining
+// members fetch the key after applying the update.
 func (m *Migrator) protect(ctx context.Context, r *migrationstate.Record, source migrationstate.Cluster) (migrationstate.Cluster, error) {
 	if !source.HasSecrets() {
 		return source, nil
@@ -171,8 +171,8 @@ func (m *Migrator) fetchKey(ctx context.Context, id string) (k secretKey, err er
 	return k, nil
 }
 
-// keepKey makes sure, until ctx ends, that this member has the encryption key that the migration's record refers to. It
-// deletes the keys that are no longer needed.
+// keepKey keeps this member supplied with the key that encrypts the migration's etcd credentials, and deletes obsolete
+// keys. It runs until ctx ends.
 func (m *Migrator) keepKey(ctx context.Context) {
 	for logged := ""; wait.Tick(ctx, keyInterval) == nil; {
 		id, r := m.Node.Glance().ClusterID, m.Store.Migration()

@@ -35,10 +35,11 @@ func hasMigrationAlarm(alarms []*pb.AlarmMember) bool {
 	return slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.MemberID == etcdsnap.MigrationAlarm })
 }
 
-// errDisarmed ends a switchover whose write-stopping alarm was cleared: the operator wants to keep the old cluster.
+// errDisarmed aborts a switchover if the alarm that blocks writes is missing. An operator who clears that alarm wants
+// to keep the old cluster.
 var errDisarmed = errors.New("the alarm that stops the writes was cleared during the switch, or could not be raised")
 
-// checkStopped returns errDisarmed unless a migration's alarm stops the cluster's writes.
+// checkStopped verifies that the migration's alarm still blocks writes to the cluster. If not, it returns errDisarmed.
 func (r *remote) checkStopped(ctx context.Context) error {
 	alarms, err := r.alarms(ctx)
 	if err == nil && !hasMigrationAlarm(alarms) {
@@ -75,9 +76,8 @@ type switchover struct {
 // run waits until writes to the old cluster have ended and the new cluster holds the same
 // data. It returns a summary of that data.
 func (s switchover) run(ctx context.Context) (final migrationstate.Summary, err error) {
-	// Do the slow work while clients can still write. Each round compares only the keys that
-	// changed during the previous round. Writes are not stopped as long as the new cluster
-	// lags by more than maxLag.
+	// Do the slow comparison before stopping client writes. Each round compares only the keys that changed during the
+	// previous round. Repeat until the new cluster lags by at most maxLag.
 	for rounds, lag := 0, time.Duration(0); rounds < 2 || lag > maxLag; rounds++ {
 		if lag, err = s.round(ctx, false); err != nil {
 			return final, err
@@ -106,12 +106,11 @@ func (s switchover) run(ctx context.Context) (final migrationstate.Summary, err 
 	}
 }
 
-// maxLag is how closely the new cluster must have caught up before a switchover stops
-// writes to the old cluster.
+// maxLag is the most that the new cluster may lag when a switchover stops writes to the old cluster.
 const maxLag = 2 * time.Second
 
-// round waits for the new cluster to reach the old cluster's revision, and then calls
-// s.synchronize(ctx, last). lag is the duration of the wait.
+// round runs one round of the switchover: it waits for the new cluster to reach the old cluster's revision, and then
+// synchronizes the two. lag is the time spent catching up.
 func (s switchover) round(ctx context.Context, last bool) (lag time.Duration, err error) {
 	s.report("catching up")
 	start := time.Now()
@@ -146,13 +145,14 @@ func (s switchover) endWrites(ctx context.Context) (int64, error) {
 	}
 }
 
-// finish waits for etcd's last write to be copied, lets this cluster accept writes, and
-// then observes etcd.
+// finish waits for etcd's last write to be copied, and lets this cluster accept writes. It then keeps checking that
+// etcd stays unchanged.
 func (s *session) finish(ctx context.Context) error {
 	if err := s.checkDeadline(ctx); err != nil {
 		return err
 	}
-	// Only the leader's store is compared with etcd, but clients will read from every member.
+	// Check that all members have the same data. Only the leader is compared with etcd, but clients will read from any
+	// member.
 	if err := s.CheckMembers(ctx); err != nil {
 		return s.failFinish(ctx, s.began, err.Error())
 	}

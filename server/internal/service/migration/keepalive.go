@@ -21,9 +21,9 @@ const (
 	listInterval   = 2 * time.Second
 )
 
-// keeper keeps all leases of etcd alive during a migration back to etcd. An expiring lease would delete its keys, and
-// etcd's revisions would no longer match muster's. Renewing all leases can take longer than the shortest TTL, so each
-// is renewed after a third of its own TTL, and those that expire first go first.
+// keeper keeps etcd's leases alive during a migration back to etcd. An expired lease would delete its keys, and etcd's
+// revisions would no longer match muster's. A pass over all leases can take longer than the shortest TTL, so keeper
+// renews each lease after a third of its own TTL, earliest expiry first.
 type keeper struct {
 	order map[int64]int // by lease ID: its place in the order of expiry in muster, from 1
 
@@ -42,8 +42,8 @@ type keptLease struct {
 // run renews leases until ctx ends. It has its own connection, so that it goes on while
 // muster is unavailable.
 func (k *keeper) run(ctx context.Context, from, to migrationstate.Cluster) {
-	// The leases that expire first should be renewed first, but only a leader lists leases in that order. etcd's leader
-	// may not be among the endpoints, so get the order from muster's leader as a fallback.
+	// Leases should be renewed in order of expiry, which only a leader knows. Ask muster's leader for that order, in
+	// case etcd's leader is not among the endpoints.
 	if muster := connectToLeader(ctx, from); muster != nil {
 		list, _ := muster.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 		muster.close()
@@ -128,9 +128,9 @@ func (k *keeper) renewThrough(ctx context.Context, etcd *remote) error {
 	return ctx.Err()
 }
 
-// addListed makes k keep alive those leases in list that it doesn't know yet. etcd lists leases in the order of expiry,
-// but without TTLs, so the i-th lease is assumed to expire in i milliseconds. That errs on the early side: a new etcd
-// leader spreads out expiries to fewer than one per millisecond.
+// addListed starts tracking the listed leases that k doesn't know yet. etcd lists leases in order of expiry but without
+// TTLs, so assume that lease i expires in i milliseconds. This errs on the early side, because a new etcd leader
+// spreads expiries out to fewer than one per millisecond.
 func (k *keeper) addListed(list []*pb.LeaseStatus) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -142,8 +142,8 @@ func (k *keeper) addListed(list []*pb.LeaseStatus) {
 	}
 }
 
-// note records that a request sent at the given time has granted or renewed a lease. A TTL
-// of 0 means that the lease does not exist.
+// note records a lease grant or renewal, counting the TTL from when the request was sent. A TTL of 0 means that the
+// lease does not exist.
 func (k *keeper) note(id, seconds int64, sent time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -205,7 +205,7 @@ func (k *keeper) renew(ctx context.Context, etcd *remote, leases []keptLease) er
 	}
 }
 
-// renewAll waits until run has renewed every lease once more.
+// renewAll waits until the keeper's background loop has renewed every lease since the start of the call.
 func (k *keeper) renewAll(ctx context.Context) error {
 	k.mu.Lock()
 	k.since = time.Now()

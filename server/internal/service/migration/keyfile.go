@@ -113,12 +113,12 @@ func (f *keyFile) add(k secretKey) error {
 	return f.write(append(others, k))
 }
 
-// prune deletes the encryption keys that are no longer needed. It keeps the key that r, the migration's replicated
-// state, refers to.
+// prune deletes the encryption keys that are no longer needed. It keeps the key used by r, the migration's replicated
+// state.
 //
-// It also keeps the keys of the cluster id whose Seq is above r.Seq, because members receive a key before the update of
-// r that refers to it. Once r.Seq has reached a key's Seq, that update has either been applied or will be refused as
-// stale. Keys of another cluster are left over if a member was restored in its old directory.
+// Members receive a new key before r is updated to use it, so prune also keeps this cluster's keys with Seq > r.Seq.
+// For any older key, the update has already been applied or will be refused as stale. The file can also hold another
+// cluster's keys, if a member was restored into its old directory.
 func (f *keyFile) prune(id cluster.ClusterID, r *migrationstate.Record) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

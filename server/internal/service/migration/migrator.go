@@ -122,8 +122,8 @@ func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 	}
 }
 
-// recordDifference notes in the migration's replicated state that the data of etcd and muster differs. found is that
-// state as it was at the time of the comparison. recordDifference retries until ctx ends.
+// recordDifference records a mismatch between etcd's data and muster's in the replicated migration state. It retries
+// until ctx ends. The found argument is the migration state at the time of the comparison.
 func (m *Migrator) recordDifference(ctx context.Context, found *migrationstate.Record, difference error) {
 	for {
 		r := m.Store.Migration()
@@ -149,9 +149,9 @@ func (m *Migrator) recordDifference(ctx context.Context, found *migrationstate.R
 	}
 }
 
-// retry connects to etcd and does the work of the migration's phase, and starts again with backoff after each error. It
-// stops once etcd and muster are found to differ, the migration's phase or settings have changed since r was read, or
-// ctx ends. It returns the [session] and the error of the last attempt.
+// retry runs the current migration phase, reconnecting to etcd with backoff after each error. It stops when etcd and
+// muster turn out to have different data, when the phase or settings no longer match r, or when ctx ends. It returns
+// the last attempt's [session] and error.
 func (m *Migrator) retry(ctx context.Context, r *migrationstate.Record, deadline time.Time) (*session, error) {
 	delay, logged := checkInterval, ""
 	for attempt := 0; ; attempt++ {

@@ -16,7 +16,7 @@ import (
 // muster. The credentials for etcd are kept for this long.
 const observeTime = 24 * time.Hour
 
-// observe checks that etcd stays as it was at the switchover to muster, until an error occurs.
+// observe repeatedly checks that etcd has not changed since the switchover to muster. It returns the first error.
 func (s *session) observe(ctx context.Context) error {
 	for {
 		start := time.Now()
@@ -61,7 +61,7 @@ func checkUnchanged(ctx context.Context, etcd *remote, r *migrationstate.Record)
 	return now.Revision, err
 }
 
-// changeSinceSwitch describes how the summary now differs from the data at the switchover to muster, or returns "".
+// changeSinceSwitch describes how the data has changed since the switchover to muster, or returns "" if it hasn't.
 func changeSinceSwitch(r *migrationstate.Record, now migrationstate.Summary) string {
 	if r.Final.Revision == 0 { // an earlier release has recorded only the revision
 		return describeChange(migrationstate.Summary{Revision: r.Compared, Leases: now.Leases}, now)

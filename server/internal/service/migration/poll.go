@@ -121,9 +121,8 @@ func (s *session) syncCompaction(ctx context.Context) error {
 	return s.apply(ctx, migrationstate.Step{Compacted: low})
 }
 
-// syncLeases adds and removes local leases to match those in etcd. If all is true, it
-// also updates the leases that the store already has. Otherwise it checks a random sample
-// of those, because a client may have granted the same ID again with another TTL.
+// syncLeases adds and removes local leases to match etcd's. It also refreshes existing leases, because a client may
+// have reused an ID with a different TTL. If all is false, it refreshes only a random sample.
 func (s *session) syncLeases(ctx context.Context, all bool) error {
 	const sample = 100
 	ours := s.Store.Leases()

@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
-// The source of a migration may be another muster cluster, whose prefix quotas etcd's API doesn't show. A migration
-// doesn't copy them. Unless the new cluster has the same quotas, the migration refuses to start, to report that the
-// clusters agree, and to switch over.
+// A migration's source may be another muster cluster with prefix quotas. These are not visible through etcd's API, and
+// are not copied. Until the new cluster has the same quotas, the migration won't start, report that the clusters agree,
+// or switch over.
 
 // errQuotas means that the new cluster lacks prefix quotas of the source. It names no prefix, because anybody may read
 // the status of a migration.
@@ -76,8 +76,7 @@ func lacks(have, wanted []etcdsnap.Quota) bool {
 	return slices.ContainsFunc(wanted, func(q etcdsnap.Quota) bool { return !slices.Contains(have, q) })
 }
 
-// commandsToSet returns a `muster quota set` command line for each quota that is in the list wanted but not in the list
-// have. It returns at most 20 lines.
+// commandsToSet returns a `muster quota set` command line for each wanted quota that is missing, up to 20 lines.
 func commandsToSet(have, wanted []etcdsnap.Quota) (lines string) {
 	missing := slices.DeleteFunc(slices.Clone(wanted), func(q etcdsnap.Quota) bool { return slices.Contains(have, q) })
 	for _, q := range missing[:min(len(missing), 20)] {
@@ -102,8 +101,8 @@ func (m *Migrator) checkQuotas(ctx context.Context, source *remote) error {
 	return fmt.Errorf("%w; compare `muster quota list` of both", errQuotas)
 }
 
-// checkQuotas returns an error if the destination of [Back] is a muster cluster that lacks a prefix quota. etcd has no
-// such quotas, which must not prevent a return to etcd. In that case checkQuotas only warns, and only if last is set.
+// checkQuotas checks that the prefix quotas survive [Back]. If the destination is a muster cluster, a missing quota is
+// an error. etcd doesn't support prefix quotas, so for etcd checkQuotas only warns, and only on the last check.
 func (b *back) checkQuotas(ctx context.Context, last bool) error {
 	if b.etcd.savedQuotas.Load() == nil {
 		if saved := b.muster.savedQuotas.Load(); last && saved != nil && len(*saved) > 0 {

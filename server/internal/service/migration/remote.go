@@ -56,9 +56,8 @@ type remote struct {
 	token string
 }
 
-// connect connects to the first endpoint that serves a linearizable read. It tries
-// c.Endpoints in a circle, starting at the index given by first, so that retries can
-// prefer another member.
+// connect connects to the first endpoint that serves a linearizable read. It starts at the given index in c.Endpoints
+// and wraps around, so that a retry can begin with another member.
 func connect(ctx context.Context, c migrationstate.Cluster, first int) (*remote, error) {
 	var failures []string
 	for i := range c.Endpoints {

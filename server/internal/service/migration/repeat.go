@@ -58,8 +58,8 @@ func breaksRules(err error) bool {
 	return tooLarge(err) || errors.Is(err, rpctypes.ErrGRPCTooManyOps) || errors.Is(err, rpctypes.ErrGRPCDuplicateKey)
 }
 
-// write makes the changes in etcd with a single request. etcd does not report its limits, so
-// write tries ever shorter requests until one is accepted.
+// write applies the changes to etcd in a single request. etcd does not report its size limits, so write tries more and
+// more compact forms of the request until one is accepted.
 func (b *back) write(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.ResponseHeader, error) {
 	// An earlier attempt to write these changes may still be in flight. To keep etcd from applying both, make the
 	// transaction conditional: one of the keys that it puts must still have an older ModRevision.
@@ -113,9 +113,8 @@ func (b *back) commit(ctx context.Context, guard []*pb.Compare, ops []*pb.Reques
 	return resp.GetHeader(), err
 }
 
-// repeatRevoke copies a revision to etcd by revoking a lease there, and returns the response
-// header. It does so only if the revision deletes exactly the keys of one lease. Otherwise it
-// returns nil, nil.
+// repeatRevoke replays a revision on etcd as a lease revocation, and returns the response header. It returns nil, nil
+// unless the revision deletes exactly the keys of one lease.
 func (b *back) repeatRevoke(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.ResponseHeader, error) {
 	if sortedDeletes(changes) < len(changes) {
 		return nil, nil

@@ -41,7 +41,7 @@ func Service(member *service.Member) service.Service {
 	}
 }
 
-// change returns a handler that calls f with the body of the request, and responds with the text done.
+// change returns a handler that passes the decoded request body to f. The done argument is the success message.
 func change[Body any](f func(context.Context, Body) error, defaults Body, done string) admin.Func {
 	return func(ctx context.Context, r *http.Request) (any, error) {
 		body := defaults

@@ -30,8 +30,8 @@ type Status struct {
 	Revision int64                `json:"revision"`
 	Behind   int64                `json:"behind"` // number of revisions, if SourceRevision is known
 
-	// Agrees is set if etcd and muster had the same data at the revision in the field Compared, and the connection over
-	// which they were compared still works. After the switchover to muster, both must also be unchanged.
+	// Agrees is set if etcd and muster had the same data at revision Compared, and the connection used for the
+	// comparison is still up. After the switchover, it also requires that neither cluster has changed.
 	Agrees   bool  `json:"agrees"`
 	Compared int64 `json:"compared_revision"`
 
@@ -55,7 +55,7 @@ type Progress struct {
 	Alarm          *bool  `json:"source_alarm,omitempty"` // whether etcd has the migration's alarm now; nil: not known
 }
 
-// respond returns the [Status] as JSON. Members send this request to the leader.
+// respond answers a member's status request to the leader with the [Status] as JSON.
 func (m *Migrator) respond(ctx context.Context, _ cluster.NodeID, _ []byte) ([]byte, error) {
 	r, err := m.latest(ctx)
 	if err != nil {
@@ -64,7 +64,7 @@ func (m *Migrator) respond(ctx context.Context, _ cluster.NodeID, _ []byte) ([]b
 	return json.Marshal(m.statusWith(r, m.check(ctx, r)))
 }
 
-// Status returns the migration's status, for which the leader checks etcd's current state.
+// Status returns the migration's status. It asks the leader for etcd's current state if necessary.
 func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	r, err := m.latest(ctx)
 	if err != nil || !involvesSource(r) {

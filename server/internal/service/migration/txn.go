@@ -51,8 +51,8 @@ func plainOps(changes []*mvccpb.KeyValue) (ops []*pb.RequestOp) {
 	return ops
 }
 
-// nestings returns equivalent ways to group ops in nested transactions. Later ones take more bytes, but satisfy more of
-// etcd's rules, or a lower --max-txn-ops.
+// nestings yields equivalent arrangements of ops in nested transactions, for the caller to try in order. Later ones are
+// larger, but more likely to pass etcd's checks, such as --max-txn-ops.
 func nestings(ops []*pb.RequestOp) iter.Seq[[]*pb.RequestOp] {
 	return func(yield func([]*pb.RequestOp) bool) {
 		if !yield(ops) || len(ops) == 1 {
@@ -78,7 +78,7 @@ func nest(ops []*pb.RequestOp, width int) []*pb.RequestOp {
 	return ops
 }
 
-// separate groups ops in transactions of up to width operations that only put or only delete.
+// separate splits ops into put-only and delete-only transactions, each with at most width operations.
 func separate(ops []*pb.RequestOp, width int) (groups []*pb.RequestOp) {
 	for len(ops) > 0 {
 		n := 1
@@ -135,7 +135,7 @@ type shortener struct {
 	done    int   // number of changes that the operations so far make
 }
 
-// put returns a put that omits the value and the lease if they stay the same.
+// put returns a put operation for c. To keep it small, it omits the value or the lease if unchanged.
 func (s *shortener) put(c *mvccpb.KeyValue) *pb.RequestOp {
 	r := &pb.PutRequest{Key: c.Key, Value: c.Value, Lease: c.Lease}
 	if c.Version == 1 {
@@ -155,8 +155,8 @@ func (s *shortener) put(c *mvccpb.KeyValue) *pb.RequestOp {
 // delete returns an operation that deletes exactly keys[:n], for the largest possible n.
 // keys must be sorted.
 func (s *shortener) delete(keys []*mvccpb.KeyValue) (op *pb.RequestOp, n int) {
-	// Start the range at the shortest prefix of the first key that adds no other keys. Do this before searching for the
-	// end: a request with two long keys as its bounds may be too large, even a read.
+	// Shorten the start key as far as possible without including more keys. Do this before searching for the end key,
+	// because even a read request may be too large if both bounds are long.
 	first := keys[0].Key
 	from := first[:shortestPrefix(first, func(prefix []byte) bool { return s.deletes(prefix, first, 0) })]
 	covers := func(n int) bool { return s.deletes(from, keyrange.After(keys[n-1].Key), n) }
@@ -165,8 +165,8 @@ func (s *shortener) delete(keys []*mvccpb.KeyValue) (op *pb.RequestOp, n int) {
 		n *= 2
 	}
 	n += sort.Search(min(n-1, len(keys)-n), func(i int) bool { return !covers(n + i + 1) })
-	// A delete without an upper bound has two uses: etcd allows later puts in its range, and it saves sending a long
-	// end key. Try it only in those cases, because counting the keys in such a range is slow.
+	// Checking an open-ended delete is slow, because it counts the keys in the range. So try one only where it helps:
+	// if later puts fall in the range, which etcd allows for such a delete, or to avoid sending a long end key.
 	_, putLater := s.changesIn(from, keyrange.After(keys[min(n, len(keys)-1)].Key))
 	if (putLater || n == len(keys) && len(keys[n-1].Key) > shortKey) && s.deletes(from, allKeys, len(keys)) {
 		return deleteOp(from, allKeys), len(keys)
@@ -192,8 +192,8 @@ func (s *shortener) deletes(from, end []byte, n int) bool {
 	return s.read(&pb.RangeRequest{Key: from, RangeEnd: end, CountOnly: true}).GetCount() == int64(n-added)
 }
 
-// changesIn returns by how much the transaction's operations so far change the number of keys in [from, end), and
-// whether a later operation puts a key there.
+// changesIn returns the net number of keys that the operations processed so far add to [from, end). It also reports
+// whether a remaining operation of the transaction puts a key in that range.
 func (s *shortener) changesIn(from, end []byte) (added int, putLater bool) {
 	start, _ := slices.BinarySearchFunc(s.byKey, from, func(i int, key []byte) int { return bytes.Compare(s.changes[i].Key, key) })
 	for _, i := range s.byKey[start:] {
@@ -211,8 +211,8 @@ func (s *shortener) changesIn(from, end []byte) (added int, putLater bool) {
 	return added, putLater
 }
 
-// shortKey is the length up to which a key is used unchanged as a bound of a range delete. For a longer key, it is
-// worth extra reads to find a shorter bound.
+// shortKey is the maximum length of a key that is used as is to bound a range delete. For longer keys, finding a
+// shorter bound is worth the extra reads.
 const shortKey = 16
 
 // shortestPrefix returns the length of the shortest proper prefix of key that satisfies ok,

@@ -19,8 +19,8 @@ import (
 // backup meanwhile. It would then have the same cluster ID, but other changes under the same revisions. The comparison
 // uses a snapshot, because no other request returns password hashes.
 
-// verify compares the keys and their history with f, a snapshot of etcd, and copies the
-// users, roles and leases of f that differ. The caller must hold s.syncing.
+// verify checks muster's keys and history against the etcd snapshot f, and copies any users, roles and lease TTLs that
+// differ. The caller must hold s.syncing.
 func (s *session) verify(ctx context.Context, f *etcdsnap.File) error {
 	s.report(comparing)
 	revision := min(s.revision(), f.Revision)

@@ -160,7 +160,8 @@ func readResponse(in *bufio.Reader, visit func(*mvccpb.KeyValue) error) (*pb.Wat
 		if _, err := io.CopyN(&field, in, size); err != nil {
 			return nil, err
 		}
-		// Each field of a protobuf message is a valid message by itself.
+		// Decode the response one field at a time. This works because a single protobuf field is itself a valid
+		// message.
 		if (proto.UnmarshalOptions{Merge: true, DiscardUnknown: true}).Unmarshal(field.Bytes(), resp) != nil {
 			return nil, errBadResponse
 		}

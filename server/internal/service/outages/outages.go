@@ -1,8 +1,8 @@
-// Package outages records the failures that the node has no events for: a member that stops responding, restarts or
-// is paused, a lost quorum, and alarms.
+// Package outages records failures that the node's events don't cover: unresponsive, restarted or paused members,
+// quorum loss, and alarms.
 //
-// The records are kept in memory, separately from the node's events, so that routine events don't displace them. A member
-// that starts copies the earlier records from the other members.
+// The records are kept in memory, separately from the node's events, so that routine events don't displace them. At
+// startup, a member copies the earlier records from the other members.
 package outages
 
 import (
@@ -112,8 +112,8 @@ func (l *Log) run(ctx context.Context) {
 	}
 }
 
-// share stores this member's own outage events, and sends them to the other members, which may not have noticed a short
-// outage. From their responses it copies the events that are older than since.
+// share stores this member's outage events and sends them to the other members, which may have missed a short outage.
+// In return, it copies their events from before the given time.
 func (l *Log) share(ctx context.Context, own []record, since time.Time) {
 	l.add(own...)
 	body, _ := json.Marshal(own) // it can't fail

@@ -44,7 +44,8 @@ type Largest struct {
 	last   measurement                 // only Run uses it
 }
 
-// measurement describes the longest prefix that has more than half of the store's data. That may be the empty prefix.
+// measurement shows which keys are filling the store: it describes the longest prefix, possibly empty, that holds more
+// than half of the data.
 type measurement struct {
 	prefix string
 	usage  kv.PrefixUsage // of prefix
@@ -76,7 +77,7 @@ func (l *Largest) Run(ctx context.Context) {
 	}
 }
 
-// check returns the measurement of the largest prefix if the store or its disk is nearly full of keys, or else nil.
+// check measures the largest key prefix if keys have nearly used up the quota or the disk. Otherwise it returns nil.
 func (l *Largest) check(ctx context.Context) *measurement {
 	store := l.member.Store
 	m := measurement{alarmed: slices.ContainsFunc(store.Alarms(), func(a *pb.AlarmMember) bool {
@@ -107,9 +108,9 @@ func (l *Largest) check(ctx context.Context) *measurement {
 	return &m
 }
 
-// isDueAfter reports whether the sizes of the key prefixes should be scanned again, given the store's state in m and
-// the last scan. Unless an alarm is new, the store must have changed, and the pause must be many times as long as the
-// last scan took. So frequent calls of `muster why` can't keep the member scanning.
+// isDueAfter reports whether it is time to rescan the sizes of the key prefixes, given the last scan. A new alarm
+// always triggers a scan. Otherwise the store must have changed, and many times the last scan's duration must have
+// passed, so that frequent runs of `muster why` can't keep the member busy.
 func (m *measurement) isDueAfter(last measurement) bool {
 	pause := time.Since(last.ended)
 	return m.alarmed && !last.alarmed ||
@@ -120,7 +121,7 @@ func (m *measurement) isDueAfter(last measurement) bool {
 // firstWord matches the common start of keys that are not grouped by slashes, such as "job-" in "job-17".
 var firstWord = regexp.MustCompile(`^/?\pL+[-_:.]?`)
 
-// scan measures the store, and descends into the largest prefix for as long as that has more than half of all data.
+// scan measures the store, and searches for the longest key prefix that holds more than half of the data.
 func (m *measurement) scan(ctx context.Context, store *kv.Store) (err error) {
 	if m.usage, err = store.Usage(ctx, nil, 1); err != nil {
 		return err
@@ -145,8 +146,8 @@ func (m *measurement) scan(ctx context.Context, store *kv.Store) (err error) {
 
 func size(u kv.Usage) int64 { return u.Bytes + u.HistoryBytes }
 
-// Why explains for `muster why` that one prefix fills the store. public is for any user, and named, which includes the
-// prefix, is for root. ok is false if there is nothing to report.
+// Why reports to `muster why` that one key prefix is filling the store. The first result omits the prefix and may be
+// shown to anyone. The second names the prefix and is for root only. ok is false if there is nothing to report.
 func (l *Largest) Why() (public, named event.Reason, ok bool) {
 	done, timeout := make(chan struct{}), time.After(measureWait)
 	select {
@@ -175,7 +176,7 @@ func (l *Largest) Why() (public, named event.Reason, ok bool) {
 	return l.reason(m, "the keys under one prefix", "; only root sees the name"), named, true
 }
 
-// reason describes the largest prefix m for `muster why`, and suggests the action that would free the most space.
+// reason tells `muster why` about the largest key prefix, measured in m, and suggests how to free the most space.
 func (l *Largest) reason(m *measurement, keys, detail string) event.Reason {
 	u := m.usage.Total
 	share := Percent(min(1, float64(size(u))/float64(size(m.store))))

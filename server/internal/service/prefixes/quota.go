@@ -28,7 +28,7 @@ const Feature cluster.Feature = "prefix-quota"
 const (
 	// countWait is how long a request that sets a quota waits for its keys to be counted.
 	countWait = 2 * time.Second
-	// retryPause is the time after which the leader repeats a count or a proposal that has failed.
+	// retryPause is how long the leader waits before retrying a failed key count or proposal.
 	retryPause = time.Second
 )
 
@@ -79,7 +79,7 @@ func (c Client) DeleteQuota(ctx context.Context, prefix string) (admin.Done, err
 	return c.Admin.Post(ctx, "/v1/quotas/delete?prefix="+url.QueryEscape(prefix), nil)
 }
 
-// permitted returns the keys that a user may read, and the keys that it may read or write.
+// permitted returns the key ranges that a user may read, and the ranges in which the user has any permission.
 func permitted(auth *kv.Auth, name string) (readable, usable keyrange.Spans) {
 	if !auth.Enabled() || auth.HasRole(name, "root") {
 		return keyrange.Spans{{}}, keyrange.Spans{{}}
@@ -186,7 +186,7 @@ func (h handler) deleteQuota(ctx context.Context, r *http.Request) (any, error) 
 	return admin.Done{Done: fmt.Sprintf("the quota of %q is deleted", prefix)}, nil
 }
 
-// propose replicates a command of [kv.EncodeQuota].
+// propose proposes a command that sets the quota for prefix; see [kv.EncodeQuota].
 func (h handler) propose(ctx context.Context, prefix string, maxKeys, maxBytes int64) error {
 	command, err := kv.EncodeQuota(prefix, maxKeys, maxBytes)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Anybody may read metrics and the output of `muster why`, so these name no key prefix while authentication is enabled.
-// The server adds the prefixes to `muster why` for root.
+// While authentication is enabled, key prefixes are left out of metrics and `muster why`, which anyone can read. Only
+// root sees the prefixes in `muster why`.
 
 // fullRatio is the fraction of a quota at which `muster why` reports it as full. It is below 1 because a limit on bytes
 // refuses writes before the last byte is used.

@@ -56,8 +56,7 @@ func parseQuery(r *http.Request) (url.Values, error) {
 	return query, nil
 }
 
-// number returns the value of a parameter, which must be between 0 and most. If the query lacks the parameter,
-// number returns absent.
+// number parses the named query parameter as an integer in [0, most]. The absent argument is the default value.
 func number(query url.Values, name string, absent, most int64) (int64, error) {
 	if !query.Has(name) {
 		return absent, nil

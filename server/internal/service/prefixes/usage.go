@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// These are the default and the maximum of the number of children in a [Usage].
+// These are the default and maximum number of child prefixes listed in a [Usage].
 const (
 	DefaultChildren = 50
 	MaxChildren     = 1000
@@ -26,7 +26,7 @@ type Usage struct {
 	Others        kv.Usage `json:"others"`
 }
 
-// Child is a longer prefix or a single key in a [Usage].
+// Child is an entry in the breakdown of a [Usage]: either a sub-prefix or a single key.
 type Child struct {
 	Name
 	IsPrefix bool `json:"is_prefix"`

@@ -26,7 +26,7 @@ const Path = "/v1/recover"
 // meetTime is how long a member may need after its start to connect to the other members.
 const meetTime = 2 * time.Second
 
-// HoldTime is how long a surviving member refuses other recoveries after it has agreed to recover from one member.
+// HoldTime is how long a surviving member refuses competing recoveries after it has agreed to one.
 const HoldTime = 30 * time.Second
 
 // Quorum says what a running member knows about the quorum of its cluster.
@@ -48,8 +48,8 @@ type Survivor struct {
 	PeerAddr string `json:"peer_addr,omitempty"`
 	Revision int64  `json:"revision,omitempty"`
 	Backups  bool   `json:"backups,omitempty"` // the cluster takes backups
-	// MustStop is set if the member can't authorize a [Request], because it is waiting for a repair and its store may
-	// lack the latest users.
+	// MustStop is set if the member has to be stopped before the cluster can be recovered from it. It can't authorize a
+	// [Request], because it is waiting for a repair and may lack the latest users.
 	MustStop bool `json:"must_stop,omitempty"`
 }
 
@@ -221,8 +221,8 @@ func (s *Survivor) refusal(req *Request) string {
 	return s.Unfit
 }
 
-// reform makes the stopped member in dir the start of a recovered cluster. It always returns a [muster.ErrNeedsRepair],
-// so that the member is started again.
+// reform re-forms the cluster from the stopped member in dir. Even on success it returns [muster.ErrNeedsRepair], which
+// causes the member to be restarted.
 func reform(dir string, opt muster.RecoverOptions) error {
 	_, err := salvage.Recover(context.Background(), dir, opt, nil)
 	if err != nil {

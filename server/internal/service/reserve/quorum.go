@@ -72,7 +72,7 @@ func (r *Reserve) othersHaveRoom(ctx context.Context) (ok bool, roomy cluster.No
 	return false, 0
 }
 
-// stepDown transfers leadership before this member's disk is full, so that no write has to wait for that.
+// stepDown transfers leadership when this member's disk is nearly full, so that writes don't stall once it fills up.
 func (r *Reserve) stepDown(ctx context.Context) {
 	st, g := r.state.Load(), r.m.Node.Glance()
 	if !st.spared || !st.nearlyFull() || st.roomy == 0 || g.Leader != g.Self {

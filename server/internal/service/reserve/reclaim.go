@@ -45,8 +45,8 @@ func (r *Reserve) Reclaim(ctx context.Context) error {
 	return err
 }
 
-// awaitStuck returns an error when ctx ends, or when a full disk has blocked this member for stuckWait while the others
-// keep committing. This member then can't apply the compaction that would free space.
+// awaitStuck waits until a full disk has blocked this member for stuckWait while the others keep committing, or until
+// ctx ends. It always returns an error. A member in that state can't apply the compaction that would free space.
 func (r *Reserve) awaitStuck(ctx context.Context) error {
 	for moved := time.Now(); time.Since(moved) < stuckWait; {
 		if err := wait.Sleep(ctx, releasePause); err != nil {
@@ -83,9 +83,8 @@ func (r *Reserve) reclaimNow(ctx context.Context) error {
 	return r.reclaimed.Load().err
 }
 
-// awaitCompaction waits until this member may delete from its disk all history that the cluster has compacted. Such
-// history must stay until it has been backed up. The wait takes at most half of the time until the deadline of ctx;
-// history that is still needed then is deleted later.
+// awaitCompaction waits, if disk space is short, until backups no longer need the compacted history, so that it can be
+// deleted. It gives up after shipWait, or halfway to ctx's deadline. Any remaining history is deleted later.
 func (r *Reserve) awaitCompaction(ctx context.Context) {
 	limit := shipWait
 	if deadline, ok := ctx.Deadline(); ok {
@@ -103,7 +102,7 @@ func (r *Reserve) awaitCompaction(ctx context.Context) {
 	}
 }
 
-// purgeLimit returns the revision before which history is compacted, and not needed for backups.
+// purgeLimit returns the revision below which history may be deleted: it is compacted, and backups don't need it.
 func (r *Reserve) purgeLimit() int64 {
 	_, compacted := r.m.Store.Revision()
 	if j := r.m.Store.Journal().State(); j.On {
@@ -112,7 +111,7 @@ func (r *Reserve) purgeLimit() int64 {
 	return compacted
 }
 
-// reclaimResult describes the last attempt to free the space of history.
+// reclaimResult describes the last attempt to free the disk space used by compacted history.
 type reclaimResult struct {
 	revision int64 // the purge limit when it began
 	written  int64 // kv.Store.Written when it began

@@ -15,8 +15,7 @@ const (
 	releasePause = 250 * time.Millisecond
 	// growDelay is how long released disk space stays free before it is reserved again, unless there is plenty of room.
 	growDelay = 5 * time.Second
-	// reloadInterval is how often the files that reserve disk space are listed, to notice that somebody has deleted
-	// some.
+	// reloadInterval is how often to check whether any of the files that reserve disk space have been deleted.
 	reloadInterval = time.Minute
 )
 
@@ -82,9 +81,9 @@ func (r *Reserve) nextPart() (part amount) {
 	return part
 }
 
-// AwaitRoom is called after the node has refused a command because its disk is full. It pauses briefly, and reports
-// whether the command should be proposed again. That is so if reserved disk space was just released, or if the node may
-// not have retried its blocked disk write yet. first is the time of the command's first attempt.
+// AwaitRoom reports whether to retry a command that was refused because the disk is full, and if so pauses briefly. A
+// retry may succeed if reserved disk space was just released, or if the node has yet to retry its blocked disk write.
+// first is the time of the command's first attempt.
 func (r *Reserve) AwaitRoom(ctx context.Context, first time.Time) bool {
 	if r == nil || r.adjustments.await(ctx) != nil {
 		return false

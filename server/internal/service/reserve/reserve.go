@@ -100,7 +100,7 @@ const (
 	stopWait = 2 * time.Second
 )
 
-// New returns the disk space reserve of a member. It admits all puts until its service has measured the disk.
+// New returns a member's disk space reserve. Until the disk is first measured, the reserve admits all puts.
 func New(m *service.Member, node Node) *Reserve {
 	r := &Reserve{m: m, node: node, silent: map[cluster.NodeID]time.Time{}}
 	r.state.Store(&state{})
@@ -167,9 +167,8 @@ func (r *Reserve) why() []event.Reason {
 	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}
 }
 
-// Filling reports whether the disk is full or nearly full, and whether the store is a main cause. alarmed says whether
-// the alarm NOSPACE is raised; the disk then counts as nearly full until more space is free than usual. Filling doesn't
-// block, and r may be nil.
+// Filling reports whether the disk is full or nearly full, and whether the store is a main cause. Set alarmed while the
+// NOSPACE alarm is raised; Filling then requires more free space to report false. It doesn't block, and r may be nil.
 func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 	if r == nil {
 		return false, false
@@ -182,8 +181,8 @@ func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 	if st.total.bytes == 0 || st.headroom().bytes >= max(want.bytes, st.storeBytes/4) {
 		return st.short(), false // inodes may be short
 	}
-	// The store is a main cause if it takes at least a third of the used space, because its Raft log and snapshots can
-	// account for the other two thirds.
+	// Blame the store for the lack of space if it takes up at least a third of the used bytes. Its Raft log and
+	// snapshots can account for the rest.
 	return true, 3*st.storeBytes >= st.total.bytes-st.available().bytes
 }
 
@@ -213,9 +212,8 @@ func (r *Reserve) awaitCheck(ctx context.Context) error {
 	return r.checks.await(ctx)
 }
 
-// take adds a put of cost bytes to the puts in flight, and reports whether it did. st, the last check of the disk
-// space, allows only a certain number of bytes until the next check. take returns false if earlier puts have used those
-// up, or if the check is not finished.
+// take tries to admit a put of the given size in bytes, and reports whether it succeeded. Each disk check grants a byte
+// allowance that lasts until the next check. take fails if the check st is unfinished or its allowance is used up.
 func (r *Reserve) take(st *state, cost int64) bool {
 	before := r.inFlight.Add(cost) - cost
 	if !st.undecided && before+r.m.Store.Written()-st.written < st.allowance() {
@@ -228,8 +226,8 @@ func (r *Reserve) take(st *state, cost int64) bool {
 // Done records the end of a request that [Reserve.Admit] has accepted.
 func (r *Reserve) Done(cost int64) { r.inFlight.Add(-cost) }
 
-// Applied requests a measurement of the disk if the store has written much since the last one. It must be called after
-// the store has applied commands, because puts through other members don't pass this member's Admit. It does not block.
+// Applied triggers a disk space check if the store has written a lot since the last one. Call it whenever the store has
+// applied commands, because puts sent to other members bypass this member's Admit. It does not block.
 func (r *Reserve) Applied() {
 	if r == nil {
 		return
@@ -249,7 +247,7 @@ func (r *Reserve) Check(ctx context.Context) {
 // Refuses reports whether puts are refused for lack of space.
 func (r *Reserve) Refuses() bool { return r != nil && r.state.Load().refuses }
 
-// WillFill reports whether this member's disk is about to fill up, while the cluster may go on taking puts.
+// WillFill reports whether this member's disk is nearly full and the cluster may still keep accepting puts.
 func (r *Reserve) WillFill() bool {
 	if r == nil {
 		return false
@@ -345,7 +343,7 @@ func (r *Reserve) check(ctx context.Context) {
 	}
 }
 
-// holdPuts makes puts wait until the current check of the disk space, which has measured st, has ended.
+// holdPuts blocks puts until the disk space check in progress has finished. st is that check's measurement.
 func (r *Reserve) holdPuts(st, last *state) {
 	undecided := *st
 	undecided.undecided, undecided.lowest = true, last.lowest

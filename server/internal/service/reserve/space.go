@@ -65,7 +65,7 @@ func (s space) headroom() amount {
 	return amount{have.bytes - need.bytes, have.inodes - need.inodes}
 }
 
-// less reports whether a has fewer bytes or fewer inodes than b. It ignores what the file system doesn't limit.
+// less reports whether a has fewer bytes or inodes than b. Each is compared only if the file system limits it.
 func (s space) less(a, b amount) bool {
 	return s.total.bytes > 0 && a.bytes < b.bytes || s.total.inodes > 0 && a.inodes < b.inodes
 }
@@ -80,9 +80,9 @@ func (s space) fluctuation() amount { return amount{3 * s.margin().bytes, margin
 // plentiful reports whether the free disk space beyond the reserve exceeds its normal fluctuation.
 func (s space) plentiful() bool { return !s.less(s.headroom(), s.fluctuation()) }
 
-// recoveredFrom reports whether a shortage of disk space is over. lowest is the least free space beyond the reserve
-// during the shortage. The free bytes or inodes, whichever were short, must have risen by more than they vary in normal
-// operation. Otherwise the alarm NOSPACE would come and go although nobody has freed anything.
+// recoveredFrom reports whether a shortage of bytes or inodes is over. lowest is the minimum headroom above the reserve
+// during the shortage. Headroom must have grown by more than its normal fluctuation, or the NOSPACE alarm would flap
+// without anyone freeing space.
 func (s space) recoveredFrom(lowest amount) bool {
 	var want amount
 	margin, fluctuation := s.margin(), s.fluctuation()

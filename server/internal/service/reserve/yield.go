@@ -10,8 +10,7 @@ func (r *Reserve) OnShortage(yield func(context.Context) bool) {
 	}
 }
 
-// backupsHold reports whether the store keeps compacted history because it has not been backed up yet, and more than n
-// bytes of changes wait to be uploaded.
+// backupsHold reports whether a backup backlog of more than n bytes keeps the store from deleting compacted history.
 func (r *Reserve) backupsHold(n int64) bool {
 	j := r.m.Store.Journal().State()
 	_, compacted := r.m.Store.Revision()
@@ -22,16 +21,16 @@ func (r *Reserve) backupsHold(n int64) bool {
 func (r *Reserve) yield(ctx context.Context) {
 	r.yieldBegan.Store(new(r.m.Store.Written()))
 	defer r.yieldBegan.Store(nil)
-	// Make the backup service release the history that it holds, and wait until that space is freed. Even if it holds
-	// none, space may still have to be freed, because it may have just released history by itself.
+	// Ask the backup service to release its retained history, and wait for the space to be reclaimed. Also wait if a
+	// reclaim is due or running, because the service may have just released the history on its own.
 	if r.yieldBackups(ctx) || r.reclaimIsDue() || r.reclaimed.Load().running {
 		_ = r.reclaims.await(ctx) // it fails only when the member stops
 	}
 }
 
-// takeFromBackups asks the backup service to release its disk space, because the member is short of space. If that is
-// urgent (see [state.mustReclaim]), puts wait meanwhile, and st gets a new measurement. st and last are the results of
-// the current and the previous check of the disk.
+// takeFromBackups asks the backup service to free disk space when the member runs low. In urgent cases (see
+// [state.mustReclaim]) it blocks puts, waits for the service, and updates st. The arguments st and last come from the
+// current and the previous disk check.
 func (r *Reserve) takeFromBackups(ctx context.Context, st, last *state) {
 	j := r.m.Store.Journal().State()
 	_, compacted := r.m.Store.Revision()

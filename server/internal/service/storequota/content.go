@@ -23,17 +23,17 @@ type measurement struct {
 	bytes    int64 // valid when done is closed; 0 after an error
 }
 
-// contentSize is the measured size of the store without compacted history, with the compacted revision at the start of
-// the measurement.
+// contentSize is a measurement of the store's size, excluding compacted history. The compacted field is the store's
+// compaction revision when the measurement began.
 type contentSize struct{ bytes, compacted int64 }
 
-// contentHasRoom reports whether the store, without compacted history, may have room for cost bytes.
+// contentHasRoom reports whether a write of the given size may fit in the quota, not counting compacted history.
 func (q *Quota) contentHasRoom(cost int64) bool {
 	return q.measure()+cost < q.limit || q.minContent()+cost < q.limit && q.awaitContent()+cost < q.limit
 }
 
-// minContent returns a lower bound of the store's size without compacted history. That size shrinks only by a
-// compaction, so the result is the last measurement, or 0 if there has been a compaction since.
+// minContent returns a lower bound on the store's size, excluding compacted history. Only a compaction can reduce that
+// size, so the bound is the last measured size, or 0 if the store has been compacted since.
 func (q *Quota) minContent() int64 {
 	_, compacted := q.store.Revision()
 	if last := q.content.Load(); last != nil && last.compacted == compacted {
@@ -53,7 +53,8 @@ func (q *Quota) awaitContent() int64 {
 	}
 }
 
-// startMeasurement starts to measure the store without its compacted history, or returns the measurement in progress.
+// startMeasurement starts measuring the store's size, excluding compacted history. If a measurement is already running,
+// it returns that one.
 func (q *Quota) startMeasurement() *measurement {
 	q.mu.Lock()
 	defer q.mu.Unlock()

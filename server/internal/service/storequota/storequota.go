@@ -100,8 +100,7 @@ func (q *Quota) lowOnSpace(used int64) bool {
 	})
 }
 
-// If little space was reclaimed, the next attempt comes after a pause that doubles
-// each time.
+// Bounds of the exponential backoff between attempts that reclaim little space.
 const (
 	minPause = 5 * time.Second
 	maxPause = 10 * time.Minute

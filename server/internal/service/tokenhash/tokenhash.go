@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// validFor is how long the members' responses are cached. After that, a member may have been restarted with another
+	// validFor is how long the members' responses are cached. It is short because a member may restart with a different
 	// release.
 	validFor = 250 * time.Millisecond
-	// askTimeout limits how long a member that hangs delays a login.
+	// askTimeout limits how long an unresponsive member can delay a login.
 	askTimeout = 200 * time.Millisecond
 )
 
@@ -66,8 +66,8 @@ func (s *Survey) AllAccept() bool {
 	return true
 }
 
-// ask asks the connected members whether they accept hashed login tokens. If a member doesn't respond, ask uses its
-// previous response. Without one, it assumes that the member doesn't accept them.
+// ask asks the connected members whether they accept hashed login tokens. For a member that doesn't respond, it uses
+// the last known response, or false if there is none.
 func (s *Survey) ask() map[cluster.NodeID]bool {
 	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
 	defer cancel()

@@ -3,10 +3,10 @@ package top
 import "sync"
 
 const (
-	// keysPerClient is how many counters of a client's open resources, such as watches, are kept for exact keys. Beyond
-	// that, the client gets up to the same number of counters for key prefixes.
+	// keysPerClient limits the per-key counters for a client's open resources, such as watches. Beyond the limit,
+	// resources are counted by key prefix, with up to as many counters again.
 	keysPerClient = 64
-	// maxKeyedHoldings is the total number of [Holding] counters above which new ones no longer record a key.
+	// maxKeyedHoldings caps per-key tracking: once there are this many [Holding] counters, new ones omit the key.
 	maxKeyedHoldings = 4096
 	// leasesPerCheck bounds each search for expired leases: it stops after seeing this many leases that still exist.
 	leasesPerCheck = 10_000
@@ -33,7 +33,7 @@ type Holding struct {
 	count  int
 }
 
-// Hold records that a client has opened a connection, a stream or a watch, as m specifies. The caller must call
+// Hold records that a client has opened a connection, stream or watch; m says which. The caller must call
 // [Holding.Release] once.
 func (r *Recorder) Hold(c Client, a Action, m Measure) *Holding {
 	r.held.mu.Lock()
@@ -50,8 +50,8 @@ func (hs *holdings) add(c Client, kind heldKind) *Holding {
 	if kind.Key != "" && own[kind] == nil && len(own) >= keysPerClient {
 		kind.Key, kind.Range = prefixOf(kind.Key, prefixLevels), true
 	}
-	// The client is running out of counters even with two-level prefixes, as happens with keys like /jobs/ID/state.
-	// Count further keys under their first level, /jobs/.
+	// With keys like /jobs/ID/state, even two-level prefixes use up a client's counters. Fall back to one level:
+	// /jobs/.
 	if kind.Key != "" && own[kind] == nil && len(own) >= keysPerClient*3/2 {
 		kind.Key = prefixOf(kind.Key, 1)
 	}
@@ -86,7 +86,7 @@ func (h *Holding) release() {
 	}
 }
 
-// HoldLease records that a client holds a lease until the store no longer has it.
+// HoldLease attributes the lease to client c for as long as the lease exists in the store.
 func (r *Recorder) HoldLease(c Client, id int64) {
 	r.held.mu.Lock()
 	defer r.held.mu.Unlock()

@@ -59,7 +59,7 @@ var measures = [numMeasures]struct {
 // String returns the value of Query.Sort that sorts by m.
 func (m Measure) String() string { return measures[m].order }
 
-// Load returns the weight of one unit of m when rows are sorted by [ByLoad].
+// Load returns how much one unit of m adds to a row's load, the sort key of [ByLoad].
 func (m Measure) Load() float64 { return measures[m].load }
 
 // ByLoad is the default sort order of a [Report]. It is a weighted sum of all measures except the waiting time.
@@ -89,7 +89,7 @@ func (a *Amounts) add(b *Amounts, factor float64) {
 // separate part of the load, and is not capped.
 const maxWeighedLeases = 1000
 
-// weight returns the number by which a row with the amounts a is sorted.
+// weight computes a row's sort key from its amounts.
 func (q Query) weight(a Amounts) (sum float64) {
 	if q.Sort == ByLoad {
 		// Count only a limited number of leases, and none if the client has disconnected. Leases are cheap and may

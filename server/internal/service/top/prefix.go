@@ -8,17 +8,17 @@ import (
 )
 
 const (
-	// prefixLevels is the number of levels that a prefix has at most, as in /registry/events/.
+	// prefixLevels is the maximum depth of a key prefix. For example, /registry/events/ has two levels.
 	prefixLevels = 2
-	// minShare decides whether a key prefix gets its own row in a report, or is counted in the row of its parent
-	// prefix. For its own row, it needs this fraction of the parent's load that remains after subtracting heavier
-	// siblings. Without this rule, writes to /jobs/ID/state would be spread over thousands of rows, each too small to
-	// be listed.
+	// minShare is the share of its parent's load, not counting heavier siblings, that a key prefix needs for its own
+	// row in a report. Lighter prefixes are counted in the parent's row. Otherwise writes to /jobs/ID/state would be
+	// spread over thousands of rows, each too small to be listed.
 	minShare = 0.05
 )
 
-// prefixOf returns the first levels of key, which may be empty. A level ends with a slash, except for a slash that
-// begins the key. In a key without such a slash, a level ends with other punctuation, or else before the first digit.
+// prefixOf truncates key to the given number of path levels. The result may be empty. Levels are separated by slashes,
+// ignoring a leading one. Without slashes, other punctuation is used; failing that, the key is cut before its first
+// digit.
 func prefixOf(key string, levels int) string {
 	if levels == 0 || key == "" {
 		return ""
@@ -41,8 +41,8 @@ func prefixOf(key string, levels int) string {
 // parentOf returns a shorter prefix of key, which must not be empty. The prefix ends after punctuation, and before the
 // first digit of the key's last level, because an ID usually begins there.
 func parentOf(key string) string {
-	// Keep the chain of ever shorter prefixes of a key short. A full statistics table is shrunk by merging rows into
-	// their parent prefixes, and each step along the chain takes a pass over the table.
+	// Limit the number of ancestors that a key can have. A full statistics table shrinks by merging rows into their
+	// parent prefixes, which takes one pass over the table per ancestor.
 	const maxLevels, maxWords = 6, 2
 	if strings.Count(key[1:], "/") > maxLevels {
 		return prefixOf(key, maxLevels)
@@ -62,8 +62,9 @@ func parentOf(key string) string {
 	return key[:end]
 }
 
-// choosePrefixes returns the key prefix under which a report lists each element of usages. All keys must begin with
-// base. The prefixes are one level below base, unless base is the root. weight computes the load of an element.
+// choosePrefixes groups usages by key prefix for a report, and returns the prefix chosen for each element. All keys
+// must start with base. Prefixes extend base by at most one level, or by prefixLevels if base is the root. The weight
+// function computes an element's load.
 func choosePrefixes(usages []usage, base string, weight func(Amounts) float64) []string {
 	prefix := func(u usage, levels int) string { return base + prefixOf(string(u.Key[len(base):]), levels) }
 	depth := prefixLevels

@@ -11,9 +11,10 @@ import (
 
 // Source provides the server state that a [Recorder] samples at the end of each recording interval.
 type Source interface {
-	// HasLease reports whether the store has a lease.
+	// HasLease reports whether the lease with the given ID exists.
 	HasLease(id int64) bool
-	// EachInFlight calls visit with the memory of the requests and responses in flight. A client may occur many times.
+	// EachInFlight reports to visit the memory held by in-flight requests and responses. It may visit a client many
+	// times.
 	EachInFlight(visit func(c Client, bytes int64))
 }
 
@@ -35,7 +36,8 @@ type Recorder struct {
 
 // NewRecorder returns an empty Recorder. It keeps a history while its [Service] runs.
 func NewRecorder(source Source) *Recorder {
-	// Align the intervals to the wall clock, so that members share them. Time.Truncate would drop the monotonic clock.
+	// Align the intervals to the wall clock, so that they match across members. Avoid Time.Truncate, which strips the
+	// monotonic clock reading.
 	now := time.Now()
 	return &Recorder{
 		source: source,
@@ -126,7 +128,7 @@ func (a *activity) gap(p period) string {
 	return ""
 }
 
-// usage is an [Entry] as members send it to each other.
+// usage is the form in which members exchange an [Entry].
 type usage struct {
 	User, Host, Key []byte `json:",omitempty"`
 	Method, Cause   string `json:",omitempty"`
@@ -140,7 +142,7 @@ type usage struct {
 // they report is listed only if it was sampled this often, because the estimate is unreliable otherwise.
 const minSamples = 5
 
-// activity returns a copy of what r has recorded.
+// activity returns a copy of the usage statistics for period p.
 func (r *Recorder) activity(p period) activity {
 	r.stepsMu.Lock()
 	defer r.stepsMu.Unlock()

@@ -158,7 +158,8 @@ func (gs groups) rows(q Query, total Amounts, maxBytes int) []Row {
 	return rows
 }
 
-// mainClient returns the user and the host that each cause more than two thirds of the load of g; see Row.Client.
+// mainClient returns the dominant client of g as "user@host"; see Row.Client. Each part is included only if it accounts
+// for more than two thirds of g's load.
 func (g *group) mainClient(q Query) string {
 	users, hosts, sum := map[string]float64{}, map[string]float64{}, 0.0
 	for _, u := range g.usages {

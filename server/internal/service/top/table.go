@@ -15,11 +15,11 @@ const (
 	// Longer keys, causes and names are truncated. That keeps a response to another member below its limit of 4 MiB.
 	maxKeyBytes  = 200
 	maxNameBytes = 64
-	// crowded is a threshold for the row of a key prefix. Once this many rows have been merged into that row, new keys
-	// with the prefix are counted there directly, instead of getting their own rows.
+	// crowded is the number of rows that must be merged into a prefix's row before new keys with that prefix stop
+	// getting their own rows. From then on they are counted in the prefix's row.
 	crowded = 4
-	// A full table counts a cheap call in an existing, less specific row. One in admitOneIn such calls gets its own row
-	// anyway, so that a new hot key or client is noticed.
+	// admitOneIn is a sampling rate. A full table normally counts cheap calls in a coarser row, but gives one call in
+	// admitOneIn its own row, so that a new hot key or client is noticed.
 	admitOneIn = 128
 )
 
@@ -29,7 +29,8 @@ type Client struct {
 	Host string // empty for clients that were merged
 }
 
-// parent returns the less specific client into which c is merged when a table has too many clients.
+// parent returns c without its host, or the zero Client if c has no host. A full table merges clients into their
+// parents.
 func (c Client) parent() Client {
 	if c.Host != "" {
 		return Client{User: c.User}
@@ -50,7 +51,8 @@ func (a *Action) SetKey(key []byte, isRange bool) {
 	a.Key, a.Range = string(key[:min(len(key), maxKeyBytes+1)]), isRange
 }
 
-// parent returns the less specific action into which a is merged when a table has too many rows.
+// parent returns a more general version of the action, such as one with a shorter key prefix. A full table merges
+// actions into their parents.
 func (a Action) parent() Action {
 	switch {
 	case a.Key != "":
@@ -109,8 +111,8 @@ type row struct {
 	merged  int // the number of rows that were merged into this one
 }
 
-// lastFound caches the last element that was found in a map. The next call is often of the same kind, and comparing
-// its key is cheaper than hashing it.
+// lastFound caches the most recent map lookup. Consecutive lookups often use the same key, and comparing a key is
+// cheaper than hashing it.
 type lastFound[K comparable, V any] struct {
 	key   K
 	value *V
@@ -169,8 +171,8 @@ func (t *table) add(e *Entry, factor float64) {
 	}
 }
 
-// crowdedPrefix returns the row for a prefix of action.Key if many rows have been merged into it, or nil. The threshold
-// is higher for a shorter prefix, which says less about the key.
+// crowdedPrefix looks for a prefix of action.Key whose row has absorbed many other rows. It returns that row, or nil.
+// Shorter prefixes are less informative, so they must have absorbed more rows.
 func (a *account) crowdedPrefix(action Action) *row {
 	for needed := crowded; action.Key != ""; needed = min(2*needed, maxRows/4) {
 		action = action.parent()
@@ -212,8 +214,8 @@ func (t *table) shrink(n int) {
 // All chains of parents must end at the same key.
 func mergeLightest[K comparable, V any](m map[K]*V, n int, weight func(*V) float64, parent func(K) K, merge func(to, from *V)) {
 	for len(m) > n {
-		// Merging an element may add its parent to m, so aim for three quarters of n. Skip an element into which
-		// another was merged in this pass, because it may no longer be among the lightest.
+		// Merging an element may add its parent to m, so aim for three quarters of n. Skip elements that have grown
+		// during this pass, because they may no longer be among the lightest.
 		for _, e := range lightestFirst(m, weight)[:len(m)-n*3/4] {
 			if p := parent(e.key); p != e.key && weight(e.value) == e.weight {
 				delete(m, e.key)

@@ -24,7 +24,7 @@ func (c *Cluster) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	return c.Net.Node(ClientHost).Dial(ctx, addr)
 }
 
-// Conn returns a new gRPC connection in plain text to the host's client port. It is closed with the test.
+// Conn returns a new plain-text gRPC connection to the host's client port. It is closed when the test ends.
 func (h *Host) Conn() *grpc.ClientConn { return h.c.Dial(h.ClientAddr(), nil) }
 
 // Dial returns a new gRPC connection to an address, in plain text if config is nil. It reconnects every
@@ -61,8 +61,8 @@ func (h *Host) Admin() *admin.Client {
 	return &admin.Client{Addr: h.ClientAddr(), Do: h.c.HTTP(nil).Do}
 }
 
-// Get returns the body of the response to a GET request for a path of the host's client port, in plain
-// text. It also returns an error unless the status is 200.
+// Get requests path from the host's client port over plain HTTP, and returns the response body. It also returns an
+// error if the status is not 200.
 func (h *Host) Get(ctx context.Context, path string) (string, error) {
 	return Get(ctx, h.c.HTTP(nil), "http://"+h.ClientAddr()+path)
 }

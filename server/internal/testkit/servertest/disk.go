@@ -31,7 +31,7 @@ type mounts struct{ p *process }
 
 var _ fsys.FS = mounts{}
 
-// on returns the disk that has the named file. A process that has ended no longer reaches the shared disk.
+// on returns the file system that holds the named file. A process loses access to the shared disk when it exits.
 func (m mounts) on(name string) fsys.FS {
 	switch c, name := m.p.host.c, crashfs.Slashed(name)+"/"; {
 	case strings.HasPrefix(name, SharedDir+"/") && !m.p.ended():

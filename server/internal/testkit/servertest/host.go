@@ -81,7 +81,7 @@ func (h *Host) Server() *server.Server {
 	return nil
 }
 
-// HasProcess reports whether a process runs or starts.
+// HasProcess reports whether the host's server process is running or starting.
 func (h *Host) HasProcess() bool { return h.current() != nil }
 
 func (h *Host) current() *process {
@@ -90,8 +90,8 @@ func (h *Host) current() *process {
 	return h.process
 }
 
-// Err returns the error with which the last process has ended by itself. It returns nil after a new start,
-// and after the disk was replaced.
+// Err returns the last process's error if that process exited on its own. Starting a new process or replacing the disk
+// resets the error to nil.
 func (h *Host) Err() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -129,7 +129,7 @@ func (h *Host) KillAndWait() {
 	}
 }
 
-// PowerOff ends the process, if one runs. The disk keeps those unsynced writes that mode selects.
+// PowerOff simulates a power failure, which kills any running process. mode decides which unsynced writes survive.
 func (h *Host) PowerOff(mode crashfs.Mode) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -138,7 +138,7 @@ func (h *Host) PowerOff(mode crashfs.Mode) {
 	h.c.Logf("%s has lost power; unsynced writes that remain: %v", h.Name, mode)
 }
 
-// end ends p, unless it has ended already. err is nil unless p ends by itself.
+// end terminates p if it is still running. A non-nil err means that p exited on its own.
 func (h *Host) end(p *process, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -193,19 +193,19 @@ func (h *Host) SetCapacity(bytes, inodes int64) {
 	h.disk.SetCapacity(crashfs.Capacity{Bytes: bytes, Inodes: inodes, Exempt: alwaysFits})
 }
 
-// SetDiskHook sets a function that is called before each change of the disk, by this and later processes.
-// It may call Kill and PowerOff, but must not sleep. See [crashfs.FS.SetHook]. nil removes the hook.
+// SetDiskHook sets a hook that runs before each change to the disk, and stays set across restarts. The hook may call
+// Kill and PowerOff, but must not sleep. See [crashfs.FS.SetHook]. nil removes the hook.
 func (h *Host) SetDiskHook(hook func(crashfs.Op) error) { h.diskHook.Store(&hook) }
 
-// SetCommandHook makes the host's store apply the result of hook in place of each command, so that its data can differ
-// from that of the other members. The hook must not modify its argument.
+// SetCommandHook sets a function that rewrites each command before this host applies it, so that a test can make the
+// host's data diverge. The hook must not modify its argument.
 func (h *Host) SetCommandHook(hook func(command []byte) []byte) { h.commandHook.Store(&hook) }
 
-// SetApplyDelay makes the store take the time d to apply each non-empty batch of commands. The new delay also applies
-// to a batch that is already waiting.
+// SetApplyDelay delays the store's Apply by d for each non-empty batch of commands, including a batch that is already
+// waiting.
 func (h *Host) SetApplyDelay(d time.Duration) { h.applyDelay.Store(int64(d)) }
 
-// SetSyncDelay makes each sync of the Raft log take between half of d and d.
+// SetSyncDelay makes each sync of the Raft log take between d/2 and d.
 func (h *Host) SetSyncDelay(d time.Duration) { h.syncDelay.Store(int64(d)) }
 
 // SetLatency delays all bytes that the host receives by d.

@@ -140,7 +140,7 @@ func (p *process) sleep(d time.Duration) {
 	}
 }
 
-// slowStore is a store whose Apply takes the time of [Host.SetApplyDelay].
+// slowStore is a store whose Apply is slowed down by the delay set with [Host.SetApplyDelay].
 type slowStore struct {
 	*kv.Store
 	p *process

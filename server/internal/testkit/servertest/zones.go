@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// withZoneDelay returns the connection that a host has dialled to addr, delayed if it leaves the host's zone.
+// withZoneDelay adds c.ZoneDelay of latency to conn if addr belongs to a peer outside the dialling host's zone.
 func (c *Cluster) withZoneDelay(ctx context.Context, conn net.Conn, from *Host, addr string) net.Conn {
 	inOtherZone := func(h *Host) bool { return h.PeerAddr() == addr && h.Config.Node.Zone != from.Config.Node.Zone }
 	if c.ZoneDelay == 0 || !slices.ContainsFunc(c.Hosts(), inOtherZone) {

@@ -40,8 +40,8 @@ func changeIn(e *raftpb.Entry) (c wire.Change, ok bool) {
 	return c, err == nil
 }
 
-// between returns the membership change that was committed after the last membership that the checker saw
-// (t.latestAt), up to and including the log index at. ok is false unless there is exactly one such change.
+// between returns the membership change committed in the index range (t.latestAt, at]. It returns false unless there is
+// exactly one.
 func (t *checker) between(at uint64) (one wire.Change, ok bool) {
 	n := 0
 	for i := t.latestAt + 1; i <= at; i++ {
@@ -99,8 +99,8 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	}
 }
 
-// checkFewerVoters checks that an operator has asked for a change that leaves fewer voters, and
-// so stores writes on fewer disks. now is the number of voters after the change.
+// checkFewerVoters checks that c, which reduces the number of voters, was requested by an operator. The last argument
+// is the new number of voters.
 func (w *World) checkFewerVoters(c wire.Change, at uint64, before *cluster.Membership, now int) {
 	old, policy := len(before.Voters()), before.Policy.Or(w.plan.policy)
 	if c.Why == whyRoster || c.Why == whyStops {
@@ -177,7 +177,7 @@ func (w *World) targetOf(m *cluster.Membership) int {
 	return membership.Target(eligible(m), membership.Policy{TargetVoters: m.Policy.Or(w.plan.policy).TargetVoters})
 }
 
-// eligible returns how many members could vote at the same time.
+// eligible returns the largest number of voters that m could have.
 func eligible(m *cluster.Membership) int {
 	heads := map[cluster.NodeRole]int{}
 	for _, x := range m.Members {

@@ -321,8 +321,8 @@ func (t *checker) identity(w *World, n *node, id wire.Identity) {
 	t.owners[id.Incarnation], t.witnesses[id.NodeID] = n, id.NodeRole == cluster.Witness
 }
 
-// arrived checks that a Raft message was meant for far, the process that receives it. The destination, the cluster ID
-// and the generation (the number of recoveries from a lost quorum) must all match.
+// arrived checks that a Raft message was delivered to the right process. Its destination, cluster ID and generation
+// (the number of quorum recoveries) must all match the receiver's.
 func (t *checker) arrived(far *process, from wire.Identity, to cluster.NodeID, id cluster.ClusterID, generation uint64) {
 	w := far.node.w
 	switch mine := far.view.Status.ClusterID; {

@@ -221,7 +221,7 @@ func (a *attempt) giveUp() {
 	}
 }
 
-// sortedAttempts returns the operations ordered by number.
+// sortedAttempts returns the attempts in m, sorted by operation ID and then by sequence number.
 func sortedAttempts(m map[uint64]*attempt) []*attempt {
 	return slices.SortedFunc(maps.Values(m), func(a, b *attempt) int { return cmp.Or(cmp.Compare(a.op.ID, b.op.ID), cmp.Compare(a.seq, b.seq)) })
 }

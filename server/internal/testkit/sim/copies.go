@@ -23,8 +23,8 @@ type minCopies struct {
 	appended  map[entryID]int // the value in each entry that changes the setting, committed or not
 }
 
-// minCopiesIn returns the value to which the entry e sets the setting min-copies, and the ID of the request. The value
-// is 0 if e doesn't change the setting.
+// minCopiesIn returns the new min-copies value in the entry e, and the ID of the request that set it. The value is 0 if
+// e doesn't change the setting.
 func minCopiesIn(e *raftpb.Entry) (copies int, request string) {
 	c, _ := changeIn(e)
 	value, ok := c.Policy["min-copies"]
@@ -63,8 +63,7 @@ func (t *checker) checkMinCopies(p *process, e *raftpb.Entry) {
 	w.saw(copiesEnforced)
 }
 
-// stopSite stops all members gracefully, together or one after the other. It then restarts only one member with data
-// and the witness, a voter without data.
+// stopSite stops all members gracefully, at once or in turn. It then restarts just two: a data member and the witness.
 func (w *World) stopSite(f Fault) {
 	gap, at := []instant{0, 20 * millisecond, 600 * millisecond}[f.N%3], instant(0)
 	for i := range w.nodes {

@@ -139,8 +139,7 @@ func (w *World) countEvent(p *process, e event.Event) {
 	}
 }
 
-// countDeath updates the event counters when p exits, according to p's state and to whether
-// the cluster has lost its quorum.
+// countDeath updates the event counters when p exits. It records what state p was in, and any loss of quorum.
 func (w *World) countDeath(p *process) {
 	v := p.view
 	if v == nil {

@@ -73,8 +73,8 @@ func (w *World) damageAfter(index uint64, f Fault, until instant) {
 			holders = append(holders, n)
 		}
 	}
-	// Don't damage what may be the only copy of a committed entry. That includes any later entry that a witness has: a
-	// witness counts toward the quorum but stores no commands, so the commands may be on a single disk.
+	// Don't damage what may be the only copy of a committed entry. This is also a risk if a witness has later entries:
+	// it counts toward the quorum but stores no commands, so those may be on a single disk.
 	if len(holders) < 2 || slices.ContainsFunc(w.nodes, func(n *node) bool { return n.isWitness() && lastIndex(n.fs) > index }) {
 		return
 	}
@@ -136,8 +136,8 @@ func (n *node) damageTail(damage tailDamage, random uint64) bool {
 	return true
 }
 
-// recordOffsets returns the offsets of the records in a log segment, as a tailDamage takes them. Package raftlog
-// documents the format.
+// recordOffsets returns the record offsets of a log segment, in the form that a [tailDamage] function expects. Package
+// raftlog documents the segment format.
 func recordOffsets(segment []byte) (offsets []int) {
 	const fileHeader, recordHead, lengthAt, offsetAt = 16, 40, 8, 24
 	end := len(bytes.TrimRight(segment, "\x00"))

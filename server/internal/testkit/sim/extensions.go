@@ -29,7 +29,7 @@ func (p *process) checkSent(m *raftpb.Message) {
 	}
 }
 
-// checkHalted checks that p doesn't lead if it has halted because the members' logs conflict.
+// checkHalted fails the simulation if p is still the leader after halting because of conflicting logs.
 func (p *process) checkHalted() {
 	if p.leads() && p.keeps() != nil {
 		p.node.w.fail("%s has halted, but still leads", p)

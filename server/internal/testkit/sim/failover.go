@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service/lessor"
 )
 
-// This file has the faults that make a running leader look crashed, and the invariant of
-// elections that begin before the election timeout.
+// This file injects faults that make a running leader look crashed. It also checks the invariant for early elections,
+// which begin before the election timeout.
 
 // reject resets the connections from one node to another, and refuses new ones for the time d.
 func (x *network) reject(from, to *node, d instant) {
@@ -115,7 +115,7 @@ type peerLink struct {
 	epoch   uint64 // highest epoch with which the peer has connected
 }
 
-// tellLink reports an event on the connections with a peer to the member, after the delay d.
+// tellLink notifies p's member of the connection event e for peer id, after the delay d.
 func (p *process) tellLink(id cluster.NodeID, e wire.LinkEvent, d instant) {
 	p.input("link", d, func() {
 		l := p.peerLinks[id]
@@ -152,9 +152,8 @@ func (p *process) noteLeader(from *process, hello wire.Hello, b *wire.Batch) {
 	}
 }
 
-// minWait is the least time that a follower must wait, after the last message from a running leader, before it
-// supports an election ahead of the election timeout. It is the time for which a leader renews leases without asking
-// a quorum, measured on the fastest simulated clock.
+// minWait is how long a follower must wait after hearing from a live leader before it supports an early election. It
+// equals the period in which a leader renews leases without asking a quorum, on the fastest simulated clock.
 const minWait = instant(float64(lessor.DefaultMaxAge/time.Microsecond) * minSkew)
 
 // checkPreVotes checks the pre-votes that p grants in the message batch b. Before its election timeout, p may grant one

@@ -102,8 +102,7 @@ func (w *World) leader() *process {
 	return l
 }
 
-// led returns "" if there is a leader that a majority follows, and otherwise the
-// reason.
+// led checks that a majority follows one leader. It describes the problem, or returns "" if there is none.
 func (w *World) led() string {
 	l := w.leader()
 	if l == nil {
@@ -183,8 +182,7 @@ func (w *World) unsettled(n *node, l *process) string {
 	return ""
 }
 
-// known reports whether the membership of the leader l has p's current address, zone and
-// name.
+// known reports whether the leader l lists p under its current address, zone and name.
 func (p *process) known(l *process) bool {
 	m, _ := l.view.Membership.Member(p.self.NodeID)
 	return m.PeerAddr == p.self.PeerAddr && m.Zone == p.self.Zone && m.Name == p.self.Name

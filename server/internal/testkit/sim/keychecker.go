@@ -44,8 +44,7 @@ const (
 	opLeaseCheckpoint
 )
 
-// commit applies the next committed command to the model and returns the number of
-// the operation and the expected response.
+// commit applies the next committed command to the model, and returns its operation number and expected response.
 func (t *keyChecker) commit(index uint64, b []byte) (op int, answer string) {
 	op, cmd := readCommand(b)
 	if cmd[0] == opLeaseCheckpoint {
@@ -143,8 +142,8 @@ func (t *keyChecker) expire(id int64) {
 	t.checkLeaseTime(id)
 }
 
-// promised records that a client, which asked at the given time, was told that its
-// lease lasts for ttl seconds.
+// promised records that a client was promised ttl seconds for its lease, in response to a request sent at the given
+// time.
 func (t *keyChecker) promised(id int64, asked instant, ttl int64) {
 	t.until[id] = max(t.until[id], asked+instant(float64(ttl)*float64(second)*(1-drift)))
 	t.checkLeaseTime(id)

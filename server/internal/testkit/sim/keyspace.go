@@ -66,8 +66,7 @@ func (k *keyspace) Open(dir string) (uint64, error) {
 	return s.Applied, k.load(s.Image, s.Applied)
 }
 
-// load replaces the store's data with a checkpoint. image is the checkpoint's number, counted from 1, and through is
-// its log index.
+// load restores the store from a checkpoint, given the checkpoint's number (starting at 1) and its log index.
 func (k *keyspace) load(image int, through uint64) error {
 	img := k.marker.w.images[image-1]
 	k.linked++

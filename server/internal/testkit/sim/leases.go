@@ -163,8 +163,8 @@ func (t *leaseKeeper) renew(id int64, answer func(lessor.Result)) {
 	})
 }
 
-// confirmAhead has a quorum confirm this member's leadership in advance, so that the next
-// lease renewal need not wait. lessor.Keeper does this too.
+// confirmAhead confirms this member's leadership with a quorum in advance, as lessor.Keeper does, so that the next
+// lease renewal need not wait.
 func (t *leaseKeeper) confirmAhead(term uint64) {
 	if !t.confirming && t.l.NeedsConfirmation(term) {
 		t.confirming = true

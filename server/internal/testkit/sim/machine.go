@@ -154,8 +154,8 @@ func (r *registers) Durable() (uint64, error) { return 0, nil }
 // Close implements statemachine.Machine.
 func (r *registers) Close() error { return nil }
 
-// machineState is the state machine of a process with the methods that the
-// simulation needs. It holds registers or an etcd-compatible store.
+// machineState is a state machine with extra methods for the simulation. It holds either registers or an
+// etcd-compatible store.
 type machineState interface {
 	statemachine.Machine
 	at() uint64                // applied index
@@ -163,7 +163,7 @@ type machineState interface {
 	get(a *attempt) (ok bool)  // completes a read; false if the machine is closed
 }
 
-// newMachine returns the state machine for a process that starts.
+// newMachine returns the state machine for a new process.
 func (n *node) newMachine(fs *crashfs.FS) machineState {
 	if n.isWitness() {
 		return witnessMachine{}

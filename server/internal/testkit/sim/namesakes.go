@@ -19,8 +19,8 @@ func (w *World) duplicateName(f Fault) {
 	}
 }
 
-// namesake starts a new machine that has the name of n by mistake. It returns nil if there is
-// no cluster yet, or no room for another machine.
+// namesake starts a new node that is misconfigured with the same name as n. It returns nil if there is no cluster yet,
+// or if the simulation already has maxNodes nodes.
 func (w *World) namesake(n *node) *node {
 	if len(w.nodes) >= maxNodes || w.checker.latestAt == 0 {
 		return nil
@@ -72,8 +72,8 @@ func (w *World) hasRival(n *node, role cluster.Role) bool {
 	})
 }
 
-// checkAdmission checks an entry that p is about to append. If the entry adds a node whose name belongs to a member at
-// another address, that member must have been silent for the time in the setting dead-after.
+// checkAdmission checks an entry that p is about to append. A node may take the name of a member at another address
+// only after that member has been silent for the dead-after period.
 func (p *process) checkAdmission(e *raftpb.Entry) {
 	c, ok := changeIn(e)
 	if !ok || len(c.Steps) == 0 || c.Steps[0].Op != wire.OpAdd {

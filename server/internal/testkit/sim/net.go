@@ -186,8 +186,8 @@ func (p *process) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 	})
 }
 
-// serve delivers req from p to the process far, and passes the response to the callback end. The parameter mine is p's
-// handshake message. If the request or the response is lost, end is not called.
+// serve delivers req, with p's handshake message, to the far process. It passes the response to the end callback, which
+// is never called if the request or the response is lost.
 func (x *network) serve(p, far *process, mine wire.Hello, req wire.Request, end func(wire.Response, wire.Hello, error)) {
 	if x.chance(x.loss) {
 		return // the caller's timeout will end

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/history"
 )
 
-// node is a machine with a disk and an address. It runs one process after another.
+// node is a simulated machine with a disk and an address. It runs one process at a time.
 type node struct {
 	w      *World
 	host   string // address
@@ -253,7 +253,7 @@ func (p *process) boot() error {
 	return nil
 }
 
-// tick advances the member's clock by one heartbeat interval, repeatedly.
+// tick schedules a call to the member's Tick method once per heartbeat interval.
 func (p *process) tick() {
 	d := instant(float64(heartbeat.Microseconds()) * p.node.skew)
 	p.node.w.schedule(d, "tick", p, func() {
@@ -278,8 +278,8 @@ func (p *process) tick() {
 // has not failed.
 func (p *process) alive() bool { return !p.dead && p.afterCrash == nil && p.why == nil }
 
-// input schedules an input for the member: after the delay d it runs the callback, and then
-// lets the member process the input. The string labels the input in the transcript.
+// input schedules a callback to run after delay d, and then lets the member process its effects. The first argument
+// labels the event in the transcript.
 func (p *process) input(what string, d instant, do func()) {
 	p.node.w.schedule(d, what, p, func() {
 		do()
@@ -301,8 +301,7 @@ func (p *process) settle() {
 	}
 }
 
-// end ends the process after an error, and fails the run if no fault explains the
-// error.
+// end stops the process after an error. It fails the simulation unless an injected fault explains the error.
 func (p *process) end(err error) {
 	n := p.node
 	switch {
@@ -341,7 +340,7 @@ func (p *process) discard() {
 	}
 }
 
-// close closes the state machine, which has goroutines.
+// close disconnects the process's watchers, and closes its state machine to stop the machine's goroutines.
 func (p *process) close() {
 	for _, v := range p.node.w.watchers {
 		if v.p == p {

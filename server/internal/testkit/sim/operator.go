@@ -31,8 +31,8 @@ type request struct {
 // open reports whether the operator still waits for a response.
 func (r *request) open() bool { return !r.over && r.p.alive() }
 
-// mayBeQueued reports whether the leader may still work on the request. That is possible even
-// if the member that forwarded it has ended.
+// mayBeQueued reports whether the request may still be pending at the leader. A request can outlive the member that
+// forwarded it.
 func (r *request) mayBeQueued() bool { return !r.over && r.o.w.now < r.sent+5*second }
 
 // waiting returns the number of operators' requests that still wait for a response.
@@ -100,8 +100,8 @@ func (r *request) answer(x wire.ChangeReply) {
 	}
 }
 
-// applied handles the response r that the change c was applied. It checks that the members
-// removed by c are gone, and stops p if p removed itself and is not the leader.
+// applied handles r, the reply confirming that change c was applied. It checks that the removed members are gone, and
+// stops p if p removed itself and is not the leader.
 func (o *operators) applied(p *process, c wire.Change, r wire.ChangeReply) {
 	for _, s := range c.Steps {
 		if s.Op != wire.OpRemove {
@@ -304,8 +304,7 @@ func (o *operators) isMember(id cluster.NodeID) bool {
 	return known || announced || wasMember && !removed
 }
 
-// checkAskedFor checks that a member that was added with `member add --learner` is promoted only at an operator's
-// request.
+// checkAskedFor checks that only an operator's request promotes a member added with `member add --learner`.
 func (t *checker) checkAskedFor(w *World, id cluster.NodeID, at uint64, before *cluster.Membership) {
 	m, _ := before.Member(id)
 	if m.Wanted != cluster.Learner {

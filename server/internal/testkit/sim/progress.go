@@ -60,8 +60,8 @@ func (p *process) checkHealthy() {
 	}
 }
 
-// firewall blocks the connections that other nodes dial to n if inbound is true, and otherwise those that n dials. The
-// remaining connections still carry packets both ways.
+// firewall blocks either n's inbound or its outbound connections. Connections dialed in the other direction still carry
+// packets both ways.
 func (w *World) firewall(n *node, inbound bool) {
 	for _, o := range w.nodes {
 		switch {

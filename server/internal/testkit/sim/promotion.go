@@ -31,8 +31,7 @@ var (
 	oldMemberStopped  = expect("regions: a member of the old region stopped with writes that only it had")
 )
 
-// oldRegionTime is how long the members of a replaced region may keep running once they can reach the region that has
-// taken over.
+// oldRegionTime is how long the old region's members may keep running after they can reach the new region again.
 const oldRegionTime = 8 * second
 
 // promoteStandby simulates a failover between regions. The region with the voters fails, the standby region takes over,

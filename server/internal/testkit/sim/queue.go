@@ -71,8 +71,8 @@ func (w *World) step() {
 	}
 }
 
-// paused reports whether the node is paused. Actions that were held back during a
-// pause run before later ones.
+// paused reports whether the node is paused. To keep actions in order, a pause lasts until all deferred actions have
+// run.
 func (n *node) paused() bool { return n.pausedUntil > n.w.now || len(n.parked) > 0 }
 
 // pause stops everything on the node for at least d.

@@ -37,12 +37,11 @@ var (
 // that the lower seeds, on which tests and mutants rely, keep their meaning.
 const RegionSeeds = 1_000_000_000_000
 
-// regionRuns is the number of single-region simulations for each simulation with two regions; see [Seeds]. The latter
-// takes about five times as long.
+// regionRuns sets how often [Seeds] adds a two-region simulation: once per regionRuns single-region simulations. A
+// two-region simulation takes about five times as long.
 const regionRuns = 20
 
-// Seeds returns the random seeds to simulate at step n of a range of seeds: n itself, and sometimes also a seed for a
-// cluster in two regions.
+// Seeds returns the seeds to simulate for run n: n itself and, for some runs, a seed for a two-region cluster.
 func Seeds(n uint64) []uint64 {
 	if n < RegionSeeds && n%regionRuns == 0 {
 		return []uint64{n, RegionSeeds + n/regionRuns}
@@ -185,8 +184,8 @@ func (w *World) repairAll(f Fault) {
 	}
 }
 
-// interruptMove injects the oldest of the faults that wait for a move of the voters between regions. It is called each
-// time one vote has moved.
+// interruptMove disrupts a move of the voters between regions by injecting the next queued fault. It is called after
+// each voter has moved.
 func (w *World) interruptMove() {
 	if w.healing || len(w.interruptions) == 0 {
 		return
@@ -265,7 +264,7 @@ func (w *World) checkRegions(why string, at uint64, before, after *cluster.Membe
 	}
 }
 
-// addForMove adds a machine, as an operator would, if the region that should get the votes has too few members.
+// addForMove simulates an operator who adds a machine because the voters are moving to a region with too few members.
 func (w *World) addForMove(m *cluster.Membership) {
 	p := m.Policy.Or(w.plan.policy)
 	data := m.Clone()

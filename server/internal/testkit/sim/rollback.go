@@ -98,8 +98,8 @@ func (w *World) sendAway(n *node) {
 	}
 }
 
-// writeAndDisturb writes new keys for a number of heartbeats. Meanwhile it sometimes restarts one
-// of the given nodes, or transfers leadership to it.
+// writeAndDisturb writes new keys for the given number of heartbeat intervals. Meanwhile it occasionally picks one of
+// the nodes, and restarts it or makes it the leader.
 func (w *World) writeAndDisturb(nodes []*node, heartbeats int) {
 	for i := 0; i < heartbeats && w.failure == ""; i++ {
 		for range w.rng.IntN(5) {
@@ -174,8 +174,8 @@ func (r *rollbacks) checkHeld(p *process) {
 	}
 }
 
-// keeps returns the node whose data an operator should keep, if p has halted because the members' logs conflict. That
-// is the node that `muster why` names on p. Without such a conflict, keeps returns nil.
+// keeps returns the node whose data p's `muster why` advises keeping. It returns nil unless p has halted because the
+// members' logs conflict.
 func (p *process) keeps() *node {
 	for _, r := range p.view.Why {
 		for _, n := range p.node.w.nodes {
@@ -216,7 +216,7 @@ func (w *World) checkRollbackOutcome() {
 	}
 }
 
-// sameData returns "" if all running members have the data of the leader.
+// sameData checks that all running members have the leader's data. It returns why they can't be compared yet, or "".
 func (w *World) sameData() string {
 	l := w.leader()
 	if l == nil {

@@ -120,9 +120,8 @@ func (w *World) result(script Script) Result {
 	}
 }
 
-// Shrink removes faults from a failing script as long as the run still fails in the
-// same way, in at most the given number of runs. It returns the result of the
-// shortest script.
+// Shrink minimizes a failing script by removing the faults that aren't needed to reproduce the failure. It makes at
+// most the given number of runs, and returns the result for the shortest script.
 func Shrink(failed Result, tries int) Result { return shrink(failed, tries, Run) }
 
 func shrink(failed Result, tries int, run func(uint64, Script) Result) Result {
@@ -164,8 +163,8 @@ func sameKind(a, b string) bool {
 	return plain(a) == plain(b)
 }
 
-// Kept returns the value for the flag -keep of mustersim that reproduces script, a shortened list of faults. The
-// value lists the line numbers that these faults have in the full list that seed generates.
+// Kept returns the value of mustersim's -keep flag that reproduces a shrunk script: the line numbers of its faults in
+// the seed's full script.
 func Kept(seed uint64, script Script) string {
 	whole := NewScript(seed)
 	var out []string

@@ -59,8 +59,7 @@ func (p *process) write() {
 	})
 }
 
-// onDisk calls done after the time that a write takes, or when a stalled disk works
-// again.
+// onDisk simulates a disk write. It runs the callback after the disk's latency, waiting out any stall.
 func (p *process) onDisk(done func()) {
 	p.node.w.schedule(p.node.disk.latency(), "append", p, func() {
 		if p.node.disk.stalled {

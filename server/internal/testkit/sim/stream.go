@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// streamAttempts is how often a snapshot transfer is tried before the member learns that it failed.
+// streamAttempts is how many times a snapshot transfer is tried before the failure is reported to the member.
 const streamAttempts = 3
 
 // Stream implements member.Network.
@@ -103,7 +103,7 @@ func (s *stream) once() error {
 	return err2
 }
 
-// cutConn is a connection that breaks after a number of bytes.
+// cutConn is a connection that breaks once a byte limit is reached.
 type cutConn struct {
 	net.Conn
 	left int64

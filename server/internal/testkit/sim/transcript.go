@@ -23,7 +23,7 @@ const tailLines = 400
 
 func newTranscript() transcript { return transcript{sum: fnv.New64a()} }
 
-// note adds a step of the simulation to the hash that shows whether two runs are equal.
+// note adds a simulation step to the run's hash, which is used to check that two runs are identical.
 func (w *World) note(e *turn) {
 	t := &w.transcript
 	t.buf = binary.LittleEndian.AppendUint64(t.buf[:0], uint64(e.at))

@@ -2,7 +2,8 @@ package sim
 
 import "github.com/musterhq/muster/internal/testkit/crashfs"
 
-// moment names a step of a member, such as writing a vote, at which a failure is especially likely to reveal a bug.
+// moment names a point in a member's work, such as writing a vote, where a failure is especially likely to expose a
+// bug.
 type moment string
 
 const (

@@ -165,8 +165,8 @@ func (v *watcher) same(got *mvccpb.Event, want history.Event) bool {
 	}
 }
 
-// progress checks that the watch got every event up to the revision that it
-// reports. The client continues after that revision.
+// progress checks that the watch has delivered every event up to its progress revision, because a client would resume
+// after that revision.
 func (v *watcher) progress() {
 	rev, ok := v.group.Progress(watchID)
 	if !ok || rev < v.next {

@@ -26,12 +26,12 @@ var (
 	writeRefused     = expect("a write was refused for too few copies")
 )
 
-// witnessRuns sets how often a cluster has a witness: in one of this many runs.
+// witnessRuns sets how often the simulated cluster has a witness: once in every witnessRuns runs.
 const witnessRuns = 3
 
-// drawRoles chooses the role of each machine from the seed. If the cluster has a witness (a voter without data), it is
-// the third machine, so that with three zones it has a zone to itself. The cluster would replace the witness as a voter
-// if an ordinary node joined, so most later machines are witnesses or read replicas.
+// drawRoles derives each machine's role from the seed. In runs with a witness (a voter without data), the witness is
+// the third machine, which gives it its own zone if there are three. Most later machines are then witnesses or read
+// replicas, because an ordinary node would take over the witness's vote.
 func drawRoles(seed uint64, founders int) (roles [maxNodes]cluster.NodeRole) {
 	r := rand.New(rand.NewPCG(seed, 5))
 	if r.IntN(witnessRuns) > 0 {
@@ -107,7 +107,7 @@ func hasCommands(e *raftpb.Entry) bool {
 	return e.GetType() == raftpb.EntryNormal && len(data) > 0 && wire.EntryKind(data[0]) == wire.EntryCommands
 }
 
-// copies records on which disks an entry was stored.
+// copies tracks the disks that have stored a log entry.
 type copies struct {
 	entry *raftpb.Entry
 	disks []*node // the members with data that have stored the entry
@@ -126,7 +126,7 @@ func (t *checker) stored(p *process, entries []*raftpb.Entry) {
 	}
 }
 
-// reopened records the entries that p finds in its log. The previous process may have ended while it wrote them.
+// reopened records the entries in p's log as stored. The previous process may have died before it could record them.
 func (t *checker) reopened(p *process) {
 	if first, last := p.log.FirstIndex(), p.log.LastIndex(); p.node.w.plan.hasWitness() && first <= last {
 		entries, _ := p.log.Entries(first, last+1, math.MaxInt32) // an injected fault ends the process anyway
@@ -150,8 +150,8 @@ func (t *checker) withCommands(p *process, e *raftpb.Entry) *raftpb.Entry {
 	return e
 }
 
-// checkWitnessGets checks that a message for a witness is no leadership transfer, has no commands, and has only entries
-// that a member with data has stored.
+// checkWitnessGets checks a message sent to a witness. The message must not transfer leadership or contain commands,
+// and its entries must already be stored on a data member.
 func (t *checker) checkWitnessGets(from *process, m *raftpb.Message) {
 	w := from.node.w
 	if m.GetType() == raftpb.MsgTimeoutNow {
@@ -168,7 +168,7 @@ func (t *checker) checkWitnessGets(from *process, m *raftpb.Message) {
 	}
 }
 
-// checkCopies checks that the leader p reports the cluster as degraded if it has committed e on fewer disks than a
+// checkCopies checks that a leader reports the cluster as degraded when it commits e with fewer copies on disk than a
 // quorum. p is the first member to apply e.
 func (t *checker) checkCopies(p *process, e *raftpb.Entry) {
 	w, s := p.node.w, &p.view.Status

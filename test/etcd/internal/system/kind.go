@@ -49,7 +49,7 @@ func (k Kind) Syncing() Kind {
 	return k
 }
 
-// A Wrapper starts a process by calling start, as delay.Delay.Syncs does.
+// A Wrapper wraps the start of a process, for example to slow down its syncs (see delay.Delay.Syncs).
 type Wrapper func(start func() (ended <-chan struct{}, err error)) error
 
 // Wrapped returns a copy of k whose processes are started by w.
