@@ -148,9 +148,8 @@ func (c Config) checkPeer(fault func(string, ...any), what wording.Name, s strin
 	return a
 }
 
-// checkAddr parses the address s and calls fault if s is invalid. The parameter what names
-// the setting in the message. If reachable is true, an unspecified or multicast host and
-// port 0 are invalid too.
+// checkAddr parses the address s. If s is invalid, it calls fault with a message that names the given setting. If
+// reachable is true, it also rejects addresses that peers can't dial: port 0, and unspecified or multicast hosts.
 func checkAddr(fault func(string, ...any), what wording.Name, s string, reachable bool) address.Address {
 	a, err := address.Parse(s)
 	switch {

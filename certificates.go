@@ -22,20 +22,20 @@ import (
 type Caller struct {
 	Certificate *x509.Certificate // the verified client certificate
 	TokenID     string            // the result of [Authority.ProvenToken]
-	// User is the name of an authenticated user with the root role. If it is empty, the user named in Certificate is
-	// recorded in [pki.Origin.Via].
+	// User is the caller's user name, if the caller is authenticated and has the root role. For other callers it is
+	// empty, and the certificate's user is recorded in [pki.Origin.Via].
 	User string
 	// Address is the local address on which this member accepted the request of an unauthenticated caller. See
 	// [Authority.RevokeAnonymous].
 	Address string
 }
 
-// For returns an Authority whose methods Issue and AddToken record c as the origin of the certificate or
-// token. They are refused if the credentials of c are revoked.
+// For returns an Authority that acts on behalf of c. Its Issue and AddToken methods record c as the origin of the new
+// certificate or token, and fail if c's credentials have been revoked.
 func (a *Authority) For(c Caller) *Authority { return &Authority{a.node, a.keyring, c} }
 
-// origin describes the [Caller] that was passed to [Authority.For]. The cluster stores the result with each
-// certificate or cluster token that this caller obtains.
+// origin returns a record identifying the [Caller] passed to [Authority.For]. The cluster stores this record with each
+// certificate or cluster token issued to that caller.
 func (a *Authority) origin(r *trust.Record) (pki.Origin, error) {
 	switch c, own := a.caller, a.keyring.Own().ID(); {
 	case c.Certificate != nil:
@@ -92,10 +92,10 @@ func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.T
 	})
 }
 
-// Renew is like [Authority.Issue] for a certificate with the same user, key and lifetime as old. The newest authority
-// signs the renewal, which replaces old in the cluster's list of certificates, and is revoked together with old. Renew
-// is refused unless old is a valid client certificate of the cluster. The renewal never outlives the final expiry of
-// old, if there is one; see [pki.Terms].
+// Renew is like [Authority.Issue], but copies the user, key and lifetime from old, which must be a valid client
+// certificate from this cluster. The newest authority signs the renewal. It replaces the old certificate in the
+// cluster's list, and revoking either revokes both. A renewal never extends the final expiry, if one is set; see
+// [pki.Terms].
 func (a *Authority) Renew(ctx context.Context, old *x509.Certificate) ([]byte, error) {
 	return signAndList(ctx, a.node.node().Keyring.ListCertificate, func(r *trust.Record) ([]byte, error) {
 		return r.Renew(old, a.keyring.Clock.Now())
@@ -122,19 +122,19 @@ func signAndList(
 // list is up to date.
 func (a *Authority) Certificates() pki.Certificates { return a.keyring.Certificates() }
 
-// Revoke revokes a client certificate for good, together with the certificates from which it was renewed and all
-// renewals of these. Servers enforce that with [Authority.CheckRevoked].
+// Revoke permanently revokes a client certificate and every certificate related to it by renewal, older or newer.
+// Servers enforce revocation with [Authority.CheckRevoked].
 //
-// The first revocation makes the cluster require a feature, so it is refused while a member of release 0.3.0
-// is running. A member that is down can't return with that release.
+// Revocation requires a cluster feature that release 0.3.0 lacks. The first revocation is therefore refused while a
+// member is running 0.3.0. A 0.3.0 member that is down at the time must be upgraded before it can return.
 func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (pki.CertificateInfo, error) {
 	return a.revoke(ctx, cert.SerialNumber, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
 		return r.Revoke(cert, a.keyring.Clock.Now())
 	})
 }
 
-// RevokeSerial is like [Authority.Revoke] for the certificate with a serial number. If no such certificate is
-// listed, the number may be mistyped, and RevokeSerial is refused unless unlisted is true.
+// RevokeSerial is like [Authority.Revoke], but takes a serial number. To catch typos, it refuses a number that is not
+// in the cluster's certificate list. Set unlisted to skip that check.
 func (a *Authority) RevokeSerial(ctx context.Context, serial *big.Int, unlisted bool) (pki.CertificateInfo, error) {
 	return a.revoke(ctx, serial, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
 		return r.RevokeSerial(serial, unlisted, a.keyring.Clock.Now())
@@ -164,8 +164,8 @@ func (a *Authority) RevokeAll(ctx context.Context) error {
 	})
 }
 
-// Revoked reports whether a verified client certificate is revoked, as far as this node knows. A server
-// calls it to end connections that [Authority.CheckRevoked] has admitted.
+// Revoked reports whether a verified client certificate is revoked, as far as this node knows. Servers use it to
+// recheck open connections that have already passed [Authority.CheckRevoked].
 func (a *Authority) Revoked(cert *x509.Certificate) bool {
 	revoked, _ := a.revoked(cert)
 	return revoked
@@ -207,13 +207,12 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 	return a.Revoked(cert), nil
 }
 
-// RevokeAnonymous revokes the certificates and cluster tokens that unauthenticated callers have obtained, and all
-// credentials that were obtained with these. A server calls it periodically on each member. It returns at once if there
-// is nothing to do.
+// RevokeAnonymous revokes the certificates and cluster tokens issued to unauthenticated callers, and all credentials
+// derived from them. A server calls it periodically on each member. It returns at once if there is nothing to do.
 //
-// open reports whether an address of this member (see [Caller.Address]) still accepts unauthenticated callers.
-// Credentials that were obtained at such an address, or through another current member, are kept. If open is nil, none
-// are kept.
+// The open callback reports whether one of this member's addresses (see [Caller.Address]) still accepts unauthenticated
+// callers. Credentials issued at such an address, or by another current member, are exempt. If open is nil, none are
+// exempt.
 func (a *Authority) RevokeAnonymous(ctx context.Context, open func(address string) bool) error {
 	return a.node.node().Keyring.RevokeAnonymous(ctx, open)
 }

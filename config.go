@@ -64,15 +64,14 @@ type Config struct {
 	// address of PeerListen.
 	PeerAdvertise string
 
-	// Seeds are peer addresses of other nodes. Without JoinOnly and Expect, the nodes at these
-	// addresses found the cluster together, each with the same list, and nodes that start later
-	// join it. With JoinOnly or Expect, the node only asks these addresses for a cluster, and
-	// the lists may differ.
+	// Seeds lists peer addresses of other nodes. By default these nodes found the cluster together, and must all use
+	// the same list; nodes that start later join it. If JoinOnly or Expect is set, the seeds are only contact points
+	// for finding a cluster, and the lists may differ.
 	Seeds []string
-	// Single founds a cluster of one node, which other nodes can join. With an empty data
-	// directory, the node first waits for one second, unless its peer port is 0. If a cluster
-	// that has a member with this name and address connects in that time, the node joins it. The
-	// node waits longer while its advertised host name doesn't lead to it; see docs/operate/members/formation.md.
+	// Single founds a one-node cluster, which other nodes can join. A node with an empty data directory first waits one
+	// second, unless its peer port is 0. If an existing cluster lists the node's name and address and dials it
+	// meanwhile, the node joins that cluster instead. The wait is extended while the node is unreachable at its
+	// advertised host name; see docs/operate/members/formation.md.
 	Single bool
 
 	// Token protects the cluster with certificates that it issues and renews itself. [NewToken]
@@ -126,14 +125,14 @@ type Config struct {
 
 	// Zone is the name of the failure domain in which the node runs.
 	Zone string
-	// Role says whether the node stores the data and may vote. A [cluster.Witness] lets two data nodes survive the
-	// failure of either; see docs/operate/members/witness.md. Start doesn't use its state machine, which may be nil. A read replica
-	// may later be restarted as a data node. Any other change of the role needs an empty DataDir.
-	// Default: [cluster.DataNode].
+	// Role says whether the node stores data and may vote. A [cluster.Witness] lets a cluster with two data nodes
+	// survive the failure of either; see docs/operate/members/witness.md. A witness doesn't use a state machine, so it
+	// may pass nil to Start. A read replica can be restarted as a data node; any other role change needs an empty
+	// DataDir. Default: [cluster.DataNode].
 	Role cluster.NodeRole
-	// Policy is the policy of the cluster while this node leads. Settings that were changed
-	// with [Node.SetPolicy] take precedence, and the node logs a warning for each that differs.
-	// If the cluster has no VoterZones yet, the leader stores its own. After that, only SetPolicy changes them.
+	// Policy is the membership policy that this node enforces while it is the leader. Settings changed with
+	// [Node.SetPolicy] take precedence, and the node logs a warning for each conflict. VoterZones is only an initial
+	// value: the leader stores it if the cluster has none, and from then on only SetPolicy can change it.
 	Policy cluster.Policy
 
 	// HeartbeatInterval is the time between two heartbeats of the leader, from 1 ms to 1 hour.
@@ -221,14 +220,15 @@ type Config struct {
 	// Network connects members. Default: TCP. Package mustertest has an in-memory network that
 	// can be partitioned.
 	Network Network
-	// FoundAtOnce skips the time in which a new node waits for members to dial it: one second with Single,
-	// and half a second otherwise. Set it only if no cluster can have a member at this node's peer address,
-	// as in a test. Without the wait, members that have lost their disks may found a second cluster.
+	// FoundAtOnce lets a new node found a cluster immediately. Normally the node first waits in case an existing
+	// cluster dials it: one second with Single, half a second otherwise. Without the wait, members that have lost their
+	// disks may found a second cluster. Set it only if no existing cluster can list this node's peer address, as in a
+	// test.
 	FoundAtOnce bool
 
-	// InitialState says whether the cluster is new or exists, like etcd's --initial-cluster-state.
-	// Default: neither, and Seeds, Single, Expect and JoinOnly decide alone.
-	// For servers and tools; most applications don't need it.
+	// InitialState says whether the cluster is new or already exists, like etcd's --initial-cluster-state. If it is
+	// unset, founding and joining depend only on Seeds, Single, Expect and JoinOnly. For servers and tools; most
+	// applications don't need it.
 	InitialState InitialState
 	// KeepClusterName makes a member ignore Cluster, and use the name that is stored in its data
 	// directory or in PinFile. Cluster then applies only until the node has founded or joined a cluster.
@@ -239,10 +239,10 @@ type Config struct {
 	// same Name. It has no effect without KeepClusterName.
 	// For servers and tools; most applications don't need it.
 	AdoptClusterName bool
-	// Readvertise chooses the peer address of a node that is already a member. Start calls it with
-	// the membership from the data directory, and this member's entry in it. It returns host:port,
-	// or "" for PeerAdvertise. By default the member uses PeerAdvertise, also if that has changed.
-	// For servers and tools; most applications don't need it.
+	// Readvertise chooses the peer address that an existing member advertises after a restart. Start calls it with the
+	// stored membership and this member's entry. It returns host:port, or "" to use PeerAdvertise. By default the
+	// member uses PeerAdvertise, even if that differs from its stored address. For servers and tools; most applications
+	// don't need it.
 	Readvertise func(self cluster.Member, all cluster.Membership) string
 	// PeerHTTP is called when a connection to the peer port begins with an HTTP/1 request. It may
 	// read the request, of at most 64 KiB, write one response and return true; the node then closes

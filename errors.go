@@ -72,10 +72,10 @@ var (
 	// data directory doesn't belong to a member. Such an error is also an ErrConfig.
 	ErrNoWay = errNoWay
 
-	// ErrData means that the data directory can't be used. It is in use, belongs to another node
-	// or program, is damaged or incomplete, has another role, or requires a feature that this program lacks; or the
-	// error is also an ErrRolledBack or an ErrOldGeneration. The directory was not changed.
-	// A node also stops with ErrData if a changed program replays the log to another state.
+	// ErrData means that the data directory can't be used, and was left unchanged. It may be in use, damaged or
+	// incomplete, belong to another node, program or role, or require a feature that this program lacks. The error may
+	// also match ErrRolledBack or ErrOldGeneration. A node also stops with ErrData if, after a change to the program,
+	// replaying the log produces a different state.
 	ErrData = errors.New("data directory refused")
 
 	// ErrNeedsRepair means that the node has stopped because it found damage that it can't repair while running, or
@@ -96,10 +96,9 @@ var (
 	// The node has stopped. What it acknowledged before is kept.
 	ErrDisk = errors.New("disk failed")
 
-	// ErrStalled means that a node could not close its files, because the disk neither writes nor
-	// fails. The files are closed, and the lock of the data directory is released, when the disk
-	// works again or the process ends. As after a crash, everything acknowledged is kept. Such an
-	// error is also an ErrDisk.
+	// ErrStalled means that a node could not close its files because disk writes are hanging. The files stay open and
+	// the data directory stays locked until the disk recovers or the process exits. As in a crash, no acknowledged
+	// write is lost. The error also matches ErrDisk.
 	ErrStalled = outcome.ErrStalled
 
 	// ErrUnreachable means that there is no connection to the member that a request is for. The

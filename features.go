@@ -59,10 +59,10 @@ func (n *Node) RequireVersion(ctx context.Context, v int) error {
 	return n.Require(ctx, cluster.AppVersion(v))
 }
 
-// RequiredVersion returns the application version that the cluster requires, as far as this
-// member knows. Commands of that version are safe to propose. RequiredVersion never blocks. It
-// may return a lower version while this member lags or has just started; after
-// [Node.ReadIndex] it is up to date. So Apply must not depend on it.
+// RequiredVersion returns the application version that the cluster requires, as far as this member knows. Commands of
+// that version are safe to propose. It never blocks, so the result may be too low on a lagging or newly started member;
+// call [Node.ReadIndex] first for an up-to-date result. Apply must not use it, because members may get different
+// results.
 func (n *Node) RequiredVersion() int { return n.node().Features.RequiredVersion() }
 
 // features returns the features of the library and of the program, with its application version.

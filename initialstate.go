@@ -14,8 +14,8 @@ const (
 	// StateNew starts a node for a new cluster. It is recorded in the data directory, so the node stays a founder even
 	// if it is restarted with StateExisting before the cluster is founded.
 	StateNew InitialState = "new"
-	// StateExisting keeps a node from founding a cluster with [Config.Single] or [Config.Expect]. With only
-	// [Config.Seeds], the node is a founder if a majority of the seeds were started without StateExisting.
+	// StateExisting keeps a node from founding a cluster with [Config.Single] or [Config.Expect]. A node that has only
+	// [Config.Seeds] still helps found a cluster if a majority of the seeds were started without StateExisting.
 	StateExisting InitialState = "existing"
 )
 

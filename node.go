@@ -49,11 +49,12 @@ type Node struct {
 	addr string
 }
 
-// Ready waits until this node is a member of a cluster, knows the leader, and has applied
-// everything that was committed at that time. It also waits while a witness votes in place of
-// this node. If ctx ends first, the error says what the node waits for.
+// Ready waits until this node is a cluster member, knows the leader, and has applied everything committed up to that
+// point. If a witness has been standing in for this node, Ready also waits for that to end. If ctx ends first, the
+// error says what the node is waiting for.
 //
-// A node that joins is ready as a learner, so the cluster may not survive a failure yet; see [Node.WaitForVoters].
+// A joining node is ready while still a learner, so the cluster may not tolerate a failure yet; see
+// [Node.WaitForVoters].
 func (n *Node) Ready(ctx context.Context) error { return n.WaitForVoters(ctx, 0) }
 
 // WaitForVoters is like [Node.Ready], but also waits until this node sees at least the given number of voters, and
@@ -147,11 +148,11 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 // Status returns what this node knows about itself and the cluster. It never blocks.
 func (n *Node) Status() *cluster.Status { return n.node().Status() }
 
-// LastContact returns when this member last received entries or a heartbeat from a leader, or was the leader itself.
-// It returns the current time on the leader, and the zero time if there was no contact since the start. It never blocks.
+// LastContact returns the last time this member was the leader, or received entries or a heartbeat from one. It returns
+// the current time on the leader, and the zero time if there has been no contact since startup. It never blocks.
 //
-// Use it to refuse local reads on a member that is cut off. It proves nothing about the state: the member may lag,
-// and a leader notices only after one or two election timeouts that it is cut off. See [Node.ReadIndex].
+// Use it to refuse local reads on a partitioned member. Recent contact doesn't guarantee fresh data: the member may
+// lag, and a leader takes one or two election timeouts to notice a partition. See [Node.ReadIndex].
 func (n *Node) LastContact() time.Time { return n.node().LastContact() }
 
 // Traffic returns how much this node has exchanged with each other member, sorted by ID.
@@ -164,8 +165,8 @@ func (n *Node) Traffic() []cluster.Traffic { return n.node().Traffic() }
 // For servers and tools; most applications don't need it.
 func (n *Node) Glance() cluster.Glance { return n.node().Glance() }
 
-// Why returns what this node or its cluster waits for, or nothing if all is well. After the
-// node has stopped because of an error, it returns the reason. It asks no other member.
+// Why returns the reasons this node or its cluster is waiting, or none if all is well. If the node has stopped with an
+// error, the result explains that error. Why doesn't contact other members.
 func (n *Node) Why() []event.Reason {
 	if err := n.Err(); err != nil {
 		return []event.Reason{whyMemberStopped(err, n.node().Status().Self)}
@@ -178,9 +179,9 @@ func (n *Node) Why() []event.Reason {
 // for its disk or for other members is alive, and a restart would not help it.
 func (n *Node) Alive(ctx context.Context) error { return n.node().Alive(ctx) }
 
-// Survey asks all other members what they wait for and which members they can reach. It takes
-// about a second. The result names connections that work in one direction only, members that
-// nobody reaches, and split votes. Outside a cluster the survey is empty.
+// Survey asks every other member what it is waiting for and which members it can reach. It takes up to about a second.
+// The result identifies one-way connections, unreachable members and split votes. It is empty if this node is not in a
+// cluster.
 func (n *Node) Survey(ctx context.Context) event.Survey { return n.node().Survey(ctx) }
 
 // Leave removes this node from the cluster for good, and returns when that is applied. The
@@ -282,22 +283,17 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 // before Close.
 func (n *Node) HandOver(ctx context.Context) { n.node().HandOver(ctx) }
 
-// AbandonGenesis withdraws this node's agreement to found a cluster, because some of the
-// other founding nodes are permanently lost. The argument gone lists the lost nodes by name
-// or by [cluster.Incarnation]. Use AbandonGenesis when [Node.Why] returns
-// accepted_genesis_blocks, co_founder_missing or conflict_accepted_genesis. It must be
-// called on every remaining founder; then they can found a new cluster. The decision is
-// durable when AbandonGenesis returns.
+// AbandonGenesis withdraws this node's agreement to found a cluster, after other founders have been permanently lost.
+// Use it when [Node.Why] returns accepted_genesis_blocks, co_founder_missing or conflict_accepted_genesis. Once it has
+// been called on every remaining founder, they can found a new cluster. The decision is durable on return.
 //
-// The caller must be sure that the lost founders have founded no cluster, or that none of
-// its members is left. Otherwise there may be two clusters. Founders of earlier attempts
-// that were given up must be listed too. If several incarnations have used a name, the name
-// selects the incarnations that don't respond.
+// The gone argument lists the lost founders by name or [cluster.Incarnation], including those of earlier abandoned
+// attempts. If several incarnations share a name, it selects the unresponsive ones. The caller must be sure that the
+// lost founders never founded a cluster, or that no member of it survives. Otherwise there may be two clusters.
 //
-// Errors: with ErrRefused and ErrStopped nothing was changed. ErrRefused means that a listed
-// founder responds, that a silent one is missing in the list, that a founder of an earlier
-// attempt is in a cluster, or that there is nothing to give up. With ErrUnknownOutcome it is
-// unknown whether the decision was saved.
+// Errors: ErrRefused if a listed founder responds, an unresponsive founder is not listed, a founder from an earlier
+// attempt is in a cluster, or there is nothing to abandon. After ErrRefused or ErrStopped, nothing has changed. After
+// ErrUnknownOutcome, the decision may or may not have been saved.
 func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 	return n.node().AbandonGenesis(ctx, gone)
 }

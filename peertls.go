@@ -17,17 +17,15 @@ import (
 // from files or a Source, Auto, or no TLS. The files are read for each new connection, so that
 // a certificate can be renewed without a restart.
 type PeerTLS struct {
-	// CertFile, KeyFile and CAFile are PEM files: the certificate of this member, its key, and
-	// the certificate of the authority that signs the certificates of all members. Every node
-	// with a certificate of that authority is accepted, so the authority must sign for this
-	// cluster only. The names in certificates are not checked, unless AllowedCNs or
-	// AllowedHostnames is set. A certificate needs the extended key usages for clients and for
-	// servers.
+	// CertFile, KeyFile and CAFile name the PEM files holding this member's certificate, its private key, and the
+	// cluster's CA certificate. Any node with a certificate from that CA is accepted, so dedicate the CA to this
+	// cluster. Names in certificates are checked only if AllowedCNs or AllowedHostnames is set. Certificates need both
+	// the clientAuth and serverAuth extended key usages.
 	CertFile, KeyFile, CAFile string
 
-	// Source supplies the certificate, the authority and the revoked certificates from memory.
-	// It replaces Auto and all files, which must not be set. With SystemRoots, its Roots are
-	// optional, and replace the authorities of the operating system.
+	// Source supplies the certificate, the CA and the revoked certificates from memory. It can't be combined with Auto
+	// or with any of the file fields. If SystemRoots is set, the source may omit Roots; if it provides them, they
+	// replace the system's CAs.
 	Source pki.Source
 
 	// SystemRoots uses the operating system's trusted CAs instead of CAFile. Each member needs a server certificate for

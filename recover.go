@@ -47,9 +47,9 @@ type Inspection struct {
 	Joint   bool                `json:"joint"` // the log ends in a joint configuration
 	Policy  cluster.Policy      `json:"policy,omitzero"`
 
-	// SharedIndex is set if [Recover] has rebuilt the cluster without this member. The new cluster has this member's
-	// entries up to that index, and may lack all later ones. SharedRevision is [RecoverOptions.Revision]. Each is 0 if
-	// unknown.
+	// SharedIndex is the last log index that this member is known to share with a cluster that [Recover] rebuilt
+	// without it. The new cluster may lack all later entries. SharedRevision is that recovery's
+	// [RecoverOptions.Revision]. Each is 0 if unknown or if there was no such recovery.
 	SharedIndex    uint64 `json:"shared_index,omitempty"`
 	SharedRevision int64  `json:"shared_revision,omitempty"`
 
@@ -62,8 +62,8 @@ type Inspection struct {
 	Outdated string `json:"outdated,omitempty"`
 	Unfit    string `json:"unfit,omitempty"` // why no cluster can be re-formed around this member; "" if one can
 
-	// Damage describes damage in the directory, or is "". The member repairs it when it starts after ForceNew. If the
-	// repair needs entries that the state machine lacks, Start fails; see [OpenRemains].
+	// Damage describes any corruption found in the data directory. The member repairs it when it starts after ForceNew.
+	// Start fails if the repair needs entries that are missing from the state machine; see [OpenRemains].
 	Damage string `json:"damage,omitempty"`
 
 	// LogInDoubt is true if the end of the log was incomplete or damaged. The member may have acknowledged writes
@@ -82,8 +82,8 @@ type Inspection struct {
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
 func (r *Inspection) Role() cluster.Role { return (*recovery.Report)(r).Role() }
 
-// NeedsOutdated reports whether [ForceNew] accepts this directory only with [ForceNewOptions.Outdated] set. The field
-// Unfit then says why.
+// NeedsOutdated reports whether [ForceNew] would refuse this directory unless [ForceNewOptions.Outdated] is set. If so,
+// r.Unfit gives the reason.
 func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOutdated() }
 
 // LacksWrites reports whether the cluster has stopped because this member lacks acknowledged writes that another
@@ -205,20 +205,21 @@ func ForceNew(dir string, opt ForceNewOptions) (Reformation, error) {
 // RecoverOptions are the options of [Recover].
 type RecoverOptions struct {
 	ForceNewOptions
-	// Survivors lists the members that were compared, with Name and PeerAddr. They need no approval to join.
+	// Survivors lists the surviving members from which this one was chosen, with Name and PeerAddr set. They need no
+	// approval to join.
 	//
 	// If Survivors is not empty, the other members rejoin automatically. Each one stops with ErrNeedsRepair, joins as a
-	// new member at its next start, and only then sets its old files aside. A member stops with ErrOldGeneration instead
-	// if its log is ahead of this member's, or has committed entries that this member lacks.
+	// new member at its next start, and only then sets its old files aside. A member stops with ErrOldGeneration
+	// instead if its log is ahead of this member's, or has committed entries that this member lacks.
 	//
-	// In a cluster with [cluster.Policy.VoterZones], no member is removed. Those that stop with ErrNeedsRepair keep
-	// their ID and their data, and the ones in VoterZones are promoted. A pause of the policy ends.
+	// In a cluster with [cluster.Policy.VoterZones], no member is removed. Members that stop with ErrNeedsRepair keep
+	// their ID and data, and are promoted if they are in VoterZones. A paused policy is resumed.
 	Survivors []cluster.Member
 	// VoterZones are the zones that vote after the recovery. The default is the zones of the survivors' region; see
 	// [Inspection.VoterZonesAfter]. It is ignored in a cluster that doesn't use [cluster.Policy.VoterZones].
 	VoterZones []string
-	// Revision is an optional number by which the program identifies this member's committed state. If Survivors is
-	// set, the members that the recovery excludes report it as [Inspection.SharedRevision].
+	// Revision is an optional, application-defined number that identifies this member's committed state. If Survivors
+	// is set, members excluded by the recovery report this number as [Inspection.SharedRevision].
 	Revision int64
 	// Command is an optional command that the state machine applies after the old cluster's last entry, and before any
 	// new command. Use it to make clients notice that writes were lost. If it is set, releases before 0.5.0 can't run

@@ -108,8 +108,8 @@ func (r *Remains) Close() error {
 	return r.dir.Close()
 }
 
-// Lost returns the entries after the given index, up to LastIndex, that the log lacks or that are damaged. Index 1
-// is the empty state with which a cluster begins, and is never lost.
+// Lost returns the ranges of missing or damaged log entries in (after, r.LastIndex]. It never reports index 1, which
+// stands for the cluster's initial empty state.
 func (r *Remains) Lost(after uint64) (lost []IndexRange) {
 	log := r.read.Log
 	for at := log.Reach(max(after, member.GenesisIndex), raftlog.Intact); at < r.LastIndex; at = log.Reach(at, raftlog.Intact) {

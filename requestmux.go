@@ -11,11 +11,11 @@ import (
 // A RequestHandler handles a request from another member, as [Config.Answer] does.
 type RequestHandler func(ctx context.Context, from cluster.NodeID, request []byte) ([]byte, error)
 
-// RequestMux lets several parts of a program share [Node.Ask]. The first byte of a request is its
-// type, and selects the handler. Set [Config.Answer] to the method Answer.
+// RequestMux lets several parts of a program share [Node.Ask]. It dispatches each request to a handler based on its
+// first byte, the request type. To install it, set [Config.Answer] to the mux's Answer method.
 //
-// The zero value has no handlers. The methods are safe for concurrent use, so handlers that need
-// the [Node] can be added after [Start].
+// The zero value has no handlers. The methods are safe for concurrent use, so handlers that need the [Node] can be
+// added after [Start].
 type RequestMux struct {
 	handlers [256]atomic.Pointer[RequestHandler]
 }

@@ -58,16 +58,15 @@ func RestoreContext(
 	})
 }
 
-// RestoreWithFeatures is for tools that import data of another format. To restore a file of [Node.Backup], use
-// [RestoreFrom], which also describes dir and how to start the new cluster.
+// RestoreWithFeatures is like [RestoreFrom], but for tools that import data from another format rather than from a
+// [Node.Backup] file. See RestoreFrom for the meaning of dir and how to start the new cluster.
 //
-// The callback write gets an empty directory, and writes the same files there as [statemachine.Machine.Checkpoint].
-// It returns the index of that state, which is at least 2, and the features that a program needs for it, or nil.
-// The new cluster requires them from its start; see [Node.Require]. Nodes found a cluster together only if their
-// lists are equal.
+// The write callback must fill an empty directory with the files that [statemachine.Machine.Checkpoint] would write. It
+// returns the state's index, which must be at least 2, and any features needed to use the state. The new cluster
+// requires those features from the start; see [Node.Require]. All founders must return the same features.
 //
-// If ctx has already ended, nothing is changed. After that, write should watch ctx itself. If write fails, a missing
-// or empty dir stays as it was. Errors: ErrData, ErrDisk, ErrConfig, and those of ctx and write.
+// ctx is checked once, before anything is changed, so the callback should watch ctx itself. If the callback fails, a
+// missing or empty dir is left as it was. Errors: ErrData, ErrDisk, ErrConfig, and errors from ctx or the callback.
 func RestoreWithFeatures(
 	ctx context.Context, dir string, opt RestoreOptions, write func(dir string) (uint64, cluster.Features, error),
 ) (Restoration, error) {
@@ -81,12 +80,12 @@ func RestoreWithFeatures(
 	return Restoration(r), classify(err)
 }
 
-// Retire moves the files of the stopped node in dir into a new subdirectory with the given name,
-// which is then that node's data directory. A new node can start in dir, or [RestoreFrom] can create
-// one there. Other files stay where they are. Retire reports whether dir had a node.
+// Retire moves a stopped node's files from dir into a new subdirectory with the given name, which becomes the node's
+// data directory. This frees dir for a new node or for [RestoreFrom]. Unrelated files stay in place. Retire reports
+// whether dir held a node.
 //
-// The result is durable when Retire returns. After an error or a crash, call it again to finish
-// what it began; no node starts on a part of the files. Errors: ErrData if the node runs, ErrDisk.
+// The move is durable on return. After an error or a crash, call Retire again to finish it; no node will start from a
+// partly moved directory. Errors: ErrData if the node is running, ErrDisk.
 //
 // Deprecated: Only muster itself needs it, for commands that restore into a directory that holds an older node. Move
 // the data directory instead.

@@ -53,8 +53,8 @@ func (c Config) witnessToken() pki.TokenInfo {
 	return pki.TokenInfo{}
 }
 
-// withWitnessToken returns c with the settings that its witness token prescribes, if it has such a token. The members
-// refuse a witness with any other settings. Such a witness dials nobody, so it needs no seeds.
+// withWitnessToken returns c with the settings from its witness token, if it has one. The cluster refuses a witness
+// whose settings don't match its token. Seeds and discovery are cleared, because such a witness never dials out.
 func (c Config) withWitnessToken() Config {
 	if t := c.witnessToken(); t.ID != "" {
 		c.Cluster, c.Name, c.PeerAdvertise, c.Zone = t.Witness.Cluster, t.Witness.Name, t.Witness.Addr, t.Witness.Zone
@@ -64,9 +64,9 @@ func (c Config) withWitnessToken() Config {
 	return c
 }
 
-// ParseToken returns the ID and the expiry of a cluster token or a witness token. It ignores white space and a byte
-// order mark. An error is an ErrConfig that says whether the token is empty, cut short, too long, mistyped or no token
-// at all. It never contains the token.
+// ParseToken returns the ID and expiry of a cluster or witness token, ignoring white space and a byte order mark. On
+// failure it returns an ErrConfig that says whether the input is empty, truncated, too long, mistyped or not a token.
+// The error never includes the token.
 func ParseToken(token string) (pki.TokenInfo, error) {
 	t, err := parseToken(token)
 	if err != nil {
@@ -83,10 +83,10 @@ func parseToken(token string) (trust.Token, error) {
 	return t, nil
 }
 
-// TokenTLS returns the TLS configuration of a client that has a token of the cluster instead of
-// certificates. The client verifies the server by the token, and shows a certificate with the
-// common name "root". The server must use [Authority.ServerCredentials], and must receive the
-// configuration's ServerName unchanged. Errors: ErrConfig if the token is invalid or has expired.
+// TokenTLS returns a client TLS configuration derived from a cluster token, so the client needs no certificate files.
+// The client uses the token to verify the server, and presents a certificate with the common name "root". The server
+// must use [Authority.ServerCredentials], and must receive the configuration's ServerName unchanged. Errors: ErrConfig
+// if the token is invalid or has expired.
 func TokenTLS(token string) (*tls.Config, error) {
 	t, err := parseToken(token)
 	if err != nil {

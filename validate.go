@@ -108,8 +108,8 @@ const (
 	// maxHeartbeat and maxElectionTimeout keep the multiples of these durations from overflowing.
 	maxHeartbeat       = time.Hour
 	maxElectionTimeout = 24 * time.Hour
-	// minSendRate is the minimum of SnapshotSendBytesPerSecond. A receiver gives up if the next KiB
-	// of a snapshot takes 30 seconds, and several receivers share the rate.
+	// minSendRate is the lowest allowed SnapshotSendBytesPerSecond. At a lower rate, receivers could time out: they
+	// share the bandwidth, and each must get at least 1 KiB every 30 seconds.
 	minSendRate = 100
 )
 

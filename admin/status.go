@@ -30,8 +30,8 @@ type ClusterStatus struct {
 	Degraded *cluster.Degraded `json:"degraded,omitempty"` // see cluster.Status
 
 	Zones []cluster.ZoneStatus `json:"zones,omitempty"` // all zones with data, while the policy has voter zones
-	// MovingTo lists the zones to which the votes are moving: the policy's voter zones, as long as a member outside
-	// these zones still votes.
+	// MovingTo lists the target zones while voters are being moved between zones. It holds the policy's voter zones
+	// until no voter remains outside them.
 	MovingTo []string `json:"moving_to,omitempty"`
 
 	Protection Protection `json:"protection,omitzero"` // of all members
@@ -62,8 +62,8 @@ type MemberLine struct {
 	// Release is the release of muster that the member runs. It is empty if unknown, as for a member that doesn't respond.
 	Release string `json:"release,omitempty"`
 
-	// For how many milliseconds the member's disk or store has been stalled, according
-	// to the member or the leader. See cluster.MemberStatus.
+	// DiskStalled and ApplyStalled are how long the member's disk and store have been stalled, in milliseconds, as
+	// reported by the member or the leader. See cluster.MemberStatus.
 	DiskStalled  int64 `json:"disk_stalled_ms,omitempty"`
 	ApplyStalled int64 `json:"apply_stalled_ms,omitempty"`
 

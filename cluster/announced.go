@@ -70,9 +70,8 @@ func (m *Membership) Known(id NodeID) (Member, bool) {
 	return Member{}, false
 }
 
-// At returns the ID of the member whose current, future (MovesTo) or announced peer address
-// is addr, and whether such a member exists. The second argument is the ID of a member to
-// skip.
+// At looks up a member by its current, future (MovesTo) or announced peer address. It returns the member's ID and
+// whether one was found. The besides parameter names a member to skip.
 func (m *Membership) At(addr string, besides NodeID) (NodeID, bool) {
 	for _, mem := range m.Members {
 		if mem.ID != besides && (sameAddr(mem.PeerAddr, addr) || mem.MovesTo != "" && sameAddr(mem.MovesTo, addr)) {

@@ -69,9 +69,8 @@ func (i *Incarnation) UnmarshalText(b []byte) error { return unmarshalHex(i[:], 
 // Compare returns -1, 0 or 1, comparing the incarnations byte by byte.
 func (i Incarnation) Compare(o Incarnation) int { return bytes.Compare(i[:], o[:]) }
 
-// NodeID returns the Raft ID that belongs to the incarnation: its first eight
-// bytes, big-endian. If Raft reserves that value (0 and the two highest
-// numbers), it is the last eight bytes, and if that is reserved too, 1.
+// NodeID derives a Raft ID from the first eight bytes of i, read as big-endian. If Raft reserves that value (0 or one
+// of the two highest), NodeID falls back to the last eight bytes, and then to 1.
 func (i Incarnation) NodeID() NodeID {
 	for _, part := range [][]byte{i[:8], i[8:]} {
 		if v := binary.BigEndian.Uint64(part); v != 0 && v < math.MaxUint64-1 {

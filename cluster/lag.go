@@ -10,8 +10,8 @@ import (
 // Lag says how old the data of a member may be. It is measured only while Policy.VoterZones is set, and doesn't depend
 // on synchronized clocks.
 type Lag struct {
-	// Seconds is an upper bound: the member has stored every write that was acknowledged longer ago than this.
-	// It grows while the member is cut off, even if nothing is written.
+	// Seconds is an upper bound on the lag: the member has every write acknowledged more than this many seconds ago. It
+	// keeps growing while the member is cut off, even if nothing is written.
 	Seconds float64 `json:"seconds"`
 	// Unknown is set if the member's lag can't be bounded, as after a restart or a change of leader. Seconds is then
 	// how long the lag has been unknown, and the data may be much older.

@@ -98,10 +98,10 @@ func (m Member) KnownAs() NodeID {
 // IsLearner only for these members and for read replicas.
 func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
 
-// Renewed returns a copy of m, updated with the name, addresses and zone that the member has reported. The report may
-// also turn a read replica into a data node.
+// Renewed returns a copy of m with the name, addresses and zone that the member has reported. A read replica may also
+// report that it is now a data node.
 //
-// Deprecated: Only muster itself can use it: it applies a change that muster has logged.
+// Deprecated: Renewed is useful only to muster itself, for applying a change from the Raft log.
 func (m Member) Renewed(reported Member) Member {
 	m.Name, m.PeerAddr, m.Zone = reported.Name, reported.PeerAddr, reported.Zone
 	m.ClientAddr, m.ClientMore = reported.ClientAddr, reported.ClientMore
@@ -178,8 +178,8 @@ type Membership struct {
 	// that recovery compared the logs of the surviving members.
 	Rejoin Rejoin `json:"rejoin,omitzero"`
 
-	// Size is the number of voters that the cluster had before the first additional node joined, or 0 until then. Size
-	// is lowered when a removal leaves fewer voters. Releases before 0.5.0 don't store it.
+	// Size is the cluster's original number of voters. It is recorded when the first non-founder joins, and is 0 until
+	// then. A removal that leaves fewer voters lowers it. Releases before 0.5.0 don't store it.
 	Size int `json:"size,omitempty"`
 
 	Members  []Member    `json:"members"`            // sorted by ID, no duplicates
@@ -207,8 +207,8 @@ type Rejoin struct {
 	Kept KeptLog `json:"kept"`
 	// Index is the index of the log entry that records the recovery from a lost quorum.
 	Index uint64 `json:"index"`
-	// Approved maps names to peer addresses for the surviving members whose logs the quorum recovery compared. These
-	// members may rejoin without an operator's approval.
+	// Approved lists the members that may rejoin without an operator's approval, as a map from name to peer address.
+	// They are the survivors whose logs were compared during the quorum recovery.
 	Approved map[string]string `json:"approved,omitempty"`
 }
 
@@ -223,8 +223,8 @@ type KeptLog struct {
 	// ReformedBy is [Membership.ReformedBy] in the surviving log. It distinguishes two clusters that have separately
 	// gone through the same number of quorum recoveries.
 	ReformedBy NodeID `json:"reformed_by,omitempty"`
-	// Members is set if the quorum recovery kept the other members as learners. It keeps them only in a cluster with
-	// [Policy.VoterZones], and otherwise removes them.
+	// Members is set if the quorum recovery kept the other members as learners instead of removing them. That happens
+	// only in a cluster with [Policy.VoterZones].
 	Members bool `json:"members,omitempty"`
 }
 
@@ -272,8 +272,8 @@ func (m *Membership) Member(id NodeID) (Member, bool) {
 	return find(m.Members, id, compareMember)
 }
 
-// ByName returns the member with the given name. While a member that lost its disk and its
-// replacement share the name, ByName returns the replacement.
+// ByName returns the member with the given name. After a disk loss, the old member and its replacement temporarily
+// share a name; ByName then returns the replacement.
 func (m *Membership) ByName(name string) (Member, bool) {
 	var found Member
 	for _, mem := range m.Members {

@@ -132,8 +132,8 @@ func (d *Degraded) Lacks(id NodeID) bool { return d != nil && slices.Contains(d.
 // clients, but requests to the voters don't wait for it.
 func (p Policy) IsRemote(m Member) bool { return m.Role == Learner && !p.VotesIn(m.Zone) }
 
-// InOtherRegion reports whether zone is in another region than this node. The zones in [Policy.VoterZones] count as
-// one region, and all others as the second one. Without VoterZones there is only one region.
+// InOtherRegion reports whether the zone is outside this node's region. The zones in [Policy.VoterZones] form one
+// region, and the remaining zones form the other. Without VoterZones there is only one region.
 func (s *Status) InOtherRegion(zone string) bool {
 	return s.Policy.VotesIn(zone) != s.Policy.VotesIn(s.Self.Zone)
 }

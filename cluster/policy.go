@@ -40,20 +40,20 @@ type Policy struct {
 	// LeaderZones lists the preferred zones of the leader, best first. The
 	// default is any zone.
 	LeaderZones []string `json:"leader_zones,omitempty"`
-	// VoterZones lists the zones whose members may vote. The default is any zone. Members elsewhere, and those without
-	// a zone, store all data as learners, and are not removed after RemoveAfter. If the list changes, the votes and
-	// the leadership move as soon as the new zones have caught up and would survive a failure.
+	// VoterZones lists the zones whose members may vote. The default is any zone. Other members, including those
+	// without a zone, are learners that store all data and are exempt from RemoveAfter. If the list changes, members in
+	// the new zones take over voting and leadership once they have caught up and can tolerate a failure.
 	VoterZones []string `json:"voter_zones,omitempty"`
 	// Paused is the reason why automatic changes are paused, as given by the
 	// operator, or "" if they aren't. Changes that operators request are still
 	// made.
 	Paused string `json:"paused,omitempty"`
-	// Join says which new nodes are added. By default, a node needs approval if the data is
-	// confidential (see Config.Confidential in package muster) and the node has not shown a
-	// token or a certificate that only members get. See also ListedOnly.
+	// Join controls which nodes may join the cluster. By default, a node needs approval if the data is confidential
+	// (see Config.Confidential in package muster), unless it presents a token or certificate reserved for members. See
+	// also ListedOnly.
 	Join JoinPolicy `json:"join,omitempty"`
-	// MinCopies is the minimum number of voters that must store each write. Writes are refused while the cluster has
-	// fewer voters with data, not counting those in whose place a witness votes. The default is 1.
+	// MinCopies is the minimum number of voters that must store each write. Writes are refused while fewer voters with
+	// data are healthy; a witness does not count. The default is 1.
 	MinCopies int `json:"min_copies,omitempty"`
 
 	// AllVote gives every member a vote, as in etcd, even if the number of voters is then even.

@@ -34,10 +34,11 @@ type Status struct {
 	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires
 	Degraded  *Degraded   `json:"degraded,omitempty"`  // nil unless writes are on fewer disks than usual, or are refused
 
-	// AvoidWrites advises the program to postpone periodic commands that can wait. It is set while a voter with data is
-	// absent, and nothing has been written since that voter left or since the last election. If the leader then fails,
-	// the voter can return and be elected with the witness's vote, but only if it has missed no write. In a cluster
-	// with a witness, AvoidWrites is also set during a leader's first election timeout.
+	// AvoidWrites advises the program to postpone non-urgent periodic commands, so that an absent voter stays up to
+	// date. If the leader fails, that voter can then return and be elected with the witness's vote.
+	//
+	// It is set while a voter with data is absent and nothing has been written since it left, or since the last
+	// election. In a cluster with a witness, it is also set during a leader's first election timeout.
 	AvoidWrites bool `json:"avoid_writes,omitempty"`
 
 	// Transferring is set during the election that follows a leadership transfer, for at most one election timeout.

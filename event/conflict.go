@@ -25,10 +25,10 @@ func (e TwoClusters) Text() string {
 	return fmt.Sprintf("two clusters are named %q: %s at %s is in %s, but this node is in %s", e.Name, e.Peer, e.Addr, e.Other, e.Cluster)
 }
 
-// LogsDiffer reports that members have different committed entries, as after a disk was put back
-// to an older state. This member takes no part in the cluster until an operator re-forms it.
+// LogsDiffer reports that members have conflicting committed entries, for example after a disk rollback. This member
+// stays halted until an operator recovers the cluster.
 type LogsDiffer struct {
-	// Keep names the best known member to recover the cluster from. A better one may be found later, so check the
+	// Keep names the best member found so far to recover the cluster from. A better one may turn up later, so check the
 	// current [CodeConflictLogsDiffer] reason before recovering.
 	Keep string `json:"keep"`
 }

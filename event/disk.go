@@ -26,8 +26,8 @@ func (e DiskSpace) Text() string {
 	return fmt.Sprintf("the disk of %s is almost full: %s of %s are free", e.Dir, Bytes(e.Free), Bytes(e.Total))
 }
 
-// DiskStalled reports that a write to the log has neither finished nor failed
-// for an election timeout, or that the disk works again.
+// DiskStalled reports that a log write has been stuck for an election timeout, or that the disk has recovered from such
+// a stall.
 type DiskStalled struct {
 	Stalled bool  `json:"stalled"`
 	For     int64 `json:"for_ms"` // since the first unfinished write began
@@ -44,8 +44,8 @@ func (e DiskStalled) Text() string {
 	return fmt.Sprintf("the disk is stalled: a write to the log has not finished for %s", Span(e.For))
 }
 
-// ApplyStalled reports that the state machine has not finished a batch of
-// commands for ten election timeouts, or that it works again.
+// ApplyStalled reports that the state machine has been stuck on a batch of commands for ten election timeouts, or has
+// recovered from such a stall.
 type ApplyStalled struct {
 	Stalled bool  `json:"stalled"`
 	For     int64 `json:"for_ms"` // since the batch began

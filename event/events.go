@@ -312,8 +312,8 @@ func nameOr(name string, id cluster.NodeID) string {
 	return id.String()
 }
 
-// called returns a member's name for display. It appends the ID if namesake is true, which
-// means that two members share the name: a member that lost its disk, and its replacement.
+// called returns a member's display name. If namesake is true, it appends the ID to distinguish the member from another
+// of the same name, such as its replacement after a disk loss.
 func called(name string, id cluster.NodeID, namesake bool) string {
 	if name != "" && namesake {
 		return fmt.Sprintf("%s (%s)", name, id)

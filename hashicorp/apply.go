@@ -17,12 +17,12 @@ type Result struct {
 	Response    any    // what this member's FSM returned, which may be an error
 }
 
-// Apply replicates a command, and returns when this member's FSM has applied it. It works on any member, by
-// forwarding the command to the leader. So use [Raft.Apply] for a command that depends on a read of the FSM or on a
-// local lock. The node must run a [Machine], and ctx should have a deadline.
+// Apply replicates a command and waits until this member's FSM has applied it. The node must run a [Machine], and ctx
+// should have a deadline. Apply also works on followers, which forward the command to the leader. That is unsafe if the
+// command depends on a read of the FSM or on a local lock; use [Raft.Apply] in that case.
 //
-// The errors are those of [muster.Node.Propose]. After muster.ErrUnknownOutcome the command may have been applied, as
-// after raft.ErrLeadershipLost. After any other error it was not applied.
+// The errors are those of [muster.Node.Propose]. Like raft.ErrLeadershipLost, muster.ErrUnknownOutcome means that the
+// command may have been applied. Any other error means that it was not.
 func Apply(ctx context.Context, node *muster.Node, data []byte) (Result, error) {
 	return ApplyLog(ctx, node, raft.Log{Data: data})
 }

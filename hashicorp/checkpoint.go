@@ -13,9 +13,10 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// checkpointMagic begins the content of a checkpoint, a snapshot file that statemachine.InMemory writes and checksums.
-// A big-endian header and the FSM's snapshot follow. Import also appends the log entries after that snapshot, each
-// preceded by its size in 8 bytes. That way Import needs no FSM, and writes the same bytes on every node.
+// checkpointMagic marks the start of the payload in a checkpoint file, which statemachine.InMemory writes and
+// checksums. It is followed by a big-endian header and the FSM's snapshot. An imported checkpoint also holds the log
+// entries after the snapshot, each with an 8-byte length prefix. Leaving them unapplied lets Import work without an
+// FSM, and write identical bytes on every node.
 const checkpointMagic = "musthcs1"
 
 type header struct {

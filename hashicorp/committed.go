@@ -153,9 +153,8 @@ func (h *history) voters() (voters []*member, quorum int, err error) {
 	return voters, all/2 + 1, nil
 }
 
-// dropUncommitted excludes from the import the trailing entries that a majority of the voters lack, by lowering h.end.
-// It never goes below the index of the latest configuration, because a different set of voters may have committed the
-// entries up to there.
+// dropUncommitted lowers h.end so that the import skips trailing entries missing from a majority of the voters. It
+// stops at the latest configuration entry, because different voters may have committed the entries up to there.
 //
 // An entry held by exactly half of the voters is kept. For example, two of four voters may have committed it under a
 // three-voter configuration that was later overwritten.
@@ -207,9 +206,9 @@ func (h *history) findBase(ctx context.Context) error {
 	return nil
 }
 
-// avoidEmptyBase handles an import whose base snapshot is empty, a sign that the FSM may not implement snapshots. It
-// switches to the complete log if a member still has one, and otherwise adds a warning to h.damage. Even with the
-// complete log, the FSM first restores an empty snapshot, which clears the state of an FSM that does implement them.
+// avoidEmptyBase makes the import replay the full log instead of starting from an empty snapshot, which suggests that
+// the FSM doesn't implement snapshots. If no member has the full log, it adds a warning to h.damage. The replay still
+// begins by restoring an empty snapshot, to reset an FSM that does implement them.
 func (h *history) avoidEmptyBase(ctx context.Context) {
 	if h.findLog(ctx, entryID{}) == nil {
 		h.base = nil

@@ -27,12 +27,12 @@ type ExportOptions struct {
 	TempDir string
 }
 
-// Export prepares one member of a new hashicorp/raft cluster from a snapshot file that Node.Backup has written for a
-// [Machine]. Call it in place of raft.BootstrapCluster on every member, with the same file. Indexes and terms go on
-// from those of the last command in the backup.
+// Export initializes one member of a new hashicorp/raft cluster from a snapshot of a [Machine], as written by
+// Node.Backup. Call it instead of raft.BootstrapCluster on every member, with the same file. Indexes and terms continue
+// from the last command in the snapshot.
 //
 // After an error or a crash, call Export again. Errors: raft.ErrCantBootstrap if the stores have entries or snapshots,
-// muster.ErrConfig, muster.ErrBadBackup, and those of the stores.
+// muster.ErrConfig, muster.ErrBadBackup, and errors from the stores.
 func Export(ctx context.Context, backup io.Reader, opt ExportOptions) (err error) {
 	defer func() {
 		if err != nil {

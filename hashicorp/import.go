@@ -31,8 +31,8 @@ type ImportOptions struct {
 	// Sources are the members of the stopped cluster: all of them if possible, and at least a majority of the voters.
 	Sources []Source
 
-	// AllowMinority permits an import from a minority of the voters, like raft.RecoverCluster. Acknowledged writes that
-	// are missing from all of the Sources are lost.
+	// AllowMinority permits an import from a minority of the voters, like raft.RecoverCluster. An acknowledged write
+	// survives only if at least one of the Sources has it.
 	AllowMinority bool
 }
 

@@ -156,9 +156,8 @@ func (r *Raft) Barrier(ctx context.Context) (context.Context, error) {
 				return ctx.Err()
 			}
 		}
-		// A command whose caller has given up may still be on its way to the log, and must be waited for too. Call
-		// Alive before reading the last log index: when it returns, the node has appended or discarded all such
-		// commands.
+		// Also wait for abandoned commands that are still on their way to the log. Once Alive returns, the node has
+		// appended or discarded all of them, so call it before reading the last log index.
 		if err := r.node.Alive(ctx); err != nil {
 			return err
 		}
@@ -224,8 +223,9 @@ func (r *Raft) awaitTerm(ctx context.Context) (*term, error) {
 	}
 }
 
-// asLeader runs the callback as the leader, and returns the term and one of the errors listed under [Raft]. Losing
-// leadership midway is safe: proposals made with the callback's context are appended in that term or not at all.
+// asLeader runs the callback within this member's current term as leader, and returns that term. Errors are converted
+// to those listed under [Raft]. Losing leadership midway is safe: proposals made with the callback's context are
+// appended in that term or not at all.
 func (r *Raft) asLeader(ctx context.Context, call func(context.Context, *term) error) (*term, error) {
 	t, err := r.awaitTerm(ctx)
 	if err == nil {

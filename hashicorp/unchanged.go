@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// Some FSMs refuse to take a snapshot if they have not changed since the last one. A backup or a new member needs one
-// nevertheless, because elections and membership changes advance muster's index. The last checkpoint is then copied.
+// This file reuses the last checkpoint when an FSM refuses to take a snapshot because its state is unchanged. A backup
+// or a new member may still need a newer snapshot, because elections and membership changes advance the log index.
 
 // lastDir is the subdirectory of the machine's directory that has hard links to the last checkpoint.
 const lastDir = "last-snapshot"

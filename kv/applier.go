@@ -22,12 +22,10 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// applier executes commands, one Apply call at a time. Only the goroutine that
-// calls Apply may use it.
+// applier executes commands, one Apply call at a time. Only the goroutine that calls Apply may use it.
 //
-// Its methods return two kinds of errors. A gRPC error, [ErrBadCommand] or
-// [ErrLeaseTerm] refuses the command, on all members alike (see refuses). Any other
-// error stops this member.
+// If a method returns a gRPC error, [ErrBadCommand] or [ErrLeaseTerm], the command is rejected, identically on every
+// member (see refuses). Any other error is fatal to this member.
 type applier struct {
 	query.View              // reads everything, including uncommitted changes
 	disk        mvcc.Reader // reads only flushed tables
@@ -254,10 +252,11 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 // header returns the header of a response to a request that changes no keys.
 func (a *applier) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: a.baseRevision} }
 
-// latest returns the newest version of key, and whether the key exists. If whole is false, the caller may use only
-// Revision, Meta and ValueLen of the result. It searches the changes of the current Apply call, then the cache of
-// recently written keys, and only then Pebble's flushed tables. The order matters: the newest version of a cached key
-// may not be flushed yet.
+// latest returns the newest version of key, and whether the key exists. If whole is false, only the result's Revision,
+// Meta and ValueLen are valid.
+//
+// The fast path checks the current Apply call's changes, then the cache of recent writes, and finally Pebble's flushed
+// tables. The order matters, because recent writes may not be flushed yet.
 func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 	if whole || a.recent.Overflowed { // a partial batch did not fit into recent
 		return a.Lookup(key, math.MaxInt64, mvcc.Detail(whole))

@@ -51,11 +51,10 @@ func (noTokens) Grant(string, string) {}
 func (noTokens) Forget(string)        {}
 func (noTokens) ForgetAll()           {}
 
-// Auth returns the current users, roles and permissions. It is never nil.
+// Auth returns the current users, roles and permissions. It never returns nil.
 //
-// Changes of users and changes of keys become visible in the order of the log. So if the
-// revision of Auth is the same before and after a read, these permissions applied to the data
-// that was read.
+// Auth changes and key changes become visible in log order. So if the auth revision is the same before and after a
+// read, these permissions were in force for that read.
 func (s *Store) Auth() *Auth { return s.engine.State().Auth }
 
 func readAuth(r pebble.Reader) (*Auth, error) {
@@ -75,9 +74,8 @@ func (a *applier) loadAuth(d *engine.Database) error {
 	return nil
 }
 
-// checkPermission returns an error if the caller may not execute the command.
-// Permission for compactions, alarms and lease grants was checked by the member
-// that proposed them.
+// checkPermission returns an error if the caller may not execute the command. It skips compactions, alarms and lease
+// grants, which the proposing member has already authorized.
 func (a *applier) checkPermission(c *command) error {
 	users := a.cached.auth
 	if !users.Enabled() {

@@ -75,9 +75,8 @@ var authRequestTypes = [...]protoreflect.MessageType{
 
 func typeOf(m proto.Message) protoreflect.MessageType { return m.ProtoReflect().Type() }
 
-// Reply is the result of a command that a caller waits for; the result of other
-// commands is nil. Exactly one field is set. The revision in the response header is
-// set; the server adds the cluster ID, member ID and term.
+// Reply is the result of a command. Exactly one field is set. The response header has only the revision; the server
+// adds the cluster ID, member ID and term. If no caller is waiting for a command, its result is nil instead.
 type Reply struct {
 	Response proto.Message // *PutResponse, *DeleteRangeResponse, *TxnResponse, …; owned by the caller
 	Err      error         // why the command was refused; it changed nothing on any member
@@ -132,14 +131,12 @@ func EncodeLeaseExpiry(term uint64, id int64) ([]byte, error) {
 	return appendCommand(nil, &pb.LeaseRevokeRequest{ID: id}, opLeaseRevoke, term)
 }
 
-// EncodeLeaseCheckpoint encodes a command by which the leader of term records the
-// remaining seconds of leases; 0 stands for the full TTL. Leases that don't exist
-// are skipped. With its first checkpoint, which may be empty, a leader takes over
-// the leases: lease commands of earlier terms are then refused with [ErrLeaseTerm].
+// EncodeLeaseCheckpoint encodes a command that records the remaining TTLs of leases, in seconds; 0 means the full TTL.
+// Unknown leases are skipped. term is the proposing leader's term. A leader takes over the leases with its first
+// checkpoint, which may be empty: from then on, lease commands from earlier terms are refused with [ErrLeaseTerm].
 //
-// seq numbers the checkpoints of a leader, starting at 1. A checkpoint that is
-// applied after one with a higher number is refused too. Otherwise it could undo a
-// renewal.
+// seq is the checkpoint's sequence number under this leader, starting at 1. A checkpoint that arrives after a
+// higher-numbered one is also refused, because it could undo a renewal.
 func EncodeLeaseCheckpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) ([]byte, error) {
 	return appendCommand(nil, r, opLeaseCheckpoint, term, seq)
 }

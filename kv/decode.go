@@ -97,8 +97,8 @@ func decodeTxn(b []byte) (*pb.TxnRequest, bool) {
 	return t, true
 }
 
-// decodeSuccessPut decodes one field of a TxnRequest. It returns nil unless the field is an operation of the success
-// branch, and consists of a put that decodePlainPut accepts.
+// decodeSuccessPut decodes a TxnRequest field that holds a put in the success branch. It returns nil for any other
+// field, or if decodePlainPut can't handle the put.
 func decodeSuccessPut(b []byte) *pb.RequestOp {
 	const successTag, putTag = 2<<3 | 2, 2<<3 | 2
 	for _, tag := range [...]byte{successTag, putTag} {

@@ -68,10 +68,9 @@ type deletedKey struct {
 	valueLen int
 }
 
-// keysToDelete returns as many keys from the start of s as fit into the current batch. Unless
-// previous is nil, it also appends them to *previous, with their values. next is the key at which
-// to continue, or nil at the end of s. The keys are valid until the batch is written. They are
-// collected first because deleting them during the scan would invalidate the scan.
+// keysToDelete returns as many keys from the start of s as fit in the current batch. It only collects them, because
+// deleting would invalidate the scan. If previous is non-nil, the key-value pairs are also appended to *previous. next
+// is the key to resume from, or nil at the end of s. The keys are valid until the batch is written.
 func (a *applier) keysToDelete(s keyrange.Span, previous *[]*mvccpb.KeyValue) (keys []deletedKey, next []byte, err error) {
 	room := a.batchRoom()
 	err = a.Each(context.Background(), s, a.Rev, previous != nil, func(c *mvcc.Change) (bool, error) {

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
-// Backup is a consistent snapshot of a store that can be read and saved elsewhere.
-// Until it is closed, it keeps tables on disk that the store has since replaced.
+// Backup is a consistent snapshot of a store, for copying elsewhere. It pins the store's obsolete SSTables on disk
+// until it is closed.
 //
 // Deprecated: Only muster itself can use its Image, which is of an internal type. Use [Export].
 type Backup struct {

@@ -24,12 +24,10 @@ type KeysHash struct {
 	Current   int64  // revision of the last write at the time of the call
 }
 
-// HashKV hashes the keys as of revision rev, or as of the current revision if rev
-// is 0. Two members that have applied the same writes and compactions up to rev
-// return the same Sum if Compacted is the same, regardless of what they have purged
-// or flushed. HashKV reads the whole store without blocking writes; concurrent
-// calls run one after the other. The errors are [ErrCompacted], [ErrFutureRev],
-// [ErrClosed], and those of ctx and of the disk.
+// HashKV hashes the keys as of revision rev, or the current revision if rev is 0. Members that have applied the same
+// writes up to rev and report the same Compacted return the same Sum, regardless of what they have purged or flushed.
+// HashKV reads the whole store without blocking writes; concurrent calls are serialized. It returns [ErrCompacted],
+// [ErrFutureRev], [ErrClosed], or a context or disk error on failure.
 func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 	var out KeysHash
 	err := s.hash(ctx, func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
@@ -91,10 +89,9 @@ func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err err
 	return sum, rev, err
 }
 
-// HashState returns a checksum of the current revision, the compacted revision, the leases, the quotas,
-// the users and the roles, and the index of the last applied entry. Members return the same
-// checksum for the same index, whichever releases have applied the entries. HashState reads
-// no keys. The index is 0 while a large write is being applied.
+// HashState returns a checksum of the store's revisions (current and compacted), leases, quotas, users and roles. It
+// reads no keys. It also returns the applied index, or 0 while a large write is being applied. Members at the same
+// index return the same checksum, regardless of their release.
 //
 // Deprecated: Only muster itself needs it, to compare servers of different releases. Use [Store.Hash].
 func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err error) {

@@ -29,9 +29,9 @@ type Lease struct {
 	Remaining int64 // remaining seconds when the leader last recorded them; 0: not recorded since the last renewal
 }
 
-// LeaseFollower is notified of lease changes in log order. Each change is already visible to readers when it is
-// reported; only LeasesReplaced is called just beforehand. The methods are called one at a time, from the goroutine
-// that calls Apply or from FollowLeases. A lock is held, so they must not block or call the store.
+// LeaseFollower is notified of lease changes in log order. LeasesReplaced is called just before its change becomes
+// visible to readers, and the other methods afterward. Calls are serialized, and come from Apply's goroutine or from
+// FollowLeases. They run under a lock, so they must not block or call the store.
 type LeaseFollower interface {
 	LeaseGranted(Lease)
 	LeaseNoted(Lease) // Remaining was recorded

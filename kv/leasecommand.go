@@ -115,8 +115,8 @@ func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*p
 	return &pb.LeaseCheckpointResponse{Header: a.header()}, nil
 }
 
-// leaseChanged records a change to publish when the Apply call is committed. notify is
-// the LeaseFollower method to call then, or nil if the lease was deleted.
+// leaseChanged queues a lease change, to be published when the current Apply call commits. The notify parameter is the
+// LeaseFollower method to call at that point, or nil if the lease was deleted.
 func (a *applier) leaseChanged(l Lease, notify func(LeaseFollower, Lease)) {
 	leases := &a.cached.leases
 	n := len(leases.changes)

@@ -18,11 +18,11 @@ import (
 // minFree is the free disk space, in bytes, below which restoring a store from a backup fails.
 const minFree = 32 << 20
 
-// Load writes a snapshot of a store to the empty directory dir, for [PrepareFounding], [EditSnapshot] and
-// [InspectSnapshot]. fill provides the content.
+// Load builds a store snapshot in the empty directory dir, with content supplied by the fill callback. The result can
+// be passed to [PrepareFounding], [EditSnapshot] or [InspectSnapshot].
 //
-// Its memory use does not depend on the number of keys, nor its disk use on the compacted history. Before the disk
-// is completely full, Load returns an error that wraps ENOSPC. After an error, dir is empty again.
+// Memory use doesn't grow with the number of keys, and disk use doesn't grow with compacted history. Load fails with an
+// error wrapping ENOSPC rather than fill the disk. After an error, dir is empty again.
 //
 // Deprecated: Only muster itself can use it: fill takes an internal type. Use [Import].
 func Load(ctx context.Context, dir string, fill func(journal.Loader) error) error {

@@ -63,8 +63,8 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 	})
 }
 
-// MigratedVersions calls visit with batches of all versions of keys that can be read at the
-// revisions from first to last. It returns [ErrCompacted] if first is compacted.
+// MigratedVersions passes to visit, in batches, every key version that is visible at some revision in [first, last]. It
+// returns [ErrCompacted] if first has been compacted.
 //
 // Deprecated: Only muster itself can use it: visit takes an internal type.
 func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit func([]etcdsnap.Change) error) error {

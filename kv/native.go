@@ -12,8 +12,8 @@ import (
 
 // NativeOptions configures [Store.ExportNative]. The zero value is valid.
 type NativeOptions struct {
-	// KeepCompacted allows compacted values to stay in the copy, which saves the time to rewrite their tables. A
-	// restored store doesn't serve them, but whoever has the copy can read them.
+	// KeepCompacted leaves compacted values in the copy, which avoids rewriting SSTables. A restored store won't serve
+	// those values, but anyone who has the copy can read them.
 	KeepCompacted bool
 	Progress      func(percent int) // called from time to time; may be nil
 	// EncryptedBackups records in the file that the cluster encrypts its backups. If it is false, the store's own

@@ -29,8 +29,8 @@ type Options struct {
 	// that calls Apply, and must not block. It may be nil.
 	OnCommit func(time.Duration)
 
-	// OnExecute is called before Apply executes a request other than a single put. If it returns a function, Apply
-	// calls that afterwards. Neither may block, or keep the request. OnExecute may be nil.
+	// OnExecute, if non-nil, is called before Apply executes any request other than a single put. The returned
+	// function, if non-nil, is called afterward. The two functions must not block or retain the request.
 	OnExecute func(Caller, proto.Message) (done func())
 
 	// OnGrant is called when Apply has granted a lease. It must not block. It may be nil.

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// prefetched holds metadata, read from disk in advance, of keys that commands are about to
-// compare or put. The keys share memory with the commands.
+// prefetched holds key metadata that was read ahead from disk for upcoming compares and puts. The keys alias the
+// commands' memory.
 type prefetched struct {
 	keys  [][]byte // sorted
 	metas []recent.Entry

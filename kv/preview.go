@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// One command can keep Apply busy for many seconds, and leases must be renewed meanwhile. So the store
-// remembers the commands about leases and users that are in the log but not applied, and predicts their effect.
+// This file lets leases be renewed while a slow command blocks Apply, possibly for many seconds. The store tracks the
+// unapplied lease and user commands in the log, and predicts their effect.
 
 var _ statemachine.Previewer = (*Store)(nil)
 
@@ -189,8 +189,8 @@ type LeaseOutlook struct {
 	Certain bool // false if only applying the log can show the outcome
 }
 
-// LeaseOutlook predicts the state of a lease once the log's unapplied commands have been applied. The second argument
-// is a log index that must already be committed.
+// LeaseOutlook predicts the state of a lease after the remaining commands in the log are applied. The caller must pass
+// an index that is known to be committed.
 func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 	commands, missing := s.preview.leases.commands()
 	if missing.overlaps(s.engine.State().Applied, math.MaxUint64) {
@@ -286,8 +286,8 @@ type AuthOutlook struct {
 	allLoggedOut uint64            // the last command that invalidates all earlier tokens, or 0
 }
 
-// Login looks up a token among the logins that are in the log but not yet applied. It returns the user if the token is
-// still valid. The token is the one that [Tokens.Grant] receives.
+// Login returns the user for a token whose login is in the log but not yet applied. It returns false if there is no
+// such login, or the token is no longer valid. The token must be in the form passed to [Tokens.Grant].
 func (o AuthOutlook) Login(token string) (user string, ok bool) {
 	index, err := strconv.ParseUint(token[strings.LastIndexByte(token, '.')+1:], 10, 64)
 	if err != nil || index == 0 {
@@ -320,8 +320,8 @@ func (o AuthOutlook) Affects(user string) bool {
 	return o.Auth.Enabled() && (o.LogsOut(user) || !auth.SameUser(o.before, o.Auth, user))
 }
 
-// cachedAuthOutlook is a cached prediction of the users and roles, without logins. It is valid for one applied state
-// and one sequence of unapplied commands.
+// cachedAuthOutlook caches the users and roles predicted by [Store.AuthOutlook], excluding login tokens. It is valid
+// until the applied state or the list of unapplied commands changes.
 type cachedAuthOutlook struct {
 	AuthOutlook
 	state *engine.State
@@ -392,8 +392,8 @@ func predictAuth(st *engine.State, commands []previewed) AuthOutlook {
 		if next.Revision() != o.Auth.Revision() {
 			o.revisions = append(o.revisions, c.serial)
 		}
-		// Record which users this command logs out. Enabling authentication and adding a user also count as logouts: a
-		// login that precedes them in the log will be refused, and must not appear valid afterwards.
+		// Record which users this command logs out. Treat enabling authentication and adding a user as logouts too: a
+		// login earlier in the log will fail, and these commands must not make it look valid.
 		if next.Enabled() != o.Auth.Enabled() {
 			o.allLoggedOut = c.serial
 		} else if add, ok := c.request.(*pb.AuthUserAddRequest); ok {

@@ -31,8 +31,8 @@ type Quota struct {
 	MaxKeys, MaxBytes int64 // 0: no limit
 	Keys, Bytes       int64 // in use
 
-	// Counting is true until the keys that already had the prefix have been counted; see [Store.CountQuota]. Until
-	// then, Keys and Bytes are only the growth since the quota was set or restored.
+	// Counting is true while the existing keys under the prefix are still being counted; see [Store.CountQuota]. Until
+	// that is done, Keys and Bytes reflect only the growth since the quota was set or restored.
 	Counting bool
 }
 

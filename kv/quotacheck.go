@@ -28,8 +28,8 @@ func IsQuotaExceeded(err error) bool {
 	})
 }
 
-// checkGrowth returns an error if a quota forbids the growth. The error differs from [ErrNoSpace], which tells etcd's
-// clients that the whole store is full.
+// checkGrowth returns an error if the given growth would exceed the prefix quota r. It doesn't use [ErrNoSpace], which
+// would tell etcd clients that the whole store is full.
 func checkGrowth(r *prefixquota.Record, growth prefixquota.Amount) error {
 	limit, unit := r.Exceeded(growth)
 	if limit == 0 {

@@ -58,8 +58,8 @@ func (s *Store) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes in
 	return resp, err
 }
 
-// ReadTxn executes a transaction without puts and deletes as of one revision,
-// concurrently with Apply. The errors are those of Range.
+// ReadTxn executes a read-only transaction at a single revision. It may run concurrently with Apply, and returns the
+// same errors as Range.
 func (s *Store) ReadTxn(ctx context.Context, t *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return s.ReadTxnWithin(ctx, t, math.MaxInt64)
 }

@@ -42,10 +42,9 @@ func (s *Store) Files() (out Files) {
 // because old tables are deleted only after their replacements are written.
 const reclaimStep = 128 << 20
 
-// Reclaim frees the space of compacted history: it waits until that is purged, then
-// rewrites the tables without deleted data. It reads and writes the whole store, so
-// it should be used only when space is short or an operator asks for it. Otherwise the
-// engine decides better what to rewrite and when.
+// Reclaim frees the disk space used by compacted history. It waits until that history has been deleted, then rewrites
+// the SSTables. This reads and writes the whole store, so call it only when space is short or on an operator's request.
+// Normally the engine's own compactions are more efficient.
 func (s *Store) Reclaim(ctx context.Context) error {
 	for {
 		if err := s.reclaimLive(ctx); !errors.Is(err, context.Canceled) || ctx.Err() != nil {

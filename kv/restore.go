@@ -40,12 +40,12 @@ type SnapshotInfo struct {
 	Hash      KeysHash
 }
 
-// PrepareFounding prepares dir, which [Import], [Load] or [Store.Checkpoint] has written, as the initial state
-// of a new cluster. No other process may use dir. The leader's term in the lease records is
-// cleared, because the new cluster may begin in a lower term. The state of the server's
-// backups is removed.
-// PrepareFounding returns the log index at which the new cluster starts. All
-// changes are durable on return.
+// PrepareFounding turns the snapshot in dir into the initial state of a new cluster, and returns the cluster's starting
+// log index. The snapshot must come from [Import], [Load] or [Store.Checkpoint], and must not be in use by another
+// process.
+//
+// It removes the server's backup state, and clears the leader's term from the lease records, because the new cluster
+// may start at a lower term. All changes are durable on return.
 func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, err error) {
 	s := newTemporary(fs)
 	s.engine.NoMerging = opt.MarkCompacted // see engine.Engine.Prune
@@ -58,9 +58,9 @@ func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, 
 	return index, err
 }
 
-// EditSnapshot opens the snapshot in dir, which [Import] has written, and calls edit with the store. edit may read, and
-// apply commands at indexes above applied, but must not close the store. On return the changes are durable, and the
-// applied index is reset to the lowest index that a non-empty snapshot can have.
+// EditSnapshot modifies a snapshot that [Import] wrote to dir. It opens the snapshot as a store and calls edit, which
+// may read the store and apply commands at indexes above its applied index, but must not close it. On return the
+// changes are durable, and the applied index is reset to the minimum for a non-empty snapshot.
 func EditSnapshot(fs vfs.FS, dir string, edit func(s *Store, applied uint64) error) error {
 	s := newTemporaryWriter(fs)
 	return s.engine.WithSnapshot(dir, func(d *engine.Database) error {

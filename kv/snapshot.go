@@ -23,14 +23,12 @@ func (s *Store) Durable() (uint64, error) {
 	return applied, err
 }
 
-// Restore implements [statemachine.Machine]. It links the snapshot into a new database
-// and switches to that database once it is durable. Running reads continue on the old
-// database, which is deleted when they have finished. If Restore fails, the store keeps
-// its old state. If the disk is full, Restore retries until there is space, unless a sync
-// failed.
+// Restore implements [statemachine.Machine]. It links the snapshot's files into a new database, and switches over once
+// that database is durable. Reads in progress finish on the old database, which is then deleted. If Restore fails, the
+// store keeps its old state. If the disk is full, Restore retries until there is space, unless a sync failed.
 //
-// An empty snapshot directory stands for the empty state, from which a cluster
-// starts. If through is greater than 1, an empty directory is refused as damaged.
+// An empty directory represents a new cluster's empty state. It is rejected as damaged if the snapshot's index is
+// greater than 1.
 func (s *Store) Restore(dir string, through uint64) error {
 	if err := s.engine.Restore(dir, through, s.applier.attach); err != nil {
 		return err

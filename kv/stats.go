@@ -107,8 +107,7 @@ func (s *Store) ImageBytes() (size int64, settled bool) {
 	return size, settled
 }
 
-// Size returns the disk space that the store uses, and how much of it is used by
-// its content, in bytes. Both include data that is not flushed yet. See
+// Size returns the store's total size on disk and the size of its contents, in bytes. Both include unflushed data. See
 // [Store.Used].
 func (s *Store) Size() (total, used int64) {
 	total, used, _ = s.sizes()

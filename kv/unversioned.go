@@ -100,10 +100,10 @@ func (u *unversioned) reset() {
 	u.accept()
 }
 
-// scanUnversioned visits the records of [lower, upper) as the current command sees them,
-// in order, until visit fails. changed must contain the keys in this range that the
-// current Apply call may have written, sorted and without duplicates. visit must not keep
-// its arguments. It may delete the visited record, but must not write other records.
+// scanUnversioned calls visit for each record in [lower, upper), in order, and stops at the first error. The scan
+// includes the current Apply call's writes: the slice changed must list every key in the range that the call may have
+// written, sorted and without duplicates. visit must not retain its arguments. It may delete the visited record, but
+// must not write other records.
 func (a *applier) scanUnversioned(changed []string, lower, upper []byte, visit func(key, value []byte) error) error {
 	visitChanged := func(k string) error {
 		if v := a.unversioned.values[k]; v != nil {
@@ -179,9 +179,9 @@ func (u *unversioned) encode(b *pebble.Batch) error {
 	return nil
 }
 
-// deleteUnversionedRanges deletes ranges of records that have no revisions. Its memory use depends on the number of
-// ranges, not of records. changed must yield every key in the ranges that the current Apply call may have written, so
-// that those pending writes are dropped too.
+// deleteUnversionedRanges deletes ranges of unversioned records, using memory proportional to the number of ranges. It
+// also drops pending writes, so the iterator must yield every key in those ranges that the current Apply call may have
+// written.
 func (a *applier) deleteUnversionedRanges(ranges []keyrange.Span, changed iter.Seq[string]) {
 	u := &a.unversioned
 	old := u.deletedRanges

@@ -59,7 +59,7 @@ func (s *Store) NewWatches() *Watches { return s.hub.NewGroup() }
 // watch, so it is meant for metrics and not for every request.
 func (s *Store) WatchStats() WatchStats { return s.hub.Stats() }
 
-// WatchEvents returns how many events were delivered to watches, and how many wait in memory for their readers. An
-// event counts once for each watch. Events that a slow watch has to read from disk are not pending. Like
-// [Store.WatchStats], WatchEvents visits every watch.
+// WatchEvents returns the number of events delivered to watches, and the number buffered in memory awaiting delivery.
+// An event counts once per watch. The pending count excludes events that a slow watch must read from disk. Like
+// [Store.WatchStats], WatchEvents iterates over all watches.
 func (s *Store) WatchEvents() (delivered, pending uint64) { return s.hub.Events() }

@@ -123,9 +123,9 @@ func (w *harness) atDifferentTimes() clockReport {
 	}
 	early, late := runs[0], runs[1]
 	report.Difference = w.difference(early[0], late[0])
-	// For an on-disk state machine, also compare the files written under the two clocks. Files may contain harmless
-	// random data or timestamps, so rule those out first: repeated runs under the same clock must write equal files,
-	// and runs without commands must write equal files under both clocks.
+	// For an on-disk state machine, also compare the files written under the two clocks. A difference could be harmless
+	// random data or timestamps, so report it only if two control checks pass: repeated runs under one clock write
+	// identical files, and so do runs with no commands under both clocks.
 	constant := func(all []trace) bool {
 		return !slices.ContainsFunc(all, func(t trace) bool { return !sameBytes(all[0], t) })
 	}

@@ -11,8 +11,8 @@ import (
 type guard struct {
 	statemachine.Machine
 
-	// lock holds a value during each call that reads or changes the state. It is a channel
-	// because a goroutine that waits for a mutex stops the clock of a synctest bubble.
+	// lock serializes the calls that read or change the state. It is a channel rather than a mutex, because blocking on
+	// a mutex stops the clock of a synctest bubble.
 	lock    chan struct{}
 	valid   bool   // the machine is open, and the last change of the state has succeeded
 	through uint64 // the index of the state

@@ -41,11 +41,11 @@ type savedEntry struct {
 	Commands [][]byte `json:"commands,omitempty"`
 }
 
-// SaveLog writes to a file what the leader would replay after a restart: its newest snapshot, if it has one, and the
-// commands since then. It adds the resulting state and its hashes. The machine must be a [statemachine.Hasher].
-// SaveLog creates missing directories, and ends the test if there is no command to replay.
+// SaveLog saves the leader's log to a file for [ReplayLog]. The file holds the newest snapshot, if any, the commands
+// after it, and the resulting state with its hashes. The machine must be a [statemachine.Hasher]. SaveLog creates
+// missing directories, and fails the test if there are no commands to replay.
 //
-// Save a file under testdata for each release of a program. The tests of later versions pass it to [ReplayLog].
+// Save one file under testdata for each release of a program, and replay it in the tests of later versions.
 func (c *Cluster) SaveLog(ctx context.Context, path string) {
 	c.t.Helper()
 	leader := c.Leader(ctx)

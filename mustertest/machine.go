@@ -182,8 +182,7 @@ const (
 	lastIndex  = firstIndex + (commands-1)/2
 )
 
-// entries returns the generated test log's entries with indexes in (after, through]. The last argument sets each
-// entry's Wanted field.
+// entries generates the test log entries with indexes in (after, through], each with the given value of Wanted.
 func (w *harness) entries(after, through uint64, wanted bool) []statemachine.Entry {
 	var out []statemachine.Entry
 	for i := range commands {
@@ -194,8 +193,8 @@ func (w *harness) entries(after, through uint64, wanted bool) []statemachine.Ent
 	return out
 }
 
-// apply applies the test log's entries with indexes in (s.through, through]. Each call of
-// Apply covers at most step indexes. The last argument sets each entry's Wanted field.
+// apply applies the test log entries with indexes in (s.through, through], each with the given value of Wanted. The
+// step parameter is the maximum number of indexes per Apply call.
 func (s *subject) apply(through, step uint64, wanted bool) {
 	for s.through < through {
 		to := min(s.through+step, through)

@@ -166,9 +166,8 @@ func (w *harness) reload(dir string, index uint64) reloaded {
 	return r
 }
 
-// equalities lists the ways to compare two state machines that have each restored a checkpoint and written it again.
-// Each way wrongly reports a difference for some correct machines, so checkpointsDiffer first finds out which are
-// reliable for the machine under test.
+// equalities lists the functions that compare two state machines after a checkpoint round trip. Each one gives false
+// alarms for some correct machines, so checkpointsDiffer first tests which ones are reliable.
 var equalities = []func(a, b reloaded) bool{
 	func(a, b reloaded) bool { return !a.inMemory || a.exact == b.exact },
 	func(a, b reloaded) bool { return a.counts == b.counts },
@@ -179,8 +178,8 @@ var equalities = []func(a, b reloaded) bool{
 	},
 }
 
-// variation records that a comparison function in equalities is unreliable at a log index: it has reported a difference
-// between two state machines whose states were equal.
+// variation identifies a comparison function from the equalities list that is unreliable at a given log index, because
+// it reported a difference between two equal states.
 type variation struct {
 	index    uint64
 	equality int

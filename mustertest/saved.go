@@ -67,8 +67,8 @@ func memoryType(m statemachine.Machine) reflect.Type {
 	return nil
 }
 
-// isSeed reports whether a value of type t may be a hash seed, as in sync.Map. A seeded table's iteration order is
-// stable, but differs between instances.
+// isSeed reports whether t could be the type of a hash seed, like the one in sync.Map. Seeds matter because they give
+// each instance of a hash table its own stable iteration order.
 func isSeed(t reflect.Type) bool {
 	return t.Kind() == reflect.Uintptr || t == reflect.TypeFor[maphash.Seed]()
 }

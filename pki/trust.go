@@ -43,15 +43,14 @@ type Witness struct {
 // Certificates lists the client certificates of a cluster that have not expired.
 type Certificates struct {
 	Certificates []CertificateInfo `json:"certificates"` // oldest first
-	// Incomplete is set if the list may be missing certificates. Release 0.3.0 doesn't record the certificates it
-	// issues, so they are listed only after their first use. This applies if that release created an authority or
-	// changed the cluster tokens.
+	// Incomplete is set if the list may be missing certificates because release 0.3.0 created a CA or changed the
+	// cluster tokens. That release doesn't record the certificates it issues, so they are listed only after their first
+	// use.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 
-// CertificateInfo describes a client certificate together with all its renewals. Serial, Issued, Expires
-// and Authority are those of the newest renewal. If a certificate was not listed before it was revoked
-// by its serial number, User and the times are zero.
+// CertificateInfo describes a client certificate and all its renewals. Serial, Issued, Expires and Authority refer to
+// the newest renewal. User and the times are zero for an unknown certificate that was revoked by serial number.
 type CertificateInfo struct {
 	Serial    string    `json:"serial"` // in hexadecimal
 	User      string    `json:"user"`
@@ -79,8 +78,8 @@ type Terms struct {
 	MaxTTL time.Duration
 }
 
-// Includes reports whether serial, written as in c.Serial, identifies the certificate c or one of its renewals. Their
-// serial numbers differ only in the last 16 digits.
+// Includes reports whether a serial number belongs to c or one of its renewals. A renewal changes only the last 16
+// digits. The number must be in the same format as c.Serial.
 func (c CertificateInfo) Includes(serial string) bool {
 	shared := len(serial) - 16
 	return shared > 0 && len(serial) == len(c.Serial) && serial[:shared] == c.Serial[:shared]

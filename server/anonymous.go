@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// While authentication is disabled, anybody can issue certificates and add cluster tokens through a listener without
-// TLS. A running cluster has such listeners while it adopts a cluster token. Credentials obtained that way are revoked
-// once the listener stops admitting anonymous callers.
+// This file revokes anonymously obtained credentials. While authentication is disabled, anyone can get certificates and
+// cluster tokens through a plain-text listener, for example while a running cluster is switching to a token. They are
+// revoked once that listener stops accepting anonymous callers.
 
 // admitsAnonymous reports whether the listener at the given local address accepts clients without credentials. Such
 // clients act as root while authentication is disabled.

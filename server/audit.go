@@ -50,9 +50,9 @@ func (s *Server) newAudit() *audit.Log {
 	})
 }
 
-// secrets returns the configured secrets that the audit log must redact, and can't recognise by their format. Short
-// secrets are left out: a logged name may contain one by chance, and a reader who knows the name could infer the
-// secret from the redacted part.
+// secrets returns the configured secrets that the audit log must redact by value, because they have no recognizable
+// format. It omits short secrets. One of those could appear by chance inside a well-known name, where redacting it
+// would give it away.
 func (c Config) secrets() []string {
 	all := []string{c.Auth.RootPassword}
 	for line := range strings.Lines(c.Node.JoinToken) {

@@ -48,12 +48,13 @@ type Backup struct {
 	// restore the backups. The single entry "none" ends encryption. Default: no encryption.
 	EncryptTo []string
 
-	// Allow lists the targets that this member may use. Unlike the other fields, it applies to this member
-	// only, and `muster backup set` can't override it. An entry is the absolute path of a directory,
-	// s3://bucket/prefix, or https://host:port/bucket/prefix, and includes everything below. The single entry
-	// "none" allows no target. An s3:// entry means the server of S3Endpoint, or else that of the environment.
-	// The only CA file that is allowed is S3CAFile. With Allow, the fields for S3 may be set without To.
-	// Default: every target is allowed.
+	// Allow restricts the backup targets that this member may use. Unlike the other fields, it applies to this member
+	// only, and `muster backup set` can't override it. By default every target is allowed; the single entry "none"
+	// forbids them all.
+	//
+	// An entry is an absolute directory path, s3://bucket/prefix or https://host:port/bucket/prefix, and covers
+	// everything below it. An s3:// entry refers to the server in S3Endpoint, or else in the environment. If Allow is
+	// set, S3CAFile is the only permitted CA file, and the S3 fields may be set even if To is empty.
 	Allow []string
 }
 

@@ -98,9 +98,9 @@ func (s *Server) newGate() *gate.Gate {
 	return g
 }
 
-// relayedTLS returns the TLS state of the original HTTP request if ctx belongs to a call from the JSON gateway, and nil
-// otherwise. The state serves to identify the user by the client certificate. The gateway allows that only for
-// certificates from the cluster's built-in CA, so the result is also nil if that CA is not in use.
+// relayedTLS returns the original HTTP request's TLS state for a call from the JSON gateway, so that the client
+// certificate can identify the user. It returns nil for other calls. It also returns nil if the cluster's built-in CA
+// is not in use, because the gateway identifies users only by that CA's certificates.
 func (s *Server) relayedTLS(ctx context.Context) *tls.ConnectionState {
 	if call := s.gateway.Call(ctx); call != nil && s.gate != nil {
 		return call.TLS()

@@ -68,12 +68,12 @@ type Config struct {
 	// Calls may arrive before Start returns, and without a leader. A handler must return when its
 	// context ends, because Stop and Close wait for it.
 	GRPCServices func(grpc.ServiceRegistrar)
-	// HTTPHandlers are the program's own handlers on the client port, by patterns of [http.ServeMux].
-	// Start returns [muster.ErrConfig] if a pattern is invalid or names a path of the server. A pattern
-	// such as "/" gets all paths except those.
+	// HTTPHandlers adds the program's own handlers to the client port, keyed by [http.ServeMux] pattern. Start returns
+	// [muster.ErrConfig] if a pattern is invalid or names a built-in path. A catch-all pattern such as "/" is allowed,
+	// but doesn't match built-in paths.
 	//
-	// TLS and HTTP.HostWhitelist apply to these handlers. Users, roles and HTTP.CORS do not: a
-	// handler must check its callers itself. Requests may arrive before Start returns.
+	// TLS and HTTP.HostWhitelist apply to these handlers. Users, roles and HTTP.CORS do not, so each handler must do
+	// its own access control. Requests may arrive before Start returns.
 	HTTPHandlers map[string]http.Handler
 
 	// Registerer is an additional registry for the metrics served at /metrics, excluding Go runtime and process
@@ -134,10 +134,9 @@ type HTTP struct {
 	NoGateway bool
 	// Profiles serves Go's runtime profiles of this process under /debug/pprof/.
 	Profiles bool
-	// CORS lists the web sites (origins) whose pages may read and change keys; "*"
-	// stands for all web sites. No page may send requests to /v1/ and /debug/. Default:
-	// none. With Node.Token, pages of other web sites can send no request at all, and "*"
-	// does not include pages that use the browser's client certificate.
+	// CORS lists the origins whose web pages may read and change keys; "*" allows all origins. It never grants access
+	// to /v1/ or /debug/. Default: none. If Node.Token is set, even reads from disallowed origins are refused, and "*"
+	// doesn't cover requests that use the browser's client certificate.
 	CORS []string
 	// HostWhitelist lists the host names allowed in plain-text HTTP requests. By default any name is allowed. With
 	// Node.Token, the default limits browsers to IP addresses, TLS.Names, and the host names of the member's addresses
@@ -250,9 +249,8 @@ func ParseAutoCompaction(mode, retention string) (AutoCompaction, error) {
 	return AutoCompaction{}, wording.Errorf("{--auto-compaction-mode} %q: want periodic or revision", mode)
 }
 
-// CorruptCheck compares the data of the members by hashes. If the data of a member
-// differs, the alarm CORRUPT is raised for it. Each comparison reads the whole store
-// of each member.
+// CorruptCheck configures when the members compare hashes of their data. A member whose data differs gets a CORRUPT
+// alarm. Each comparison reads every member's entire store.
 type CorruptCheck struct {
 	Every   time.Duration // the leader compares this often; default: never
 	AtStart bool          // this member compares once when it has started

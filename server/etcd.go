@@ -23,10 +23,10 @@ import (
 // [Restore] can import such a directory. The error matches [muster.ErrData].
 var ErrEtcdCluster = etcddata.ErrCluster
 
-// Etcd configures a server that takes the place of an etcd. The zero value is valid.
+// Etcd configures a server that replaces an etcd server. The zero value is valid.
 //
-// [Start] imports the data directory of a stopped etcd with one member, and one that `etcdutl snapshot restore` has
-// made. It then moves etcd's files to a subdirectory, so that etcd can't serve them any more.
+// [Start] imports an etcd data directory if it comes from a stopped single-member cluster or from `etcdutl snapshot
+// restore`. It then moves etcd's files to a subdirectory, so that etcd can no longer serve them.
 type Etcd struct {
 	// MemberDir makes the server keep a subdirectory "member" in its data directory, for programs and scripts that
 	// manage etcd's directory. They can test for member/snap/db or member/wal to see whether the member exists, remove

@@ -96,8 +96,8 @@ func (s *Server) awaitReady(ctx context.Context) {
 	}
 }
 
-// hasBegun waits until the member has become ready for the first time. It returns an
-// error if the server stops or ctx ends first.
+// hasBegun returns nil once the member has become ready for the first time, blocking if necessary. It returns an error
+// if the server stops or ctx ends first.
 func (s *Server) hasBegun(ctx context.Context) error {
 	select {
 	case <-s.begun:

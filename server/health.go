@@ -75,8 +75,8 @@ func (s *Server) readyChecks() (checks []check) {
 	return checks
 }
 
-// checkHealth returns an error if an obstacle keeps the member from serving, or if a test read fails. It ignores
-// obstacles for which the counts function returns false.
+// checkHealth returns an error if a known problem keeps the member from serving, or if a test read fails. The predicate
+// selects which problems to consider.
 func (s *Server) checkHealth(ctx context.Context, serializable bool, counts func(obstacle) bool) error {
 	if err := s.obstacles().first(counts); err != nil {
 		return err

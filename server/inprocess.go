@@ -47,8 +47,8 @@ func (s *Server) DialOptions() []grpc.DialOption {
 	return []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials())}
 }
 
-// Node is the server's [muster.Node], except that it refuses Propose, Commit and CommitAll. The server stops when its
-// node does. etcd client requests made inside [muster.Node.Lead] may still succeed after that leadership has ended.
+// Node wraps the server's [muster.Node] and disables Propose, Commit and CommitAll. Stopping the node stops the server.
+// [muster.Node.Lead] doesn't fence etcd client requests, which may still succeed after leadership is lost.
 type Node struct{ *muster.Node }
 
 // Node returns the server's node.

@@ -157,9 +157,9 @@ func (c Config) advertised(clients []*endpoint) string {
 	return strings.Join(out, ",")
 }
 
-// enableTLS wraps the listener of each endpoint that is configured for TLS. With TLS.Auto, it first creates a
-// certificate in the data directory, which the node must have created. authority is nil without a cluster token.
-// refused is called for each client whose token is not valid.
+// enableTLS wraps the listeners of the TLS endpoints. With TLS.Auto, it first creates a certificate in the data
+// directory, which must already exist. The authority is nil if the node has no cluster token. The callback is called
+// for each client that presents an invalid token.
 func (c *Config) enableTLS(
 	authority *muster.Authority, clients, metrics []*endpoint, advertised string, refused func(net.Addr, error),
 ) error {

@@ -84,9 +84,8 @@ func (s *port) drain(ctx context.Context) {
 	<-grpcDone
 }
 
-// waitWhileActive returns when done is closed or ctx ends. It returns earlier if
-// nothing has happened for idleTimeout: no bytes were sent, and no request was in
-// flight except streams.
+// waitWhileActive waits until done is closed, ctx ends, or the port has been idle for idleTimeout. The port is idle if
+// it sends nothing and has no requests in flight other than streams.
 func waitWhileActive(ctx context.Context, done <-chan struct{}, activity func() (sent uint64, busy bool)) {
 	tick := time.NewTicker(idleTimeout / 10)
 	defer tick.Stop()

@@ -134,8 +134,8 @@ func (r *redirect) decide(ctx context.Context) error {
 	}
 	var members []cluster.NodeID
 	for _, m := range st.Members {
-		// The policy may restrict voters to some zones. Clients in those zones don't know the members elsewhere, so if
-		// this member is in such a zone, it can't redirect its clients to those members.
+		// Don't redirect clients from inside the voter zones to a member outside them, because those clients don't know
+		// its address.
 		usable := m.Connected && (!st.Policy.IsRemote(m.Member) || st.Policy.IsRemote(st.Self))
 		if m.ID != st.Self.ID && usable && (askAll || m.ID == st.Leader) {
 			members = append(members, m.ID)
@@ -152,11 +152,11 @@ func (r *redirect) decide(ctx context.Context) error {
 	return cause
 }
 
-// isIdle reports whether this member has applied its whole log, and another member has recently reported the same
-// applied index.
+// isIdle reports whether this member has nothing to catch up on: it has applied its whole log, and another member
+// recently reported the same applied index.
 //
-// The report must be recent, because a follower can't tell by itself that it has fallen behind: the leader caps the
-// commit index in a heartbeat at the end of that follower's log.
+// The report is needed because heartbeats don't tell a follower that it is behind: the leader caps their commit index
+// at the end of the follower's log.
 func (r *redirect) isIdle(st *cluster.Status) bool {
 	return st.Last == st.Applied && st.Applied == r.reported.index && time.Since(r.reported.at) < 2*r.maxLag()
 }

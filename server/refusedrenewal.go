@@ -12,9 +12,9 @@ import (
 // firstRenewalTimeout is how long a refused keep-alive stream stays open for its first request.
 const firstRenewalTimeout = 100 * time.Millisecond
 
-// refuseAfterFirstRenewal is an interceptor that delays the refusal of a keep-alive stream until the client has sent
-// a request. Sending on a stream that has ended returns io.EOF. KeepAliveOnce of etcd's Go client returns that error
-// without reading the status, so it would neither try another member nor report the cause.
+// refuseAfterFirstRenewal is an interceptor that waits for the client's first request before refusing a keep-alive
+// stream. If the stream ended sooner, the client's Send would fail with io.EOF. In etcd's Go client, KeepAliveOnce
+// would then return that error without reading the status or trying another member.
 func refuseAfterFirstRenewal(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if info.FullMethod != pb.Lease_LeaseKeepAlive_FullMethodName {
 		return next(srv, stream)

@@ -28,8 +28,8 @@ type RestoreOptions struct {
 	EtcdWALDir string
 	// Progress, if set, is called from time to time with a percentage.
 	Progress func(percent int)
-	// Missing, if set, is called before a successful return with each kind of data that the source is known to lack, or
-	// that can't be restored, such as the keys of etcd's v2 API.
+	// Missing, if set, is called at the end of a successful restore, once for each kind of data left out. Such data is
+	// either known to be missing from the source, or can't be restored, like etcd v2 keys.
 	Missing func(what string)
 }
 
@@ -43,13 +43,12 @@ func (o RestoreOptions) finish(r restore.Result, err error) (muster.Restoration,
 	return r.Restoration, err
 }
 
-// Restore creates the data directory of a new cluster with the content of a snapshot.
-// The snapshot is a file that Maintenance.Snapshot of muster or of etcd 3.4 to 3.7 has
-// sent. See [muster.RestoreFrom].
+// Restore creates the data directory of a new cluster from a snapshot file, as produced by Maintenance.Snapshot in
+// muster or etcd 3.4 to 3.7. See [muster.RestoreFrom].
 //
-// file may also be the data directory of a stopped etcd, and the same as dir. To move a cluster of several members,
-// stop them all, and call Restore on each with the peer addresses of all as Seeds. The members then serve only if they
-// have the same data. Restore refuses a dir whose member has served.
+// The file argument may instead name a stopped etcd's data directory, and may then equal dir. To migrate a cluster of
+// several members, stop them all and call Restore on each, listing every peer address in Seeds. The members serve only
+// if their data matches. Restore fails if dir holds a muster member that has already served clients.
 func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 	options := restore.Options{
 		Name:          opt.Name,

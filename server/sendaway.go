@@ -18,10 +18,10 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// notSent makes etcd's Go client retry a request at its next endpoint, even if the request is a write; see
-// isSafeRetryMutableRPC in that client. It must be returned only for a request that had no effect.
+// notSent makes etcd's Go client retry a request at its next endpoint, even if it is a write; see isSafeRetryMutableRPC
+// in that client. Return it only for a request that had no effect.
 //
-// Closing the connections would move the clients too, but would also lock out the operator.
+// The other way to redirect clients, closing their connections, would also lock out the operator.
 var notSent = status.Error(codes.Unavailable, "there is no connection available")
 
 var errJoining = errors.New("it has not received the cluster's data yet")
@@ -91,9 +91,9 @@ func hadNoEffect(err error) bool {
 		errors.Is(err, rpctypes.ErrGRPCNoLeader)
 }
 
-// holdWhileCatchingUp delays a request on a member that has just started, until the member knows whether it lags so
-// far that clients should use another member. The request must wait because a write can't be redirected once it is
-// proposed. The delay ends early if rule lets a lagging member serve the request.
+// holdWhileCatchingUp delays a request on a newly started member until the member has caught up or decided to redirect
+// its clients. The delay is needed because a write can't be redirected once it is proposed. It ends early if the rule
+// allows a lagging member to serve the request.
 func (r *redirect) holdWhileCatchingUp(ctx context.Context, rule route.Redirect) {
 	limit := 2 * r.maxLag()
 	if deadline, ok := ctx.Deadline(); ok {

@@ -18,9 +18,9 @@ import (
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
-// listServices returns the server's background services, such as lease expiry, compaction and backups. `muster why`
-// reports what they wait for in this order. leases and space are passed in because the etcd API uses them too; space
-// is nil without a quota.
+// listServices returns the server's background services, such as lease expiry, compaction and backups, in the order
+// used by `muster why`. The lease keeper and the quota are passed in because the etcd API shares them. The quota may be
+// nil.
 func (s *Server) listServices(leases *lessor.Keeper, space *storequota.Quota) []service.Service {
 	m, cfg := s.services, s.cfg
 	if !cfg.storesData() {

@@ -26,8 +26,8 @@ type TLS struct {
 	// Auto creates a self-signed certificate in the data directory. Connections are
 	// encrypted, but clients can't verify the server.
 	Auto bool
-	// Source supplies the certificate, the authorities and the revoked certificates from
-	// memory. It replaces Auto and all files, which must not be set.
+	// Source supplies the certificate, the CAs and the revoked certificates from memory. It can't be combined with Auto
+	// or with any of the file fields.
 	Source pki.Source
 	// Names lists additional host names and IP addresses of this member, such as a load balancer's. They are added to
 	// the server certificate if Auto generates it or the cluster issues it.
@@ -185,9 +185,8 @@ func (f TLS) withProtocols(c *tls.Config) *tls.Config {
 	return c
 }
 
-// forClient returns the TLS configuration for requests to another member's client port. The responses are only
-// displayed, and no decision depends on them. If this member has CAs configured, one of them must have signed the other
-// member's certificate.
+// forClient returns the TLS configuration for requests to another member's client port. The server certificate is
+// verified only if this member has CAs configured. That is acceptable because the responses are used only for display.
 func (f TLS) forClient() (*tls.Config, error) {
 	if !f.on() {
 		return &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true}, nil //nolint:gosec // there is no authority

@@ -42,13 +42,13 @@ type Saver interface {
 	Save(w io.Writer) error
 }
 
-// Hasher is implemented by a [Machine] or a [Memory] whose state the members should compare.
-// All members hash their state at the same log index, and Node.Why names a member whose hash
-// differs. Members that support different features or application versions are not compared.
+// Hasher is implemented by a [Machine] or [Memory] to let members compare their states. All members hash their state at
+// the same log index, and Node.Why reports any member whose hash differs. Members that support different features or
+// application versions are not compared.
 //
-// A member also hashes its state when it is closed. It saves its last hashes, and compares them
-// when it replays its log, to notice an Apply that has changed. A new application version may
-// change the hash, so after an upgrade a difference is only logged, unless the machine is a [Summarizer].
+// Hashes also detect changes in Apply's behavior. A member saves its latest hashes, including one taken on close, and
+// checks them when it replays its log. A new application version may hash differently, so after an upgrade a mismatch
+// is only logged, unless the machine is a [Summarizer].
 type Hasher interface {
 	// Hash returns a hash of the state as of the last Apply. Equal states must have equal hashes, whether they were
 	// built by Apply or restored from a snapshot.

@@ -94,9 +94,8 @@ type Preparer interface {
 	Prepare() error
 }
 
-// Sized is implemented by machines whose checkpoints share files with the current state.
-// Data that the machine deletes still takes up disk space as long as such a checkpoint
-// exists.
+// Sized is implemented by machines that can estimate their checkpoint size. It is meant for machines whose checkpoints
+// share files with the live state, so that deleted data occupies disk space until the checkpoint is removed.
 type Sized interface {
 	// ImageBytes returns the approximate size of a checkpoint taken now.
 	// settled is false if the state will soon shrink without further commands.

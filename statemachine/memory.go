@@ -33,23 +33,21 @@ type Memory interface {
 	Load(r io.Reader) error
 }
 
-// Stop returns a result with which [Memory.Apply] stops the node, because this member can't
-// apply the command as the others do. An example is a command of a later version of the
-// program. The command is applied again at the next start. Don't use Stop for a command that
-// is invalid on all members: it would stop all of them, at every start.
+// Stop returns a Result that stops the node when [Memory.Apply] returns it. Use it if this member can't apply a command
+// that other members can, such as one from a newer version of the program. The command is retried at the next start.
+// Don't use Stop for a command that is invalid everywhere: that would put all members in a crash loop.
 func Stop(err error) Result { return stop{err} }
 
 type stop struct{ err error }
 
-// InMemory returns a [Machine] that keeps its state in m. It keeps nothing on
-// disk. After a restart, Open returns 0, and the state is rebuilt from the
-// newest snapshot and the log.
+// InMemory returns a [Machine] that keeps its state in m rather than on disk. After a restart, Open returns 0, and the
+// state is rebuilt from the newest snapshot and the log.
 //
-// A checkpoint is one file: the bytes that m saved, with an index before and a
-// checksum after them, so that other or incomplete files are recognised.
+// A checkpoint is a single file holding an index, the bytes that m saved, and a checksum, so a wrong or truncated file
+// is detected.
 //
-// The machine is a [Capturer] if m is a [MemoryCapturer], and a [Hasher] if m is one. It passes on the
-// methods of a [Timekeeper], a [Summarizer] and a [Checker].
+// The machine is a [Capturer] if m is a [MemoryCapturer], and a [Hasher] if m is one. If m implements [Timekeeper],
+// [Summarizer] or [Checker], those calls are forwarded to m.
 func InMemory(m Memory) Machine {
 	machine := &inMemory{m: m}
 	hasher, hashes := m.(Hasher)

@@ -12,10 +12,10 @@ type Previewer interface {
 	// not block, and must not retain entries after it returns.
 	Preview(first uint64, entries []Entry)
 
-	// PreviewGap is called if the commands that Preview has reported for the indexes first to last may be incomplete or
-	// wrong, because this member has received a snapshot or can't read its log. The machine can't predict the effect of
-	// these entries until it has applied or restored index last. A later call of Preview replaces the log from some
-	// index on, and so closes that part of the gap.
+	// PreviewGap tells the machine that its preview of indexes first through last may be incomplete or wrong. This
+	// happens when the member receives a snapshot or can't read its log. The machine can't predict the effect of these
+	// entries until it has applied or restored them all. If a later Preview call replaces part of that range, that part
+	// is reliable again.
 	//
 	// PreviewGap is called from the same goroutine as Preview, and must not block.
 	PreviewGap(first, last uint64)

@@ -26,8 +26,8 @@ type cloneCheck struct {
 const (
 	// cloneSample is the number of elements that are spot-checked against the original state before a clone is hashed.
 	cloneSample = 5000
-	// quickSave limits the cost of a faulty Clone method, which forces Capture to encode the state instead of cloning
-	// it. If the last encoding took longer than quickSave, Capture encodes again only when the node needs a snapshot.
+	// quickSave is the longest encoding time that counts as cheap. If Clone is faulty, Capture must encode the state
+	// instead. If that was not cheap last time, Capture skips it until the node needs a snapshot.
 	quickSave = 100 * time.Millisecond
 )
 
@@ -93,12 +93,12 @@ func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
 	return err == nil
 }
 
-// saveNow encodes the state into a buffer, and returns a function that writes the buffer. Capture falls back to it if
-// the state's Clone method is faulty.
+// saveNow is Capture's fallback when the state's Clone method is faulty. It encodes the state into a buffer and returns
+// a function that writes the buffer.
 //
-// The node may call Capture only to hash the state, if a wrapper hides the machine's Summarize method. To avoid wasted
-// work, saveNow skips the encoding if it was slow last time. The returned function then fails if called, and forces the
-// next saveNow to encode.
+// The buffer may go unused: if a wrapper hides the machine's Summarize method, the node also calls Capture just to hash
+// the state. So saveNow skips the encoding if it was slow last time. If the returned function is called after all, it
+// fails and forces the next saveNow to encode.
 func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
 	check := &m.clones
 	if check.took > quickSave && !check.wanted.Load() {

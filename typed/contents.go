@@ -33,7 +33,7 @@ func newContents[S, R any]() contents[S, R] {
 }
 
 // unsavable wraps an encoding error in statemachine.ErrUnsavable, so that the node skips the snapshot or hash and keeps
-// running. Any other error would stop all members, and again at every start, because they have the same state.
+// running. All members have the same state, so any other error would put the whole cluster in a crash loop.
 func unsavable(err error) error { return fmt.Errorf("%w: %w", statemachine.ErrUnsavable, err) }
 
 // rebuild calls the state's Rebuild method, if the state has fields tagged `typed:"derived"` to recompute.

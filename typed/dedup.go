@@ -41,9 +41,8 @@ type sessionTable[R any] struct {
 	forgotten uint64 // highest sequence number in a session that was removed
 }
 
-// last returns the number and outcome of the last command in the given slot of session id, so that a retry can be
-// recognized. Each Replica has one session, with a slot for each concurrent call of Submit. The number is 0 if there
-// was no command.
+// last returns the sequence number and outcome of the last command in a session's slot, or zero if there was none. It
+// is used to recognize retries. Each Replica has one session, with one slot per concurrent Submit call.
 func (t *sessionTable[R]) last(id uint64, slot int) slotRecord[R] {
 	if s := t.byID[id]; s != nil && slot < len(s.slots) {
 		return s.slots[slot]
@@ -104,8 +103,8 @@ func (k keyRecord) hash() uint64 {
 	return exact.Mix(exact.Mix(binary.BigEndian.Uint64(k.key[:]), k.digest), exact.Mix(k.seq, k.added))
 }
 
-// keyTable holds the idempotency keys, oldest first. Its slice elements are immutable, so later commands don't affect a
-// shallow copy. The exception is the positions map, which the copy shares.
+// keyTable holds the idempotency keys, oldest first. Slice elements are never modified, so later commands change
+// nothing in a shallow copy of the table except the shared positions map.
 type keyTable struct {
 	records   []keyRecord
 	outcomes  [][]byte // of the last len(outcomes) records

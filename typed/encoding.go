@@ -37,8 +37,8 @@ func newCoder(t reflect.Type, codec Codec) (coder, error) {
 	marshals, unmarshals := exact.Implements[encoding.BinaryMarshaler](t), exact.Implements[encoding.BinaryUnmarshaler](t)
 	switch {
 	case marshals && unmarshals && !exact.EmbedsTime(t):
-		// Use the type's MarshalBinary. But if the type may have inherited that method from an embedded field, the
-		// method would ignore the other fields, so prefer the field-by-field encoding of package exact.
+		// Use the type's MarshalBinary, unless the method may be promoted from an embedded field and so would ignore
+		// the other fields. In that case prefer package exact's field-by-field encoding.
 		c.codec, c.exact = binaryCodec{}, c.plain && exact.Embedded(t, exact.Implements[encoding.BinaryMarshaler]) >= 0
 	case codec != nil:
 	case marshals != unmarshals:

@@ -23,8 +23,8 @@ var (
 	ErrUnknownCommand = errors.New("unknown command")
 
 	// ErrPanicked means that the apply function panicked. Such an error also matches ErrRejected. Each member logs the
-	// stack and carries on with whatever state the function left behind. Stopping would take down every member, again
-	// after each restart. As with ErrUnknownCommand, a member stops only if a later application version has applied the
+	// stack and continues with whatever state the function left behind, because stopping would put the whole cluster in
+	// a crash loop. As with ErrUnknownCommand, a member stops only if a newer application version has applied the
 	// command differently.
 	ErrPanicked = errors.New("the apply function panicked")
 

@@ -30,11 +30,11 @@ type formatChoice struct {
 	tried     chan struct{} // closed after the first attempt of requireSoon
 }
 
-// isRequired reports whether all members must support the binary encoding, because the cluster requires [Feature]. It
-// is too slow to be called for each command.
+// isRequired reports whether the cluster requires [Feature], which guarantees that all members support the binary
+// encoding. It is too slow to call for each command.
 //
-// A policy with VoterZones counts too, because every release that supports that setting also supports Feature. Commands
-// in a cluster with two regions thus need not wait for the other region to confirm Feature.
+// It also returns true if the policy sets VoterZones, because every release with that setting supports Feature. This
+// saves commands from waiting for a remote region to confirm its support.
 func (f *formatChoice) isRequired() bool {
 	if node := f.node.Load(); node != nil && !f.required.Load() {
 		if st := node.Status(); st.Features.Has(Feature) || len(st.Policy.VoterZones) > 0 {

@@ -54,8 +54,8 @@ type envelope struct {
 	version int   // application version that the cluster required at that time
 	time    int64 // that member's clock, in nanoseconds since 1970
 
-	// retryAfter is set when this entry retries a command whose outcome is unknown. If the earlier attempt was applied,
-	// its Info.Seq is at least retryAfter.
+	// retryAfter is a lower bound on the Info.Seq of any earlier attempt at this command. It is set when retrying a
+	// command that may already have been applied.
 	retryAfter uint64
 
 	session uint64 // see session

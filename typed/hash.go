@@ -13,8 +13,8 @@ import (
 // hashing blocks commands, so pauseBudget applies.
 const unlimited, pauseBudget = exact.Unlimited, exact.PauseBudget
 
-// resultHashes holds hashes of the results of commands, and of which commands were rejected. A replay must give the
-// same hashes. Error texts are not hashed, so a new version may reword them.
+// resultHashes holds the hashes that a replay must reproduce. They cover each command's result and whether it was
+// rejected. Error messages are not hashed, so a new version may reword them.
 type resultHashes struct {
 	after      uint64 // sequence number of the last command that they cover
 	values     exact.FieldHashes

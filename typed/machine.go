@@ -121,9 +121,9 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	} else if e.number < last.number {
 		return outcome[R]{err: errForgotten} // a late retry: the Submit of this command has already returned
 	}
-	// The tables that detect duplicates don't have this command, but they evict old commands. If this is a retry, and
-	// its first attempt may be among the evicted commands, refuse it rather than risk applying it twice. A first
-	// attempt needs no such check: a member's proposals keep their order, so its retry can't have come earlier.
+	// The command is not in the deduplication tables, but they evict old entries. Refuse a retry whose first attempt
+	// may have been evicted, rather than risk applying it twice. First attempts need no such check, because a member's
+	// proposals stay in order and a retry can't overtake them.
 	if e.retryAfter != 0 && e.retryAfter <= forgotten {
 		return outcome[R]{err: errForgotten}
 	}

@@ -79,9 +79,9 @@ func (m *machine[S, C, R]) isDisputed(seq uint64) bool {
 // slices are hashed. Members compare these hashes.
 const failureBudget = 1000
 
-// failureHashRate is the maximum number of state hashes per second after failed commands. The limit is lifted while any
-// member runs an older application version, because such a member needs the hashes to check its own state. At other
-// times, only a later downgrade would use them.
+// failureHashRate limits how many times per second the state is hashed after a failed command. Members running an older
+// application version need these hashes to check their own state, so the limit is lifted while there are any. Otherwise
+// the hashes matter only after a downgrade.
 const failureHashRate = 200
 
 // noteRejection records that the last command was rejected. If members with a later application version may have
@@ -116,8 +116,9 @@ func (m *machine[S, C, R]) hold(e envelope, result statemachine.Result) *heldEnt
 var errDismissed = errors.New("this member has applied a command that older members have rejected while it was unreachable; " +
 	"run the older program on it, or empty its data directory; give such commands a MinVersion")
 
-// applyReport applies a query, report or dismissal entry. Members on different application versions use these entries
-// to agree on whether a command failed; see report. An error means that this member must stop.
+// applyReport applies a log entry of kind kindQuery, kindReport or kindDismiss. Members running different application
+// versions use these entries to agree on whether a command failed; see the report type. An error means that this member
+// must stop.
 func (m *machine[S, C, R]) applyReport(e *envelope) error {
 	x := decodeReport(e)
 	known := x.first <= m.contents.seq && !m.isDisputed(x.first)
@@ -176,8 +177,8 @@ func (m *machine[S, C, R]) resume() (err error) {
 	}
 }
 
-// endPause ends the pause that began with a disputed command; see dispute. Entries are still queued only if a snapshot
-// has replaced the state. Their callers get muster.ErrUnknownOutcome, and retry.
+// endPause resumes the machine after a disputed command; see dispute. The queue is normally empty by now. If a snapshot
+// ended the pause, entries may remain; they fail with muster.ErrUnknownOutcome, and their callers retry.
 func (m *machine[S, C, R]) endPause() {
 	for _, h := range m.pause.held {
 		h.result, h.err = nil, muster.ErrUnknownOutcome

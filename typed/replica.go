@@ -24,16 +24,16 @@ type Info struct {
 	// more for each that follows, including rejected ones. It can serve as a unique ID.
 	Seq uint64
 
-	// Time is the replicated time, in UTC: the latest time at which this command or an earlier
-	// one was submitted, by the clock of the member that submitted it. It never goes back.
+	// Time is the replicated time, in UTC. Each command is timestamped by the member that submits it, and Time is the
+	// latest timestamp so far, including this command's. It never goes backward.
 	//
-	// A clock that is behind has no effect on commands of other members. A clock that is more than a minute ahead
-	// of the others is not used; see [muster.Node.CommandTime]. If all clocks were wrong, see [Replica.ResetTime].
+	// A slow clock doesn't affect other members' commands. A clock more than a minute ahead of the others is ignored;
+	// see [muster.Node.CommandTime]. If all clocks were wrong, see [Replica.ResetTime].
 	Time time.Time
 
-	// Version is the application version in effect for this command: the highest that the cluster required when this or
-	// any earlier command was submitted. All members support it. An upgraded program must keep applying commands the
-	// old way until Version reaches the program's own version.
+	// Version is the application version in effect for this command. It is the highest version that the cluster
+	// required at the submission of any command up to this one, so all members support it. An upgraded program must
+	// keep its old behavior until Version reaches the program's own version.
 	Version int
 }
 
@@ -45,8 +45,8 @@ type Options struct {
 	// Migration converts the snapshots of earlier versions of the program; see [Migrate].
 	Migration *Migration
 
-	// KeyWindow is the minimum time for which an idempotency key is remembered, unless MaxKeys newer keys evict it. One
-	// or two forward clock jumps, of any size, don't shorten it. Default 24 hours.
+	// KeyWindow is the minimum time that an idempotency key is remembered, unless MaxKeys newer keys evict it. The
+	// guarantee survives up to two forward clock jumps of any size. Default 24 hours.
 	KeyWindow time.Duration
 	// MaxKeys is the maximum number of remembered idempotency keys. Each takes about 150 bytes of memory, whatever its
 	// length, plus the size of its result. Default 100,000.
@@ -57,8 +57,8 @@ type Options struct {
 
 	// AppVersion must equal muster.Config.AppVersion. [Start] sets it.
 	AppVersion int
-	// Logger logs warnings, and panics in the apply function. If it is nil, [Start] uses muster.Config.Logger, and
-	// [New] logs nothing.
+	// Logger receives warnings and reports of panics in the apply function. If it is nil, [Start] uses
+	// muster.Config.Logger, and [New] logs nothing.
 	Logger *slog.Logger
 }
 

@@ -127,9 +127,9 @@ func (m *machine[S, C, R]) query(ctx context.Context, node *muster.Node, d *disp
 		}
 		return
 	}
-	// No member has responded, so propose rejecting the command. Its submitter may have crashed and left more failing
-	// commands in the log. Reject those immediately too if they predate the first query, since they have waited just as
-	// long.
+	// No member responded, so propose rejecting the command. Its submitter may have crashed and left more failing
+	// commands in the log. Commands that arrived before the first query have waited just as long, so reject them
+	// without querying again.
 	for last := d.lastHeld; d != nil && d.awaitsReport && !last.isDone() && propose(kindDismiss); {
 		d = m.disputed.Load()
 	}

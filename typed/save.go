@@ -32,8 +32,8 @@ const (
 	stateCoded    = 2
 )
 
-// save writes c as a snapshot. The snapshot will replace the log, so save decodes the state again, and fails
-// unless that gives the same state.
+// save writes c as a snapshot. Because the snapshot will replace the log, save verifies that it decodes back to the
+// same state.
 func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R]) error {
 	out := bufio.NewWriter(w) // keeps the first error for Flush
 	shared, err := exact.FindShared(c.state)

@@ -27,14 +27,13 @@ func (r *Replica[S, C, R]) Submit(ctx context.Context, command C) (R, error) {
 	return r.submit(ctx, envelope{kind: kindSession}, &command)
 }
 
-// SubmitOnce is like [Replica.Submit], but applies at most one command for each idempotency key.
-// Further calls with the key return the first result or rejection, on any member and after restarts,
-// or [ErrKeyReused] if their command is different. So a client that got no response can repeat its
-// request. An empty key means no key, as in Submit.
+// SubmitOnce is like [Replica.Submit], but applies at most one command per idempotency key, so a client can safely
+// repeat a request. Later calls with the same key return the first result or rejection, on any member and across
+// restarts. If their command differs, they return [ErrKeyReused]. With an empty key, SubmitOnce is the same as Submit.
 //
-// The cluster remembers a key within the limits [Options.KeyWindow] and [Options.MaxKeys]. A call
-// after that applies the command again. The retries within one call never do: if they take so long
-// that the key may have been forgotten, the call returns [muster.ErrUnknownOutcome].
+// [Options.KeyWindow] and [Options.MaxKeys] limit how long the cluster remembers a key. Once the key is forgotten, a
+// new call applies the command again. A single call never applies it twice: if the key may have expired during its
+// retries, it returns [muster.ErrUnknownOutcome].
 func (r *Replica[S, C, R]) SubmitOnce(ctx context.Context, key string, command C) (R, error) {
 	if key == "" {
 		return r.Submit(ctx, command)
@@ -83,9 +82,9 @@ func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, co
 	if e.kind == kindKey {
 		e.digest = m.digest(command, e.command)
 	}
-	// Catch up with the leader before the first command. A retry carries the number of commands that this member had
-	// applied at the first attempt, and is refused if that is too far back to detect a duplicate. On a member that lags
-	// far behind, all retries would be refused.
+	// Catch up with the leader before the first command, or a lagging member's retries would all be refused. Each retry
+	// carries the member's applied command count as of the first attempt, and is refused if that count is too old for
+	// duplicate detection.
 	if !r.caughtUp.Load() {
 		if err := r.catchUp(ctx); err != nil {
 			return err

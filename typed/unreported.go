@@ -33,9 +33,9 @@ type reports struct {
 	unreported []uint64                 // the commands that older members may still dismiss, in ascending order
 }
 
-// save encodes the unreported commands for a snapshot: their count, their sequence numbers, and all failures since the
-// first one. A command is unreported until its outcome is published to the members with an older application version. A
-// member that loads the snapshot needs this data to notice if they reject a command that it has accepted.
+// save encodes, for a snapshot, the commands whose outcomes have not yet been reported to members on an older
+// application version. It writes their count, their sequence numbers, and all failures since the first such command. A
+// member that loads the snapshot needs these to notice when an older member rejects a command that was accepted here.
 func (r *reports) save() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,8 +46,8 @@ func (r *reports) save() []byte {
 	return appendFailures(b, r.between(r.unreported[0], math.MaxUint64))
 }
 
-// load restores the command outcomes that are not yet published to older members, from a snapshot taken at sequence
-// number seq. saved is the result of save.
+// load is the inverse of save: it restores the unreported command outcomes from a snapshot taken at sequence number
+// seq.
 func (r *reports) load(seq uint64, saved []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -106,8 +106,9 @@ func (r *reports) logged(x *report) {
 	r.finish(x.first, x.last)
 }
 
-// contradicts reports whether this member has accepted the given command without reporting that in the log. It is
-// called when members with an older application version have dismissed the command for lack of such a report.
+// contradicts reports whether a command's dismissal conflicts with this member's state: the command succeeded here, but
+// that was not reported in the log. Members running an older application version dismiss (reject) a command that they
+// can't apply if no member reports its outcome.
 func (r *reports) contradicts(dismissed uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -138,9 +139,9 @@ func (r *reports) want(seq uint64) <-chan struct{} {
 
 var errNoReport = errors.New("a snapshot has replaced the command before older members had learned its outcome")
 
-// await waits until the outcome of command seq is reported in the log, for members running an older application
-// version. It returns errNoReport if this member loses track of the outcome first. That happens when it loads a
-// snapshot, which may come from an older member that rejected the command.
+// await waits until the log holds a report of command seq's outcome, which members on an older application version
+// need. It returns errNoReport if this member loads a snapshot first. The outcome is then unknown, because the snapshot
+// may come from an older member that rejected the command.
 func (r *reports) await(ctx context.Context, node *muster.Node, seq uint64) error {
 	done := r.want(seq)
 	if done == nil {

@@ -64,8 +64,8 @@ func (s settings) bulk() suite {
 // fillTime estimates how long bulkFill takes.
 func fillTime(megabytes int) time.Duration { return time.Duration(megabytes) * 60 * time.Millisecond }
 
-// bulkFill writes the given number of values through all members, unless the keys of o exist already. It puts each key
-// once in random order, then overwrites keys, and returns when the members have finished their background work.
+// bulkFill performs the given number of puts, spread over all members, and waits for their background work to finish.
+// It writes each of o's keys once, in random order, before overwriting any. It does nothing if the keys already exist.
 func (r *rig) bulkFill(ctx context.Context, srv *servers, o objects, values int) (w measure.Window, err error) {
 	if resp, err := r.conns[0].Get(ctx, o.key(0)); err != nil || len(resp.Kvs) > 0 {
 		return w, err

@@ -54,8 +54,8 @@ func (s settings) withServers(ctx context.Context, dir, system string, c cluster
 	return f(srv, probes)
 }
 
-// window runs the workload l once, over new connections, and stores the measurements in
-// sample. probes holds one client per member, for finding the leader.
+// window runs one measurement window of workload l over new connections, and stores the results in sample. The probe
+// clients, one per member, are used to find the leader.
 func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.Client, l load, sample *measure.Sample) error {
 	before, err := waitForLeader(ctx, srv, probes)
 	if err != nil {

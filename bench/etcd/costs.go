@@ -21,8 +21,8 @@ const (
 	quietAfterReads  = 150 * time.Millisecond
 )
 
-// task is a workload of the benchmark suite "costs" that is ready to run. If its Ops is 0, it is repeated for the
-// duration of the flag -read-time.
+// task is a ready-to-run workload in the "costs" benchmark suite. If Ops is 0, the -read-time flag sets how long it
+// runs.
 type task struct {
 	measure.Work
 	check func(context.Context) error // checks the store after the measurement; may be nil

@@ -24,8 +24,8 @@ func (s settings) delays() suite {
 	return u
 }
 
-// delayed returns the workload l, set to run on the cluster c. The workload fails if the disk and network delays that c
-// specifies are not in effect.
+// delayed returns a variant of workload l that runs on cluster c. The variant first verifies that c's injected disk and
+// network delays are in effect.
 func delayed(l load, name string, c cluster) load {
 	run := l.run
 	l.name, l.cluster = l.name+", "+name, c

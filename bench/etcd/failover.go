@@ -90,9 +90,8 @@ func killLeader(ctx context.Context, srv *servers, n int) (time.Duration, error)
 	return resumed.Sub(killed), srv.start(srv.members[leader.at])
 }
 
-// firstSuccess calls put once per probeInterval, and returns the time at which the first
-// call succeeded. It does not wait for earlier calls: a put that was forwarded to the dead
-// leader may stay in flight for seconds after a new leader was elected.
+// firstSuccess calls put every probeInterval, and returns the time of the first success. The calls run concurrently,
+// because a put forwarded to the dead leader may hang for seconds after a new leader is elected.
 func firstSuccess(ctx context.Context, put func(context.Context) error) (time.Time, error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -1,7 +1,7 @@
-// Etcd compares muster, the server, with etcd: one or three members of each as
-// processes on loopback, every write synced, driven by etcd's own Go client.
+// Etcd benchmarks the muster server against etcd. It runs one or three members of each as processes on loopback, with
+// every write synced, and drives them with etcd's Go client.
 //
-// See ../README.md for how to read what it prints.
+// See ../README.md for how to read the output.
 package main
 
 import (

@@ -90,8 +90,8 @@ func (o objects) fill(ctx context.Context, c *clientv3.Client) error {
 	return err
 }
 
-// read sends range request number n, which covers all of o. It checks the response's count, the number of keys
-// returned, the first and last key, and the size of the values.
+// read sends a range request for all of o, and checks the response's count, number of keys, first and last key, and
+// value sizes. n makes the request unique, so that the server can't reuse an earlier response.
 func (o objects) read(ctx context.Context, c *clientv3.Client, n, keys, valueBytes int, opts ...clientv3.OpOption) error {
 	resp, err := c.Get(ctx, o.prefix, append(opts, clientv3.WithRange(o.end(n)))...)
 	if err != nil {

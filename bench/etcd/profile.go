@@ -39,8 +39,8 @@ func withProfile(ctx context.Context, srv *servers, file string, f func() error)
 			return err
 		}
 		defer conn.Close()
-		// The duration of f is unknown. So the request asks for a long profile, and is cancelled
-		// by closing the connection for writing. The server then responds with the profile so far.
+		// There is no telling how long f will take, so request a very long profile. Half-closing the connection later
+		// cancels the request, and the server responds with the profile collected so far.
 		if _, err := io.WriteString(conn, "GET /debug/pprof/profile?seconds=86400 HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
 			return err
 		}

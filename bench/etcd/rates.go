@@ -62,8 +62,8 @@ func (r *rig) prepareUpdates(ctx context.Context, srv *servers, o objects) (*upd
 	return u, measure.WaitIdle(ctx, quietAfterWrites, srv.usage)
 }
 
-// during calls step, and meanwhile calls write at a fixed rate. It returns the duration of step and the latencies of
-// the writes.
+// during runs a benchmark step while issuing writes at a fixed rate. It returns the step's duration and the write
+// latencies.
 func during(ctx context.Context, rate int, write func(context.Context, int) error, step func() error) (measure.Window, error) {
 	var (
 		g    errgroup.Group

@@ -59,8 +59,8 @@ func (s settings) snapshots() suite {
 
 func (l largeStore) nativeFile() string { return filepath.Join(l.srv.dir, "snapshot.native") }
 
-// timeStep fills the store if necessary, and measures f. The callback returns the CPU time of any programs that it
-// runs. That time and this process's own are added to the sample.
+// timeStep fills the store if necessary, and measures f. The sample's CPU time includes this process and any
+// subprocesses that f runs; f must return the CPU time of those subprocesses.
 func (l largeStore) timeStep(ctx context.Context, sample *measure.Sample, f func() (time.Duration, error)) error {
 	if _, err := l.bulkFill(ctx, l.srv, l.objects, l.values); err != nil {
 		return err

@@ -121,8 +121,8 @@ func (s cellSpec) measureSnapshots(ctx context.Context, c cluster, propose measu
 	return w, err
 }
 
-// waitForSnapshot waits until a member has a new, complete snapshot on disk, at least as large as the state. The last
-// argument is its previous snapshot count. If the library takes snapshots only on request, it requests one.
+// waitForSnapshot waits until a member's snapshot count differs from the given count, and a complete snapshot at least
+// as large as the state is on disk. It requests a snapshot if the library doesn't take them automatically.
 func (s cellSpec) waitForSnapshot(ctx context.Context, c cluster, member, before int) error {
 	if r, ok := c.(snapshotRequester); ok {
 		if err := sleep(ctx, s.Duration*time.Duration(member+1)/members); err != nil {

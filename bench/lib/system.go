@@ -20,8 +20,8 @@ type cluster interface {
 	Applied() uint64
 	// Saved returns how often each member has saved its state.
 	Saved() []int
-	// SnapshotFiles returns a pattern for fs.Glob, relative to the directory of a member.
-	// It matches the file with the state in each snapshot that is complete and synced.
+	// SnapshotFiles returns an fs.Glob pattern that matches the state file of every complete, synced snapshot. The
+	// pattern is relative to a member's directory.
 	SnapshotFiles() string
 	// Close ends all members.
 	Close() error

@@ -72,8 +72,8 @@ func (c *typedCluster[C]) Propose(ctx context.Context, command []byte) error {
 // field state is nil until the first command.
 type typedState struct{ state *state }
 
-// use makes s wrap the given state, whose counters the benchmark reads. Any content that s has decoded from a snapshot
-// is moved there first.
+// use points s at the given state, whose counters the benchmark reads. If s has already loaded a snapshot, its contents
+// are carried over.
 func (s *typedState) use(own *state) {
 	if s.state != nil && s.state != own {
 		own.pages, own.shared = s.state.pages, s.state.shared

@@ -20,8 +20,8 @@ srv:NAME         the SRV records of _muster-peer._tcp.NAME, or of NAME itself if
 file:PATH        a file with one host:port per line, read again when it changes
 multicast        nodes of this cluster on the local network, by multicast DNS`
 
-// Parse returns the provider that spec describes. It does not check whether a name or a file
-// exists. cluster is the name of the cluster, which multicast announces.
+// Parse returns the provider that spec describes, without checking that the names or files in spec exist. The cluster
+// argument is the cluster name that the multicast provider announces.
 func Parse(spec, cluster string) (discovery.Provider, error) {
 	p, err := parse(spec, cluster)
 	if err != nil {

@@ -26,8 +26,8 @@ const (
 	// for all read transactions before remapping, which would block Apply while a snapshot is being written.
 	mapBytes = min(64<<30, math.MaxInt/4)
 
-	// syncBytes is how much of a file is written between two syncs. On many file systems a sync of
-	// the Raft log waits for the sync of another file, so no single sync may take long.
+	// syncBytes is the number of bytes to write between syncs. It keeps each sync short, because on many file systems
+	// syncing one file also delays syncs of the Raft log.
 	syncBytes = 4 << 20
 )
 

@@ -13,8 +13,8 @@ import (
 // or ctx ends.
 type HashFunc func(ctx context.Context, member cluster.NodeID) (hash uint64, ok bool)
 
-// AskAll asks all other members at once, and judges their hashes together with this member's own. A member that has
-// not responded within the timeout counts as silent.
+// AskAll requests every other member's hash concurrently, and compares the results with this member's own. Members that
+// don't respond within the timeout count as silent.
 func AskAll(ctx context.Context, st *cluster.Status, own uint64, timeout time.Duration, hashOf HashFunc) Verdict {
 	s := newSurvey(ctx, st, hashOf)
 	defer s.Close()
@@ -72,8 +72,8 @@ func newSurvey(ctx context.Context, st *cluster.Status, hashOf HashFunc) *Survey
 	return s
 }
 
-// askingOrder returns the other members in the order in which they are asked. The leader comes after the other voters,
-// because it should be spared the work.
+// askingOrder returns the order in which to ask the other members for their hashes. To spare the leader the work,
+// reachable voting followers come first, then the leader, then everyone else.
 func askingOrder(st *cluster.Status) []cluster.NodeID {
 	voters := countingMembers(st.Members)
 	var followers, leader, rest []cluster.NodeID

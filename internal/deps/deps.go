@@ -44,8 +44,8 @@ func Of(internal any) Dependencies {
 	return Dependencies{}
 }
 
-// Edit replaces the dependencies in a configuration's field Internal with a copy, and returns that copy for the caller
-// to change. Earlier copies of the configuration are not affected.
+// Edit takes a pointer to a Config's Internal field and returns its dependencies for modification. It stores a fresh
+// copy in the field first, so other copies of the Config are unaffected.
 func Edit(internal *any) *Dependencies {
 	d := Of(*internal)
 	*internal = &d

@@ -46,8 +46,7 @@ func (p *Pool) Relieve(err error) bool {
 	return running
 }
 
-// shrink lowers the number of file descriptors that clients may use, and releases the slots of the connections above
-// that number.
+// shrink lowers the file descriptor limit for clients, and releases connection slots until the new limit is met.
 func (p *Pool) shrink() (released []*Slot, running bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -35,8 +35,8 @@ var Process = New(systemLimit)
 // New returns a file descriptor pool for a simulated process. The pool calls limit to get the descriptor limit.
 func New(limit func() int) *Pool { return &Pool{limit: limit} }
 
-// For returns the pool that limits l's connections. That is p, or [Process] if p is nil. The Process pool covers only
-// real sockets, so for an in-memory listener For returns nil in its place.
+// For returns the pool that limits l's connections. If p is nil or [Process], it returns Process for a real socket and
+// nil for an in-memory listener. Otherwise it returns p.
 func (p *Pool) For(l net.Listener) *Pool {
 	if p != nil && p != Process {
 		return p

@@ -99,9 +99,8 @@ func (p *Pool) choose(kind Kind) *Slot {
 	places := p.room(kind)
 	newest := places
 	if kind == Client {
-		// Protect established clients: of the connections that have sent a request, evict only the newest few. If
-		// streams fill all regular slots, the remaining clients share the spare slots, and only the newer half may be
-		// evicted.
+		// Protect established clients: a connection that has sent a request can be evicted only if it is one of the
+		// newest few. Even if streams occupy all regular slots, the oldest clients keep half of the spare slots.
 		places = spare(places)
 		newest = min(places, max(p.slots[kind].Len()-p.streaming-places/2, 1))
 	}

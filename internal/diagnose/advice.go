@@ -30,8 +30,8 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 	}
 }
 
-// adviseDisk handles a member that seems to be down only because it can't write to its disk. Wherever reports mention
-// its absence, adviseDisk changes the advice to point to the disk.
+// adviseDisk corrects the advice about a member that appears down only because it can't write to its disk. Reports that
+// call the member absent are changed to advise fixing the disk first.
 func adviseDisk(member event.MemberReport, reports []event.MemberReport) {
 	for _, w := range reports {
 		for i, r := range w.Reasons {
@@ -92,8 +92,8 @@ var absenceCodes = []string{
 	event.CodePeerUnreachable, event.CodeVoterSilent, event.CodeNoStandby, event.CodeNotActive, event.CodeRemovalWaits,
 }
 
-// AfterElection changes the advice of the reasons, in place, to say that the cluster needs a
-// leader first. It is for advice that can't be followed without a quorum.
+// AfterElection overwrites each reason's advice to say that the cluster needs a leader first. Use it when the original
+// advice can't be followed without a quorum.
 func AfterElection(reasons []event.Reason) {
 	for i := range reasons {
 		reasons[i].WayOut = string(leaderFirst)
@@ -108,9 +108,9 @@ func IsConflict(r Reason) bool {
 		event.CodeConflictLogsDiffer}, r.Code)
 }
 
-// Halted reports whether the reasons say that the members' committed logs differ, or that the cluster was founded a
-// second time. The caller must then show only the reasons for which [IsConflict] is true, because following other
-// advice may discard the last copy of some writes.
+// Halted reports whether the reasons include a conflict that halts the member: diverged committed logs, or a cluster
+// founded twice. If so, the caller must show only the reasons that satisfy [IsConflict], because other advice could
+// lead the operator to discard the last copy of some writes.
 func Halted(reasons []Reason) bool {
 	return has(reasons, event.CodeConflictLogsDiffer) || has(reasons, event.CodeConflictFoundedAgain)
 }

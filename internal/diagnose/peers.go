@@ -29,8 +29,8 @@ type Refusal struct {
 	Age        time.Duration // of the last attempt
 }
 
-// reportDelay is how long a problem with a connection must last before it is reported, in
-// milliseconds. While two nodes connect, one direction always works first.
+// reportDelay is how long a connection problem must last before it is reported, in milliseconds. It avoids false alarms
+// while two nodes are connecting, when only one direction works at first.
 const reportDelay = 3000
 
 // whyPeers returns a reason for each peer without a working connection to this node.
@@ -126,8 +126,8 @@ func whyRefused(s *State) (out []event.Reason) {
 		case r.Code == wire.RefusedNewGeneration: // this node is about to stop
 		case r.Code.TLS() && memberAddr: // whyPeers explains it
 		case r.Code == wire.RefusedTLSToken && s.Status.Self.WitnessToken != "":
-			// This node is a witness, and has refused a peer that lacks its witness token. Report nothing: a joining
-			// node dials all its seeds before it has learned that token from the cluster.
+			// This witness refused a peer that doesn't know the witness token. That is normal, so don't report it: a
+			// joining node dials all its seeds before it learns the token from the cluster.
 		case r.Code.TLS():
 			out = append(out, About(0, r.Addr, TLSFailure(r.Code, r.Addr, r.Cause)))
 		case isMember && (r.Code == wire.RefusedNotMe || dialRefused): // the peer or whyPeers explains it

@@ -46,8 +46,8 @@ func Fix(code wire.RefusalCode, name string) Advice {
 	return Advice(strings.ReplaceAll(template, "{name}", name))
 }
 
-// FixFor is like [Fix] for a member that has joined with the given witness token, which may be "". To come back,
-// such a witness needs a new witness token as well as an empty data directory.
+// FixFor is like [Fix], but also handles a witness that joined with a witness token, and so needs a new token as well
+// as an empty data directory to rejoin. For other members, witnessToken is "".
 func FixFor(code wire.RefusalCode, name, witnessToken string) Advice {
 	if witnessToken != "" && (code == wire.RefusedRolledBack || code == wire.RefusedRemoved || code == wire.RefusedOldGeneration) {
 		code = wire.RefusedWitness

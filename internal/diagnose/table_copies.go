@@ -29,8 +29,8 @@ var (
 		"writes are refused: they would be on only {copies:disk}, and the policy wants {min copies}", addData+allowFewer)
 )
 
-// Degraded returns the diagnostic for a cluster that stores writes on fewer disks than usual, or refuses them for that
-// reason. lacking names the voters that don't store the writes.
+// Degraded returns the diagnostic for a cluster that keeps fewer copies of each write than usual, or refuses writes for
+// lack of copies. The lacking argument lists the voters that aren't storing writes.
 func Degraded(copies int, lacking []string, refused bool, minCopies int) Reason {
 	switch {
 	case refused && len(lacking) == 0:

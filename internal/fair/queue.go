@@ -191,9 +191,9 @@ func (g *group[T]) count(w *Waiter[T], sign int64) {
 	}
 }
 
-// NewAt returns the level of the fair-queuing tree, counted from 0, at which a request of f would start a new subqueue.
-// others is the average number of waiters in the sibling subqueues. ok is false if the request would instead wait
-// behind another in an existing subqueue.
+// NewAt reports whether a request in flow f would start a new subqueue rather than join an existing one. If so, it also
+// returns the subqueue's level in the fair-queuing tree, counted from 0, and the average number of waiters in its
+// siblings.
 func (q *Queue[T]) NewAt(f *Flow) (level, others int, ok bool) {
 	for g := &q.root; !g.key.leaf; level++ {
 		key := g.keyOf(f)

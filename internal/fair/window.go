@@ -140,9 +140,9 @@ func (w *Window) IsSmall() bool {
 	return float64(w.used)*float64(r.allLoad)*maxSlowdown < float64(r.load)*float64(r.took)
 }
 
-// hasMinimalRoom reports whether a queued command may be proposed regardless of the window size. To prevent starvation,
-// the queue may always have as much cost in flight as the commands that bypass it with [Window.TakeSpare]. So at least
-// one command fits.
+// hasMinimalRoom reports whether a queued command may be proposed even if the window is full. To prevent starvation,
+// queued commands may always match the in-flight cost of the commands that bypass the queue via [Window.TakeSpare]. In
+// particular, one queued command may always be in flight.
 func (w *Window) hasMinimalRoom() bool { return w.used <= w.total-w.used }
 
 // Take reserves room in the window for a command that is being proposed, and stores the reservation in s. unapplied is
@@ -151,9 +151,9 @@ func (w *Window) Take(s *Share, cost time.Duration, unapplied int, now time.Time
 	w.take(s, &w.used, cost, unapplied, now, !w.hasMinimalRoom() && w.used > cost)
 }
 
-// TakeSpare is like Take, but uses extra capacity beyond the window, and reports whether there was enough. It is for a
-// [Flow] with no queued requests. level is the result of [Queue.NewAt]. Each level has its own extra capacity, so a
-// client with many key prefixes can't use up the capacity meant for other clients.
+// TakeSpare is like Take, but draws on spare capacity outside the window, and reports whether there was enough. Use it
+// for a [Flow] with no queued requests, passing the level from [Queue.NewAt]. Each level of the fair-queuing tree has
+// its own spare capacity, so a client with many key prefixes can't starve other clients.
 func (w *Window) TakeSpare(s *Share, level int, cost time.Duration, unapplied int, now time.Time) (ok bool) {
 	if ok = w.spare[level]+cost <= spareCost; ok {
 		w.take(s, &w.spare[level], cost, unapplied, now, false)
@@ -200,9 +200,9 @@ func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	took, w.oldest = max(took, 1), s.Taken
 	r := &w.current
 	if s.load >= r.load {
-		// Speed is load divided by time. The load includes earlier commands in flight, so the time must go back to when
-		// they were proposed. This command's latency alone would overstate the speed: results arrive in batches, so
-		// most of the earlier commands may have been applied before it began.
+		// Speed is load divided by time. The load includes earlier in-flight commands, so measure the time from when
+		// they were proposed. Using only this command's latency would overstate the speed: results arrive in batches,
+		// so most of the earlier commands may already have been applied when this one was proposed.
 		r.load, r.took = s.load, max(took, s.loadAge)
 	}
 	commands := w.committed.commands - s.applied.commands

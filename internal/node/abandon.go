@@ -12,10 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/node/outcome"
 )
 
-// AbandonGenesis withdraws this node's agreement to found a cluster; see
-// muster.Node.AbandonGenesis. The last argument lists the founders that are
-// permanently lost. While the node is still probing a founder, AbandonGenesis retries
-// until ctx ends.
+// AbandonGenesis withdraws this node's agreement to found a cluster, because the named founders are permanently lost;
+// see muster.Node.AbandonGenesis. If a founder is still being probed, it retries until the probe finishes or ctx ends.
 func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -36,8 +36,8 @@ var (
 	// floodTarget is the latency target for client commands while the backlog exceeds floodCost. It gives up a little
 	// throughput so that a newly arriving client doesn't wait long behind the flood.
 	floodTarget = fair.Target{Delay: 30 * time.Millisecond, Bases: 8, Growth: 32}
-	// sharedTarget is the tightest latency target. It makes batches small, which costs throughput, so it applies to
-	// clients' commands only while a client with few requests competes with a long queue of others.
+	// sharedTarget is the tightest latency target. Its small batches reduce throughput, so it applies to client
+	// commands only while a lightly loaded client is competing with a long queue.
 	sharedTarget = fair.Target{Delay: 8 * time.Millisecond, Bases: 4, Growth: 2}
 )
 
@@ -121,8 +121,8 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 			t.Bases--
 		}
 	}
-	// The window grows only once per disk sync, so on a slow disk a burst of commands would time out in the queue. So
-	// let the window hold at least one sync's worth of client commands, unless t.Growth was lowered above.
+	// Admit at least one disk sync's worth of client commands, unless growth was restricted above. The window grows
+	// only once per sync, so on a slow disk a burst would otherwise time out in the queue.
 	if r != nil && t.Growth > sharedTarget.Growth {
 		t.Least = b.window.SyncTime()
 	}
@@ -132,8 +132,8 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 // longWait returns the queueing time above which the node counts as overloaded.
 func (b *backlog) longWait() time.Duration { return 3 * b.window.Time(floodTarget) }
 
-// noteModest records a request from a client or member with few commands. If the first queued proposal has waited
-// longer than the given duration, the load counts as heavy, and the latency target is lowered for a while.
+// noteModest is called when a light user (a client or member with few commands) sends a request. If the head of the
+// queue has waited longer than the given duration, it temporarily lowers the latency target to protect that user.
 func (b *backlog) noteModest(now time.Time, wait time.Duration) {
 	if first := b.callers.First(); first != nil && now.Sub(first.Since) > wait {
 		b.modestAt = now

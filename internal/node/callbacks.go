@@ -30,9 +30,9 @@ type callbacks struct {
 	atTick   uint64        // batches at the last tick; owned by the event loop
 	alarm    atomic.Pointer[alarm]
 
-	// misused is set once the state machine has called a method that waits for the state machine, such as Propose. The
-	// first such call is detected only when it is already under way. Later calls are refused up front, so that Apply
-	// can't propose commands in an endless loop.
+	// misused is set once the state machine makes a call that would deadlock, such as Propose. The first such call is
+	// detected only after it has started. Later ones are refused up front, so that Apply can't propose commands in an
+	// endless loop.
 	misused atomic.Bool
 }
 

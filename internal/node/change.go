@@ -42,8 +42,8 @@ func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeRe
 	return r
 }
 
-// Change makes a membership or policy change, whichever member leads. It repeats the request,
-// with the same request ID, until the change is applied or refused, or ctx ends.
+// Change asks the current leader to make a membership or policy change. It retries with the same request ID until the
+// change is applied or refused, or ctx ends.
 func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, error) {
 	if err := n.checkCaller(ctx); err != nil {
 		return wire.ChangeReply{}, err
@@ -149,9 +149,8 @@ func (n *Node) requireInBackground(f cluster.Feature, done func(error)) {
 	})
 }
 
-// Forecast returns the membership changes that the leader would make. The string
-// argument lists hypothetical events, and may be empty; see membership.Forecast. It
-// returns ErrNotLeader if this node doesn't lead.
+// Forecast returns the membership changes that the leader would make, or ErrNotLeader on any other node. The suppose
+// parameter is an optional list of hypothetical events; see membership.Forecast.
 func (n *Node) Forecast(ctx context.Context, suppose string) (event.Forecast, error) {
 	type answer struct {
 		f   event.Forecast

@@ -114,8 +114,8 @@ func (n *Node) closeAll(cause error) error {
 	// Wait for all goroutines before closing any file: the log writer, the applier and the scrubber still use them.
 	n.live.Join()
 	n.m.Close()
-	// An idle node, which only stands in while the data directory is repaired, has no files to close. They belong to
-	// the repair, or to the node that was started after it.
+	// An idle node is only a placeholder during a repair of the data directory. It must not close the files, which
+	// belong to the repair or to the node that starts afterward.
 	if n.idle {
 		return nil
 	}

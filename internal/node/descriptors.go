@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// reserveDescriptors reserves file descriptors for this node until it begins to stop. After that, opening a file no
-// longer waits for a free descriptor, which could block the shutdown.
+// reserveDescriptors reserves file descriptors for this node. The reservation ends as soon as shutdown begins, so that
+// shutdown can't hang waiting for a free descriptor.
 func reserveDescriptors(node *live.State, pool *descriptors.Pool) {
 	context.AfterFunc(node.Context(), pool.Join())
 	node.Go(func() { logDescriptors(node, pool) })

@@ -34,9 +34,8 @@ func (d *diskMonitor) watchSpace(dir string) {
 	}
 }
 
-// checkSpace emits an event when the free space becomes low, and when it no longer is. Less than
-// 1 GiB is low, or less than 5% on a disk smaller than 20 GiB. An operator then has time to act
-// before the disk is full.
+// checkSpace emits an event when free disk space runs low or recovers, so that an operator can act before the disk
+// fills. The threshold is 1 GiB or 5% of the disk, whichever is less.
 func (d *diskMonitor) checkSpace(dir string) {
 	free, total, err := d.space()
 	if err != nil {

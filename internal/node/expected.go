@@ -29,8 +29,8 @@ func (n *Node) isOlderThan(peer wire.Hello) bool {
 	return peer.Age > 0 && (n.age()-time.Second).Milliseconds() > peer.Age
 }
 
-// askNameTimeout limits the request with which expectedName asks a peer whether its cluster lists this node. It must be
-// shorter than the time that a new node waits before it founds a cluster alone.
+// askNameTimeout is the timeout for asking a peer whether its cluster lists this node; see expectedName. It must expire
+// before a new node stops waiting and founds a cluster alone.
 const askNameTimeout = 400 * time.Millisecond
 
 // expectedName finds out which member the peer meant to dial. It is needed for peers of release 0.3.0, which don't send

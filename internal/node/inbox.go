@@ -78,8 +78,7 @@ func (b *inbox) recycle(in inputs) {
 	}
 }
 
-// close makes all later calls of put fail. It returns the inputs that the event loop has not
-// taken, and which the caller must finish.
+// close makes all later put calls fail. It returns the inputs still queued; the caller must complete them.
 func (b *inbox) close() inputs {
 	b.mu.Lock()
 	defer b.mu.Unlock()

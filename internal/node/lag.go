@@ -57,8 +57,8 @@ func (n *Node) lagRecord(c replica.Complete) member.LagRecord {
 	}
 }
 
-// keepLagSaved records on disk up to what time this node has all writes. A learner saves this periodically. A voter
-// saves it only at shutdown, because the extra syncs would delay commits.
+// keepLagSaved persists the latest time at which this node is known to have had all writes. A learner saves it
+// periodically. A voter saves it only at shutdown, because the extra syncs would delay commits.
 func (n *Node) keepLagSaved() {
 	var saved replica.Complete
 	for ended := false; !ended; {

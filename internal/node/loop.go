@@ -66,8 +66,8 @@ func (n *Node) loop() {
 	}
 }
 
-// recoverLogPanic recovers from the panic with which raft reacts to a log that can't be read,
-// and stops the node. All other panics are bugs and continue.
+// recoverLogPanic stops the node if raft panics because it can't read the log. Any other panic is a bug, and is not
+// recovered.
 func (n *Node) recoverLogPanic() {
 	if n.m.LogError() == nil {
 		return

@@ -64,8 +64,8 @@ func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 	return n.awaitRead(ctx, !n.preview.incomplete.Load())
 }
 
-// addStored previews the log's unapplied entries at startup. It takes two indexes: that of the snapshot, which supplied
-// the membership, and the state machine's applied index.
+// addStored previews the log's unapplied entries at startup. The snapshot parameter is the snapshot's index, and opened
+// is the state machine's applied index.
 func (p *preview) addStored(log *raftlog.Log, snapshot, opened uint64) {
 	after := max(snapshot, opened)
 	p.opened = opened

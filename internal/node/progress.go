@@ -85,15 +85,15 @@ func (s *streams) transfers(now time.Time, limit int64) (out []diagnose.Transfer
 	return out
 }
 
-// eventThrottle decides when to emit an event about the progress of a snapshot: after each tenth of
-// the data, but at most once a second. The first and the last event are never skipped.
+// eventThrottle limits snapshot progress events to one per 10% of the data, and at most one per second. The first and
+// last events are never skipped.
 type eventThrottle struct {
 	last int64     // number of tenths at the last event; -1: no event yet
 	at   time.Time // time of the last event
 }
 
-// due reports whether to emit a progress event. Its arguments are the bytes
-// transferred so far, the size of the snapshot, and the current time.
+// due reports whether to emit a progress event now, when the fraction have/total of a snapshot's bytes has been
+// transferred.
 func (t *eventThrottle) due(have, total int64, now time.Time) bool {
 	tenth := have * 10 / max(total, 1)
 	if tenth <= t.last || (t.last >= 0 && tenth < 10 && now.Sub(t.at) < time.Second) {

@@ -69,8 +69,8 @@ func (r *refusals) put(k refusalKey, name string, x *wire.Refusal, now time.Time
 	return true
 }
 
-// accepted records that this node has accepted a connection from the node that advertises addr, so that earlier
-// refusals are no longer reported. The refusals stay stored, so that a repeated one is not logged again.
+// accepted marks earlier refusals of the peer at addr as resolved, now that it has connected. They are no longer
+// reported, but are kept so that a recurrence is not logged again.
 func (r *refusals) accepted(addr string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

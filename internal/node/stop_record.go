@@ -8,8 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/raftlog"
 )
 
-// saveLogEnd records the end of the closed log and the membership in the repairs file. With these copies and the
-// state machine, the next start can replace a damaged log or snapshot. cause is why the node stops.
+// saveLogEnd records the log's final position and the membership in the repairs file, after the log is closed. The next
+// start can use them, along with the state machine, to rebuild a damaged log or snapshot. The cause parameter is the
+// reason for the shutdown.
 func (n *Node) saveLogEnd(cause error) {
 	meta, log := n.m.AppliedMeta(), n.cfg.Disk.Log
 	// Don't record the end of a log that may have lost acknowledged entries: the next start would take that log for

@@ -84,9 +84,8 @@ func (n *Node) checkMachine() {
 // surveyTimeout is how long Survey waits for each member.
 const surveyTimeout = time.Second
 
-// Survey asks all other members at the same time what they wait for and which members they can
-// reach. It sends the requests to the peer addresses, because client ports may be unreachable.
-// It takes about a second at most.
+// Survey concurrently asks every other member what it is waiting for and which members it can reach. It uses the peer
+// addresses, because client ports may be unreachable. It returns within about a second.
 func (n *Node) Survey(ctx context.Context) event.Survey {
 	v := n.live.View()
 	out := event.Survey{Members: []event.MemberReport{}, Reasons: []event.Reason{}}

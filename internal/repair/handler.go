@@ -12,8 +12,8 @@ import (
 
 const busyRepairing = "this node is repairing its data directory"
 
-// handler is the transport.Handler of a node that waits for its repair. It responds to probes, by
-// which a leader checks the address of a new member, and to nothing else.
+// handler is the transport.Handler of a node awaiting repair. It responds only to the probes that a leader sends to
+// verify a new member's address.
 type handler struct {
 	remote *remote
 	view   *atomic.Pointer[member.View]
@@ -26,8 +26,8 @@ func (h *handler) Hello() wire.Hello {
 	return hello
 }
 
-// Check implements transport.Handler. This node sends requests only to members of its own cluster, and not to members
-// that were excluded when the cluster was re-formed after a lost quorum.
+// Check implements transport.Handler. It allows outgoing connections only to members of this node's cluster, excluding
+// any that were left out of a quorum recovery.
 func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 	// Clear the peer's target ID and purpose, so that CheckPeer accepts a peer that dials this node's old ID. Such a
 	// peer is refused further down, but only after this node has noted its address, which the repair can use.

@@ -365,9 +365,9 @@ func (d *Disk) checkPeersFile() error {
 	return d.Repairs.SetAside(datadir.PartPeers)
 }
 
-// require arranges the repair of a damaged part of the data directory. If the member's other files suffice, it rebuilds
-// the part and returns errRepaired. Otherwise it records what the other members must provide: a snapshot or a new
-// identity, as given by n. If no member can help, it returns cause with advice for the operator.
+// require arranges for a damaged part of the data directory to be repaired. If the part can be rebuilt from local
+// files, require does so and returns errRepaired. Otherwise it records that the member needs n (a snapshot or a new
+// identity) from its peers. If no peer can help, it returns the original error with advice for the operator.
 func (d *Disk) require(n need, part datadir.Part, cause error) error {
 	provenAlone, err := d.repairFromOwnFiles(part, cause)
 	if err != nil {

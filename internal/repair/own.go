@@ -188,8 +188,8 @@ func (d *Disk) canStartFrom(s snapshot.Remains) bool {
 	return s.Snapshot != nil && (d.Opened >= s.Index || s.Verify(snapshot.FullSpeed) == nil)
 }
 
-// setOldLogAside moves the damaged log segments that rewriteLog has replaced to the folder "damaged". raftlog.Open
-// would delete them.
+// setOldLogAside moves the damaged log segments to the "damaged" folder after rewriteLog has replaced them. Otherwise
+// raftlog.Open would delete them.
 func (d *Disk) setOldLogAside() error {
 	names, err := raftlog.SegmentsBefore(d.Dir.FS(), d.Dir.LogPath(), d.Repairs.Record().Repair.NewSegment)
 	for _, name := range names {

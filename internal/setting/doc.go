@@ -1,6 +1,6 @@
-// Package setting has the rules for settings that a cluster stores for all its members.
+// Package setting implements the precedence rules for cluster-wide settings.
 //
-// The value that the cluster has stored takes precedence over a member's configuration, so a restart never undoes
-// a command. The configuration applies where the cluster has stored nothing. A member whose configuration is
-// overridden says so with [Overrides]. docs/reference/settings.md lists what stores each setting.
+// A value stored in the cluster overrides a member's configuration, so restarting a member never undoes a change made
+// by a command. The configuration applies only if no value is stored. [Overrides] warns about overridden values. See
+// docs/reference/settings.md for how each setting is stored.
 package setting

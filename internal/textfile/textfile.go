@@ -1,5 +1,5 @@
-// Package textfile reads text files as editors, shells and other systems save
-// them: with a byte order mark, in UTF-16, with any kind of line ending.
+// Package textfile reads text files, tolerating the byte order marks, UTF-16 encoding and line endings that various
+// editors and shells produce.
 package textfile
 
 import (

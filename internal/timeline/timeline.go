@@ -52,8 +52,8 @@ func (s *Steps) Find(index uint64) (Step, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for age := range min(s.added, keptSteps) {
-		// Search from newest to oldest, and stop at the first step that starts at or before index. If that step ends
-		// before index, older steps don't count either: a log write discards all entries from its first index on.
+		// Only the newest step that starts at or before index can cover it. Older steps are obsolete, because a log
+		// write replaces all entries from its first index onward.
 		if step := s.ring[(s.added-1-age)%keptSteps]; step.First <= index {
 			return step, index <= step.Last
 		}

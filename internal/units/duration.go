@@ -111,8 +111,8 @@ func ParseSeconds(text string) (int64, error) {
 	return seconds, nil
 }
 
-// IsGoDuration reports whether [time.ParseDuration] accepts text. etcd accepts no other durations, and
-// neither does the policy of release 0.3.0.
+// IsGoDuration reports whether [time.ParseDuration] accepts text. That is the only syntax supported by etcd, and by the
+// policy settings of release 0.3.0.
 func IsGoDuration(text string) bool {
 	_, err := time.ParseDuration(text)
 	return err == nil

@@ -18,10 +18,10 @@ func FormatTime(t time.Time) string {
 	return t.Format("2006-01-02 15:04:05.999999999 -07:00")
 }
 
-// ParseTime reads a time as people type it, or as programs log it. A time without a zone is in the location
-// of now, and the result is in the zone that was used. Text with several meanings is refused.
+// ParseTime parses a time in the formats that people type and programs log, and rejects ambiguous input. The result is
+// in the time zone that the text specifies, or else in now.Location().
 //
-// Names of zones need the system's files, or package time/tzdata. This package doesn't import time/tzdata, which
+// Named zones need the system's zone database or package time/tzdata. This package doesn't import time/tzdata, which
 // would add 400 kB to every program that embeds the library.
 func ParseTime(text string, now time.Time) (time.Time, error) {
 	t, err := parseTime(cleanTime(text), now)

@@ -16,8 +16,9 @@ type Timeouts struct {
 	period atomic.Pointer[period]
 }
 
-// period lets the contexts that a [Timeouts] creates at about the same time share one channel, instead of having a
-// timer each. A period is shorter than the timeout, so none of its contexts can time out before it ends.
+// period is a short time window. All contexts that a [Timeouts] creates within it share one channel instead of each
+// having a timer. The window is shorter than the timeout, so none of these contexts can expire before the window
+// closes.
 type period struct {
 	end   time.Time
 	ended chan struct{}
@@ -61,8 +62,8 @@ type lazyTimeout struct {
 	stopTimer context.CancelFunc
 }
 
-// early reports whether only the parent context needs checking: c is not cancelled, has no timer, and can't have timed
-// out yet.
+// early reports whether c is still in its initial state: not canceled, without a timer, and too young to have timed
+// out. In that state, only the parent context can have ended.
 func (c *lazyTimeout) early() bool {
 	select {
 	case <-c.recheck:

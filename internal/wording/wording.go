@@ -48,8 +48,8 @@ func Errorf(format string, args ...any) error {
 	return fmt.Errorf(Expand(format), args...)
 }
 
-// OwnFlag returns how a message should refer to a flag of `muster serve` that etcd doesn't have. Use it if the flag's
-// name is known only at run time.
+// OwnFlag returns the name to use in messages for a `muster serve` flag with no etcd equivalent. Use it when the flag
+// isn't known until run time.
 func OwnFlag(name string) string {
 	return names{flag: "--" + name, etcd: variable}.in(Program(current.Load()))
 }

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// changedFiles returns the files that differ from the merge base of HEAD and base, in the index or in the work tree.
-// A renamed file appears under both names. An empty base means main, or origin/main if there is no main.
+// changedFiles returns the files changed since HEAD diverged from the base revision, including uncommitted changes and
+// untracked files. A renamed file appears under both names. The base defaults to main, or to origin/main if main
+// doesn't exist.
 func changedFiles(root, base string) ([]string, error) {
 	if base == "" {
 		base = "main"

@@ -9,9 +9,9 @@ type rule struct {
 	code  string // patterns that match only source files, and no tests
 	files string // patterns that match any file; such a file needs no package to be covered
 
-	// suite is a directory of tests that only this rule runs, because they are slow or need other programs. The rule
-	// matches the files in the directory and any files that the tests mention. A change to a package that the tests
-	// import only triggers go vet.
+	// suite is a directory of tests that are slow or need other programs, and so are run by this rule alone. They run
+	// when a file in the directory changes, or a file that they mention. If just an imported package changes, they are
+	// vetted but not run.
 	suite string
 
 	tests  string // packages to test, including their slow tests

@@ -105,8 +105,8 @@ func (st *runner) checkWiped(id uint64, all int, write bool, ns ...*node) {
 	}
 }
 
-// checkSurvivor reports whether n is still in the given cluster and has every acknowledged key. The last argument is
-// the number of those keys.
+// checkSurvivor reports whether n is still in the cluster with the given ID, and has the expected number of
+// acknowledged keys.
 func (st *runner) checkSurvivor(n *node, id uint64, all int) bool {
 	if st.hasExited(n) {
 		return false

@@ -52,8 +52,8 @@ func findFields(data []byte) (fields []field) {
 	return fields
 }
 
-// matchField returns the bounds and the character set of a variable field, such as a UID, at the start of b, or zero
-// values if there is none. A regular expression would take seconds for all the sample data.
+// matchField checks whether b starts with a variable field, such as a UID. It returns the field's bounds and character
+// set, or zero values. It avoids regular expressions, which would take seconds on the sample data.
 func matchField(b []byte) (start, end int, alphabet string) {
 	switch hex := span(b, hexDigits); {
 	case hex == 8 && span(b, hexDigits+"-") >= 36: // a UID

@@ -38,11 +38,11 @@ var sample = sync.OnceValues(func() ([]byte, []field) {
 	return data, findFields(data)
 })
 
-// Value returns value number n, which has size bytes. It is deterministic, and safe for concurrent use.
+// Value returns the nth test value, of the given size in bytes. It is deterministic and safe for concurrent use.
 //
-// Values with consecutive numbers are consecutive pieces of the sample, so they resemble each other as the values
-// of neighbouring keys do. Each value has its own generated names, UIDs, hashes, addresses and times. A value
-// can't be decoded as an object.
+// Consecutive values are cut from adjacent parts of the sample data, so they are about as similar as the values of
+// neighbouring keys. Names, UIDs, hashes, addresses and times are regenerated for each value. The result is not a
+// decodable Kubernetes object.
 func Value(n uint64, size int) []byte {
 	data, fields := sample()
 	value, length := make([]byte, size), uint64(len(data))

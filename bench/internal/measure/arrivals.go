@@ -14,8 +14,8 @@ type Arrivals struct {
 	Sleep     func(time.Duration) // [Sleep], or time.Sleep in virtual time
 }
 
-// Run starts operations until more returns false, and then waits for those in flight. more receives the scheduled time
-// of the next operation, relative to the start. Run returns an error only if ctx has ended.
+// Run starts operations on schedule, calling more(t) before each one with its offset from the start of the run. Once
+// that call returns false, Run waits for the operations in flight and returns. It fails only if ctx has ended.
 func (a Arrivals) Run(
 	ctx context.Context, do func(ctx context.Context, n int) error, more func(time.Duration) bool,
 ) (Window, error) {

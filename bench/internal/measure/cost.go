@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Work is a load whose whole CPU time is measured, including the background work that it
-// causes. The workers share its operations, which are numbered from 0.
+// Work is a workload for measuring total CPU time, including any background work it causes. Its operations are numbered
+// from 0 and divided among the workers.
 type Work struct {
 	Workers  int
 	Ops      int           // number of operations; 0: as many as start within Duration, at least one

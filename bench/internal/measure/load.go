@@ -32,9 +32,8 @@ type Usage struct {
 // all workers share one sequence of numbers.
 type Do func(ctx context.Context, worker, n int) error
 
-// Run runs the load and returns the results of the measured window. It calls usage
-// at the start and the end of the window. If p.Timeout is set, it returns at most that
-// long after the end of the window or of ctx.
+// Run runs the load and returns the results of the measured window. It calls usage at the start and end of the window.
+// Once the window or ctx ends, Run returns within p.Timeout, if set.
 func Run(ctx context.Context, p Plan, do Do, usage func() (Usage, error)) (Window, error) {
 	var (
 		stop     = make(chan struct{})

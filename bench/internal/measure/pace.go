@@ -9,9 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Pace is a load with a fixed rate: each operation is due at a time that doesn't depend on the
-// operations before it. Its latency counts from that time, so a pause of the system shows in
-// all operations that were due during the pause.
+// Pace is a fixed-rate load. Each operation has a scheduled start time, independent of earlier operations, and its
+// latency is measured from then. A stall therefore shows up in every operation scheduled during it.
 type Pace struct {
 	PerSecond int
 	Workers   int           // the maximum number of operations in flight

@@ -140,8 +140,8 @@ func (r *Report) of(c cell, system string) []Sample {
 	return ss
 }
 
-// ratios returns, for each round of c, the metric f of the system r.Subject divided by the
-// same metric of the system peer. It skips rounds that lack either value.
+// ratios returns r.Subject's value of the metric f divided by the given peer's, for each round of c. It skips rounds in
+// which either value is missing.
 func (r *Report) ratios(c cell, peer string, f func(Window) float64) []float64 {
 	return r.ratiosOf(c, r.Subject, peer, f)
 }

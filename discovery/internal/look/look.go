@@ -15,10 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Pace is the pause between two lookups. It starts with Min and doubles up to Max. The
-// pause is reset to Min when the result changes. Each pause is up to a quarter shorter or
-// longer at random, so that nodes that were started together don't continue to ask at the
-// same time.
+// Pace configures the backoff between lookups. The delay starts at Min, doubles up to Max, and resets when the result
+// changes. A jitter of ±25% keeps nodes that started together from polling in lockstep.
 type Pace struct {
 	Min, Max time.Duration
 }
@@ -90,8 +88,8 @@ func Found(addrs []string, err error) Result {
 	return f
 }
 
-// Report calls the callback with the addresses, and then again with the error, if any. If the lookup failed and found
-// no addresses, only the error is reported.
+// Report passes the lookup's addresses to the report callback, and then its error, if any, in a second call. If the
+// lookup failed and found no addresses, only the error is passed.
 func (f Result) Report(report Report) {
 	if len(f.addrs) > 0 || f.err == nil {
 		report(f.addrs, nil)

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// unlistedTime is how long an address still counts as listed after discovery has stopped reporting it. One result may
-// be incomplete, as when a file is read while it is being written.
+// unlistedTime is how long an address stays listed after discovery stops reporting it. The delay tolerates an
+// incomplete discovery result, such as one read from a half-written file.
 const unlistedTime = 3 * time.Second
 
 // SetDiscovered sets the addresses that the discovery providers currently list. They may be incomplete, outdated or
@@ -45,19 +45,19 @@ func (f *Formation) ticksIn(d time.Duration) int {
 // listed reports whether p's address is a seed, or discovery lists it.
 func (f *Formation) listed(p *peer) bool { return p.seed || f.ticks < p.listedUntil }
 
-// silent reports whether calls to p fail in a way that leaves open whether p is a member of a cluster. Examples are a
-// timeout, a name that doesn't resolve and a response in another protocol.
+// silent reports whether calls to p fail without revealing whether p is in a cluster, as with a timeout, a DNS failure
+// or a response in another protocol.
 func (f *Formation) silent(p *peer) bool {
 	switch {
 	case p.live, p.self, p.unanswered(), p.addr == f.cfg.Self.PeerAddr, f.isAlias(p.addr):
 		return false
 	case p.refusal != nil:
-		// The peer has refused the connection. A refusal normally shows whether its sender is in a cluster (see
-		// recordRefusal). The exception is a peer that was too busy to identify itself, which counts as silent.
+		// A refusal normally reveals whether the peer is in a cluster (see recordRefusal). Treat the peer as silent
+		// only if it was too busy to identify itself.
 		return p.refusal.From.NodeID == 0 && p.refusal.Code != wire.RefusedCluster
 	case p.closed:
-		// Nothing listens on the peer's port. The peer may be a member that is restarting, so it counts as silent,
-		// unless it was in no cluster when it last responded.
+		// The peer's port is closed, but it may be a member that is restarting. Rule that out only if its last response
+		// showed that it had not joined a cluster.
 		return p.hello.Stage != wire.Blank && p.hello.Stage != wire.Promised
 	}
 	return true
@@ -69,8 +69,8 @@ func (f *Formation) isAlias(addr string) bool {
 	return slices.Contains(f.cfg.Aliases, addr) || f.findPeer(has) != nil
 }
 
-// awaited reports whether p is an unresponsive peer that delays founding in Dynamic mode. Such a peer must have a seed
-// address or a discovered address. Addresses listed by live peers count too, as they may have discovered more.
+// awaited reports whether founding in Dynamic mode must wait for p. It must if p is unresponsive, and p's address is a
+// seed, was discovered by this node, or was reported by a live peer.
 func (f *Formation) awaited(p *peer) bool {
 	listsIt := func(o *peer) bool { return o.live && slices.Contains(o.silent, p.addr) }
 	return f.silent(p) && (f.listed(p) || f.findPeer(listsIt) != nil)

@@ -204,10 +204,9 @@ func (f *Formation) handleAcceptReply(from cluster.Incarnation, r wire.AcceptRep
 	f.becomeFounder(t.genesis, others)
 }
 
-// founderIndex returns the index of the founder that sent a response to the
-// current attempt, or -1 if the response doesn't count. If the founder has
-// promised a higher ballot, the attempt ends. After any other refusal the
-// founder is asked again.
+// founderIndex returns the index of a response's sender among the current attempt's founders. It returns -1 for a
+// refusal, a stale response or an unknown sender. As a side effect, it abandons the attempt if the founder has promised
+// a higher ballot.
 func (f *Formation) founderIndex(from cluster.Incarnation, b wire.Ballot, code string) int {
 	f.highest = max(f.highest, b.Counter)
 	t := f.attempt
@@ -290,32 +289,29 @@ func foundersOf(geneses [][]byte) (all []wire.Identity) {
 	return all
 }
 
-// blockingFounders checks whether the current attempt may discard old, a founding
-// proposal that was accepted earlier. If so, it returns nil. Otherwise it returns all
-// founders of the proposal that blocks the attempt.
+// blockingFounders returns the founders of an earlier founding proposal that blocks the current attempt. It returns nil
+// if old, the previously accepted proposal, can safely be discarded.
 //
-// The proposal's founders that still respond have all just promised, so they are in no
-// cluster. Its missing voters must be fewer than a majority, so that they can't have
-// committed anything on their own. Other nodes must have taken their places: in Static
-// mode at the seed addresses, in Dynamic mode at the addresses of the missing
-// founders.
+// Founders that still respond have just sent a promise, so they belong to no cluster. That leaves two conditions for
+// the missing ones. They must not include a majority of the voters, or they could have committed entries on their own.
+// And other nodes must have replaced them: at the seed addresses in Static mode, or at their own addresses in Dynamic
+// mode.
 //
-// The majority rule also applies to each superseded proposal in old.Instead. A founder
-// that promised back then may later have founded a cluster from that proposal,
-// together with a founder that seemed lost but had only moved.
+// The majority condition also applies to the superseded proposals in old.Instead. Such a proposal may still have become
+// a cluster, if a founder that seemed lost had only moved.
 func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 	for _, founders := range slices.Concat(old.Instead, [][]wire.Identity{old.Founders}) {
-		// Keep the old founding proposal if a majority of its voters take no part in this attempt: they may be running
-		// as a cluster. A minority would need one of this attempt's founders for a quorum, and those founders ignore
-		// the old proposal once they have accepted the new one.
+		// Keep the old founding proposal if a majority of its voters are absent from this attempt, because they may
+		// already be running as a cluster. An absent minority is harmless: it can't reach a quorum without this
+		// attempt's founders, who ignore the old proposal once they accept the new one.
 		if voters := wire.FirstVoters(founders); len(missing(voters, f.attempt.founders)) >= len(voters)/2+1 {
 			return founders
 		}
 	}
 	if f.cfg.Mode == fromBackup {
-		// Nodes restored from a backup may discard the old founding proposal without further checks. Either it names
-		// founders that are now missing, and restoredFounders has verified that other nodes replaced them, or it only
-		// lacks a restored node that has appeared since.
+		// Nodes restored from a backup may discard the old founding proposal without further checks. If it names
+		// founders that are now missing, restoredFounders has already verified that they were replaced. Otherwise the
+		// only difference is that another restored node has appeared.
 		return nil
 	}
 	gone := missing(old.Founders, f.attempt.founders)

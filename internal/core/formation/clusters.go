@@ -42,9 +42,9 @@ func (f *Formation) provenGenesis() []byte {
 			// all founders have accepted the proposal, so proceed as if a Commit had arrived.
 			return f.d.Genesis
 		case dead && p.namesSelf && !f.abandoned(p.genesis):
-			// The peer's cluster was founded from a proposal that this node accepted before its current one, so start
-			// as a founder of that cluster. This is safe only because the current proposal can never be committed (rule
-			// R2 in docs/internals/formation-protocol.md).
+			// The peer's cluster was founded from an earlier proposal that this node accepted, so start as one of its
+			// founders. This is safe only because the node's current proposal can never be committed (rule R2 in
+			// docs/internals/formation-protocol.md).
 			return p.genesis
 		}
 	}
@@ -73,10 +73,9 @@ func (f *Formation) rolledBack() bool {
 	return f.d.Stage != wire.Accepted && f.findPeer(func(p *peer) bool { return p.inCluster(f.cfg.Cluster) && p.namesSelf }) != nil
 }
 
-// joinTarget returns the ID of the cluster to join, or false if this node can't join any. A
-// node whose former cluster is recorded in a pin file may join only that cluster. A node
-// without such a record may join if exactly one cluster with the configured name responds,
-// and the node holds no founding proposal that may have been committed.
+// joinTarget returns the ID of the cluster to join, or false if there is none. A node with a pin file may join only the
+// pinned cluster. Any other node needs exactly one cluster with the configured name to respond. It also can't join
+// while a founding proposal that it accepted might have been committed.
 func (f *Formation) joinTarget() (cluster.ClusterID, bool) {
 	ids := f.clusters()
 	switch {

@@ -69,9 +69,8 @@ func (f *Formation) silentPeers() (problems []problem) {
 	return problems
 }
 
-// notMutuallyVisible returns the problems to report when too few eligible nodes can
-// reach each other: whyFirstAnswer for each peer that appeared only a moment ago, or
-// whyNotVisible if there is no such peer.
+// notMutuallyVisible explains why too few eligible nodes can reach each other. If some peers have only just appeared,
+// it returns a whyFirstAnswer problem for each. Otherwise it returns whyNotVisible.
 func (f *Formation) notMutuallyVisible(eligible []*peer) []problem {
 	var problems []problem
 	for _, p := range eligible {

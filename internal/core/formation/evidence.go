@@ -39,10 +39,9 @@ func (f *Formation) ExpectedBy(h wire.Hello) {
 	f.proceed()
 }
 
-// ExpectedInPlainText handles a connection without TLS from a member whose cluster lists this node's name and address.
-// This node requires TLS and has refused the connection. It takes the connection as a sign that its cluster exists, and
-// so founds no new one. But h is not authenticated, so the node doesn't join that cluster, and forgets the connection
-// when it restarts.
+// ExpectedInPlainText is called when this node, which requires TLS, refuses a plain-text connection from a peer that
+// lists it as a member. That suggests that its cluster already exists, so the node won't found a new one. But h is not
+// authenticated, so the node neither joins that cluster nor saves the evidence to disk.
 func (f *Formation) ExpectedInPlainText(h wire.Hello) {
 	if f.done || f.d.Backup != "" || f.evidenceAt(h.Self.PeerAddr) != nil {
 		return
@@ -71,9 +70,9 @@ func (f *Formation) recordRefusal(addr string, r *wire.Refusal) {
 		// The peer has a different cluster name, so it is no evidence that this node's cluster exists.
 		f.dropEvidence(addr)
 	case !r.Member.IsZero(), r.Revoked:
-		// The refusal comes from a member, so a cluster exists. Record that, so that this node founds no second one. A
-		// node restored from a backup records it in memory only: to clear it from the disk, the operator would have to
-		// wipe the restored data.
+		// The refusal came from a member, so a cluster exists. Record this evidence to keep the node from founding a
+		// second one. A node restored from a backup doesn't persist the evidence, because the operator could then clear
+		// it only by wiping the restored data.
 		f.addEvidence(e, f.d.Backup == "")
 	case r.Code.TLS():
 		// A failed TLS handshake is weaker evidence of a cluster than a refusal, so it must not replace other evidence.

@@ -198,9 +198,8 @@ func (f *Formation) handleFailure(addr string, refusal *wire.Refusal, err string
 	f.proceed()
 }
 
-// HandleRequest handles a request from a peer that the caller has accepted: it
-// has a common protocol version and the same cluster name. The response is in
-// the next Effects, as a Reply with this ID.
+// HandleRequest handles a peer's request. The caller must already have checked the peer's protocol version and cluster
+// name. The response appears in the next Effects, as a Reply with the given ID.
 func (f *Formation) HandleRequest(id uint64, h wire.Hello, r wire.Request) {
 	// If the sender was restored from a backup, save its identity before responding. The response may let it found a
 	// cluster, and other restored nodes that probe this node later must learn of the sender.
@@ -313,8 +312,8 @@ func (f *Formation) becomeFounder(raw []byte, notify []string) {
 		return // explained by Why
 	}
 	id := wire.GenesisID(raw)
-	// Save that this node is a member before Raft starts and before any Commit is sent. Otherwise it could acknowledge
-	// entries, forget its cluster in a crash, and then help to found another one.
+	// Persist this node's membership before starting Raft or sending any Commit. Otherwise the node could acknowledge
+	// entries, forget its cluster in a crash, and then help found another one.
 	f.d.Stage, f.d.Founded, f.d.Genesis, f.d.ClusterID = wire.InCluster, true, raw, id
 	f.finish()
 	f.out.Events = append(f.out.Events, event.Founded{Cluster: id, Founders: nodeNames(g.Founders), Restored: f.d.Backup != ""})

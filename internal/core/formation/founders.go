@@ -135,11 +135,11 @@ func (f *Formation) problemWith(p *peer) problemKind {
 	return noProblem
 }
 
-// joinsOnly reports whether this node takes no part in founding, because it was configured to join a cluster.
+// joinsOnly reports whether this node may only join a cluster, not help found one.
 //
-// A node with Config.Existing still takes part if most seeds were configured to found a new cluster. In etcd those
-// seeds could found it without this node, but muster needs every seed. Without that majority the node stays out,
-// because the cluster may already exist, with its data on volumes that aren't mounted.
+// Config.Existing normally has that effect, because the cluster may exist even if it can't be seen, for example on
+// unmounted volumes. The exception is when most seeds are configured to found a new cluster. etcd would found it
+// without this node, but muster needs every seed, so the node takes part.
 func (f *Formation) joinsOnly() bool {
 	return f.cfg.Mode == JoinOnly || f.cfg.Mode == Static && f.cfg.Existing && f.d.Stage != wire.Accepted && !f.mostSeedsAreNew()
 }

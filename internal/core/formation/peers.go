@@ -120,8 +120,8 @@ func (f *Formation) recordResponse(p *peer, h wire.Hello) {
 	if p.hello.Stage == wire.Accepted && h.Stage != wire.Accepted {
 		f.blocked = nil // the genesis that blocked the last attempt may have been given up
 	}
-	// The peer has a new disk or is in another cluster, so forget its last probe result. This node then probes the peer
-	// again before asking to join, and so learns whether it is itself a founder of the peer's cluster.
+	// If the peer's disk or cluster has changed, discard its last probe result. That forces a new probe before any join
+	// request, which tells this node whether it is already a founder of the peer's cluster.
 	if p.hello.ClusterID != h.ClusterID || p.hello.Self.Incarnation != h.Self.Incarnation {
 		p.probed, p.genesis, p.namesSelf, p.sees = false, nil, false, nil
 	}
@@ -181,8 +181,8 @@ func (f *Formation) needed(p *peer) bool {
 	return p.configured() || f.cfg.Mode == Dynamic || f.cfg.Mode == fromBackup || f.evidenceAt(p.addr) != nil
 }
 
-// retrySilentPeers probes unresponsive addresses again without delay after a request from the given node, which may
-// have just started at one of them. It does nothing if that node already responds to probes.
+// retrySilentPeers schedules an immediate probe of the unresponsive addresses. It is called when a node sends a
+// request, since that node may have just started at one of them. It does nothing if the node is already known to be up.
 func (f *Formation) retrySilentPeers(who cluster.Incarnation) {
 	if f.findPeer(func(p *peer) bool { return p.live && p.hello.Self.Incarnation == who }) != nil {
 		return

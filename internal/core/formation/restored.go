@@ -139,8 +139,8 @@ func (f *Formation) checkRestoredFounders(proposed []wire.Identity) (code, why s
 	return "", ""
 }
 
-// backupOf returns the ID of the backup from which a cluster was founded, or "". One member's report is enough, because
-// members on earlier releases don't report the ID.
+// backupOf returns the ID of the backup from which the given cluster was founded, or "". It takes the first nonempty ID
+// that any member reports, since members on older releases report none.
 func (f *Formation) backupOf(id cluster.ClusterID) string {
 	if p := f.findPeer(func(p *peer) bool { return p.hello.ClusterID == id && p.hello.Backup != "" }); p != nil {
 		return p.hello.Backup
@@ -148,9 +148,8 @@ func (f *Formation) backupOf(id cluster.ClusterID) string {
 	return ""
 }
 
-// memberOfOtherHistory returns a responding member of a cluster that was not founded from
-// this node's backup, or nil. A restored node doesn't join such a cluster: it would
-// discard the data that the operator wants back.
+// memberOfOtherHistory returns a live peer whose cluster was not founded from this node's backup, or nil. A restored
+// node must not join that cluster, because joining would discard the restored data.
 func (f *Formation) memberOfOtherHistory() *peer {
 	if f.cfg.Mode != fromBackup {
 		return nil

@@ -385,8 +385,8 @@ func (f *Formation) coFounders() string {
 	return names(slices.DeleteFunc(slices.Clone(f.accepted.Founders), func(i wire.Identity) bool { return sameIncarnation(i, f.cfg.Self) }))
 }
 
-// listVisible formats this node and its eligible peers as a list for messages. The last argument is the total number of
-// nodes that they can reach. Any nodes beyond those listed are shown as a count.
+// listVisible formats this node and its eligible peers as a list for messages. The visible parameter is the total
+// number of reachable nodes; if it exceeds the list's length, the difference is appended as a count.
 func (f *Formation) listVisible(eligible []*peer, visible int) string {
 	words := []string{"this node"}
 	for _, p := range eligible {

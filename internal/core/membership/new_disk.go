@@ -49,19 +49,18 @@ func replaces(a, b MemberState) bool {
 // after it lost its disk.
 func (s swap) withinPair() bool { return replaces(s.in, s.out) || replaces(s.out, s.in) }
 
-// blockedByPair reports whether learner m can't be promoted because ms lists the same
-// node twice, with its old disk and with a new disk. The new member is blocked until
-// the old member is removed. The old member is blocked while the new member is a
-// voter. The last argument is the ID of a member to ignore.
+// blockedByPair reports whether learner m can't be promoted because ms lists its node twice, once with an old disk and
+// once with a new one. The new member is blocked until the old one is removed, and the old member is blocked while the
+// new one is a voter. The besides parameter names a member to ignore.
 func blockedByPair(ms []MemberState, m MemberState, besides cluster.NodeID) bool {
 	return slices.ContainsFunc(ms, func(o MemberState) bool {
 		return o.Member.ID != besides && (replaces(m, o) || o.Member.Role == cluster.Voter && replaces(o, m))
 	})
 }
 
-// blockedByPair reports whether learner m can't be promoted because its node is listed twice, with an old and a new
-// disk. Unlike the package-level function, it ignores an old entry that is a dead learner, which may stay listed until
-// the remove-after timeout.
+// blockedByPair reports whether learner m can't be promoted because its node is listed twice, once with its old disk
+// and once with its new one. Unlike the function of the same name, this method ignores the old entry if it is a dead
+// learner, since dead learners can linger until the remove-after timeout.
 func (v *view) blockedByPair(m MemberState, besides cluster.NodeID) bool {
 	if old, ok := find(v.learners, m.Member.Replaces); ok && v.isDead(old) {
 		m.Member.Replaces = 0
@@ -79,9 +78,9 @@ func (v *view) substitutes(out MemberState) []MemberState {
 	return atMostOneWithoutData(all)
 }
 
-// candidates returns the learners that may be promoted to replace the voter whose ID is out. A node that rejoined with
-// a new disk is not eligible while its old ID is still a voter, unless that ID is passed as lost. Either argument may
-// be 0.
+// candidates returns the learners eligible for promotion. The out argument is the voter to be replaced, or 0. A node
+// that rejoined with a new disk is ineligible while its old ID is still a voter. The lost argument, if nonzero, exempts
+// one such old ID.
 func (v *view) candidates(out, lost cluster.NodeID) []MemberState {
 	return where(v.learners, func(m MemberState) bool {
 		// A node that rejoined with a new disk must catch up like any learner, and may only replace its own old voter.

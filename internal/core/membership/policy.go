@@ -59,10 +59,8 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 	}
 }
 
-// Target returns the number of voters that a cluster with the given number of members
-// should have: the largest odd number that exceeds neither the members nor
-// Policy.TargetVoters. With the default policy that is 5, or 3 with fewer than five
-// members, or 1 with fewer than three.
+// Target returns how many voters a cluster with the given member count should have: that count, capped at
+// Policy.TargetVoters and rounded down to an odd number. With the default policy the result is 1, 3 or 5.
 func Target(members int, p Policy) int {
 	n := min(members, p.voterLimit())
 	if n%2 == 0 {
@@ -79,8 +77,7 @@ func (p Policy) voterLimit() int {
 	return cmp.Or(p.TargetVoters, cluster.DefaultTargetVoters)
 }
 
-// ZoneRank returns the position of a zone among the preferred zones of the leader, 0
-// for the best. Zones that are not listed share the last position.
+// ZoneRank returns the index of zone in p.LeaderZones; lower is better. Unlisted zones all rank last.
 func (p Policy) ZoneRank(zone string) int {
 	if i := slices.Index(p.LeaderZones, zone); i >= 0 {
 		return i

@@ -8,16 +8,13 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// PlanRemove returns the change that removes a member, because it leaves or because
-// an operator requests it. If the member is a voter, the change also promotes
-// learners that are ready. It demotes no other voter. If the removal is refused,
-// PlanRemove returns the reason and an empty change.
+// PlanRemove returns the change that removes a member, at its own or an operator's request. Removing a voter also
+// promotes learners that are ready, and never demotes another voter. If belowMinimum is true, the policy's minimum
+// voter count and min-copies are ignored.
 //
-// belowMinimum allows fewer voters than the policy's minimum, and than min-copies needs.
-//
-// The codes unknown_member and already_removed are final. The problems no_leader and
-// change_pending end on their own, and below_floor, no_quorum, last_voter and
-// would_lose_quorum end when other members respond.
+// If the removal is refused, PlanRemove returns an empty change and a reason. The reasons unknown_member and
+// already_removed are permanent; no_leader and change_pending clear by themselves; below_floor, no_quorum, last_voter
+// and would_lose_quorum clear when other members respond.
 func PlanRemove(s State, p Policy, id cluster.NodeID, belowMinimum bool) (Change, *event.Reason) {
 	v := newView(s, p)
 	m, r := v.findForChange(id)
@@ -77,9 +74,9 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	return c, nil
 }
 
-// mayPromoteInRemoval reports whether a change that removes a voter may also promote n learners. kept lists the
-// remaining voters. Either n must be 1, or the resulting number of voters must be odd. The quorum must also survive a
-// failure of the new voters (see keepsQuorum), except when one of only two voters is replaced.
+// mayPromoteInRemoval reports whether a change that removes a voter may also promote n learners, given the voters that
+// are kept. Promoting more than one must result in an odd number of voters. The quorum must also survive the failure of
+// the new voters (see keepsQuorum), except when replacing a voter in a two-voter cluster.
 func mayPromoteInRemoval(kept []MemberState, n int) bool {
 	if len(kept) == 1 && n == 1 {
 		return true // two voters survive no failure, before the change or after it

@@ -16,10 +16,9 @@ func (v *view) isDead(m MemberState) bool {
 
 func (v *view) dead() []MemberState { return where(v.voters, v.isDead) }
 
-// replaceVoters replaces dead voters, and voters whose disk was lost, by learners that
-// are ready, all in one change. The number of voters stays the same, and the remaining
-// active voters already form a majority. So the change is safe even if all new voters
-// fail.
+// replaceVoters promotes ready learners in place of voters that are dead or have lost their disk, in a single change.
+// This is safe even if all new voters fail: the voter count stays the same, and the remaining active voters already
+// form a majority.
 func (v *view) replaceVoters() (Change, Why) {
 	var c Change
 	var why Why
@@ -42,10 +41,9 @@ func (v *view) replaceVoters() (Change, Why) {
 	return c, why
 }
 
-// bestReplacement picks a voter that is dead or has lost its disk, and a learner to
-// promote in its place. It skips the members in the used list. It prefers the swap
-// that spreads the voters best over the zones. On a tie, it prefers a learner that is
-// the voter's own node with a new disk.
+// bestReplacement picks a voter that is dead or has lost its disk, and a learner to replace it, skipping members that
+// are already used. It prefers the swap that best spreads the voters across zones. On a tie, it prefers to replace a
+// voter with the same node on a new disk.
 func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, found bool) {
 	for _, out := range without(v.voters, used) {
 		if !v.replacementReady(out) && !v.isDead(out) {
@@ -65,8 +63,9 @@ func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, 
 	return best, found
 }
 
-// demoteDead lowers the quorum by demoting dead voters that no learner can replace. For example, demoting two of five
-// voters lowers it from three to two. It never goes below the number of voters that the operator asked for (see Size).
+// demoteDead shrinks the quorum by demoting dead voters that no learner can replace. For example, demoting two of five
+// voters shrinks the quorum from three to two. The number of voters never drops below the size that the operator asked
+// for (see Size).
 func (v *view) demoteDead() (Change, Why) {
 	dead := v.dead()
 	// Keep at least v.size voters. Otherwise each failure would shrink the quorum, until writes were stored on one

@@ -9,15 +9,12 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// PlanPromote returns the change for an operator's request to promote a learner. It is
-// the change that [Plan] would return if no operator had asked to keep the member a
-// learner. If the learner could vote but there are enough voters, it returns neither a
-// change nor a reason: the learner is on standby from then on, and is promoted when
-// the policy wants one more voter. If the promotion is refused, PlanPromote returns
-// the reason and an empty change.
+// PlanPromote handles an operator's request to promote a learner. It treats the learner as eligible to vote, and
+// returns the change that [Plan] would then make. If the learner is ready but there are enough voters, both results are
+// zero: the learner becomes a standby, to be promoted when the policy needs another voter.
 //
-// The codes unknown_member, already_removed and not_learner are final. After any other
-// code the caller can try again later.
+// If the promotion is refused, PlanPromote returns an empty change and a reason. The reasons unknown_member,
+// already_removed and not_learner are permanent; after any other, the caller can retry later.
 func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	s.Members = slices.Clone(s.Members)
 	var wanted cluster.Role // before this request

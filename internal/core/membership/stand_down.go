@@ -37,8 +37,8 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 		if c, ok := v.replaceByStandby(m); ok {
 			return c, nil
 		}
-		// No learner can replace the stopping voter. Demote it anyway only if the cluster has more voters than it
-		// needs. Otherwise a rolling restart would shrink the quorum with each member that stops.
+		// No learner can replace the stopping voter, so demote the voter only if the cluster has voters to spare.
+		// Without this condition, a rolling restart would shrink the quorum each time a member stopped.
 		c := Change{Demote: []cluster.NodeID{id}}
 		if len(kept) >= max(v.size, minSize) && v.Paused == "" && keepsQuorum(kept, 0) && v.keepsCopies(c) {
 			return c, nil

@@ -33,10 +33,9 @@ type MemberState struct {
 	Stopping     bool   // the member has announced that it will stop; it is not promoted
 	Lacking      bool   // the voter lacks acknowledged writes, and can't lead; see [cluster.Degraded]
 
-	// Stalled is set if a write to the member's disk hangs or did recently. The
-	// member is then not promoted and doesn't become the leader. While the write
-	// hangs, Active is false although the member responds, and SilentTicks is the
-	// duration of the write.
+	// Stalled is set if a disk write on the member is hanging or hung recently. Such a member is neither promoted nor
+	// made leader. While the write hangs, Active is false even though the member responds, and SilentTicks is how long
+	// it has hung.
 	Stalled bool
 	// ApplyStalled is set if the member's state machine is stalled or was recently. Such a member is not made leader.
 	ApplyStalled bool
@@ -101,9 +100,8 @@ func (v *view) countLiving(ms []MemberState) int {
 	}))
 }
 
-// countMembers returns the number of current and potential voters. It skips members that an operator or their role
-// keeps from voting. A node listed with both its old and its new disk counts once, and at most one member without data
-// is counted.
+// countMembers returns the number of voters plus the number of learners eligible for promotion. A node listed twice,
+// with its old and its new disk, counts once. At most one member without data is counted.
 func countMembers(ms []MemberState) int {
 	return len(atMostOneWithoutData(where(ms, func(m MemberState) bool {
 		eligible := m.Member.Wanted != cluster.Learner && m.Member.NodeRole.MayVote()
@@ -111,8 +109,8 @@ func countMembers(ms []MemberState) int {
 	})))
 }
 
-// promotionBlocker returns the code of the reason why the learner m can't be
-// promoted yet, or "". It looks at the state of m only.
+// promotionBlocker returns a reason code if learner m can't be promoted yet, and "" otherwise. It checks only m's own
+// readiness.
 func (v *view) promotionBlocker(m MemberState) string {
 	switch {
 	case !m.Active:
@@ -142,9 +140,9 @@ func (v *view) votesAtOnce(m MemberState) bool {
 	return v.policy.AllVote && m.Member.Wanted == cluster.Voter
 }
 
-// keepsQuorum reports whether the cluster would keep its quorum if newVoters learners were promoted and then all
-// failed. kept lists the existing voters that remain. A single remaining voter could never pass this test, so in that
-// case only one new voter is assumed to fail. If kept is empty, none is.
+// keepsQuorum reports whether it is safe to promote newVoters learners, given the existing voters that are kept. The
+// cluster must still have a quorum if all the new voters fail. That is impossible with fewer than two kept voters, so
+// the test assumes just one failure if one voter is kept, and no failures if none are.
 func keepsQuorum(kept []MemberState, newVoters int) bool {
 	have := countActive(kept)
 	switch {

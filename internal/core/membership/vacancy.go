@@ -6,11 +6,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// A cluster has a vacancy while a voter is being replaced: a removal has left an even
-// number of voters, or a voter has lost its disk. Until a learner fills the vacancy, the
-// cluster survives one failure less than its running members suggest. That promotion
-// doesn't raise the quorum, so nothing is lost if the learner fails, and there is no reason
-// to wait until it has proved stable.
+// A cluster has a vacancy if a removal has left an even number of voters, or if a voter has lost its disk. Until the
+// vacancy is filled, the cluster tolerates one failure fewer than its size suggests. So a learner fills it without
+// first having to prove stable. That is safe because the promotion doesn't enlarge the quorum.
 
 // fillsVacancy reports whether the learner m would take the place of a voter that was removed or has lost its disk.
 // Such a promotion doesn't raise the quorum.

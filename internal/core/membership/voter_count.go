@@ -12,9 +12,9 @@ import (
 // once, or one if the number of voters is even.
 func (v *view) promoteMissing() (Change, Why) {
 	n := v.promotionStep()
-	// Promote only if all n learners are ready, because an even number of voters raises the quorum but tolerates no
-	// more failures. The quorum must also survive a failure of the new voters (see keepsQuorum), because without a
-	// quorum they could not be demoted again.
+	// Promote all n learners or none: an even voter count raises the quorum without improving fault tolerance. Also
+	// require that the quorum survives if the new voters fail (see keepsQuorum), since demoting them would need a
+	// quorum.
 	if len(v.voters) >= v.target || len(v.standbys) < n || !keepsQuorum(v.voters, n) {
 		return Change{}, nil
 	}
@@ -50,9 +50,9 @@ func (v *view) maxVoters() int {
 
 // hasSurplus reports whether there are more voters than the operator wants.
 //
-// An even number of voters within Policy.TargetVoters is normally kept. For example, if one of five is removed, the
-// other four remain voters, because three would keep fewer copies of each write. The exception is a cluster founded
-// with an even number, as long as no operator has changed its voters. Two voters that store data are always kept.
+// An even voter count is not a surplus if it is within Policy.TargetVoters. For example, after one of five voters is
+// removed, the other four stay, because three would store fewer copies of each write. But a cluster founded with an
+// even count does have a surplus, until an operator changes its voters. A pair of voters with data is never reduced.
 func (v *view) hasSurplus() bool {
 	if v.hasUselessVoter() {
 		return true

@@ -117,8 +117,9 @@ func (v *view) moveStep(d destination) Change {
 		return Change{Lead: v.bestLeader(leaders).Member.ID}
 	case done && keepsQuorum(without(v.voters, v.outside), 0):
 		return v.finishMove(d)
-	// Swapping a voter for a learner isn't safe with fewer than three voters, so only promote learners in the new
-	// zones. If that brings the count to three, don't wait until the new zones are ready to take all votes.
+	// With fewer than three voters, swapping a voter for a learner is unsafe, so just promote learners in the new
+	// zones. Normally those zones must first be ready to hold all votes, but skip that wait if promotions would yield
+	// three voters.
 	case len(v.voters) < minSize && missing > 0 && (d.ready() || len(v.voters)+len(extra) >= minSize):
 		return Change{Promote: ids(v.pickForMove(d, extra, min(missing, v.promotionStep())))}
 	case done || !d.ready():

@@ -37,8 +37,8 @@ func (v *view) hasUselessVoter() bool {
 	return len(v.voters) == 2 && v.target == 1 && slices.ContainsFunc(v.voters, hasNoData)
 }
 
-// voteCost returns 0 for a member with data, and 1 for any other. Of two members that are equal otherwise, the one
-// with the lower cost should vote.
+// voteCost breaks ties between candidates for voter; the lower cost wins. It returns 0 for a member that stores data,
+// and 1 otherwise.
 func voteCost(m MemberState) int {
 	if hasNoData(m) {
 		return 1

@@ -38,8 +38,8 @@ func (v *view) promotionsDone() bool {
 	})
 }
 
-// bestZoneSwap returns the swap that spreads the votes best and keeps the quorum if
-// the new voter fails. It returns false if no such swap is an improvement.
+// bestZoneSwap returns the voter-learner swap that best balances the voters across zones, or false if no swap helps. It
+// considers only swaps that leave a quorum even if the new voter fails.
 func (v *view) bestZoneSwap() (best swap, found bool) {
 	zones := countZoneVotes(v.voters)
 	// Never demote the leader, so that balancing the voters across zones causes no election.
@@ -122,8 +122,8 @@ func (z zoneVotes) gain(s swap) int {
 	return 2*z.spreadGain(s) + voteCost(s.out) - voteCost(s.in)
 }
 
-// spreadGain returns by how much the swap reduces the sum of the squares of the votes in each
-// zone. The smaller this sum is, the more evenly the votes are distributed.
+// spreadGain returns how much s evens out the voters across zones, measured as the decrease in the sum of squared
+// per-zone voter counts.
 func (z zoneVotes) spreadGain(s swap) int {
 	if zone(s.out) == zone(s.in) {
 		return 0

@@ -67,9 +67,9 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 // reports whether the change was applied.
 func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 	m := &r.membership
-	// A change may be in the log twice, because callers retry requests. Skip the second entry, which could undo a
-	// change that was made in between. Otherwise validate the change against the current membership, because an invalid
-	// configuration would make raft panic on every member.
+	// Retries can put a change in the log twice. Skip the duplicate, which could undo an intervening change. Validate a
+	// new change against the current membership, because an invalid configuration would make raft panic on every
+	// member.
 	if _, ok := m.Outcome(c.Request); ok {
 		return false
 	}

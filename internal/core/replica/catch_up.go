@@ -33,9 +33,9 @@ func (p *peer) endRound(tick uint64, electionTicks int, match, last uint64) bool
 	return false
 }
 
-// fillVacancy promotes a learner as soon as it catches up, if the cluster needs another voter. (With
-// [cluster.Policy.AllVote], a single-voter cluster always does.) It doesn't wait for the next tick: an operator who
-// sees the learner serving clients may stop another member at any moment.
+// fillVacancy promotes a learner the moment it catches up, if the cluster is short of voters. With
+// [cluster.Policy.AllVote], that includes any single-voter cluster. Waiting for the next tick would be risky, because
+// an operator who sees the learner serving clients may stop another member right away.
 func (r *Replica) fillVacancy(id cluster.NodeID) {
 	p := r.peers.known[id]
 	if r.termStart == 0 || p == nil || p.caughtUp {
@@ -110,8 +110,8 @@ func (c *catchUp) addSample(s sample) {
 	c.taken++
 }
 
-// rates returns how many entries per tick the member has stored lately, and how many
-// the log has grown by. It returns false if too little is known.
+// rates returns the member's recent replication rate and the log's growth rate, both in entries per tick. It returns
+// false if there aren't enough samples.
 func (c *catchUp) rates(now sample) (stored, written float64, ok bool) {
 	if c.taken == 0 {
 		return 0, 0, false
@@ -133,8 +133,8 @@ func (ps *peers) catchUpOf(id cluster.NodeID) *catchUp {
 	return c
 }
 
-// addDetails returns a copy of why, the reasons that membership changes are waiting. It adds each lagging member's
-// progress, and how often each unstable member has stopped responding.
+// addDetails returns a copy of the planner's reasons with details added: each lagging member's progress, and how often
+// each unstable member has stopped responding.
 func (ps *peers) addDetails(why membership.Why) []event.Reason {
 	out := slices.Clone(why)
 	var progress map[cluster.NodeID]tracker.Progress // read only if needed

@@ -152,9 +152,9 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			if have, ok := q.membership.Member(s.Member.ID); ok && have.Incarnation == s.Member.Incarnation {
 				return c, &wire.ChangeReply{Status: wire.ChangeApplied, Index: q.applied}
 			}
-			// Don't propose to add a node while this leader has lost its connections to a quorum. The entry would stay
-			// uncommitted in the log. If an operator then recovered the cluster from this log, the node would be added,
-			// and at once removed for good along with the other members.
+			// Don't propose adding a node while cut off from a quorum, because the entry would stay uncommitted. A
+			// later quorum recovery from this log would add the node, only to remove it permanently along with the
+			// other members.
 			if q.links.quorumHungUp(q.membership.Voters()) {
 				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader,
 					Reason: "the leader has lost its connections to a quorum of the voters"}
@@ -249,10 +249,9 @@ func (q *changes) refusal(why *event.Reason) *wire.ChangeReply {
 	return &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: why.Code, Reason: text}
 }
 
-// demoteFirst returns p with its removals turned into demotions. A voter is first
-// demoted, and is removed only when the new configuration is known to work. Until it
-// hears of the demotion, it still votes. Other members may need that vote, because
-// raft v3 keeps using the old configuration until the change is applied.
+// demoteFirst returns p with its removals turned into demotions, so that a voter is removed only once the new
+// configuration is known to work. Members that have not applied the change still use the old configuration, and may
+// need its vote. A demoted voter keeps voting until it learns of the demotion.
 func demoteFirst(p membership.Change) membership.Change {
 	return membership.Change{Promote: p.Promote, Demote: append(p.Demote, p.Remove...)}
 }

@@ -11,9 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/setting"
 )
 
-// check returns why a change can't be applied to the membership m, as a code and a
-// text, or empty strings. It depends on the arguments only, and gives the same result
-// when the change is proposed and when it is applied.
+// check validates the change c against the membership m. It returns an error code and a message, both empty if c is
+// valid. It is a pure function, so the same rules hold when c is proposed and when it is applied.
 func check(m *cluster.Membership, c wire.Change) (code, why string) {
 	if c.Require != nil {
 		return checkRequirement(m, c)

@@ -12,12 +12,13 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// A leader commits a command only when min-copies members with data have stored it. Raft commits no more than the
-// members have acknowledged, so the leader passes each acknowledgement to raft only up to the first command that has
-// too few copies. To raft, the rest of the acknowledgement is delayed, which is always safe. Members apply only
-// committed entries, so the rule also holds on followers and after a restart.
+// A leader commits a command only after min-copies data members have stored it. To enforce this, it caps each
+// acknowledgement just before the first command with too few copies, and passes the capped one to raft. To raft this
+// looks like a delayed acknowledgement, which is always safe. Members apply only committed entries, so the rule also
+// holds on followers and after a restart.
 //
-// Entries without commands need no copies, but they wait behind a command that does. blocked.go ends that wait.
+// Entries without commands are exempt, but can get stuck behind a command that lacks copies. See blocked.go for how
+// they are unblocked.
 
 // copies keeps a leader from committing a command until as many members have stored it as the setting min-copies
 // requires.
@@ -78,15 +79,16 @@ func (c *copies) raiseLimit() {
 	// min-copies when they were first committed.
 	c.limit = max(c.limit, c.terms.own.Commit)
 	for _, f := range c.witnesses.feeds { // order-free: a maximum
-		// A witness may lie, and it learns of commits in this term only from this leader. Its report on earlier terms
-		// can't be checked, but reads may depend on it; see docs/internals/witness.md.
+		// A witness may lie, so trust its commit index only up to the start of this term. This leader already knows
+		// about any later commits. Earlier ones can't be verified, but must be accepted because reads may depend on
+		// them; see docs/internals/witness.md.
 		c.limit = max(c.limit, min(f.commit, c.termStart))
 	}
 	if c.applied < o.after {
 		return // an entry that is not in the outline may set min-copies; see outlineUnapplied
 	}
-	// Each command needs the min-copies in effect at its index, unless a later entry lowers the setting. Without that
-	// exception, the entry that lowers it could never commit.
+	// A command must be stored on as many members as min-copies required at its index. If a later entry lowers
+	// min-copies, the lower value applies; otherwise that entry would be stuck behind the command.
 	limit, end, need := c.last, c.last, math.MaxInt
 	for _, s := range slices.Backward(c.minCopies.inLog()) {
 		need = min(need, s.copies)

@@ -12,12 +12,12 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// A cluster is degraded while its writes are on fewer disks than usual. That has three causes: the working members with
-// data need the witness for a quorum, they are fewer than the setting min-copies, or only one is left. This file
-// decides whether the cluster is degraded, and which voters lack writes.
+// This file decides whether the cluster is degraded, meaning that writes reach fewer disks than usual, and which voters
+// are missing writes. A cluster is degraded if its quorum depends on the witness, if fewer than min-copies data members
+// are working, or if only one data member is left.
 //
-// Raft's safety doesn't depend on these decisions. If the leader stops waiting for a data member too early, writes are
-// on fewer disks for a moment. If the leader waits too long, writes are delayed.
+// Raft's safety doesn't depend on these decisions. Giving up on a data member too early briefly leaves writes on fewer
+// disks; giving up too late delays them.
 
 // degraded tracks whether, in the current term, writes are stored on fewer disks than usual.
 type degraded struct {
@@ -42,8 +42,8 @@ func (d *degraded) reset() {
 }
 
 const (
-	// crashTicks is the number of ticks for which a peer must refuse connections before it counts as crashed. A
-	// proxy in front of the peer may restart in that time.
+	// crashTicks is how many ticks a peer must refuse connections before it counts as crashed. The delay avoids
+	// mistaking a restart of the peer's proxy for a crash.
 	crashTicks = 2
 	// lateLimits is how long a voter may take to store the entries that it lacks, in multiples of StallLimit.
 	lateLimits = 2
@@ -88,8 +88,8 @@ func probed(pr tracker.Progress) uint64 {
 	return 0
 }
 
-// judgeCopies returns the cluster's degraded status, or nil if writes are stored on the usual number of disks. It also
-// sets d.needsWitness. The arguments are the number of voters with data, and those that may lack committed entries.
+// judgeCopies returns the cluster's degraded status, or nil if writes reach the usual number of disks. It also sets
+// d.needsWitness. It takes the number of data voters, and the IDs of the voters that may be missing committed entries.
 func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.Degraded {
 	least := d.minCopies.needed()
 	copies, needed, possible := d.countCopies(d.skipped)
@@ -146,9 +146,9 @@ func (ps *peers) holdsUpCommits(id cluster.NodeID, pr tracker.Progress) bool {
 		ps.logHangs(id) > 0 || ps.stuckTicks(id, pr.Match) > 0
 }
 
-// countCopies counts the voters with data that are not absent. If they fall short of a quorum, it returns their count,
-// and sets needed to show that a witness must help. The last result reports whether a quorum is possible with the
-// responsive witnesses. Both halves of a joint configuration are checked.
+// countCopies checks whether the data voters, minus the absent ones, form a quorum by themselves. If not, it returns
+// their count and needed=true, meaning that a witness must help. It returns possible=false if even the responsive
+// witnesses can't complete the quorum. Both halves of a joint configuration are checked.
 func (d *degraded) countCopies(absent []cluster.NodeID) (copies int, needed, possible bool) {
 	copies, possible = math.MaxInt, true
 	for _, voters := range [][]uint64{d.conf.GetVoters(), d.conf.GetVotersOutgoing()} {
@@ -234,8 +234,8 @@ func (r *Replica) AvoidsWrites() bool {
 	return r.degraded.witnessStandsIn() && (d.status == nil || r.outline.firstCommand(d.whole, r.last) == 0)
 }
 
-// witnessStandsIn reports whether commits need the witness in place of a voter with data, or soon may. For this
-// purpose, a leader counts a voter as absent as soon as the voter closes its connections.
+// witnessStandsIn reports whether commits depend on the witness, or may soon, because a voter with data is absent. The
+// leader counts a voter as absent as soon as it closes its connections.
 func (d *degraded) witnessStandsIn() bool {
 	switch {
 	case !d.witnesses.anyVotes() || len(d.conf.GetVoters()) < 3:

@@ -47,9 +47,9 @@ type Diverged struct {
 	Log  wire.LogSummary // what is known about the peer's log
 }
 
-// SummarizeLog returns the summary of a stored log: the terms of its entries, which members compare to detect that
-// their logs differ. earlier is a summary of committed entries that was saved before the restart, and may be zero. It
-// provides the terms of compacted entries, the leaders of the terms, and a commit index.
+// SummarizeLog summarizes the terms of a stored log's entries. Members compare summaries to detect diverging logs. The
+// earlier summary, which may be zero, is the one saved for committed entries before the restart. It supplies the terms
+// of compacted entries, each term's leader, and a commit index.
 func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 	termOf := func(index uint64) uint64 {
 		term, _ := log.Term(index) // the index is in the log
@@ -63,9 +63,8 @@ func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 		stored.Extend(wire.TermSpan{First: first, Last: first + n - 1, Term: term})
 		first += n
 	}
-	// Use the saved summary of the log's terms only up to the first index at which the stored log differs. They can
-	// differ if the log's last record was dropped as damaged: the uncommitted entries that this record had overwritten
-	// then reappear.
+	// Truncate the saved term summary where it first disagrees with the stored log. That can happen if the log's last
+	// record was dropped as damaged, which brings back any uncommitted entries that it had overwritten.
 	if index := earlier.DiffersAt(stored); index > base {
 		earlier = earlier.Through(index - 1)
 	} else if index > 0 {
@@ -218,9 +217,9 @@ func leaderLog(m *raftpb.Message) (s wire.LogSummary, complete bool) {
 	return s, false
 }
 
-// admitAck reports whether the index that a follower acknowledges in m is within this leader's log. It may not be if
-// this leader has lost committed entries: a follower of an earlier release doesn't notice that loss, and responds with
-// its own commit index.
+// admitAck reports whether the index that a follower acknowledges in m is within this leader's log. A higher index
+// means that this leader has lost committed entries. Followers on earlier releases don't detect such a loss, and simply
+// respond with their own commit index.
 func (t *terms) admitAck(m *raftpb.Message) bool {
 	index := m.GetIndex()
 	// Accept the acknowledgement only if its index is within this leader's log, which never shrinks during a term. Raft
@@ -238,13 +237,13 @@ func (t *terms) admitAck(m *raftpb.Message) bool {
 	return false
 }
 
-// lacksAcknowledged reports whether m shows that this member has lost entries that it has acknowledged to
-// the leader, and then sets Effects.LostEntries. It may lower the commit index of a heartbeat.
+// lacksAcknowledged reports whether m proves that this member has lost acknowledged entries, and if so sets
+// Effects.LostEntries. It may also lower a heartbeat's commit index.
 //
-// A heartbeat's commit index is at most what this member has acknowledged in that term, so raft accepts it without
-// comparing terms, and panics if it is beyond the log. But after damage or a rollback, the log may again have entries
-// that the leader has overwritten. Only a log that ends in the leader's term is sure to have no such entries. Any
-// other log gets its commit index from the appends, for which raft compares terms.
+// A heartbeat's commit index never exceeds what this member acknowledged in that term, so raft accepts it without
+// comparing terms, and panics if it is past the end of the log. But damage or a rollback can bring back entries that
+// the leader had overwritten. The index is therefore trusted only if the log ends in the leader's term. Otherwise the
+// commit index must come from an append, for which raft does compare terms.
 func (t *terms) lacksAcknowledged(m *raftpb.Message) bool {
 	leader := cluster.NodeID(m.GetFrom())
 	heartbeat := m.GetType() == raftpb.MsgHeartbeat && m.GetTerm() >= t.basic.GetTerm()
@@ -274,14 +273,14 @@ func (t *terms) lacksAcknowledged(m *raftpb.Message) bool {
 // concludes that the leader has lost them.
 const suspectTimeouts = 4
 
-// distrust handles a message which shows that a leader lacks committed entries. It sets Effects.Diverged, which halts
-// the replica, once it concludes that the leader has lost them.
+// distrust handles a message from a leader that lacks committed entries. Once it is sure that the entries were lost, it
+// sets Effects.Diverged, which halts the replica.
 //
-// The loss is proven if the leader has committed other entries in their place. Otherwise the sender may just be a
-// deposed leader: a follower can get a commit index from a snapshot, and crash before it has stored the term of the
-// snapshot's sender. So distrust waits to see whether such messages keep coming. A deposed leader steps down within two
-// election timeouts, while any other leader keeps repeating its append. Only ticks with a message count, because a
-// deposed leader may send many messages at once, or may be paused for a long time.
+// The loss is proven if the leader has committed different entries in their place. Otherwise the sender may just be
+// deposed without this member knowing: a follower can store a newer leader's snapshot, and crash before storing that
+// leader's term. So distrust waits. A deposed leader steps down within two election timeouts, whereas a current leader
+// keeps resending its append. The wait is measured in ticks during which a message arrived, so that neither a burst of
+// messages nor a long pause causes a false alarm.
 func (t *terms) distrust(m *raftpb.Message, peerLog wire.LogSummary, proven bool) {
 	switch s := &t.suspect; {
 	case s.term != m.GetTerm():

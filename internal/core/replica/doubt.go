@@ -55,8 +55,8 @@ func (d Doubt) mark() voteMark {
 	return tornVote
 }
 
-// doubts tracks which logs may lack acknowledged entries because their end was dropped: this member's log, and those
-// of the members that vote for it.
+// doubts tracks logs that have lost their tail, and so may be missing acknowledged entries. It covers this member's log
+// and the logs of the members that vote for this one.
 type doubts struct {
 	*shared
 
@@ -79,8 +79,8 @@ type reportedLog struct {
 	tick        uint64 // of the report
 }
 
-// SetDoubt tells the replica that its log may be missing acknowledged entries. For such a log, call it after New. Call
-// it again with the zero value once the log has durably recorded that it is complete.
+// SetDoubt tells the replica that its log may be missing acknowledged entries. If that is the case at startup, call
+// SetDoubt after New. Call it with the zero value once the log is durably marked as complete.
 func (r *Replica) SetDoubt(d Doubt) { r.doubts.own, r.doubts.covered = d, map[uint64]uint64{} }
 
 // InDoubt reports whether this member's log may lack entries that it has acknowledged.
@@ -92,13 +92,12 @@ func (d *doubts) inDoubt() bool { return d.own != Doubt{} }
 // doubts.watch.
 func DoubtRequestPrefix(id cluster.NodeID) string { return "doubt-" + id.String() + "-" }
 
-// watch runs at each tick. If this member's log may lack acknowledged entries (see [Doubt]), it finds out when
-// the leader has sent them all again. That is needed only while the leader stays the same: an entry of a later term
-// also proves that the log is complete.
+// watch runs on each tick while this member's log may be missing acknowledged entries (see [Doubt]), and detects when
+// the leader has resent them all. After a leader change, any entry from the new term proves the same.
 //
-// It is not enough to reach the commit index, because the leader may still count this member's acknowledgement
-// of a later entry. So this member asks the leader to append a new entry. That entry follows every entry that
-// this member can have acknowledged before its start, so the log is complete once the new entry is applied.
+// Reaching the commit index is not enough, because the leader may still be counting an old acknowledgement of a later
+// entry. So this member asks the leader to append a new entry, which must follow everything acknowledged before the
+// restart. Once that entry is applied, the log is complete.
 func (d *doubts) watch() {
 	if !d.inDoubt() || d.ending {
 		return
@@ -125,8 +124,8 @@ func (d *doubts) watch() {
 	}
 }
 
-// markVote flags the outgoing message m to warn that this member may have lost acknowledged entries, if that is so.
-// Only two kinds of message are flagged: pre-vote requests, and votes for a candidate that may also lack the entries.
+// markVote adds a warning flag to the outgoing message m if this member may have lost acknowledged entries. It flags
+// only pre-vote requests, and votes granted to a candidate that may also lack those entries.
 func (d *doubts) markVote(m *raftpb.Message) {
 	typ, self := m.GetType(), m.GetTo() == uint64(d.cfg.Self.ID)
 	grants := (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject()
@@ -165,9 +164,9 @@ func (r *Replica) stepRaft(m *raftpb.Message) {
 func (d *doubts) noteVoteRequest(m *raftpb.Message) {
 	if d.inDoubt() {
 		delete(d.covered, m.GetFrom())
-		// This member may have lost the end of its log, so compare the candidate's log with the longest log that this
-		// member can have had. A candidate that is at least as up to date would have got the vote without the loss too,
-		// so the vote can count as an ordinary one.
+		// This member may have lost the tail of its log, so compare the candidate's log with the longest log this
+		// member could have had. If the candidate is at least as up to date, the loss makes no difference, and the vote
+		// counts as usual.
 		if cmp.Or(cmp.Compare(m.GetLogTerm(), d.own.Term), cmp.Compare(m.GetIndex(), d.own.Index)) >= 0 {
 			d.covered[m.GetFrom()] = m.GetTerm()
 		}
@@ -255,15 +254,16 @@ func (d *doubts) mayCountDoubtful(voters []uint64) bool {
 	quorum := len(voters)/2 + 1
 	overlap := quorum // how many of these voters have each committed entry
 	if len(d.confs) > 0 {
-		// The log holds an unapplied configuration change, so entries may have been committed by a quorum of the new
-		// voters. That quorum intersects every quorum of the current voters, which guarantees only this many copies
-		// among them.
+		// With an unapplied configuration change in the log, entries may have been committed by a quorum of the new
+		// voters. All we know is that this quorum intersects every current quorum, so it includes at least this many
+		// current voters.
 		overlap = len(voters) - quorum + 1
 	}
 	all := count[sureVote]+count[tornVote]+count[damagedVote] == len(voters)
-	// Every committed entry was stored by at least overlap voters. Rule 1: if more than len(voters)-overlap votes come
-	// from voters with intact logs, one of them has the entry. Rule 2: if everyone has voted and fewer than overlap
-	// logs are damaged, a copy has survived. Otherwise the entry may be lost, and only an operator may take that risk.
+	// Apply the two rules from the top of this file; overlap is the minimum number of copies of a committed entry. Rule
+	// 1: so many votes are sure that one must come from a voter with a copy. Rule 2: everyone has voted, and too few
+	// logs are damaged for all copies to be gone. If neither holds, the entry may be lost, and only an operator may
+	// take that risk.
 	return len(voters) == 0 || count[sureVote] > len(voters)-overlap || all && count[damagedVote] < overlap
 }
 
@@ -271,8 +271,8 @@ func (d *doubts) mayCountDoubtful(voters []uint64) bool {
 // members whose logs may lack acknowledged entries.
 const doubtReportTimeouts = 3
 
-// why returns a reason if a quorum of the voters runs, but can't elect a leader because too many of their logs
-// may lack acknowledged entries.
+// why diagnoses a stuck election in which a quorum of voters is up, but too many of their logs may be missing
+// acknowledged entries. Otherwise it returns nil.
 func (d *doubts) why() []event.Reason {
 	voters := d.membership.Voters()
 	if d.basic.Lead != raft.None || !d.longLeaderless() && len(voters) > 1 {

@@ -182,8 +182,8 @@ func validHeartbeatContext(m *raftpb.Message) bool {
 	return !ConfirmsReads(m) || len(m.GetContext()) == 8
 }
 
-// The context of a ReadIndex request consists of big-endian 64-bit numbers, and its length tells its kind. A leader of
-// any release returns the context unchanged.
+// A ReadIndex request's context is a sequence of big-endian uint64 values. Its length distinguishes a read from a lag
+// probe. Leaders of all releases echo the context unchanged.
 const (
 	readRequestLen = 16 // the request's number and the sender's term; release 0.1.0 sends only the number
 	lagProbeLen    = 24 // the sender's ID, its Config.FirstSeq, and the time of the request in nanoseconds
@@ -330,9 +330,9 @@ func witnessEntry(index uint64, term *uint64) *raftpb.Entry {
 	return &raftpb.Entry{Index: new(index), Term: term}
 }
 
-// removeKeyring strips the keyring (cluster tokens and CAs) from an append or snapshot that is sent to a witness. It
-// keeps the keyring's version, so that the witness accepts and rejects the same changes as other members. The last
-// argument is the snapshot's membership.
+// removeKeyring strips the keyring (cluster tokens and CAs) from an append or snapshot bound for a witness. It keeps
+// the keyring's version, so that the witness accepts and rejects the same changes as other members. For a snapshot, the
+// caller must pass the snapshot's membership.
 func removeKeyring(m *raftpb.Message, all cluster.Membership) {
 	if m.Snapshot != nil {
 		all.Keyring = ""

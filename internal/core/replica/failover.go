@@ -31,8 +31,8 @@ import (
 
 // A failover, the early election after a leader's crash, counts time in steps that are shorter than a tick.
 const (
-	// stepsPerTimeout is the number of calls of FailoverTick in an election timeout. After that many, a member gives up
-	// the early election.
+	// stepsPerTimeout is the number of FailoverTick calls per election timeout. A member abandons an early election
+	// after this many calls.
 	stepsPerTimeout = 50
 	// waitSteps is how long, in FailoverTick calls, the leader must appear crashed before an early election starts.
 	// Lease expiry in package lessor relies on this minimum gap between leaders.
@@ -67,8 +67,8 @@ func (l link) down() bool { return l.closed() && l.refused }
 // links holds the state of the connections to each peer.
 type links map[cluster.NodeID]link
 
-// quorumHungUp reports whether too many voters have closed their connections to this member to leave a quorum. It
-// overwrites the voters slice.
+// quorumHungUp reports whether so many voters have closed their connections to this member that the rest can't form a
+// quorum. It modifies the voters slice.
 func (ls links) quorumHungUp(voters []cluster.NodeID) bool {
 	quorum := len(voters)/2 + 1
 	return len(slices.DeleteFunc(voters, func(id cluster.NodeID) bool { return ls[id].closed() })) < quorum
@@ -130,8 +130,8 @@ func (f *failover) waitAgain() {
 	}
 }
 
-// PeerRestarted records that a new process of the peer has connected. It must be called before that process's messages
-// are passed to Step. A leader that has restarted responds but no longer leads, so an early election follows.
+// PeerRestarted records that a peer has reconnected after a restart. It must be called before the new process's
+// messages are passed to Step. If the peer was the leader, it has lost that role, so an early election follows.
 func (r *Replica) PeerRestarted(id cluster.NodeID) {
 	delete(r.planner.stopping, id)
 	r.failover.peerRestarted(id)
@@ -194,8 +194,8 @@ func (f *failover) step() {
 		f.waited = 0
 		return
 	}
-	// Wait before the election, because a leader renews leases for a short time without asking a quorum. A leader that
-	// only seems to have crashed could otherwise renew a lease that its successor has revoked.
+	// Delay the election in case the old leader is still alive. A leader renews leases for a short time without
+	// contacting a quorum, so it could otherwise renew a lease that its successor has revoked.
 	if f.waited++; f.waited < waitSteps {
 		return
 	}

@@ -76,8 +76,8 @@ func (r *Replica) Step(m *raftpb.Message) {
 func (r *Replica) admit(m *raftpb.Message) bool {
 	switch {
 	case !r.terms.admit(m), r.terms.lacksAcknowledged(m), r.peers.rejectsMatched(m):
-		// The message suggests that a disk has lost synced entries. Drop it, because raft assumes that this never
-		// happens. This case must come before the MsgSnap case, whose held snapshots later reach raft unchecked.
+		// Drop a message that implies a disk has lost synced entries, which raft assumes can't happen. This check must
+		// precede the MsgSnap case, because a snapshot held back there is later passed to raft without further checks.
 		if r.out.Diverged != nil {
 			r.Halt()
 		}
@@ -104,8 +104,8 @@ func (r *Replica) Tick() {
 		r.workers.votes.until = 0 // the election is over
 	}
 	// 1. Tick raft first, so that later steps don't repeat or wait for a leadership transfer that has just timed out.
-	// Skipping the tick keeps raft from campaigning. Do that on a witness, on a halted member, and while an election is
-	// waiting for votes to reach disk.
+	// Skip the tick when raft must not campaign: on a witness, on a halted member, and while an election is waiting for
+	// votes to reach disk.
 	if !r.cfg.Self.NodeRole.StoresData() {
 		if preVote := r.asWitness.watchLeader(); preVote != nil {
 			r.stepRaft(preVote)
@@ -122,8 +122,8 @@ func (r *Replica) Tick() {
 	r.pace.watch()
 	r.outline.trim(r.applied)
 
-	// 3. Update whether the log writer or the state machine has stalled, before a stalled leader hands over leadership
-	// below. Otherwise the time spent on installing a snapshot could count as a stall.
+	// 3. Refresh the stall status of the log writer and the state machine before deciding whether to hand over
+	// leadership. With a stale status, time spent installing a snapshot could count as a stall.
 	r.workers.watch()
 	if r.termStart > 0 {
 		r.transfers.handOverIfStalled()
@@ -145,8 +145,8 @@ func (r *Replica) Tick() {
 func (r *Replica) prepare(m *raftpb.Message) bool {
 	switch {
 	case r.witnesses.withholds(m, r.degraded.needsWitness):
-		// Drop raft's appends and snapshots for a witness, which must not get the data. witnesses.feed sends it
-		// versions without the data instead.
+		// A witness must not receive data, so drop the appends and snapshots that raft addresses to it. witnesses.feed
+		// sends stripped copies instead.
 		return false
 	case !r.witnesses.has(cluster.NodeID(m.GetTo())) && r.peers.repeatsHeartbeat(m):
 		return false

@@ -17,8 +17,8 @@ type inFlight struct {
 
 	spans []span // ascending, none empty
 
-	// unknownBelow is the sequence number below which commands were in flight when a snapshot was installed. The
-	// snapshot may contain them, so they are never reported as dropped.
+	// unknownBelow marks the commands that were in flight when a snapshot was installed: those with lower sequence
+	// numbers. The snapshot may include them, so they are never reported as dropped.
 	unknownBelow uint64
 }
 
@@ -48,8 +48,8 @@ func (f *inFlight) takeBefore(term uint64) []span {
 	return out
 }
 
-// takeApplied removes the sequence numbers up to and including seq, and returns those below seq. It runs for every
-// applied command, so it doesn't allocate if the result is empty.
+// takeApplied stops tracking the applied command seq and all earlier ones. It returns the earlier sequence numbers that
+// were still in flight. It is on the hot path, and doesn't allocate if there are none.
 func (f *inFlight) takeApplied(seq uint64) (below []span) {
 	for len(f.spans) > 0 && f.spans[0].first <= seq {
 		s := &f.spans[0]

@@ -81,8 +81,7 @@ func (j *joinQueue) enqueue(m cluster.Member, queued []change) *wire.ChangeReply
 	return &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeRateLimited, Reason: reason}
 }
 
-// DequeueJoin removes a node from the queue of nodes that wait to join. A node that can't be reached loses its place
-// that way, and doesn't block the others.
+// DequeueJoin removes a node from the join queue, so that an unreachable node doesn't block those behind it.
 func (r *Replica) DequeueJoin(id cluster.NodeID) { r.joinQueue.dequeue(id) }
 
 func (j *joinQueue) dequeue(id cluster.NodeID) {

@@ -59,8 +59,8 @@ func (r *Replica) updateLeader(rd raft.Ready) {
 	}
 }
 
-// startTerm runs when this member becomes the leader. The entries about to be appended
-// include the empty one with which raft begins a term.
+// startTerm initializes the leader's state after this member wins an election. It takes the entries about to be
+// appended, which must include raft's empty first entry of the term.
 func (r *Replica) startTerm(entries []*raftpb.Entry) {
 	for _, e := range entries {
 		if e.GetTerm() == r.basic.GetTerm() {

@@ -64,8 +64,8 @@ func (ns *namesakes) addSteps(add wire.Step) []wire.Step {
 			all[0].Member.Replaces = m.ID
 		case !wiped && all[0].Member.Replaces == 0 && m.Wanted != cluster.Learner:
 			// Mark the joining node as the dead learner's replacement, but keep the learner in case it returns. A
-			// permanent learner is removed by the next case instead, because the joining node can inherit that status
-			// only from a removed member.
+			// permanent learner is instead removed below, because only then does its replacement become a permanent
+			// learner too.
 			all[0].Member.Replaces = m.ID
 		case !responds:
 			all = append(all, wire.Step{Op: wire.OpRemove, Member: cluster.Member{ID: m.ID}})

@@ -35,8 +35,8 @@ func (r *Replica) markUnlisted(m *raftpb.Message) {
 	}
 }
 
-// noteUnlisted records whether the sender of a heartbeat response accepts an older snapshot, whose membership doesn't
-// list the sender yet.
+// noteUnlisted records whether the follower that sent heartbeat response m will accept a snapshot taken before it
+// joined the cluster.
 func (ps *peers) noteUnlisted(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeatResp && ps.termStart > 0 {
 		ps.catchUpOf(cluster.NodeID(m.GetFrom())).acceptsUnlisted = decodeAcceptsUnlisted(m)

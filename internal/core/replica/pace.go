@@ -36,8 +36,8 @@ type paceLimit struct {
 	until  uint64         // tick at which the limit ends, unless the member makes more progress
 }
 
-// watch runs at each tick. It chooses the lagging follower for which the leader throttles writes. The more entries that
-// follower has stored since the last tick, the more bytes the leader may append.
+// watch picks a lagging follower, and throttles the leader's writes so that the follower can catch up. It runs on every
+// tick. The more the follower has stored since the last tick, the more the leader may append.
 func (p *pace) watch() {
 	d := p.degraded.status
 	log, sized := p.storage.log.(interface{ BytesAfter(uint64) int64 })

@@ -55,8 +55,8 @@ func (ps *peers) responds(id cluster.NodeID) bool {
 	return ps.known[id].active(ps.tick, ps.cfg.ElectionTicks)
 }
 
-// silence returns for how many ticks the peer has not responded. unseen is true if it
-// is certain that the peer has not responded since it was added.
+// silence returns how many ticks the peer has been silent. The unseen result is true only if the peer is known never to
+// have responded since it was added.
 func (ps *peers) silence(id cluster.NodeID) (ticks int, unseen bool) {
 	if h := ps.known[id]; h != nil {
 		return int(ps.tick - h.last), false
@@ -132,9 +132,8 @@ func (p *peer) noteAcks(tick uint64, pr tracker.Progress, last uint64) {
 	}
 }
 
-// watchLeader runs at each tick on a follower. It forgets a leader that is silent.
-// Voters do that when they campaign, but learners never campaign, and would go on
-// sending commands and reads to that leader.
+// watchLeader runs on each tick and makes a follower forget a silent leader. Voters do that anyway when they campaign,
+// but learners never campaign, so they would keep forwarding commands and reads to the old leader.
 func (r *Replica) watchLeader() {
 	if r.termStart == 0 && r.basic.Lead != raft.None && r.tick-r.leaderAt > uint64(2*r.cfg.ElectionTicks) {
 		_ = r.raft.ForgetLeader() // never fails on a follower

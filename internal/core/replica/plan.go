@@ -34,8 +34,8 @@ func (r *Replica) plan() {
 	state := r.stateWithQueue()
 	plan, why := membership.Plan(state, r.policy())
 	r.planner.why = why
-	// Leave the joint configuration if the whole log is applied and raft has not proposed to leave it. Otherwise no
-	// further membership change could ever be made.
+	// If the configuration is still joint with the whole log applied, raft has not proposed leaving it. Propose that
+	// here, or all further membership changes would be blocked.
 	if state.Joint && r.applied == r.last {
 		r.leaveJoint()
 	}
@@ -142,9 +142,9 @@ func (pl *planner) memberState(m cluster.Member, pr tracker.Progress) membership
 	return ms
 }
 
-// tooEarlyToRefuse reports whether a member's removal should be delayed rather than refused for the given reason. The
-// reason may be wrong just after an election, before the leader knows which members respond and which learners are
-// ready. This is common when the member being removed has just transferred leadership.
+// tooEarlyToRefuse reports whether a member's removal should be delayed instead of refused. A new leader doesn't yet
+// know which members respond and which learners are ready, so its reason for refusing may be wrong. This is common when
+// the member being removed has just transferred leadership.
 func (pl *planner) tooEarlyToRefuse(why *event.Reason) bool {
 	if pl.tick-pl.peers.began > uint64(2*pl.cfg.ElectionTicks) {
 		return false

@@ -56,8 +56,8 @@ func (r *Replica) ProposeInTerm(term uint64, cmd []byte) uint64 {
 func (p *proposals) addInTerm(term uint64, cmd []byte) uint64 {
 	seq := p.add(cmd)
 	p.waiting[len(p.waiting)-1].fenced = true
-	// Drop the command if the leadership is already lost. If it is lost while the command waits, updateLeader drops the
-	// command, so that a deposed leader's decision never reaches its successor's log.
+	// A deposed leader's command must never reach its successor's log. Drop the command now if this member no longer
+	// leads in the given term; updateLeader drops it if leadership is lost while it is queued.
 	if p.termStart == 0 || p.basic.GetTerm() != term {
 		p.rejectWaiting(func(w proposal) bool { return w.fenced && w.id.Seq == seq })
 	}
@@ -130,8 +130,8 @@ func (p *proposals) handleForward(from cluster.NodeID, f wire.Forward) {
 		p.reject(f.First, len(f.Cmds), false)
 		return
 	case p.termStart == 0 || f.Term != p.basic.GetTerm():
-		// This member no longer leads. It led f.Term and never saw these commands then, so they are not in the log.
-		// Reject them, so that the follower can retry with the new leader.
+		// The commands were sent for a term in which this member was the leader, but arrived after it stepped down.
+		// They can't be in the log, so reject them and let the follower retry with the new leader.
 		p.reject(f.First, len(f.Cmds), false)
 		return
 	case p.bytes > p.cfg.MaxPendingBytes:
@@ -235,9 +235,8 @@ func (p *proposals) proposeGroup() {
 // maxKeptGroup is the size in bytes above which an entry's encoding buffer is dropped rather than reused.
 const maxKeptGroup = 2 << 20
 
-// forward sends the waiting commands to the leader. After a rejection it waits for the next tick or the next leader:
-// callers propose a rejected command again at once, and a leader that has stepped down would reject it again, in a
-// tight loop.
+// forward sends the waiting commands to the leader. After a rejection, it sends nothing until the next tick or term.
+// Callers retry rejected commands immediately, so they would otherwise spin against a leader that has stepped down.
 func (p *proposals) forward() {
 	if p.rejected == (rejection{p.basic.GetTerm(), p.tick}) {
 		return

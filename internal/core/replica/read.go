@@ -34,8 +34,8 @@ type confirmedReads struct {
 	tokens []uint64
 }
 
-// Read begins a linearizable read. The argument is a number that the caller chooses to
-// identify the read. It appears in Effects.Reads when the read may proceed.
+// Read starts a linearizable read, identified by a caller-chosen token. The token appears in Effects.Reads when the
+// read may proceed.
 func (r *Replica) Read(token uint64) { r.reads.waiting = append(r.reads.waiting, token) }
 
 // ReadAhead is like Read, but doesn't wait for the applier. The read is done when all entries up to the read index
@@ -110,8 +110,8 @@ func (q *reads) confirm(m *raftpb.Message) bool {
 		return false
 	}
 	now := q.raft.BasicStatus() // q.basic is updated only in Effects, and may be stale
-	// A new leader would need a vote from either the sender or this member. So if both are still in this term, no new
-	// leader can have committed a write before the reads began.
+	// No new leader can be elected without the sender's vote or this member's. If both are still in this term, then no
+	// newer leader existed when the reads began, and this member's commit index is current.
 	if now.RaftState != raft.StateLeader || now.GetTerm() != q.basic.GetTerm() || senderTerm != now.GetTerm() {
 		return false
 	}

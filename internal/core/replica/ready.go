@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Effects returns what the caller has to do. The caller must call it after other methods,
-// and again after it has finished some of the work, until the result is empty.
+// Effects returns the pending work for the caller to carry out, like raft's Ready. Call it after calling other methods,
+// and again after completing some of the work, until the result is empty.
 func (r *Replica) Effects() Effects {
 	for r.termStart == 0 && r.raft.HasReady() {
 		r.ready(r.raft.Ready()) // a follower may learn here to whom it forwards
@@ -142,8 +142,8 @@ func (r *Replica) appendJob(m *raftpb.Message, mustSync bool) Append {
 	if m.Term != nil || m.Vote != nil || m.Commit != nil {
 		a.HardState = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}
 	}
-	// mustSync is also set if only the term or vote has changed: a member that forgot its vote in a crash could vote
-	// twice in one term. Sync a snapshot too, because it is acknowledged just as entries are.
+	// Sync snapshots too, because they are acknowledged just like entries. mustSync already covers a changed term or
+	// vote: a member that forgot its vote in a crash could vote twice in one term.
 	a.Sync = mustSync || a.Snapshot != nil
 	if len(a.Entries) > 0 {
 		r.workers.appends++

@@ -16,8 +16,9 @@ func (ps *peers) repeatsHeartbeat(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgHeartbeat && ps.isRemote(to) && ps.tooSoon(&ps.catchUpOf(to).nextHeartbeat, 1)
 }
 
-// repeatsProbe limits heartbeat responses from learners outside the voter zones to one per election timeout. It reports
-// whether m exceeds that limit. While probing, raft sends up to 1 MiB of log for each response.
+// repeatsProbe reports whether m is a redundant heartbeat response from a learner outside the voter zones. Each such
+// learner is limited to one per election timeout, because while probing, raft answers every response with up to 1 MiB
+// of log.
 func (ps *peers) repeatsProbe(m *raftpb.Message) bool {
 	from := cluster.NodeID(m.GetFrom())
 	return m.GetType() == raftpb.MsgHeartbeatResp && ps.isRemote(from) &&

@@ -224,9 +224,8 @@ func (r *Replica) Appended(a Append) error {
 	return nil
 }
 
-// Applied must be called for each finished Apply of Effects, in order. Configuration
-// changes take effect here: raft v3 uses a configuration when it is applied, not when it
-// is appended.
+// Applied reports that an Apply job from Effects has finished. It must be called for each job, in order. Configuration
+// changes take effect here, because raft v3 activates them when they are applied, not appended.
 func (r *Replica) Applied(a Apply) error {
 	for _, e := range a.Entries {
 		if err := r.inFlight.resolve(e); err != nil {
@@ -240,8 +239,8 @@ func (r *Replica) Applied(a Apply) error {
 	r.reads.noteApplied(a.Entries[len(a.Entries)-1].GetTerm())
 	r.workers.applies--
 	r.workers.apply.done(r.tick)
-	// Raft learns of the applied index only after the configuration changes above have taken effect. From then on it
-	// may campaign or accept the next change, and must do so with the new configuration.
+	// Tell raft the applied index only after the configuration changes above have taken effect. Raft may then campaign
+	// or accept the next change, and must use the new configuration for both.
 	for _, m := range a.self {
 		_ = r.raft.Step(m) // see stepRaft
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/core/membership"
 )
 
-// shared is what all parts of a [Replica] work with: raft, the log, the membership, the time and the pending effects.
-// It refers to none of the parts.
+// shared holds the state common to all components of a [Replica]: raft, the log, the membership, the clock and the
+// pending effects. It has no references back to those components.
 type shared struct {
 	cfg       Config
 	raft      *raft.RawNode
@@ -61,8 +61,8 @@ func (s *shared) longLeaderless() bool {
 	return s.basic.Lead == raft.None && s.tick-s.leaderSince >= uint64(doubtReportTimeouts*s.cfg.ElectionTicks)
 }
 
-// propose appends an entry to the leader's log. After an error the caller tries
-// again later: too much is uncommitted, or leadership is being transferred.
+// propose appends an entry to the leader's log. It fails if there is too much uncommitted data or a leadership transfer
+// is in progress; the caller should retry later.
 func (s *shared) propose(e *raftpb.Entry) error {
 	err := s.raft.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(s.cfg.Self.ID)), Entries: []*raftpb.Entry{e}})
 	if err == nil {

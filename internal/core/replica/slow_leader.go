@@ -5,9 +5,8 @@ import (
 	"github.com/musterhq/muster/internal/core/membership"
 )
 
-// A leader whose disk is slow, but has not stalled, makes every write of the cluster
-// slow, even if all other disks are quick. After maxSlowWrites slow writes in a row it
-// transfers leadership. If the other disks are as slow, it goes on leading.
+// A slow disk on the leader slows down every write, even if the followers' disks are fast. So the leader transfers
+// leadership after maxSlowWrites consecutive slow writes, unless the other disks are just as slow.
 
 const maxSlowWrites = 10
 

@@ -33,8 +33,8 @@ func (r *Replica) HeldSnapshot() uint64 { return r.heldSnapshot.GetSnapshot().Ge
 // SnapshotPending reports whether a received snapshot waits until the applier is idle.
 func (r *Replica) SnapshotPending() bool { return r.heldSnapshot != nil }
 
-// TookSnapshot reports whether the MsgSnap with this index, which was just passed to Step, has been accepted by raft
-// or waits for the applier. It doesn't need a call of Effects first.
+// TookSnapshot reports whether the MsgSnap at the given index was accepted by raft or is being held for the applier.
+// Call it right after passing the message to Step; there is no need to call Effects in between.
 func (r *Replica) TookSnapshot(index uint64) bool {
 	return r.HeldSnapshot() == index || r.raft.BasicStatus().GetCommit() == index
 }
@@ -65,8 +65,8 @@ func (r *Replica) SnapshotTaken(s *raftpb.Snapshot) {
 func (r *Replica) SnapshotMeta(index uint64) (*raftpb.Snapshot, error) { return r.snapshotMeta(index) }
 
 func (s *shared) snapshotMeta(index uint64) (*raftpb.Snapshot, error) {
-	// The membership and the configuration are known only at the applied index. If they were stored with the state of
-	// another index, a restart would skip or repeat a change of the voters.
+	// A snapshot must be at the applied index, the only index for which the membership and configuration are known.
+	// Pairing them with state from another index would make a restart skip or repeat a configuration change.
 	if index != s.applied {
 		return nil, fmt.Errorf("the snapshot is at index %d, but the applied index is %d", index, s.applied)
 	}

@@ -107,8 +107,7 @@ func (s *stallWatch) hangsFor(tick uint64) uint64 {
 	return s.busy(tick)
 }
 
-// check decides whether the log writer or applier that s watches has stalled, and reports
-// whether that has changed. It runs at each tick.
+// check updates s.stalled for the watched log writer or applier, and reports whether it changed. It runs on every tick.
 func (s *stallWatch) check(tick uint64) bool {
 	was := s.stalled
 	switch {
@@ -216,11 +215,12 @@ func (t *transfers) handOverIfStalled() {
 	}
 }
 
-// othersCanLead reports whether the other active voters form a quorum that can take over. If this member has unwritten
-// entries, their logs must also be ahead of its own. Otherwise their disks have stalled too, perhaps on shared storage.
+// othersCanLead reports whether the other active voters form a quorum that can take over. If this leader has unwritten
+// entries, a quorum of other voters must also have stored more than the leader. Voters that haven't are presumably
+// stalled too, perhaps because they share its storage.
 func (t *transfers) othersCanLead() bool {
-	// Treat a witness as if it had stored more than this leader. A witness is sent only entries that the leader has
-	// stored, so its lack of progress doesn't mean that its disk has stalled.
+	// Count a witness as being ahead of this leader's disk. It receives only entries that the leader has already
+	// stored, so its match index can't show whether its disk is faster.
 	stored, progress := t.storage.log.LastIndex(), t.peers.progress()
 	if stored < t.last &&
 		!t.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || t.witnesses.has(id) }) {

@@ -52,9 +52,9 @@ func (q *changes) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wir
 	return c, reply
 }
 
-// awaitsResponses reports whether some member is inactive, but has been silent for at most an election timeout and
-// may still be running. That happens after an election, after the member was added, and after a message to it was
-// lost. A stopping voter waits for such a member, because the member may be needed to replace that voter.
+// awaitsResponses reports whether an inactive member may still respond, because it has been silent for at most an
+// election timeout. Such a pause is normal after an election, a join or a lost message. A voter that is shutting down
+// waits for the response, since it may need that member as its replacement.
 func (ps *peers) awaitsResponses() bool {
 	return slices.ContainsFunc(ps.membership.Members, func(m cluster.Member) bool {
 		if m.ID == ps.cfg.Self.ID || ps.isRemote(m.ID) || ps.links[m.ID].down() ||
@@ -76,8 +76,8 @@ func (r *Replica) TransferBeforeStop() bool {
 	return r.transfers.hasSuccessor() && r.transfers.request(0) == nil
 }
 
-// MayStandDown reports whether this member should delay its shutdown, because its vote or its leadership may be handed
-// to another member, or an election may need its vote.
+// MayStandDown reports whether this member should delay its shutdown, either to hand over its voter role or leadership,
+// or to vote in an upcoming election.
 func (r *Replica) MayStandDown() bool {
 	if r.basic.Lead == raft.None {
 		// A leader may be elected soon, and the election may need this member's vote.

@@ -78,9 +78,9 @@ func (s *storage) Term(i uint64) (uint64, error) {
 func (s *storage) FirstIndex() (uint64, error) { return s.log.FirstIndex(), nil }
 func (s *storage) LastIndex() (uint64, error)  { return s.log.LastIndex(), nil }
 
-// Snapshot implements raft.Storage. It requests a new snapshot if the latest one leaves a gap before the log, or
-// predates the last configuration change and so may not list a new member. See older_snapshot.go for an exception to
-// the second rule.
+// Snapshot implements raft.Storage. It requests a new snapshot if there is a gap between the latest snapshot and the
+// log. It normally also does so if the snapshot predates the last configuration change, and so may not list a new
+// member; see older_snapshot.go for the exception.
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	index := s.newest.GetMetadata().GetIndex()
 	if index == 0 || index < s.conf && !s.unsavable || index+1 < s.log.FirstIndex() {

@@ -106,10 +106,9 @@ func (t *transfers) active() bool {
 		t.raft.BasicStatus().LeadTransferee != raft.None
 }
 
-// nextLeader returns the best voter to transfer leadership to, or the zero Member. It
-// considers the voters with data that respond, whose disk has not stalled lately, and for which
-// ok returns true. In order of priority, the best voter is not stopping, has no stalled state machine,
-// was not the target of this term's last transfer, and has the longest log.
+// nextLeader returns the best target for a leadership transfer, or the zero Member. A candidate must be a responsive
+// voter with data, have no recent disk stall, and satisfy ok. In order of importance, nextLeader avoids stopping
+// members, stalled state machines, and the target of this term's last transfer. It then prefers the longest log.
 func (t *transfers) nextLeader(ok func(membership.MemberState) bool) cluster.Member {
 	candidates := slices.DeleteFunc(t.planner.state().Members, func(m membership.MemberState) bool {
 		unfit := m.Member.Role != cluster.Voter || !m.Member.NodeRole.MayLead() || !m.Active || m.Stalled

@@ -91,9 +91,9 @@ func (w *asWitness) note(m *raftpb.Message) {
 	}
 }
 
-// describeLog adds the state of this witness's log to a response, in fields that raft doesn't use there. The commit
-// index tells a leader from where to send entries. From the last entry and the checksum of the voters, a
-// candidate learns why its pre-vote is rejected, and which writes it may lack.
+// describeLog piggybacks this witness's log state on a response, in fields that raft leaves unused. The commit index
+// tells the leader where to resume sending. The last entry and the voter set checksum tell a candidate why its pre-vote
+// was rejected, and which writes it may lack.
 func (w *asWitness) describeLog(m *raftpb.Message) {
 	if w.cfg.Self.NodeRole.StoresData() {
 		return
@@ -110,8 +110,8 @@ func (w *asWitness) describeLog(m *raftpb.Message) {
 	}
 }
 
-// whyAhead returns a reason if no leader is elected because a witness has confirmed entries that no running data
-// member has. Only the running member with the most recent log returns it.
+// whyAhead diagnoses an election that is stuck because a witness's log is ahead of every running data member's. It
+// returns nil except on the running data member with the most up-to-date log.
 func (wc *witnessCheck) whyAhead() []event.Reason {
 	if len(wc.witnesses.feeds) == 0 || !wc.cfg.Self.NodeRole.StoresData() || !wc.longLeaderless() {
 		return nil

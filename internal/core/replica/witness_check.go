@@ -81,11 +81,11 @@ func (wc *witnessCheck) filter(m *raftpb.Message, f *feed) *raftpb.Message {
 	return m
 }
 
-// holdRejection postpones a witness's pre-vote rejection m until the witness's vote would complete a quorum; see
-// [witnessCheck.releaseRejection]. It returns true if other votes are still missing, even if m is not a rejection.
+// holdRejection reports whether a witness's pre-vote response must be withheld from raft, because its vote would not
+// yet complete a quorum. If m is a rejection, it is saved for [witnessCheck.releaseRejection].
 //
-// A rejection may carry entries for the candidate to append. Forged entries could make the candidate's log look more up
-// to date than it is, and win votes from members that have more writes. So the candidate must win those votes first.
+// A rejection may carry entries for the candidate to append. Forged entries could make the candidate's log look newer
+// than it is, and win votes from members that have more writes. So the candidate must win the other votes first.
 func (wc *witnessCheck) holdRejection(m *raftpb.Message, term uint64) bool {
 	witness, candidate := cluster.NodeID(m.GetFrom()), cluster.NodeID(m.GetTo())
 	if wc.isQuorum(func(id cluster.NodeID) bool {
@@ -100,8 +100,8 @@ func (wc *witnessCheck) holdRejection(m *raftpb.Message, term uint64) bool {
 	return true
 }
 
-// releaseRejection returns the witness's rejection saved by holdRejection, for the caller to process again. It does so
-// only if m grants a pre-vote, and otherwise returns nil.
+// releaseRejection returns nil unless m grants a pre-vote. In that case it removes and returns the witness rejection
+// that holdRejection saved, if any, for the caller to process again.
 func (wc *witnessCheck) releaseRejection(m *raftpb.Message) (held *raftpb.Message) {
 	if m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() {
 		held, wc.heldRejection = wc.heldRejection, nil

@@ -115,8 +115,8 @@ func (ws *witnesses) note(m *raftpb.Message) (consumed bool) {
 	return false
 }
 
-// feed sends each witness the entries that are due, stripped of their commands. Only the leader calls it. The first
-// argument is the highest uncommitted index that may be sent. status is nil unless writes reach fewer disks than usual.
+// feed sends each witness its due entries, with the commands stripped. Only the leader calls it. Uncommitted entries
+// are sent only up to the released index. status is non-nil if writes are reaching fewer disks than usual.
 func (ws *witnesses) feed(released uint64, status *cluster.Degraded) {
 	commit, o := ws.basic.GetCommit(), &ws.outline
 	for _, m := range ws.membership.Members {

@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Each election adds an empty entry, so a witness's log can be ahead of a candidate that has missed no write. When the
-// witness rejects the candidate's pre-vote, it offers these entries, so that the candidate can append them and win.
-// docs/internals/witness.md argues why that is safe.
+// Each election appends an empty entry, so a witness's log can be ahead of a candidate's even if the candidate has
+// every write. The witness then sends the missing empty entries with its pre-vote rejection, so that the candidate can
+// append them and win. docs/internals/witness.md explains why this is safe.
 
 // maxOffer is the maximum number of entries that a witness sends to a candidate whose log is behind its own.
 const maxOffer = 256
@@ -83,9 +83,9 @@ func (wc *witnessCheck) takeOffer(m *raftpb.Message) {
 		if term, err := wc.storage.Term(e.GetIndex()); err != nil || term != e.GetTerm() {
 			continue
 		}
-		// Let the witness's entries overwrite local ones only if the last offered entry's term is at least this
-		// member's current term. That term's leader could then have sent the same append. Otherwise a later leader may
-		// already have counted the local entries towards a commit.
+		// The witness's entries may overwrite local ones only if the offer ends in this member's current term or later,
+		// because that term's leader could have sent the same append. An older offer could overwrite entries that a
+		// newer leader has already counted toward a commit.
 		replaces := now.GetTerm() <= end.GetTerm() && wc.mayReplace(e.GetIndex(), cluster.NodeID(m.GetFrom()))
 		if e.GetIndex() >= now.GetCommit() && (replaces || e.GetIndex() == own.index) {
 			h := header{from: m.GetFrom(), to: m.GetTo(), term: max(now.GetTerm(), m.GetTerm())}

@@ -100,8 +100,8 @@ func viewFile(path string, read func(*bolt.Tx) error) (err error) {
 	return db.View(read)
 }
 
-// checkVersion refuses files of later releases of etcd, which may hold data that would be
-// lost. Files before etcd 3.6 name no version.
+// checkVersion rejects files written by etcd 3.8 or later, which may hold data that muster would drop. Files from
+// before etcd 3.6 record no version, and are accepted.
 func checkVersion(tx *bolt.Tx) error {
 	v, err := semver.NewVersion(string(get(tx, metaBucket, storageVersionKey)))
 	if err == nil && !v.LessThan(semver.Version{Major: 3, Minor: 8}) {

@@ -106,8 +106,8 @@ type Store interface {
 	// Stamp adds the timestamp now, in Unix nanoseconds, to an encoded command. While backups are off, it returns the
 	// command unchanged.
 	Stamp(command []byte, now int64) []byte
-	// View calls read with a view of the store that later commands don't change. The context passed to
-	// read also ends when the store begins to close or is replaced by a snapshot; closing waits for read.
+	// View passes an immutable view of the store to the read callback. The callback's context is also canceled if the
+	// store starts closing or is replaced by a snapshot. Closing the store waits for the callback to return.
 	View(ctx context.Context, read func(context.Context, View) error) error
 	// ViewForScan is like View, for a caller that reads all versions of all keys. Opening the view takes longer, but
 	// the scan does not fill the store's cache.

@@ -61,8 +61,8 @@ type Control struct {
 
 	// The following fields may be set only once the cluster has enabled the feature "migration" on all members.
 
-	// Deadline is a Unix time in milliseconds. In the phase Finishing, the attempt to finish the migration times out
-	// then. In the phase Finished, the leader keeps checking etcd until then; 0 means that the checks have ended.
+	// Deadline is a Unix time in milliseconds. In the Finishing phase, it is when the attempt to finish times out. In
+	// the Finished phase, it is when the leader stops checking etcd, or 0 if the checks are over.
 	Deadline int64   `json:"deadline,omitempty"`
 	Alarmed  bool    `json:"alarmed,omitempty"`  // this attempt to finish has begun to raise etcd's alarm
 	Final    Summary `json:"final,omitzero"`     // of both sides at the switch
@@ -70,8 +70,10 @@ type Control struct {
 }
 
 // Difference describes the mismatch between etcd's and muster's data, or returns "" if none was found. A mismatch
-// permanently aborts an unfinished migration. The text is stored in Failure, a field that earlier releases know, so
-// that it can be recorded during an upgrade and also stops an older leader from copying.
+// permanently aborts an unfinished migration.
+//
+// The text reuses the Failure field, which earlier releases understand. So a mismatch can be recorded during a rolling
+// upgrade, and even a leader running an earlier release stops copying.
 func (c Control) Difference() string {
 	if c.Phase == Aborted || c.Phase == Finished {
 		return c.Failure

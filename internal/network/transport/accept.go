@@ -54,8 +54,8 @@ func (t *Transport) accept(l net.Listener) {
 	}
 }
 
-// serve handles an incoming connection until it closes. A witness can't dial, so this node opens spare connections to
-// it; serve treats such a connection as incoming once the witness starts to use it.
+// serve handles an incoming connection until it closes. It also handles the spare connections that this node opens on
+// behalf of a witness, which can't dial. A spare counts as incoming once the witness starts using it.
 func (t *Transport) serve(c *conn) {
 	defer c.slot.Release()
 	peer, err := t.greetDialler(c)

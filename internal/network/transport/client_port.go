@@ -37,9 +37,9 @@ type portCheck struct {
 	result error // nil unless the address is known to be a client port
 }
 
-// explainPort detects a seed address that is a client port rather than a peer port. It takes the result of dialing
-// addr, and returns it unchanged unless an HTTP probe finds a client port. It waits up to DialTimeout/8 for the probe;
-// a later result is kept for the next call. The caller must have called t.begin.
+// explainPort takes the error from dialing addr, and replaces it with a clearer one if addr is a client port rather
+// than a peer port. To find out, it sends an HTTP probe and waits up to DialTimeout/8; a late result is saved for the
+// next call. The caller must have called t.begin.
 func (t *Transport) explainPort(ctx context.Context, addr string, err error) error {
 	p := &t.ports
 	p.mu.Lock()
@@ -96,9 +96,9 @@ func mayBeClientPort(err error) (possible, otherMode bool) {
 		errors.Is(err, context.DeadlineExceeded), false
 }
 
-// checkPort returns an error if addr is a client port rather than a peer port. It normally probes in this node's own
-// mode, TLS or plain text, because addr may just be a slow peer that would report a mismatch as an error. Set otherMode
-// if addr is known to use the opposite mode.
+// checkPort probes addr and returns an error if it is a client port rather than a peer port. The probe uses the same
+// mode as this node (TLS or plain text), so that a peer that is merely slow doesn't report a TLS mismatch. Set
+// otherMode if addr is known to use the opposite mode.
 func (t *Transport) checkPort(addr string, otherMode bool) error {
 	network, port := t.withoutTLS()
 	usesTLS := port != nil || t.cfg.Keyring != nil

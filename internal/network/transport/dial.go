@@ -33,9 +33,8 @@ func WithHello(ctx context.Context, h wire.Hello) context.Context {
 	return context.WithValue(ctx, ownHello{}, h)
 }
 
-// connect dials addr, completes the handshake within DialTimeout, and returns the connection and the peer's handshake
-// message. The last argument is the ID of the node expected at addr, or 0 for any node. The returned message is also
-// valid if the error is an [OwnRefusal].
+// connect dials addr, completes the handshake within DialTimeout, and returns the connection and the peer's Hello. The
+// peer must have the given node ID, unless that ID is 0. The Hello is valid even if the error is an [OwnRefusal].
 func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpose, to cluster.NodeID) (*conn, wire.Hello, error) {
 	keyring, forced := t.cfg.Keyring, ctx.Value(tokenOnly{}) != nil
 	moving := keyring != nil && !keyring.Exclusive() && !forced

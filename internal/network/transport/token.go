@@ -45,8 +45,8 @@ func TokenOnly(ctx context.Context) context.Context { return context.WithValue(c
 // errNoToken is the reason for which a node with a cluster token refuses one without.
 var errNoToken = ownRefusal(wire.RefusedTLSToken, "it has no cluster token, and this node requires one")
 
-// errHTTP2 rejects a connection that offers HTTP/2 on the peer port. It is distinct from errNoToken because the dialler
-// may well have a cluster token: besides clients, nodes offer HTTP/2 when they run checkPort.
+// errHTTP2 rejects a connection that offers HTTP/2 on the peer port. errNoToken would be misleading here: the dialler
+// may be a node that has a cluster token and is running checkPort.
 var errHTTP2 = errors.New("it offers HTTP/2, which the peer port doesn't serve")
 
 // PeerLacksToken reports whether a call has failed because the peer runs without a cluster token.

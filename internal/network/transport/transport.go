@@ -56,8 +56,8 @@ type Handler interface {
 	// 100 ms apart.
 	Unreachable(id cluster.NodeID)
 
-	// Refused is called when a peer refuses the Raft message connection, once for each new reason. Call, Ask and
-	// OpenSnapshot return refusals of their own connections as errors instead.
+	// Refused is called when a peer refuses a connection for Raft messages, once per new reason. It is not called for
+	// Call, Ask and OpenSnapshot, which return refusals as errors.
 	Refused(id cluster.NodeID, addr string, r *wire.Refusal)
 }
 

@@ -43,8 +43,8 @@ func (t *Transport) witnessTokens(addr string) []pki.TokenInfo {
 	return slices.DeleteFunc(slices.Clone(t.witnesses), func(x pki.TokenInfo) bool { return !strings.EqualFold(x.Witness.Addr, addr) })
 }
 
-// SetWitnesses replaces the tokens with which this node authenticates witnesses. These witnesses never dial, so the
-// transport keeps an idle connection open for each of them to use. SetWitnesses must be called after Start.
+// SetWitnesses replaces the tokens used to authenticate witnesses. A witness with such a token never dials out, so the
+// transport dials it and keeps a spare connection open for its use. SetWitnesses must be called after Start.
 func (t *Transport) SetWitnesses(tokens []pki.TokenInfo) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

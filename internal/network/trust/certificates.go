@@ -144,9 +144,9 @@ func (r *Record) checkRoom() error {
 		"`muster cert renew` adds none, and `muster cert revoke --all` ends them all", len(r.Certificates))
 }
 
-// Issue signs a client certificate as specified by t, and lists it in the trust record. It returns the certificate and
-// its chain in PEM. The argument latest, if not zero, is a deadline beyond which neither the certificate nor a renewal
-// is valid. An earlier deadline in t takes precedence.
+// Issue signs a client certificate on the terms t, adds it to the trust record, and returns its PEM-encoded chain.
+// Neither the certificate nor its renewals can outlive the given deadline (latest) or t.MaxTTL. For both, zero means no
+// limit.
 func (r *Record) Issue(key crypto.PublicKey, t pki.Terms, origin pki.Origin, latest, now time.Time) ([]byte, error) {
 	if err := r.checkRoom(); err != nil {
 		return nil, err
@@ -277,8 +277,8 @@ func (r *Record) RevokeSerial(n *big.Int, unlisted bool, now time.Time) (info pk
 	return c.info(), changed, nil
 }
 
-// Revoke revokes the client certificate leaf and all its renewals. The trust record need not list leaf, if one of the
-// cluster's authorities has signed it.
+// Revoke revokes the given client certificate and all its renewals. The certificate must either be listed in the trust
+// record or be signed by one of the cluster's CAs.
 func (r *Record) Revoke(leaf *x509.Certificate, now time.Time) (info pki.CertificateInfo, changed bool, err error) {
 	if r.certificate(serialOf(leaf.SerialNumber)) == nil {
 		authorityID := r.signerOf(leaf)

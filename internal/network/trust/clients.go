@@ -98,8 +98,8 @@ func (k *Keyring) serverTemplate(hosts []string, now time.Time) *x509.Certificat
 	return t
 }
 
-// chain returns certs. While the cluster's certificate authority is being replaced, it appends the newest authority's
-// cross-certificate, which the previous authority has signed.
+// chain completes a certificate chain. During a CA rotation, it appends the new CA's cross-certificate, signed by the
+// old CA. Otherwise it returns certs unchanged.
 func (r *Record) chain(certs ...[]byte) [][]byte {
 	if cross := r.Authorities[0].Cross; cross != nil {
 		return append(certs, cross)
@@ -142,9 +142,9 @@ func (t Token) ClientConfig() *tls.Config {
 	}
 }
 
-// explain returns an error that says why the server's certificate leaf has failed verification with err. A member
-// that refuses a cluster token puts its [Verdict] into the common name of an untrusted certificate. That name is not
-// authenticated, so it decides only the text of the error.
+// explain turns a server certificate verification error into a helpful message. A member that refuses a cluster token
+// sends its [Verdict] as the common name of an untrusted certificate. The name is unauthenticated, so it is used only
+// to choose the error text.
 func (t Token) explain(leaf *x509.Certificate, err error) error {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		return fmt.Errorf("the clock of this machine or of the member is wrong: %w", err)

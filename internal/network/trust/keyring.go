@@ -171,8 +171,8 @@ func (k *Keyring) First() string {
 	return newRecord(k.own, k.Clock.Now()).seal(key, startOfTime)
 }
 
-// Edit calls edit with a copy of the trust record, which must exist. It returns the encrypted result and its version.
-// sealed is "" if edit has reported no change.
+// Edit passes a copy of the trust record to the callback, and returns the edited record, encrypted, with its new
+// version. It returns "" if the callback reports no change. The keyring must already have a trust record.
 func (k *Keyring) Edit(edit func(*Record) (changed bool, err error)) (sealed string, version uint64, err error) {
 	c := k.current.Load()
 	// Edit a copy: handshakes read the trust record without a lock, and must not see an uncommitted change.
@@ -186,12 +186,12 @@ func (k *Keyring) Edit(edit func(*Record) (changed bool, err error)) (sealed str
 	return r.seal(c.stored.Key, k.Clock.Now()), c.stored.Version + 1, nil
 }
 
-// SetExclusive makes the node refuse, from now on, all connections that use neither a cluster token nor the cluster's
+// SetExclusive makes the node accept only connections that are authenticated by a cluster token or by the cluster's
 // certificate authority.
 func (k *Keyring) SetExclusive() { k.exclusive.Store(true) }
 
-// Exclusive reports whether the node refuses peers that have neither a cluster token nor the cluster's certificate
-// authority. It does once the keyring has a trust record, or [Keyring.SetExclusive] was called.
+// Exclusive reports whether peers must authenticate with a cluster token or the cluster's certificate authority. It
+// becomes true once the keyring has a trust record or [Keyring.SetExclusive] is called.
 func (k *Keyring) Exclusive() bool { return k.exclusive.Load() }
 
 // SetUpToDate records that the node has caught up with the cluster's trust record since it started. Until then, an
@@ -298,8 +298,8 @@ func (k *Keyring) certificate(c *keys, issuerID, subject string, issue issueFunc
 	return cert, nil
 }
 
-// unsigned returns an untrusted certificate with the given common name, issued with a throwaway key. The node presents
-// it on connections that it can't serve.
+// unsigned returns an untrusted certificate, signed by a throwaway key. The node presents it when refusing a
+// connection, and uses the common name to tell the other side why.
 func (k *Keyring) unsigned(c *keys, name string) (tls.Certificate, error) {
 	return k.certificate(c, "", name, func(now time.Time) (tls.Certificate, error) {
 		s := signer{authorityTemplate("muster has no authority for this connection"), newKey()}

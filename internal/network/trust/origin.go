@@ -21,9 +21,9 @@ func tokenOfCertificate(leaf *x509.Certificate) (id string, ok bool) {
 	return strings.CutPrefix(leaf.Issuer.CommonName, "muster "+forAdministrators+" ")
 }
 
-// OriginOfCertificate returns the origin to store with a new certificate or cluster token, given the requester's
-// certificate leaf. It returns an error if leaf has since expired or been revoked. own is the ID of this member's
-// cluster token. isRoot is true if the requester is authenticated and has the root role.
+// OriginOfCertificate returns the origin to record for a new certificate or cluster token whose requester presented the
+// given certificate. It fails if the requester's certificate has expired or been revoked. The own argument is the ID of
+// this member's cluster token, and isRoot says whether the requester is authenticated with the root role.
 func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, isRoot bool, now time.Time) (pki.Origin, error) {
 	if id, ok := tokenOfCertificate(leaf); ok {
 		return r.OriginOfToken(id, own)
@@ -100,14 +100,14 @@ func (r *Record) anonymous() (origins []pki.Origin) {
 	return origins
 }
 
-// HasAnonymous reports whether any unrevoked certificate or cluster token was issued to an anonymous caller. It
-// considers only those issued at an address for which closed(member, address) is true.
+// HasAnonymous reports whether [Record.RevokeAnonymous], given the same callback, would revoke any certificate or
+// cluster token.
 func (k *Keyring) HasAnonymous(closed func(member, address string) bool) bool {
 	return slices.ContainsFunc(k.current.Load().anonymous, func(o pki.Origin) bool { return closed(o.Member, o.Address) })
 }
 
-// RevokeAnonymous revokes the certificates and cluster tokens issued to anonymous callers, and all credentials derived
-// from them, if closed returns true for the issuing address. It returns their serial numbers and IDs.
+// RevokeAnonymous revokes the certificates and cluster tokens issued to anonymous callers, including derived ones, and
+// returns their serial numbers and IDs. The closed callback selects which to revoke, by issuing member and address.
 func (r *Record) RevokeAnonymous(closed func(member, address string) bool, now time.Time) (certificates, tokens []string) {
 	for i := range r.Certificates {
 		if c := &r.Certificates[i]; c.Revoked == 0 && c.Origin.Anonymous() && closed(c.Origin.Member, c.Origin.Address) {

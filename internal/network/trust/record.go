@@ -214,8 +214,9 @@ func (r *Record) Retire() bool {
 	r.Authorities[0].Cross = nil
 	newest := r.NewestIssuer()
 	r.Certificates = slices.DeleteFunc(r.Certificates, func(c certificate) bool {
-		// Drop the old CA's certificates. Under release 0.3.0, the new CA may have renewed some without listing the
-		// renewals. In that case keep the revoked entries, so that their renewals are still refused.
+		// Drop the old CA's certificates, but keep the revoked ones if the new CA may have issued unlisted
+		// certificates, as it does under release 0.3.0. An unlisted renewal of a revoked certificate must still be
+		// refused.
 		return c.Authority != newest && (c.Revoked == 0 || r.Authorities[0].Listed)
 	})
 	return changed

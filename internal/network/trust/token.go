@@ -87,8 +87,8 @@ func ParseToken(text string) (Token, error) {
 	return tokenOf(b), nil
 }
 
-// decodeChecked returns the secret in the text of a token, and whether its checksum matches. Any bytes would do as a
-// secret. Without the checksum, a typing error would yield the token of another cluster.
+// decodeChecked decodes a token's secret, and reports whether its checksum matches. The checksum catches typos: any
+// byte string is a valid secret, so a mistyped token would otherwise look like another cluster's token.
 func decodeChecked(encoded string) (_ secret, ok bool) {
 	b, err := tokenEncoding.DecodeString(encoded)
 	n := len(b) - checksumBytes

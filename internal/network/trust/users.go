@@ -56,8 +56,9 @@ func (k *Keyring) Unauthorized(leaf *x509.Certificate, users pki.Users) bool {
 }
 
 // Review revokes the certificates of deleted users. If authentication is enabled, it also revokes certificates and
-// cluster tokens that were obtained without the root role. It returns the revoked serial numbers and IDs. To detect
-// later deletions, it marks each certificate whose user exists. The user list must be at least as recent as r.
+// cluster tokens obtained without the root role. It returns their serial numbers and IDs. Review remembers which
+// certificates belong to existing users, so that a later call can detect a deletion. The user list must be at least as
+// recent as r.
 func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, changed bool) {
 	if !r.Traced {
 		r.trace(users)

@@ -51,8 +51,8 @@ const (
 // Error implements error.
 func (n *Nack) Error() string { return fmt.Sprintf("%s: %s", n.Code, n.Reason) }
 
-// StateHash is the hash of its sender's state machine at a log index at which all members compute one (see
-// [HashPoint]). In a response, Index is 0 if the sender has no hash at the index of the request.
+// StateHash is the sender's state machine hash at a [HashPoint], a log index at which every member hashes its state. In
+// a response, Index is 0 if the sender has no hash for the requested index.
 type StateHash struct {
 	Index uint64 `json:"index"`
 	Sum   uint64 `json:"sum"`
@@ -79,16 +79,16 @@ type ProbeReply struct {
 	// Sees lists, in sorted order, the nodes that the sender can reach and could found a
 	// cluster with. It is empty if the founders are given by a list of seeds.
 	Sees []cluster.Incarnation `json:"sees,omitempty"`
-	// Silent lists the seed and discovered addresses that don't respond to the sender. Like Sees, it is empty if a seed
-	// list determines the founders. Earlier releases ignore it.
+	// Silent lists the addresses, from seeds or discovery, that the sender gets no response from. Like Sees, it is
+	// empty if the founders are a fixed seed list. Earlier releases ignore it.
 	Silent []string `json:"silent,omitempty"`
 	// Aliases lists other addresses of the sender's machine, at which no other node runs. Like Sees, it is empty if
 	// the founders are given by a list of seeds.
 	Aliases []string `json:"aliases,omitempty"`
 	// Restored lists the nodes that the sender has met and that were restored from a backup.
 	Restored []Identity `json:"restored,omitempty"`
-	// HasEvidence is set if the sender knows that the cluster already exists, and so won't found a new one. It knows
-	// that if a member has refused it, or has dialled it expecting an earlier member of the same name.
+	// HasEvidence is set if the sender has evidence that the cluster already exists, and so won't found a new one.
+	// Evidence is a refusal by a member, or an incoming connection meant for an earlier member with the sender's name.
 	HasEvidence bool `json:"has_evidence,omitempty"`
 }
 
@@ -181,11 +181,11 @@ type JoinReply struct {
 	Leader     cluster.NodeID      `json:"leader,omitempty"`
 	Membership *cluster.Membership `json:"membership,omitempty"` // JoinDone: all members, the leader too
 
-	// Met holds the most recent process of each member that the leader knows of. It lets the new node detect a member
-	// that restarts from an old copy of its disk.
+	// Met identifies each member's latest process start, as far as the leader knows. It lets the new node detect a
+	// member that restarts from an old copy of its disk.
 	Met map[cluster.NodeID]Run `json:"met,omitempty"`
-	// RestoreSeeds are the seed addresses with which a cluster was founded from a backup. If the new node becomes the
-	// leader, it also lets the nodes at these addresses join.
+	// RestoreSeeds holds the founding seed addresses of a cluster that was restored from a backup. The joining node
+	// needs them in case it becomes the leader, because nodes at these addresses are allowed to join.
 	RestoreSeeds []string `json:"restore_seeds,omitempty"`
 }
 

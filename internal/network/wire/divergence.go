@@ -61,8 +61,8 @@ func (d Divergence) Keep() MemberLog {
 	return best
 }
 
-// WithLostEntries returns the most up-to-date log that contains the committed entries lost by other members. It picks a
-// member without data only as a last resort. d must not be empty.
+// WithLostEntries picks a log that still has the committed entries that other members lost. It prefers members that
+// store data, and then the most up-to-date log. d must not be empty.
 func (d Divergence) WithLostEntries() MemberLog {
 	// The highest term may not mark the best log: members that lost entries raise their term by electing a new leader.
 	best := d.original()

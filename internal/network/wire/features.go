@@ -21,12 +21,11 @@ const FeatureRevocation cluster.Feature = "muster/certificate-revocation"
 // access to a certificate that names no user.
 const FeatureCertificateLimits cluster.Feature = "muster/certificate-limits"
 
-// FeatureTypedFormat means that members can read format 2 of package typed, which defines the same constant. The
-// library always announces it, because a program that calls typed.New writes its own Config and might omit it.
+// FeatureTypedFormat means that members can read package typed's format 2. It duplicates a constant in that package so
+// that every node can advertise it: callers of typed.New build their own Config and might forget to.
 const FeatureTypedFormat cluster.Feature = "muster/typed-format-2"
 
-// FeatureNodeRoles means that members understand witnesses and read replicas, and the setting "min-copies" of the
-// membership policy. The table of roles in package cluster defines its name.
+// FeatureNodeRoles means that members support witnesses, read replicas and the "min-copies" policy setting.
 var FeatureNodeRoles = cluster.Witness.Feature()
 
 // FeatureRecoveryCommand means that the state machine understands the command that is appended to the log when a

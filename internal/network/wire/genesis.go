@@ -21,9 +21,8 @@ type Genesis struct {
 	// Term is the initial Raft term if the founders were restored from a backup, or 0. Earlier releases ignore it.
 	Term uint64 `json:"term,omitempty"`
 
-	// Instead holds the founders of each earlier founding proposal that this record
-	// supersedes, oldest first. A founder that has accepted a superseded proposal may
-	// accept this record.
+	// Instead lists the earlier founding proposals that this one supersedes, oldest first, each represented by its
+	// founders. A founder may accept this proposal even if it has already accepted one of those.
 	Instead [][]Identity `json:"instead,omitempty"`
 }
 

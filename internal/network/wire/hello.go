@@ -132,8 +132,8 @@ type Hello struct {
 	// Issuer is the ID of the cluster token or certificate authority that has signed the sender's certificate, or ""
 	// on a connection without a token. It is not sent: the transport of the receiver sets it.
 	Issuer string `json:"-"`
-	// Younger is set if Age shows that the sender's data directory is newer than the receiver's. It is not sent: the
-	// receiver sets it.
+	// Younger means that the sender's data directory is newer than the receiver's. The receiver derives it from Age; it
+	// is not sent over the wire.
 	Younger bool `json:"-"`
 }
 

@@ -86,16 +86,16 @@ func (s LogSummary) DiffersAt(o LogSummary) uint64 {
 	return lowest
 }
 
-// Contradicts reports whether the two logs can't belong to one cluster in which no disk has lost
-// data: they have different committed entries, or entries from two leaders of one term.
+// Contradicts reports whether the two logs have different committed entries, or entries from two leaders of the same
+// term. Within one cluster, that can happen only if a disk has lost data.
 func (s LogSummary) Contradicts(o LogSummary) bool {
-	// Compare only committed entries, because uncommitted ones may differ after any leader change. But Raft never has
-	// two leaders in one term, so that is a contradiction even among uncommitted entries.
+	// Uncommitted entries may legitimately differ after a leader change, so compare only committed ones. The exception
+	// is evidence of two leaders in one term, which Raft rules out for all entries.
 	return s.secondLeaderAt(o) > 0 || s.Committed().DiffersAt(o.Committed()) > 0
 }
 
-// laterTermAt returns the lowest index at which the log s is known to have a later term than the log o, or 0. If o
-// doesn't describe an index, its next known entry serves as an upper bound, because terms never decrease along a log.
+// laterTermAt returns the lowest index at which s is known to have a higher term than o, or 0. Where o has a gap, the
+// term of the entry after the gap is used as an upper bound, because terms never decrease along a log.
 func (s LogSummary) laterTermAt(o LogSummary) uint64 {
 	rest := o.Spans
 	for _, x := range s.Spans {

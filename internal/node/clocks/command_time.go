@@ -123,9 +123,9 @@ func (c *Monitor) chooseTime(p *clockPoll) (time.Time, *event.Reason) {
 	return own, nil
 }
 
-// delayJump returns the time for a command if no other member's clock is available for comparison. That is normally
-// own, the time of this node's clock. After a large jump forward, the clock is distrusted for jumpDelay: delayJump then
-// returns a time that continues from before the jump, and a reason that says so.
+// delayJump returns a command's timestamp when there is no other member's clock to compare with. It normally returns
+// the local time. After a large forward jump, it distrusts the local clock for jumpDelay: it returns the time as if
+// there had been no jump, along with a diagnostic reason.
 func (c *Monitor) delayJump(own, replicated time.Time) (time.Time, *event.Reason) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -68,8 +68,8 @@ func (g *Gate) Require(ctx context.Context, f cluster.Feature) error {
 	return nil
 }
 
-// tryRequire makes one attempt to have all current members require the feature f. The attempt is refused with
-// wire.CodeNotRecorded if a member is added meanwhile.
+// tryRequire tries once to make feature f mandatory for all members. It fails with wire.CodeNotRecorded if a member
+// joins in the meantime.
 func (g *Gate) tryRequire(ctx context.Context, f cluster.Feature) error {
 	v := g.Live.View()
 	if v.Membership.Features.Has(f) {
@@ -134,8 +134,8 @@ func (g *Gate) RequireOfRunning(ctx context.Context, f cluster.Feature) error {
 			majority++
 		}
 	}
-	// Fall back to Require if all members are running. Also do so without a leader or a majority: Require then fails
-	// with an error that names the members that are down.
+	// If all members are up, simply call Require. If the leader is down or there is no quorum, call it for its error,
+	// which names the members that are down.
 	if _, leaderDown := down.Load(v.Status.Leader); allRun || leaderDown || majority <= 0 {
 		return g.Require(ctx, f)
 	}

@@ -64,8 +64,8 @@ func (k *Keeper) tryCreateAuthority(ctx context.Context) (done bool) {
 	var err error
 	switch leads := live.LedTerm(v) > 0; {
 	case !keyring.Exclusive():
-		// Check that all members have the same cluster token first. Once a member has recorded that tokens are
-		// required, it refuses nodes without its token.
+		// Before making tokens mandatory, check that all members have the same cluster token. Afterwards, members with
+		// different tokens would refuse each other.
 		if err = live.ForEachMember(ctx, v, k.checkToken); err == nil && leads {
 			err = k.Features.Require(ctx, wire.FeatureToken)
 		}

@@ -66,8 +66,8 @@ func (k *Keeper) ListLimitedCertificate(ctx context.Context, edit trust.Edit) er
 	return k.ListCertificate(ctx, edit)
 }
 
-// requireFor prepares for an edit that members without the feature f would ignore, by requiring f on all running
-// members. It doesn't commit the edit. If a member lacks f, the error message starts with the given refusal text.
+// requireFor requires feature f on all running members, so that none of them will ignore the given edit. It only
+// dry-runs the edit; the caller must commit it. If a member lacks f, the error message starts with the refusal text.
 func (k *Keeper) requireFor(ctx context.Context, edit trust.Edit, f cluster.Feature, refusal string) error {
 	// Dry-run the edit first. Requiring the feature rules out a downgrade, so don't require it for an edit that fails.
 	err := k.Edit(ctx, "", func(r *trust.Record) (bool, error) {
@@ -86,8 +86,9 @@ func (k *Keeper) requireFor(ctx context.Context, edit trust.Edit, f cluster.Feat
 	return nil
 }
 
-// watchRevocations makes the cluster require each certificate feature once it is in use. One feature covers revocation,
-// and the other covers certificates with a final expiry or without a user. It runs until the node stops.
+// watchRevocations ensures that all members enforce certificate restrictions. It makes the cluster require
+// FeatureRevocation once a certificate is revoked, and FeatureCertificateLimits once a certificate has a final expiry
+// or no user. It runs until the node stops.
 func (k *Keeper) watchRevocations() {
 	k.Live.Go(func() {
 		k.watchFeature(wire.FeatureCertificateLimits, k.Keyring.HasLimited, "a member may ignore the limits of client certificates")
@@ -95,8 +96,8 @@ func (k *Keeper) watchRevocations() {
 	k.watchFeature(wire.FeatureRevocation, k.Keyring.HasRevoked, "a member may still accept the client certificates that were revoked")
 }
 
-// watchFeature polls the callback, and makes the cluster require f once the callback reports that f is in use. The
-// first failure to do so is logged with the given warning.
+// watchFeature periodically calls used, and makes the cluster require f once it returns true. If requiring f fails,
+// watchFeature logs the given warning once and keeps trying.
 func (k *Keeper) watchFeature(f cluster.Feature, used func() bool, warning string) {
 	for warned := false; wait.Sleep(k.Live.Context(), checkInterval) == nil; {
 		if !used() || k.Live.View().Membership.Features.Has(f) {
@@ -130,9 +131,8 @@ func (k *Keeper) RevokeAnonymous(ctx context.Context, open func(address string) 
 	if !k.Keyring.HasAnonymous(closed) {
 		return nil
 	}
-	// Revoke at once, even if a member still runs release 0.3.0, which ignores revocations. A manual revocation would
-	// be refused in that case, but this one is automatic, so no operator would retry it. watchRevocations later makes
-	// the cluster require support for revocations.
+	// Unlike a manual revocation, go ahead even if a member still runs release 0.3.0, which ignores revocations: there
+	// is no operator to retry later. Afterwards, watchRevocations makes revocation support mandatory for all members.
 	var certificates, tokens []string
 	err := k.Edit(ctx, "", func(r *trust.Record) (bool, error) {
 		certificates, tokens = r.RevokeAnonymous(closed, k.Keyring.Clock.Now()) // this member has caught up by now

@@ -1,7 +1,8 @@
-// Package keyring keeps the credentials of a node in step with its cluster.
+// Package keyring keeps a node's credentials in sync with its cluster.
 //
-// A [Keeper] replicates the trust record of a cluster with a token: the authorities, the tokens and the list of client
-// certificates. Package trust has the format and the cryptography. A [TLSMove] ends the move from plain text to TLS.
+// In a cluster that uses a token, a [Keeper] replicates the trust record, which lists the CAs, tokens and client
+// certificates. Package trust implements the format and the cryptography. A [TLSMove] completes a cluster's switch from
+// plain text to TLS.
 package keyring
 
 import (

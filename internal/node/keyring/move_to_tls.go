@@ -45,8 +45,8 @@ func (t *TLSMove) Active() bool { return t.Move.Active() && !t.tokenOnly() }
 // tokenOnly reports whether the node accepts only peers with a token.
 func (t *TLSMove) tokenOnly() bool { return t.Keyring != nil && t.Keyring.Exclusive() }
 
-// Run saves whether the member uses plain text or TLS. If the cluster is moving from plain text to TLS, Run then waits
-// until it reaches all members with TLS, and stops accepting plain text.
+// Run records on disk whether the member uses plain text or TLS. If the cluster is switching to TLS, Run then waits
+// until every member is reachable over TLS, and stops accepting plain text.
 func (t *TLSMove) Run() {
 	if t.tokenOnly() || t.UsesTLS && !t.Active() {
 		if t.Live.Wait(t.Live.Context(), (*member.View).InCluster) == nil {
@@ -57,8 +57,9 @@ func (t *TLSMove) Run() {
 	if t.Active() {
 		t.Live.Logger.Warn("the cluster is moving to TLS: this member also accepts plain text until all members have TLS")
 	}
-	// Wait for a leader before recording plain-text mode: only that proves that the cluster uses plain text. A member
-	// of a TLS cluster that was started without TLS by mistake must not accept plain text at its next start.
+	// Record plain-text mode only after seeing a leader, which proves that the cluster really uses plain text.
+	// Otherwise, accidentally starting a TLS cluster's member without TLS would make it accept plain text on its next
+	// start.
 	if t.Live.Wait(t.Live.Context(), live.HasLeader) != nil ||
 		!t.Member.RecordPeerMode(member.PlainPeers) || !t.UsesTLS {
 		return

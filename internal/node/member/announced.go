@@ -61,14 +61,14 @@ func (an *announcements) find(node wire.Identity, done func(addr string)) {
 	}
 }
 
-// mayNeedInvitation reports whether the peer is a new node that is configured with a different cluster name, but for
-// which an operator may have run `member add` in this cluster.
+// mayNeedInvitation reports whether the peer may need an invitation to join this cluster: it is a new node with a
+// different cluster name, but an operator may have announced it with `member add`.
 func (v *View) mayNeedInvitation(peer wire.Hello) bool {
 	return peer.Cluster != v.Status.Cluster && peer.ClusterID.IsZero() && v.InCluster() && v.mayBeAnnounced(peer.Self.PeerAddr)
 }
 
-// prepareInvitation handles a node that has the wrong cluster name. If the node responds at an address given to `member
-// add`, the next refusal will tell it the right name; see [View.invitation].
+// prepareInvitation checks whether a node with the wrong cluster name is running at an address given to `member add`.
+// If so, the node is told the right name the next time it is refused; see [View.invitation].
 func (an *announcements) prepareInvitation(node wire.Identity) {
 	if an.inviting {
 		return

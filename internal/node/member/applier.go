@@ -142,8 +142,8 @@ func (a *Applier) Unfinished() []Waiter { return a.waiters }
 
 func (a *Applier) add(e *raftpb.Entry) error {
 	a.through = e.GetIndex()
-	// Skip the hash if the entry is only replayed: the state machine is past it, so the hash would differ from the
-	// other members' hashes.
+	// Ignore a replayed hash point if the state machine is already past it. Hashing the newer state would cause a false
+	// mismatch with the other members.
 	a.last.HashPoint = IsHashPoint(e) && e.GetIndex() >= a.opened
 	// After a restart, raft replays the log from the snapshot to rebuild the membership. Skip the commands that the
 	// state machine has already applied.

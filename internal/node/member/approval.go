@@ -183,9 +183,9 @@ func (a *approvals) openSinceUpgrade(all *cluster.Membership) bool {
 	return leader != 0 && (a.warned || applied == committed)
 }
 
-// updateDefault turns on State.ApprovalByDefault if that won't surprise an operator after an upgrade: the cluster is
-// new, data access is unrestricted, or the policy already requires approval to join. Otherwise it warns once that any
-// node may join.
+// updateDefault sets State.ApprovalByDefault, unless that would change which nodes can join after an upgrade. Setting
+// it is safe if the cluster is new, data access is unrestricted, or the policy already requires approval. Otherwise
+// updateDefault warns once that any node may join.
 func (a *approvals) updateDefault() {
 	if a.state.ApprovalByDefault || a.cfg.Confidential == nil {
 		return

@@ -177,9 +177,9 @@ func (ch *changes) updateOwnEntry(c wire.Change) {
 	})
 }
 
-// standsDown returns the ID of the voter that stands down in c, handing its vote to a learner before it stops. It
-// returns 0 for other changes. Usually the leader picks the learner, but a sole voter or one on an earlier release
-// names the learner in c.
+// standsDown returns the ID of the stopping voter if c hands its vote to a learner, and 0 otherwise. Such a change has
+// two forms. Normally it is an OpStandDown, and the leader picks the learner. A sole voter, or a voter on an earlier
+// release, sends an explicit promotion and demotion instead.
 func standsDown(c wire.Change) cluster.NodeID {
 	switch s := c.Steps; {
 	case len(s) == 1 && s[0].Op == wire.OpStandDown:

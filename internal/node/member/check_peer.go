@@ -92,8 +92,8 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		return wire.RefusedCluster, fmt.Sprintf("it belongs to cluster %q, but %s belongs to %q; "+
 			"check the cluster names and the addresses", peer.Cluster, self.Name, v.Status.Cluster), 0
 	case inbound && v.InCluster() && v.expectedBy(peer):
-		// The peer belongs to another cluster, which lists this node as a member. Don't refuse it here. The later check
-		// of the cluster ID does so, and makes both sides report that two clusters exist.
+		// The peer belongs to another cluster that lists this node as a member. Leave the refusal to the cluster ID
+		// check below, which makes both sides report that two clusters exist.
 	case inbound && peer.To != 0 && peer.To != self.NodeID:
 		// Refuse, or the peer would mistake this node for the member that had this address before.
 		return wire.RefusedNotMe, fmt.Sprintf("it expects member %s at this address, but this is %s (%s)",
@@ -134,8 +134,8 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	if code, why = v.checkFeatures(peer); code != "" {
 		return code, why, 0
 	}
-	// A member that has restarted at a new address may run on a copy of its disk. Until that is ruled out, it may open
-	// a connection for requests, but Control serves only its probes.
+	// A member that restarted at a new address might be running on a copy of its disk. Until that is ruled out, accept
+	// only its control connections, on which Control serves nothing but probes.
 	if code, why = v.checkRun(peer); code != "" && (code != wire.RefusedMoving || !inbound || !control) {
 		return code, why, 0
 	}
@@ -242,8 +242,8 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 		m.approvals.requireByDefault()
 	}
 	newAddress, newRun := m.view.newAddress(peer), m.view.newRun(peer)
-	// Check again on the event loop. The connection was checked against an earlier View, and another copy of the
-	// peer's disk may have been recorded since.
+	// Repeat the check on the event loop. The first check used an older View, and this member may since have seen a
+	// node running on another copy of the peer's disk.
 	switch code, _ := m.view.checkRun(peer); {
 	case code == wire.RefusedMoving:
 		m.runs.checkOldAddress(peer)

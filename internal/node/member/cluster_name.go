@@ -6,7 +6,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// This file lets a node use another cluster name than the configured one. See
+// This file lets a node run under a cluster name that differs from the configured one. See
 // muster.Config.KeepClusterName and muster.Config.AdoptClusterName.
 
 // ClusterName returns the name of the cluster that the node belongs to or has agreed to found. It
@@ -53,8 +53,8 @@ func (m *Member) nameRefused(r *wire.Refusal) {
 			fmt.Errorf("%s at %s expects it as a member", r.From.Name, r.From.PeerAddr))
 		m.cfg.Cluster = r.Invites
 	case m.InCluster() && m.cfg.ConfiguredCluster != "" && m.state.Cluster == "" && r.Member == m.state.ClusterID:
-		// Another member has rejected the cluster's original name. Earlier releases always use the configured name, so
-		// switch to that name too.
+		// A member of this cluster has rejected the cluster's original name. Fall back to the configured name, which is
+		// what older releases always use.
 		m.cfg.Cluster = m.cfg.ConfiguredCluster
 	}
 	m.publish()

@@ -49,8 +49,8 @@ func (s *Snapshots) continueRewrite() {
 		s.take()
 		return
 	}
-	// A new snapshot needs a higher index. Request a no-op membership update to get one, which also works with a leader
-	// of an earlier release.
+	// A new snapshot needs a higher applied index, so add a log entry. Use a no-op membership update, which leaders on
+	// older releases also accept.
 	if self, ok := s.view.Membership.Member(s.cfg.Self.NodeID); ok && s.ticks%s.cfg.timeouts(1) == 0 {
 		s.changes.updateOwnEntry(wire.Change{
 			Request: fmt.Sprintf("repair-%s-%d-%d", self.ID, s.cfg.Epoch, s.ticks),

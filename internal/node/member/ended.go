@@ -17,8 +17,8 @@ var (
 	// ErrRemoved means that the node was removed from its cluster.
 	ErrRemoved = errors.New("this node was removed from the cluster")
 
-	// ErrRolledBack means that the node's disk was put back to an older state, or copied:
-	// other members know of something that the node did and has forgotten.
+	// ErrRolledBack means that the node's disk is a copy or was rolled back: other members remember something the node
+	// did, but the disk has no record of it.
 	ErrRolledBack = errors.New("this disk is a copy, or was put back to an older state")
 
 	// ErrOldGeneration means that an operator has recovered the cluster from a lost quorum without this node.

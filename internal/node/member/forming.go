@@ -29,8 +29,8 @@ func (m *Member) driveFormation() {
 				return
 			}
 		}
-		// Write the pin file, which names the cluster, before the state file. Otherwise a crash could leave a member
-		// without a pin file, which would found a second cluster after losing its disk.
+		// Write the pin file, which names the cluster, before the state file. Otherwise a crash could leave the member
+		// unpinned, free to found a second cluster if it later loses its disk.
 		if eff.Done && !m.pin.writeBefore(next) {
 			return
 		}
@@ -94,9 +94,9 @@ func (m *Member) TokenRevoked(host string, r *wire.Refusal) {
 	}
 }
 
-// DialledInPlainText handles a peer that this node has refused for connecting without TLS. If the peer expects a member
-// with this node's name and address, this node has lost its disk while the cluster was switching to TLS or to a cluster
-// token.
+// DialledInPlainText is called after this node refuses a peer for connecting without TLS. If the peer was dialing a
+// member with this node's name and address, this node must be that member, wiped during the cluster's switch to TLS or
+// to a cluster token.
 func (m *Member) DialledInPlainText(peer wire.Hello) {
 	if m.formation != nil && !m.failed && peer.Cluster == m.cfg.Cluster && m.view.expectedBy(peer) {
 		m.formation.ExpectedInPlainText(peer)

@@ -151,9 +151,9 @@ func (js *joins) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 	})
 }
 
-// repeatOwn periodically resends this node's join request while the node receives the log but is not yet a member; see
-// [replica.Replica.JoinEarly]. A new leader would not know of the request, so each member is tried in turn. It is
-// called on every tick.
+// repeatOwn periodically resends this node's join request, in case a new leader doesn't know about it. It tries each
+// member in turn. It is called on every tick, but acts only while the node is receiving the log without being a member;
+// see [replica.Replica.JoinEarly].
 func (js *joins) repeatOwn() {
 	hint, timeout := js.state.Hint, js.cfg.timeouts(1)
 	if js.ticks%timeout != 0 || hint == nil || hint.Policy.Or(js.cfg.Policy).MinCopies < 2 || !js.rep.Unlisted() {
@@ -165,8 +165,8 @@ func (js *joins) repeatOwn() {
 	}
 }
 
-// checkSameRole returns the refusal for a node that would replace a witness by a member with data, or the reverse.
-// Otherwise it returns nil. Without this check, a forgotten --witness would copy all data to the witness's machine.
+// checkSameRole refuses a join in which a data member would replace a witness, or vice versa, and otherwise returns
+// nil. Without this check, forgetting --witness would copy all data to the witness's machine.
 func (js *joins) checkSameRole(node wire.Identity) *wire.JoinReply {
 	old, ok := js.view.Membership.ByName(node.Name)
 	if !ok || old.NodeRole.StoresData() == node.NodeRole.StoresData() {

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 )
 
-// LagRecord is the content of the "lag" file. It states that every write acknowledged before AsOf is in Self's log, at
-// or below Index. AsOf is by Self's wall clock. Index is 0 if nothing is known.
+// LagRecord is the content of the "lag" file. It records that this member's log, up to Index, contains every write
+// acknowledged before the local wall-clock time AsOf. Index is 0 if nothing is known.
 type LagRecord struct {
 	Self       cluster.NodeID `json:"self"`
 	Generation uint64         `json:"generation"`

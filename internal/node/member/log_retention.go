@@ -141,11 +141,12 @@ func (r *retention) catchesUp(f replica.Follower) bool {
 	return f.Advancing || l != nil && r.ticks-l.advanced <= r.cfg.ticksIn(maxStandstill)
 }
 
-// exceedsLimit returns why the leader can't keep the log entries that the follower f needs, or the zero Reason.
+// exceedsLimit checks whether keeping the log entries that follower f needs would take too much disk space. It returns
+// the reason if so, and the zero Reason otherwise.
 //
-// The limit is normally twice the snapshot's size. A follower can catch up only if it receives data faster than the log
-// grows, so the log grows by less than one snapshot's size during the transfer. The same amount is allowed again while
-// the follower installs the snapshot.
+// The limit is normally twice the snapshot size. A follower can catch up only if it receives data faster than the log
+// grows, so the log grows by less than one snapshot size during the transfer. The other half of the limit covers the
+// time spent installing the snapshot.
 func (r *retention) exceedsLimit(f replica.Follower, around Surroundings) event.Reason {
 	kept := r.logBytes(f.After, r.due)
 	limit := max(2*r.current.snap.Size(), 4*r.cfg.SnapshotLogBytes)

@@ -106,10 +106,9 @@ type Writer struct {
 	Send    func(cluster.NodeID, *wire.Batch)
 }
 
-// RunBatch carries out as many jobs from the front of the slice as one write and one
-// sync can cover. It then sends the messages that waited for that write, and returns
-// the number of finished jobs. The caller passes each finished job to
-// [Member.Appended]. After an error the member must stop.
+// RunBatch runs the longest prefix of jobs that can share one write and one sync, and returns its length. It also sends
+// the messages that were waiting for that write. The caller passes each finished job to [Member.Appended]. After an
+// error the member must stop.
 func (w *Writer) RunBatch(jobs []AppendJob) (int, error) {
 	if jobs[0].Rotate {
 		return 1, w.Log.Rotate()

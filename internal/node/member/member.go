@@ -33,8 +33,8 @@ type Config struct {
 	// Started is the wall time at which the node started. A node restored from a backup derives its first term from it.
 	Started time.Time
 
-	// ConfiguredCluster is the cluster name from the configuration. It is set only if the node saves its cluster's name
-	// on disk, in which case Cluster may hold the saved name instead.
+	// ConfiguredCluster preserves the configured cluster name, since a name stored on disk may override Cluster. It is
+	// empty unless the node stores its cluster's name.
 	ConfiguredCluster string
 	AdoptClusterName  bool // see muster.Config
 
@@ -72,8 +72,8 @@ func (cfg *Config) ticksIn(d time.Duration) uint64 { return uint64(d / cfg.Heart
 // timeouts returns the number of ticks in n election timeouts.
 func (cfg *Config) timeouts(n int) uint64 { return uint64(n * cfg.ElectionTicks) }
 
-// Member is one node. It starts and stops the node, and passes inputs and the replica's effects to its components. It
-// must be used by one goroutine only.
+// Member is the top-level state of one node. It handles startup and shutdown, and dispatches inputs and replica effects
+// to the node's components. It must be used by only one goroutine.
 type Member struct {
 	*shared
 
@@ -415,8 +415,8 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	return more
 }
 
-// withLeaderName adds the leader's name to an event if the replica doesn't know it. Before
-// its first snapshot, a member knows the others only from the response to its join.
+// withLeaderName fills in a missing leader name in a LeaderChanged event. A new member's replica knows no names until
+// its first snapshot arrives, so the name comes from the join response.
 func (m *Member) withLeaderName(e event.Event) event.Event {
 	if l, ok := e.(event.LeaderChanged); ok && l.Name == "" && l.Leader != 0 {
 		all := m.Membership()

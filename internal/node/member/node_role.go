@@ -15,8 +15,8 @@ var ErrOtherRole = errors.New("the data directory belongs to a node with another
 // CheckRole returns [ErrOtherRole] unless a node with the given role may start with this state. It must be called
 // before the state machine is opened.
 //
-// The log of a witness has no commands, so a data node would serve an empty state from it. And a witness on the
-// directory of a data node would drop what the cluster counts as a copy.
+// A data node started on a witness's directory would serve an empty state, because that log has no commands. A witness
+// started on a data node's directory would discard a copy of the data that the cluster relies on.
 func (s *State) CheckRole(role cluster.NodeRole) error {
 	blank := (s.Stage == "" || s.Stage == wire.Blank) && s.Restored == nil
 	if blank || s.NodeRole.MayBecome(role) {

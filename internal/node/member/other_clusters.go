@@ -87,8 +87,8 @@ func (v *View) expectedBy(peer wire.Hello) bool {
 }
 
 // MustAskForName reports whether this node must send a [View.InvitationRequest] to learn whether the peer expects a
-// member with this node's name. This is needed for release 0.3.0, whose handshake omits the name. Older releases omit
-// it too, but don't support the request. r is the result of CheckPeer.
+// member with this node's name. That applies only to peers running release 0.3.0: later releases put the expected name
+// in the handshake, and earlier ones don't support the request. r is the result of CheckPeer.
 func (v *View) MustAskForName(peer wire.Hello, r *wire.Refusal) bool {
 	return peer.ToName == "" && peer.Features.Has(wire.FeatureJoinPolicy) &&
 		r != nil && (r.Code == wire.RefusedNotMe || r.Code == wire.RefusedClusterID) && v.expectedBy(peer)
@@ -106,9 +106,9 @@ func (v *View) InvitationRequest() wire.Hello {
 	return h
 }
 
-// handleExpected handles a peer from another cluster that expects this node: that cluster has a member with the same
-// name and address, but a different disk. It reports the conflict, and halts this member if the local cluster was
-// founded by mistake.
+// handleExpected handles a peer whose cluster differs from this node's, yet lists a member with this node's name and
+// address (but another disk). It reports the conflict, and halts this member if the local cluster was founded by
+// mistake.
 func (c *otherClusters) handleExpected(peer wire.Hello) {
 	c.record(peer.Self, peer.ClusterID)
 	k := slices.IndexFunc(c.members, otherMember{self: peer.Self, cluster: peer.ClusterID}.same)
@@ -123,15 +123,15 @@ func (c *otherClusters) handleExpected(peer wire.Hello) {
 	// Decide which cluster was founded by mistake after a disk wipe. The wiped node has the newer data directory, so
 	// blame this cluster only if this node founded it and the peer's directory is at least as old.
 	replaced := c.foundedHere() && !peer.Younger
-	// Halt this cluster in favour of the peer's original one. But if the original has no leader, the operator may have
-	// given it up on purpose, so a new cluster with several voters keeps running.
+	// This cluster duplicates the peer's, so halt it. Make an exception if this cluster has several voters and the
+	// original has no leader: the operator may have abandoned the original on purpose.
 	if replaced && (peer.HasLeader || len(c.view.Membership.Voters()) <= 1) {
 		c.haltDuplicate(&wire.Duplicate{Founder: c.cfg.Self.Name, Peer: peer.Self, Cluster: peer.ClusterID})
 	}
 }
 
-// learnsOfDuplicate reports whether the peer is the first to tell this member that their cluster is an accidental
-// duplicate of another. The original cluster dials only its own former members, so they have to pass the news on.
+// learnsOfDuplicate reports whether the peer's handshake brings the news that this cluster is an accidental duplicate
+// of another. The original cluster dials only its own former members, which must then tell the rest.
 func (v *View) learnsOfDuplicate(peer wire.Hello) bool {
 	return peer.Duplicate != nil && v.Duplicate == nil && v.Lists(peer)
 }
@@ -185,8 +185,8 @@ func (c *otherClusters) whyFoundedAgain(all *cluster.Membership) []event.Reason 
 	return []event.Reason{diagnose.About(d.Peer.NodeID, d.Peer.PeerAddr, why)}
 }
 
-// probeAll periodically checks whether known members of other clusters are still up. It runs on each tick. A live
-// member rejects the probe because the cluster IDs differ, which makes OtherClusterSeen refresh its entry.
+// probeAll runs on each tick, and periodically probes the known members of other clusters to see if they are still up.
+// A live member rejects the probe because the cluster IDs differ, and OtherClusterSeen records that as a sign of life.
 func (c *otherClusters) probeAll() {
 	for _, o := range c.members {
 		age := c.ticks - o.met

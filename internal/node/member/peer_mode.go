@@ -1,7 +1,7 @@
 package member
 
-// PeerMode records whether a member uses TLS with its peers. When the member starts with TLS, this tells it whether the
-// others may still speak plain text.
+// PeerMode records whether a member uses TLS with its peers. A member that starts with TLS checks the stored mode to
+// learn whether its peers may still be using plain text.
 type PeerMode string
 
 // The values of PeerMode. It is empty if the member has never recorded a mode.

@@ -76,8 +76,8 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 		cause = fmt.Sprintf("an old copy of its data directory: that directory has counted %s, but the cluster has seen %d",
 			event.Count(int(peer.Epoch), "start"), last.run.Epoch)
 	case !peer.Follows(last.run):
-		// Comparing start counts is not enough, because an old copy catches up by restarting. Each start also has a
-		// random ID, and the peer's disk must know the last ID that this member has seen; see wire.Hello.Follows.
+		// Start counts alone can't detect an old disk copy, because restarting it raises its count. So each start also
+		// has a random ID, and the peer's disk must contain the last ID that this member saw; see wire.Hello.Follows.
 		cause = "an old copy of its data directory: that directory has no record of the last start that the cluster has seen"
 	case last.copiedBoot != "" && slices.Contains(peer.Boots, last.copiedBoot):
 		cause = "a copy of its data directory: it was started while the original was still running"

@@ -44,10 +44,10 @@ func sentMembership(snap *snapshot.Snapshot) []byte {
 	return replica.EncodeMembership(all)
 }
 
-// Declined handles the MsgSnap of a snapshot that this member declined because it has a newer one on disk. Raft must
-// still respond, or the leader would repeat the offer for ever. If the offered index is already committed here, the
-// message goes to Raft unchanged. Otherwise Declined installs the newer snapshot, which Raft had ignored because it
-// came from a deposed leader.
+// Declined handles a MsgSnap whose snapshot this member declined because it has a newer one on disk. Raft must still
+// respond, or the leader would offer the snapshot forever. If the offered index is already committed here, Declined
+// passes the message to Raft unchanged. If not, Raft must have ignored the newer snapshot because a deposed leader sent
+// it, so Declined installs it now.
 func (s *Snapshots) Declined(peer wire.Hello, message []byte) {
 	if x := s.decodeMessage(peer, message); x != nil && s.rep != nil {
 		s.offerNewest(x)

@@ -9,8 +9,8 @@ import "time"
 // all terms again at the next recovery.
 
 const (
-	// maxClockTerm is the highest term that is derived from a clock; it corresponds to the year 2112. JavaScript and
-	// Prometheus represent integers exactly up to twice this value.
+	// maxClockTerm is the highest term that may be derived from a clock; it corresponds to the year 2112. It keeps
+	// terms well below 2^53, the limit for exact integers in JavaScript and Prometheus.
 	maxClockTerm = 1 << 52
 	// unseenTerms is the minimum number of terms that a recovery skips if it can't derive the new term from the clock.
 	unseenTerms = 1_000_000
@@ -30,9 +30,9 @@ func recoveryTerm(known uint64, now time.Time) uint64 {
 	if term := uint64(now.UnixMicro()); term > max(known, unseenTerms) {
 		return term
 	}
-	// The clock gives no usable term: it is behind, or the clock at an earlier recovery was ahead. Count up from the
-	// known term instead. Add the time too, so that if the same data is recovered twice, the second recovery gets the
-	// higher term.
+	// The term derived from the clock is too low: either this clock is behind, or an earlier recovery's clock was
+	// ahead. Skip ahead from the known term instead. Adding the time ensures that a later recovery of the same data
+	// gets a higher term.
 	return known + unseenTerms + uint64(now.UnixMilli())
 }
 
@@ -45,9 +45,9 @@ func (s *State) restoredTerm(now time.Time) uint64 {
 	return recoveryTerm(s.Restored.Term, now)
 }
 
-// foundingTerm returns this node's first term in a cluster that is founded from a backup. That is normally the proposed
-// term, on which the founders have agreed, because a node with a higher term would depose the first leader. If the
-// proposed term is too low, the node derives one from its own clock.
+// foundingTerm returns this node's initial term in a cluster restored from a backup. All founders normally adopt the
+// proposed term, since a founder with a higher one would depose the first leader. If the proposed term is too low, the
+// node derives a term from its own clock.
 func (s *State) foundingTerm(proposed uint64, now time.Time) uint64 {
 	if own := s.restoredTerm(now); proposed <= s.Restored.Term || proposed+termSkew < own {
 		return own // the proposer runs an earlier release, or its clock is behind

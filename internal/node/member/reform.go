@@ -124,8 +124,8 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 		return errors.New("this member is missing from the membership in its own log")
 	}
 	next := r.State
-	// Choose a generation (the count of recoveries) above all that this member knows, so that members from all earlier
-	// recoveries are refused.
+	// The generation counts quorum recoveries. Pick one higher than any this member has seen, so that the cluster
+	// refuses members from earlier recoveries.
 	next.Generation = max(m.Generation, r.State.Generation, r.State.Newer) + 1
 	// Clear the marks that keep this node from starting. Even a rolled-back disk is safe now, because the recovered
 	// cluster refuses the old members, which may remember votes or entries that this disk has lost.

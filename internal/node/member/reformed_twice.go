@@ -78,8 +78,8 @@ func (c *reformCheck) send(p *reformProbe) {
 		if r, ok := errors.AsType[*wire.Refusal](err); ok && r.Code == wire.RefusedGenerationConflict {
 			return
 		}
-		// A failed probe may only mean that the other node is restarting, so it clears the conflict only if this member
-		// has already been leader.
+		// A probe can fail just because the other node is restarting. So ignore failures until the recovered cluster
+		// has elected its first leader.
 		if err == nil || !c.newlyReformed() {
 			p.conflict = nil
 		}

@@ -35,8 +35,8 @@ func MetPeers(docs StateStore) ([]cluster.NodeID, error) {
 	return slices.Collect(maps.Keys(doc.Met)), err
 }
 
-// StartOf returns the given member's start count at the time it proposed the commands in e, or 0 if none of the
-// commands came from that member.
+// StartOf returns how many times the given member had been started when it proposed its commands in e. It returns 0 if
+// e has no commands from that member.
 func StartOf(e *raftpb.Entry, origin cluster.NodeID) (start uint64) {
 	_ = EachCommand(e, func(id wire.RequestID, _ []byte) { // the applier reports an invalid entry
 		if id.Origin == origin {

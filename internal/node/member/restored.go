@@ -24,8 +24,8 @@ type Restored struct {
 	Term    uint64   `json:"term,omitempty"`  // of the backup's last entry; 0 if unknown. Earlier releases ignore it.
 }
 
-// BackupID returns the value of [formation.Durable.Backup] for a restored snapshot. source
-// identifies the content; if it is "", the snapshot's files are read instead.
+// BackupID returns a fingerprint of a restored snapshot, for use as [formation.Durable.Backup]. The source string
+// identifies the snapshot's content; if it is empty, BackupID hashes the snapshot's files instead.
 func BackupID(snap *snapshot.Snapshot, source string) (string, error) {
 	if source == "" {
 		digest, err := snap.Digest()
@@ -53,9 +53,9 @@ func (m *Member) loadRestored() error {
 			m.cfg.Mode, m.cfg.Seeds = formation.Static, seeds
 		}
 	}
-	// A restore writes a cluster with one member. Forget that cluster, or each restored node would elect itself.
-	// Clearing Begun makes this happen only once, so that a restart during founding doesn't erase this node's promises
-	// to the other founders.
+	// A restore creates a single-member cluster. Forget that cluster, or every restored node would elect itself. Clear
+	// Begun so that this happens only once: repeating it after a restart would erase this node's promises to the other
+	// founders.
 	if m.state.Begun && m.cfg.Mode != formation.Single {
 		m.state.Durable, m.state.Begun = formation.Durable{Backup: m.state.Backup}, false
 	}

@@ -27,8 +27,8 @@ type Network interface {
 	Send(to cluster.NodeID, b *wire.Batch)
 	// SetPeers sets the peer addresses that Send uses.
 	SetPeers(addrs map[cluster.NodeID]string)
-	// Call sends a request to the node at addr. If to is not 0, only the member with that
-	// ID may respond. If the node refuses the connection, the error is a *wire.Refusal.
+	// Call sends a request to the node at addr. If to != 0, the node must have that ID. If the node refuses the
+	// connection, done receives a *wire.Refusal.
 	Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done CallDone)
 	// Stream sends a snapshot with its raft message. The error is nil if the receiver has
 	// all of it.

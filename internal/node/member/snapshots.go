@@ -161,8 +161,7 @@ func IsUnsavable(err error) bool {
 // Attempts returns the number of attempts to take a snapshot that have begun.
 func (s *Snapshots) Attempts() uint64 { return s.attempts }
 
-// LastResult returns the number and the error of the last finished attempt to take a snapshot. The error is nil
-// if it succeeded.
+// LastResult returns the sequence number of the last completed snapshot attempt, and its error, if any.
 func (s *Snapshots) LastResult() (attempt uint64, err error) {
 	return s.finished, s.err
 }
@@ -295,9 +294,9 @@ func (s *Snapshots) scheduleRetry(previous error) {
 	}
 }
 
-// use makes a new snapshot current, and compacts the log up to the previous snapshot. The entries between the two
-// snapshots are kept for followers that are slightly behind. The parameter logged is the number of log bytes that the
-// new snapshot covers; they no longer count towards taking the next snapshot.
+// use makes a new snapshot current. It compacts the log only up to the previous snapshot, so that slightly lagging
+// followers can still catch up. The logged argument is the number of log bytes that the new snapshot covers; they no
+// longer count toward the next snapshot.
 func (s *Snapshots) use(taken heldSnapshot, meta *raftpb.Snapshot, logged int64) {
 	s.loggedBytes = max(0, s.loggedBytes-logged)
 	previous := uint64(0)
@@ -351,10 +350,9 @@ func (s *Snapshots) send(x *raftpb.Message) {
 	})
 }
 
-// These constants decide when a snapshot is taken only to free disk space. A snapshot keeps files on disk that the
-// state machine has since deleted, and without new writes no later snapshot would replace it. So a new snapshot is
-// taken once the state machine has stopped shrinking, if the current snapshot is larger than twice the state machine's
-// size plus snapshotSlack.
+// These constants control snapshots that are taken just to free disk space. A snapshot pins files that the state
+// machine has since deleted, and an idle cluster would never replace it. So once the state machine stops shrinking, a
+// new snapshot is taken if the current one exceeds twice the machine's size plus snapshotSlack.
 const (
 	sizeCheckInterval = 10 * time.Second
 	snapshotSlack     = 64 << 20 // bytes

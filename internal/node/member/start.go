@@ -73,8 +73,8 @@ func (m *Member) checkDisk() error {
 	return nil
 }
 
-// finishInstall finishes the installation of a received snapshot that a crash has
-// interrupted, or rebuilds an empty state machine. Package repair has verified the snapshot.
+// finishInstall installs snap at startup, either to complete an installation interrupted by a crash or to rebuild an
+// empty state machine. Package repair has already verified the snapshot.
 func (m *Member) finishInstall(snap *snapshot.Snapshot) error {
 	if err := fitLog(m.disk.Log, snap); err != nil {
 		return err

@@ -44,8 +44,9 @@ type State struct {
 	// Cluster is the name of the member's cluster. It is saved only if the node is configured to remember that name;
 	// see [State.ClusterName].
 	Cluster string `json:"cluster_name,omitempty"`
-	// StartedNew is the founding mode, such as Single, of the node's first start with muster.StateNew. It lets a
-	// restart with muster.StateExisting finish founding the cluster. Earlier releases ignore it.
+	// StartedNew records the founding mode, such as Single, if the node was first started with muster.StateNew. The
+	// node can then finish founding the cluster even if it is restarted with muster.StateExisting. Earlier releases
+	// ignore this field.
 	StartedNew string `json:"started_new,omitempty"`
 	// Begun is set once the node has a log and a snapshot. From then on it refuses to start
 	// without them.
@@ -73,8 +74,8 @@ type State struct {
 	// Newer is the cluster's Generation after a recovery that left this node out. It is meaningful only if Outdated has
 	// ever been set.
 	Newer uint64 `json:"newer,omitempty"`
-	// Rejoins is set with Outdated if this member's log is not ahead of the log from which the cluster was recovered.
-	// Package repair then adds the node again as a new member. Earlier releases ignore the field.
+	// Rejoins tells package repair to add this outdated node back to the cluster as a new member. It is set along with
+	// Outdated, unless the node's log is ahead of the log used for the recovery. Earlier releases ignore it.
 	Rejoins bool `json:"rejoins,omitempty"`
 	// Stays is set, in addition to Rejoins, if the member keeps its ID and data in the recovered cluster; see
 	// successor.go.
@@ -93,10 +94,9 @@ type State struct {
 	Duplicate *wire.Duplicate `json:"duplicate,omitempty"`
 	// Features lists the features that the cluster requires, or is about to require.
 	Features cluster.Features `json:"features,omitempty"`
-	// ApprovalByDefault is set if restricting clients' access to the data also makes new nodes need approval to join.
-	// It stays unset in a cluster that restricted access under an earlier release, because that release admitted every
-	// node. Once set, it is never cleared. Members pass it on in handshakes rather than through the log, so that they
-	// can still be downgraded.
+	// ApprovalByDefault means that new nodes need approval to join once client access is restricted. It stays false in
+	// a cluster that restricted access under an earlier release, which admitted every node. Once set, it is never
+	// cleared. It spreads through handshakes rather than the log, so that members can still be downgraded.
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
 	// NodeRole is the node's role at the time it joined a cluster or promised to found one; see CheckRole.
 	NodeRole cluster.NodeRole `json:"node_role,omitempty"`
@@ -120,9 +120,9 @@ func (m *Member) load() error {
 	return m.pin.load()
 }
 
-// generation returns the number of quorum recoveries, the member that the last one was based on, and the end of that
-// member's log. A newer recovery recorded in s overrides the given membership, which lags until the recovery's log
-// entry is applied.
+// generation returns how many times the cluster has recovered from quorum loss, which member's log the last recovery
+// kept, and where that log ended. A newer recovery recorded in s takes precedence over the membership, which is stale
+// until the recovery's log entry is applied.
 func (s *State) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.KeptLog) {
 	if next := s.Successor; s.Outdated == "" && next.Generation > all.Generation {
 		return next.Generation, next.ReformedBy, next.Kept
@@ -133,8 +133,8 @@ func (s *State) generation(all *cluster.Membership) (uint64, cluster.NodeID, clu
 	return max(s.Generation, all.Generation), all.ReformedBy, all.Rejoin.Kept
 }
 
-// peersDoc is the content of the file "peers": the last known process start of each member, and the terms of the
-// committed entries, which the log forgets when it is compacted.
+// peersDoc is the content of the "peers" file. It identifies the latest known run of each member's process. It also
+// preserves the terms of committed entries, which log compaction would otherwise discard.
 type peersDoc struct {
 	Met map[cluster.NodeID]wire.Run `json:"met"`
 	Log wire.LogSummary             `json:"log,omitzero"` // earlier releases ignore it

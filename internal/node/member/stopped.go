@@ -57,8 +57,8 @@ func SaveJoined(docs StateStore, state State, met map[cluster.NodeID]wire.Run) e
 	return docs.SaveState(state)
 }
 
-// KnownPeers recovers the addresses of the named member's peers from a damaged disk. It reports the member as alone if
-// the disk shows no sign of any other member. disk.Log may be nil.
+// KnownPeers recovers peer addresses from the named member's damaged disk. The alone result is true if the disk shows
+// no sign of any other member. disk.Log may be nil.
 func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone bool) {
 	all := LastMembership(state, disk)
 	for _, m := range all.Members {

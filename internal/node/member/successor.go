@@ -62,15 +62,15 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	}
 }
 
-// compareWithKept compares this member's log with the log that was kept when the cluster recovered from quorum loss. If
-// rejoins is true, the member may discard its data and join again. If stays is true, it may instead keep its ID and
-// data. A member with conflicting committed entries never discards its data.
+// compareWithKept decides how this member may return after the cluster has recovered from quorum loss, by comparing its
+// log with the log that the recovery kept. If rejoins is true, the member may discard its data and join again. If stays
+// is true, it may instead keep its ID and data. A member with conflicting committed entries never discards its data.
 func (m *Member) compareWithKept(kept cluster.KeptLog, end cluster.LogEnd) (rejoins, stays bool) {
 	covered := kept.Covers(end) && len(m.state.Diverged) == 0
-	// Check that the recovery lost none of this log's committed entries, assuming that this log is not ahead of the
-	// recovered one. If both end in the same term, this log is a prefix of the other. Otherwise it may have extra
-	// entries, but committing those takes a leader with a term above kept.Term (Raft thesis, section 3.6). So it
-	// suffices that this member has never seen such a term.
+	// Check that the recovered log contains all of the local log's committed entries, given that the local log is not
+	// ahead. If both end in the same term, the local log is a prefix of the recovered one. Otherwise it may have extra
+	// entries, but only a leader with a term above kept.Term could have committed them (Raft thesis, section 3.6). So
+	// it is enough that this member has never seen such a term.
 	agrees := end.Term == kept.Term || m.disk.Log.HardState().GetTerm() <= kept.Term
 	// A witness may rejoin even if its log is ahead of the recovered log, because it has no data to lose.
 	return covered || !m.cfg.Self.NodeRole.StoresData() && kept.Index > 0, covered && agrees && kept.Members

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// This file limits what a member accepts from a peer that has authenticated with a witness token, the credential of a
-// member that votes but stores no data. The token doesn't determine the peer's node ID, so that ID is checked here.
+// This file restricts what a member accepts from a peer that authenticated with a witness token. It also verifies the
+// peer's node ID, which the token itself doesn't prove.
 
 // checkWitness checks a peer that has authenticated with a witness token. It accepts the member that has joined with
 // the token, or a new node if the token is unused. Otherwise it returns a refusal code and an explanation.
@@ -45,8 +45,8 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 			reply(r)
 		})
 	case c != nil && listed && m.witnesses.allow(self.ID, c.Request):
-		// Replace the witness's requested change with a no-op update. A witness sends such a request only after losing
-		// the tail of its log, and any new entry lets it vote normally again; see replica.Doubt.
+		// Commit a no-op update instead of the requested change. A witness requests a change only after losing the tail
+		// of its log, when all it needs is a new entry so that it can vote normally again; see replica.Doubt.
 		steps := []wire.Step{{Op: wire.OpUpdate, Member: self}}
 		m.control(peer, wire.Request{Change: &wire.Change{Request: c.Request, Steps: steps}}, reply)
 	case c != nil:

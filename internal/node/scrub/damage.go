@@ -95,8 +95,8 @@ func (s *Scrubber) Why() []event.Reason {
 	return s.Repairs.Why()
 }
 
-// SuspectSnapshot reports whether the error of a snapshot's transfer indicates that this member's snapshot is
-// damaged. If so, it makes the scrub verify the snapshot now.
+// SuspectSnapshot reports whether a snapshot transfer error suggests that the local snapshot is damaged. If so, it
+// tells the scrubber to verify the snapshot immediately.
 func (s *Scrubber) SuspectSnapshot(err error) bool {
 	refusal, refused := errors.AsType[*snapshot.Refusal](err)
 	if !errors.Is(err, snapshot.ErrDamaged) && !(refused && refusal.Code == snapshot.RefusedDamaged) {

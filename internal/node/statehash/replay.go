@@ -324,9 +324,9 @@ func (h *Hashes) saveHashes() {
 	r.file = file
 }
 
-// hashesToSave returns the newest state hash on which the members agreed, and a newer hash if there is one. If the
-// members' hashes have recently differed, it returns none: the program may be nondeterministic, and replaying the log
-// would then not reproduce them.
+// hashesToSave returns the latest state hash that the members agreed on, plus a newer, unconfirmed one if available. It
+// returns nothing after a recent mismatch, because the program may be nondeterministic, so that replaying the log would
+// not reproduce the hashes.
 func (h *Hashes) hashesToSave() []savedHash {
 	r, alone := &h.replay, len(h.cfg.Node.Status().Members) == 1
 	h.rounds.mu.Lock()

@@ -73,9 +73,9 @@ func (rs *rounds) add(id cluster.NodeID, index uint64, s statemachine.Summary) w
 	return toWire(index, r.summaries[rs.self])
 }
 
-// judge compares the members' state hashes at one log index, and records which members differ. It uses the newest index
-// at which this member has hashed its state and the others have had time to send their hashes. It returns that index,
-// and whether all members have taken part.
+// judge compares the members' state hashes, and records which members differ. It picks the newest log index for which
+// this member has a hash and the others have had time to report theirs. It returns that index, and whether every member
+// reported a hash.
 func (rs *rounds) judge(members []cluster.MemberStatus) (index uint64, complete bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// Summarize wraps m's Summarize method, which hashes each part of the state, and returns a function that completes the
-// summary. It returns nil if m doesn't support summaries.
+// Summarize returns a function that hashes each part of m's state as of the last Apply. It returns nil if m doesn't
+// support that; see [statemachine.Summarizer].
 func Summarize(m statemachine.Machine) func() (statemachine.Summary, error) {
 	s, ok := m.(statemachine.Summarizer)
 	if !ok {
@@ -110,8 +110,8 @@ func (c *Comparison) addParts(path string, saved, replayed statemachine.HashPart
 			continue
 		}
 		if part.Sum != earlier.Sum {
-			// A part with no saved hash (i < 0) was compared with 0, but a program's own hash of an empty value may be
-			// nonzero. Such a difference is therefore uncertain, like one after an upgrade.
+			// A new part (i < 0) has no saved hash, and is expected to be empty and hash to 0. But a custom hash of an
+			// empty value may be nonzero, so treat that mismatch as inconclusive, as after an upgrade.
 			c.addDifference(name, (part.Versioned || earlier.Versioned) && (upgraded || i < 0))
 		}
 		c.addParts(name, earlier, part, upgraded)

@@ -53,8 +53,8 @@ type Repair struct {
 	// OwnsAside is set once the folder "damaged" was emptied for this repair, so that it holds no files of an earlier
 	// one.
 	OwnsAside bool `json:"owns_aside,omitempty"`
-	// Rejoin is set if nothing is damaged, and the member only uses the repair procedure to rejoin a cluster that was
-	// re-formed after a lost quorum. That is neither counted nor reported as a repair.
+	// Rejoin means that nothing is damaged: the member is using the repair procedure to rejoin its cluster after a
+	// quorum recovery. A rejoin is not counted or reported as a repair.
 	Rejoin bool `json:"rejoin,omitempty"`
 	// NewSegment is the number of the rewritten log segment. Once that file exists, earlier segments are obsolete.
 	NewSegment uint32 `json:"new_segment,omitempty"`
@@ -69,8 +69,8 @@ type Stop struct {
 	Vote      uint64         `json:"vote"`
 }
 
-// Record is the repair record of a data directory: the damage that was found, the state of its repair, and facts by
-// which later damage is recognised. A [Tracker] stores it.
+// Record holds a data directory's damage history and repair status, along with metadata for detecting future damage. A
+// [Tracker] persists it.
 type Record struct {
 	Repair   Repair               `json:"repair,omitzero"`
 	Found    uint64               `json:"found,omitempty"`
@@ -119,8 +119,8 @@ type Tracker struct {
 	record atomic.Pointer[Record]
 }
 
-// Open loads the repair record of dir. If that file is damaged too, Open starts an empty one: damage in other files
-// is then found again.
+// Open loads the data directory's record of damage and repairs. If the record itself is damaged, Open starts with an
+// empty one; any unrepaired damage will be detected again.
 func Open(dir *datadir.Dir) (*Tracker, error) {
 	var r Record
 	if _, err := dir.LoadRepairs(&r); err != nil && !errors.Is(err, datadir.ErrDamaged) {
@@ -147,9 +147,9 @@ func (t *Tracker) Update(change func(*Record)) error {
 	return nil
 }
 
-// Found records damage in a part of the data directory. It returns [ErrRecurring] if damage was found too often to
-// repair it again. Damage found during a pending repair doesn't count towards that limit, because one bad block may
-// show up twice: in the state machine, and in a snapshot that shares the file.
+// Found records damage in a part of the data directory. It returns [ErrRecurring] if damage has recurred so often that
+// no further repair should be tried. Damage found while a repair is pending isn't counted again, because one bad block
+// can show up both in the state machine and in a snapshot that shares the file.
 func (t *Tracker) Found(part datadir.Part, cause error) error {
 	err := t.Update(func(r *Record) {
 		if !r.Pending() {

@@ -141,8 +141,8 @@ func removeAssembled(fs fsys.FS, path string) error {
 			return fmt.Errorf("clear data directory: %w", err)
 		}
 	}
-	// The staging subdirectory marks the other files as incomplete. If it were removed first, a crash could leave files
-	// that the next Assemble takes for those of a real node.
+	// Remove the staging subdirectory last, because it marks the other files as incomplete. Otherwise, after a crash,
+	// the next Assemble could mistake leftover files for a real node.
 	if err := fsys.SyncDir(fs, path); err != nil {
 		return err
 	}

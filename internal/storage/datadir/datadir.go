@@ -207,8 +207,8 @@ func (d *Dir) ClearKeyring() error { return d.saveDocument(keyringFile, nil, str
 // LoadHashes decodes the saved state machine hashes into v. The results are as for [Dir.LoadState].
 func (d *Dir) LoadHashes(v any) (bool, error) { return d.loadDocument(hashesFile, v) }
 
-// SaveHashes durably replaces the file with hashes of the state machine. A node works without that file, so
-// SaveHashes doesn't wait for space on a full disk, and its error doesn't affect other calls.
+// SaveHashes durably replaces the file that holds the state machine's hashes. The file is optional, so SaveHashes
+// doesn't wait for space on a full disk, and a failure doesn't affect other calls.
 func (d *Dir) SaveHashes(v any) error { return d.saveOptional(hashesFile, v) }
 
 // LoadLag is like LoadState, but reads the file that SaveLag writes.
@@ -294,11 +294,11 @@ func (d *Dir) Close() error {
 	return nil
 }
 
-// removeLateFiles cleans up if the data directory was emptied while the node was running, as kubeadm does after
-// removing a member. Files that the node has written since then would keep a new node from starting there.
+// removeLateFiles deletes files that the node wrote after someone emptied its data directory, as kubeadm does after
+// removing a member. Such files would keep a new node from starting there.
 //
-// The directory counts as emptied only if the lock file is gone too. An interrupted repair also leaves no identity and
-// no log, but keeps the lock file, and needs the remaining files.
+// The directory counts as emptied if the identity, the log and the lock file are all gone. If the lock file remains, a
+// repair may have been interrupted, and it still needs the other files.
 func (d *Dir) removeLateFiles() {
 	names, err := d.fs.List(d.path)
 	if err != nil || slices.Contains(names, lockFile) || slices.Contains(names, identityFile) || slices.Contains(names, logDir) {

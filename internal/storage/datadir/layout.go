@@ -29,8 +29,8 @@ const (
 	tmpSuffix    = ".tmp"
 )
 
-// ownFiles lists the files and directories that a node creates only after its identity. Files with
-// other names are not muster's, and are left alone.
+// ownFiles lists the files and directories that a node creates after writing its identity file. Unrecognized files in
+// the data directory are left alone.
 var ownFiles = []string{
 	stateFile, peersFile, logDir, snapshotDir, machineDir, repairsFile, asideDir, stagingDir, keyringFile,
 	stateFile + tmpSuffix, peersFile + tmpSuffix, repairsFile + tmpSuffix, keyringFile + tmpSuffix,

@@ -11,9 +11,8 @@ import (
 // the file system, or the quota of the user, group or project is used up.
 func IsFull(err error) bool { return isOneOf(err, full) }
 
-// IsTemporary reports whether an operation failed although the disk works: it was interrupted,
-// or the process or the system ran out of memory or of file descriptors. The operation can be
-// repeated, unless it is a sync: data may be lost after a sync has failed for any reason.
+// IsTemporary reports whether err is a transient failure rather than a disk fault: an interrupted call, or a lack of
+// memory or file descriptors. The operation can be retried unless it was a sync, because any failed sync may lose data.
 func IsTemporary(err error) bool { return isOneOf(err, temporary) }
 
 // IsLost reports whether the error of a read says that the data is gone: the file is missing, or

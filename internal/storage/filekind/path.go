@@ -94,8 +94,8 @@ func describePath(fs fsys.FS, path string, kind Kind) string {
 	return kind.Describe(path)
 }
 
-// Explain checks whether reading path failed because it is the wrong kind of file. If path is of a known kind that is
-// not among those wanted, Explain wraps err in an [*Error] that says so. Otherwise it returns err.
+// Explain adds context to an error from reading path. If path is recognizably the wrong kind of file, Explain wraps err
+// in an [*Error] that says what the file is. Otherwise it returns err. The wanted list gives the right kinds.
 func Explain(err error, fs fsys.FS, path string, wanted ...Kind) error {
 	if err == nil || path == "" || errors.Is(err, os.ErrPermission) {
 		return err

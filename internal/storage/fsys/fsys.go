@@ -65,9 +65,9 @@ type Usage struct {
 
 type contextKey struct{}
 
-// NewContext returns a context that carries fs, for one restore or other operation on snapshot files or the data
-// directory of a stopped node. Such operations call public functions, such as kv.Import and muster.OpenRemains, whose
-// released signatures have no parameter for a file system. Nodes, servers and backup targets get theirs explicitly.
+// NewContext returns a context that carries fs. It exists because released functions such as kv.Import and
+// muster.OpenRemains have no file system parameter. Use it only for a single operation on snapshot files or on a
+// stopped node's data directory. Nodes, servers and backup targets are given their file system explicitly.
 func NewContext(ctx context.Context, fs FS) context.Context {
 	return context.WithValue(ctx, contextKey{}, fs)
 }

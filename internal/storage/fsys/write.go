@@ -14,9 +14,8 @@ func WriteFile(fs FS, path string, write func(File) error) error {
 	return SyncDir(fs, filepath.Dir(path))
 }
 
-// ReplaceFile is like [WriteFile], but the file appears atomically. It is written at the path
-// temporary, which must be in the same directory, and then renamed. If that fails, the temporary
-// file is removed.
+// ReplaceFile is like [WriteFile], but atomic: it writes the named temporary file and renames it to path. Both must be
+// in the same directory. On failure, the temporary file is removed.
 func ReplaceFile(fs FS, path, temporary string, write func(File) error) error {
 	err := writeAndSync(fs, temporary, write)
 	if err == nil {

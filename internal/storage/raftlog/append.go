@@ -70,8 +70,8 @@ func (l *Log) appendInMemory(bs []Batch) {
 	l.publish(bs)
 }
 
-// check returns the encoded size of the batches, and whether they must be synced, or an
-// error if they are too large or their indexes are not contiguous with the log.
+// check validates the batches, and returns their encoded size and whether they need a sync. It fails if they are too
+// large or not contiguous with the log.
 func (l *Log) check(bs []Batch) (size int64, sync bool, err error) {
 	first, last := l.x.mark.Index+1, l.x.last()
 	for i := range bs {

@@ -2,8 +2,8 @@ package raftlog
 
 import "math"
 
-// Doubt describes entries that may be missing from the end of the log although they were synced, and so may have been
-// acknowledged. The zero value means that the log is complete.
+// Doubt describes a possible loss of synced, and perhaps acknowledged, entries from the end of the log. The zero value
+// means that the log is complete.
 type Doubt struct {
 	// Term and Index are an upper bound on the log's last entry before the loss, in Raft's "up to date" order (Raft
 	// thesis, section 3.6.1). Index is math.MaxUint64 if only the term is known.
@@ -24,8 +24,8 @@ func (d Doubt) merge(e Doubt) Doubt {
 	return d
 }
 
-// Doubt describes the entries that may have been lost from the end of the log. The result persists across restarts,
-// until the synced log is at least as up to date as any such entry, or until [Log.EndDoubt] is called.
+// Doubt describes the entries that may have been lost from the end of the log. This information survives restarts. It
+// is cleared by [Log.EndDoubt], or once the synced log is at least as up to date as any of those entries.
 func (l *Log) Doubt() Doubt {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -52,8 +52,8 @@ func (l *Log) clearDoubt() {
 	l.doubt = Doubt{}
 }
 
-// endDoubtIfCovered clears l.doubt once the log has caught up with every entry that it may have lost. All log records
-// must be synced.
+// endDoubtIfCovered clears l.doubt once the log has regained all the entries that it may have lost. The caller must
+// have synced the log.
 func (l *Log) endDoubtIfCovered() {
 	if l.doubt != (Doubt{}) && l.doubt.within(l.x.end()) {
 		l.clearDoubt()
@@ -87,8 +87,8 @@ func (l *Log) recoverDoubt(s *scanner) error {
 	// Assume that any number of entries were lost, up to the latest known term. No acknowledged entry can have a later
 	// term, because each term is written to the summary file before any of its entries is acknowledged.
 	d := Doubt{Term: max(l.x.hard.GetTerm(), l.x.end().Term), Index: math.MaxUint64, Damaged: missing || t.damaged}
-	// Narrow down the loss if possible. examineTail can reconstruct a record with a single corrupt byte. If that is the
-	// only lost record, its last entry is exactly where the log ended.
+	// If only one record was lost, and examineTail reconstructed it by fixing a single byte, then the old end of the
+	// log is known exactly: it is that record's last entry.
 	if t.known && sum.seq <= s.seq {
 		if t.last == (Mark{}) {
 			return nil // the only lost record had no entries

@@ -27,9 +27,9 @@ type index struct {
 	locs []location // locs[i] is that of entry mark.Index+1+i
 	hard *raftpb.HardState
 
-	// missing is set during recovery if a segment refers to earlier entries whose segments no longer exist. These are
-	// the entries after *missing, up to mark.Index. That is normal if a later log record shows that they were
-	// compacted; otherwise the log is damaged. mark.Term is unknown while missing is set.
+	// missing marks a gap found during recovery: the segments holding the entries in (missing.Index, mark.Index] no
+	// longer exist. The gap is harmless if a later record shows that those entries were compacted; otherwise the log is
+	// damaged. mark.Term is unknown while missing is non-nil.
 	missing *Mark
 }
 

@@ -58,8 +58,8 @@ type Options struct {
 	// changing any segment, and fails if it returns an error.
 	Accept func(last uint64) error
 
-	// ReadOnly leaves the files as they are, including an incomplete record at the end. Append then
-	// changes only what this Log returns, and Compact must not be called. The directory must exist.
+	// ReadOnly opens an existing log directory without modifying its files, not even to drop an incomplete final
+	// record. Append then takes effect only in memory, and Compact must not be called.
 	ReadOnly bool
 
 	// CloseInBackground makes another goroutine close the segments that the log has deleted. Closing such a file frees
@@ -77,8 +77,8 @@ func (o Options) withDefaults() Options {
 	}
 	o.SegmentBytes = min(o.SegmentBytes, 1<<30)
 	if o.CacheBytes <= 0 {
-		// The default covers the state machine and followers that lag by a few hundred milliseconds. Older entries are
-		// read from the page cache.
+		// The default cache is large enough for a state machine or follower that lags by a few hundred milliseconds.
+		// Older entries come from the OS page cache.
 		o.CacheBytes = 2 << 20
 	}
 	if o.ReadOnly {

@@ -251,13 +251,11 @@ func (l *Log) replayRecord(seg *segment, h header, payload []byte) error {
 	})
 }
 
-// continueAfter ends recovery by starting a new segment. s is the scanner that has read
-// the newest existing segment, and numbers lists all segments on disk.
+// continueAfter finishes recovery by starting a new segment. The scanner s must have read the newest existing segment,
+// and the numbers slice lists all segments on disk.
 //
-// Entries that are not known to be synced are copied into the new segment and ignored in
-// the old segment: after a failed fsync, they may exist only in the page cache. If
-// nothing remains in the old segment, the new one replaces it, so that restarts don't
-// accumulate files.
+// After a failed fsync, entries may exist only in the page cache, so any that are not known to be synced are moved to
+// the new segment. If that leaves the old segment empty, it is dropped, so that restarts don't accumulate files.
 func (l *Log) continueAfter(newest link, s scanner, numbers []uint32) error {
 	x := &l.x
 	last := x.last() // the last entry that is not copied

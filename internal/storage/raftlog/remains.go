@@ -74,14 +74,14 @@ func (r *Remains) search(i uint64) (int, bool) {
 	return slices.BinarySearchFunc(r.slots, i, func(s slot, i uint64) int { return cmp.Compare(s.index, i) })
 }
 
-// DropMaybeReplaced counts uncommitted entries as lost if a later leader may have replaced them in an unreadable part
-// of the log. The caller must call it unless the cluster has only one member, whose entries are never replaced.
+// DropMaybeReplaced discards uncommitted entries that may have been overwritten by entries in an unreadable part of the
+// log. It must be called except in a single-member cluster, where entries are never overwritten.
 func (r *Remains) DropMaybeReplaced() {
 	r.slots = slices.DeleteFunc(r.slots, func(s slot) bool { return s.maybeReplaced })
 }
 
-// Reach returns the highest index i such that every entry in (after, i] is in condition c or better. If there is no
-// such entry, i equals after.
+// Reach returns the last index of the unbroken run of entries that follow the given index and are in condition c or
+// better. If the run is empty, it returns the given index.
 func (r *Remains) Reach(after uint64, c Condition) uint64 {
 	at, _ := r.search(after + 1)
 	for ; at < len(r.slots) && r.slots[at].index == after+1 && r.slots[at].condition >= c; at++ {

@@ -109,8 +109,8 @@ func (r *Remains) readSegment(k link) error {
 		if end < s.limit || k.limit >= 0 || k.seg.number == r.Segment {
 			r.Damage = cmp.Or(r.Damage, k.seg.corrupt(s.off, "the record is damaged or missing"))
 		}
-		// If some of the damaged bytes can't be decoded, they may have held entries or a vote. Mark the last index and
-		// the hard state as uncertain, until a later log record states them again.
+		// Bytes that can't be decoded may have held entries or a vote. Treat the last index and the hard state as
+		// uncertain until they appear again in a later record.
 		if whole := r.readDamaged(&s, end); !whole || end == s.limit && end != k.limit {
 			r.OpenEnd, r.StaleHard = true, true
 		}

@@ -123,8 +123,8 @@ func (l *Log) writeZeros(end int64) error {
 		l.w.seg.size.Store(end)
 		return nil
 	}
-	// Vary the length. Otherwise all members would extend their files while appending the same entry, and that entry
-	// would be committed late.
+	// Randomize how much is preallocated. Otherwise all members would extend their files while appending the same
+	// entry, which would delay its commit.
 	random := rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(l.opt.Seed))), l.w.seq).Uint64()
 	ahead := aheadBytes - 8*int64(random%(aheadBytes/4/8)) // up to a quarter less, and a multiple of 8
 	n, err := fsys.WriteZeros(l.w.seg.file, zeros[:min(ahead, max(0, l.opt.SegmentBytes-end))], end)

@@ -82,8 +82,8 @@ func (f *summaryFile) close() {
 	}
 }
 
-// readSummary returns the newest valid copy in the summary file. The result is zero if there is none,
-// as in a log of an earlier release.
+// readSummary reads both copies of the log summary from the summary file, and returns the newest valid one. It returns
+// the zero value if there is none, as in a log written by an earlier release.
 func (l *Log) readSummary() (newest summary, err error) {
 	f, err := l.opt.FS.Open(filepath.Join(l.dir, summaryName))
 	if errors.Is(err, os.ErrNotExist) || diskio.IsLost(err) {

@@ -120,8 +120,8 @@ func (p span) hasDamagedEntry() bool {
 	return false
 }
 
-// correctHeader looks for a change of one byte that makes p begin with a valid header of a log record. It returns
-// that header and the index of the byte, or -1.
+// correctHeader tries to repair the log record header at the start of p by changing a single byte. It returns the
+// repaired header and that byte's index, which is -1 on failure.
 func correctHeader(p span, segment uint32) (header, int) {
 	b := slices.Clone(p.b)
 	for at := range recordHead {

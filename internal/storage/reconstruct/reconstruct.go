@@ -41,8 +41,8 @@ type Remains struct {
 	// it may have had more.
 	Last    uint64
 	OpenEnd bool
-	// LostEnd is set if the last entries of the log are lost. Unlike OpenEnd, it is also set if a clean shutdown has
-	// recorded the last index, so that the number of lost entries is known.
+	// LostEnd is set if entries were lost from the end of the log. Unlike OpenEnd, it is set even if the extent of the
+	// loss is known, because a clean shutdown recorded the last index.
 	LostEnd bool
 
 	// Membership is the newest membership that can be read. If Exact is set, it is the membership at index Last.
@@ -136,8 +136,8 @@ func (r *Remains) findMembers() error {
 	}
 	r.Alone = len(r.Membership.Members) == 1
 	if hint := r.State.Hint; r.Alone && hint != nil {
-		// This node has joined an existing cluster, and its log may end before the entry that added it. So check that
-		// the only member listed is this node, and not a peer.
+		// Check that the sole member really is this node. This node joined an existing cluster, so if its log ends
+		// before the entry that added it, the sole member is a peer.
 		only := r.Membership.Members[0].ID
 		_, listed := hint.Member(only)
 		r.Alone = listed && !slices.Contains(r.met, only)
@@ -158,8 +158,8 @@ func (r *Remains) findMembers() error {
 		}
 	}
 	r.Alone = r.Alone || r.Reforming()
-	// Rebuild a lost state file from the membership, unless the node was restored from a backup and has never run. Such
-	// a node must still found its cluster with other nodes, and only the state file recorded that.
+	// Rebuild a lost state file from the membership. That doesn't work for a restored node that has never run: only the
+	// state file recorded that the node has yet to form a cluster with its peers.
 	if r.StateErr != nil && r.Exact && r.HardState().GetTerm() > member.GenesisTerm {
 		self, _ := r.Self()
 		r.State = member.JoinedState(new(r.Membership.Clone()), self.Name)
@@ -176,8 +176,8 @@ func (r *Remains) Reforming() bool { return r.State.Reform != nil && r.State.Ref
 // IsMember reports whether the directory is known to be that of a member.
 func (r *Remains) IsMember() bool { return r.State.Stage == wire.InCluster }
 
-// HardState returns the newest hard state that can be read. Its term is at least that of each entry. It may lack
-// a vote if the log has lost a later hard state.
+// HardState returns the newest readable hard state, with its term raised if necessary to that of the last entry. The
+// vote may be missing if a later hard state was lost.
 func (r *Remains) HardState() *raftpb.HardState {
 	hard := r.Log.Hard
 	term, vote, commit := hard.GetTerm(), hard.GetVote(), hard.GetCommit()

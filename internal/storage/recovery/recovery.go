@@ -194,8 +194,8 @@ func (p *stopped) read() error {
 	return err
 }
 
-// checkLogComplete returns an error if the damage record shows that the log's tail was lost, which the remaining
-// segments can't reveal. last is the log's last index at the latest clean shutdown, or 0 if unknown.
+// checkLogComplete returns an error if the log's tail was lost. The remaining segments can't show that, so it consults
+// the damage record. On success it returns the log's last index at the latest clean shutdown, or 0 if unknown.
 func (p *stopped) checkLogComplete() (last uint64, err error) {
 	repairs, err := damage.Open(p.dir)
 	if err != nil {
@@ -276,8 +276,8 @@ func (p *stopped) completeAsOf(r *Report) time.Time {
 	return lag.AsOf
 }
 
-// These are the messages with which ForceNew refuses a member that an earlier ForceNew has excluded, a member whose
-// disk was rolled back, and a member that lacks acknowledged writes. Options.Outdated overrides these refusals.
+// These are the reasons for which ForceNew refuses a member unless Options.Outdated is set: an earlier ForceNew
+// excluded the member, its disk was rolled back, or it lacks acknowledged writes.
 const (
 	outdated   = "the cluster was re-formed without it: take a member of the new one, unless that was a mistake"
 	rolledBack = "its data directory is an old copy: re-form the cluster around another member, unless this one has the most data"

@@ -53,8 +53,8 @@ func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([
 	case len(alive) == 0:
 	case !slices.ContainsFunc(alive, func(zone string) bool { return !r.Policy.VotesIn(zone) }):
 		return r.Policy.VoterZones, nil
-	// A survivor is outside the voter zones, so make the other zones the voter zones. If the caller listed the
-	// survivors, require one in each of those zones, because a zone with none might be in a third region.
+	// A survivor is outside the voter zones, so move the votes to the standby zones. If the caller listed the
+	// survivors, each standby zone with data must have one; a zone without a survivor might belong to a third region.
 	case len(survivors) == 0,
 		slices.Equal(alive, r.zonesOf(func(m cluster.Member) bool { return isStandby(m) && m.NodeRole.StoresData() })):
 		return r.zonesOf(isStandby), nil

@@ -103,8 +103,8 @@ func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
 // maxRestoredIndex is the highest index or term accepted in a backup, so that the restored log has room to grow.
 const maxRestoredIndex = 1 << 62
 
-// found founds a new cluster by writing its first snapshot and log, and returns the snapshot. It takes the encoded
-// genesis record, which names the first member, and the write callback passed to [Restore].
+// found creates a new cluster by writing its first snapshot and log, and returns the snapshot. raw is the encoded
+// genesis record, which names the first member. The callback is the one passed to [Restore].
 func found(d *datadir.Dir, raw []byte, write func(string) (uint64, cluster.Features, error)) (*snapshot.Snapshot, error) {
 	meta, err := member.GenesisMeta(raw, wire.GenesisID(raw))
 	if err != nil {

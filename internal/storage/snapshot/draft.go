@@ -87,8 +87,9 @@ func (d *Draft) commit(meta Meta) (*Snapshot, error) {
 	if err := m.check(); err != nil {
 		return nil, err
 	}
-	// Have the state machine verify the files after computing their checksums, so that the checksums describe intact
-	// files. Do so before publishing the snapshot, which allows the previous snapshot and old entries to be deleted.
+	// The state machine must verify the files after they are checksummed, so that the checksums describe intact files.
+	// It must finish before the snapshot is published, because the previous snapshot and old entries can then be
+	// deleted.
 	if err := s.checkFiles(d.Dir(), meta.Index, fresh, FullSpeed); err != nil {
 		return nil, err
 	}

@@ -11,19 +11,17 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Receive receives the snapshot that another member sends with [Send]. It returns
-// the snapshot, which is then the newest of the store, verified and durable, and
-// the Raft message of the sender. If the store already has the snapshot, Receive
-// returns at once. Only one Receive can run at a time, others return [ErrBusy].
+// Receive receives a snapshot from another member's [Send], and returns it with the sender's Raft message. On success
+// the snapshot is verified, durable, and the newest in the store. If the store already has it, Receive returns at once.
+// A second, concurrent call returns [ErrBusy].
 //
-// progress is called often with the number of bytes received so far, including
-// those of earlier calls. It may be nil.
+// The optional progress callback is called often with the number of bytes received, including those from earlier
+// attempts.
 //
-// After an error, the snapshot is not visible. If the connection broke, the next
-// Receive of the same snapshot continues at the same place, even after a restart.
-// If the disk failed ([ErrStorage]) or is full ([ErrNoSpace]), it starts anew. Other
-// errors are [ErrInvalid], [ErrDamaged], and [ErrStale], with which the Raft message
-// is returned too. Receive closes conn only if ctx ends.
+// After an error, the snapshot is not visible. If the connection broke, the next Receive of the same snapshot resumes
+// the transfer, even after a restart. After [ErrStorage] or [ErrNoSpace], it starts over. Other errors are
+// [ErrInvalid], [ErrDamaged] and [ErrStale]; with ErrStale, the Raft message is still returned. Receive closes conn
+// only if ctx ends.
 func (s *Store) Receive(ctx context.Context, conn net.Conn, progress func(snap Meta, have, total int64)) (*Snapshot, []byte, error) {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()

@@ -62,8 +62,8 @@ type Saved struct {
 	r     io.Reader
 }
 
-// ReadSaved reads the beginning of a snapshot file, up to the content of its files. The error is that
-// of r, or wraps [ErrBadBackup].
+// ReadSaved reads the header and manifest of a snapshot file, stopping before the data. An error either comes from r or
+// wraps [ErrBadBackup].
 func ReadSaved(r io.Reader) (*Saved, error) {
 	head, err := io.ReadAll(io.LimitReader(r, filekind.HeadLen))
 	if err := checkSavedHead(r, head, err); err != nil {

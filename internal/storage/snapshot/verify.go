@@ -53,8 +53,8 @@ func (s *Store) Verify(snap *Snapshot, pace Pace) error {
 	return s.CheckOnce(snap, pace)
 }
 
-// CheckOnce lets the state machine verify a snapshot, unless it has done so since the store was opened. Once is enough,
-// because any later damage makes the files differ from the checksums in the manifest.
+// CheckOnce asks the state machine to verify snap, unless snap has already passed since the store was opened. Once is
+// enough, because the manifest's checksums catch any later damage.
 func (s *Store) CheckOnce(snap *Snapshot, pace Pace) error {
 	if err := snap.Damage(); err != nil || snap.checked.Load() {
 		return err

@@ -33,8 +33,8 @@ func Run(t *testing.T, test func(t *testing.T)) {
 	})
 }
 
-// startSignalLoop starts the goroutines of package signal. They never end, so the first call of
-// signal.Notify must not be in a bubble.
+// startSignalLoop starts the background goroutines of os/signal. They never exit, so they must be started outside any
+// synctest bubble.
 var startSignalLoop = sync.OnceFunc(func() {
 	c := make(chan os.Signal, 1)
 	signal.Notify(c, syscall.SIGTERM)

@@ -21,8 +21,8 @@ type Capacity struct {
 	Exempt func(name string) bool
 }
 
-// SetCapacity sets the size of the disk and of the copies that later crashes make of it. The size may be less than what
-// is in use, as if another program had taken the space.
+// SetCapacity sets the disk's size, which copies made by [FS.Crash] inherit. A size below the current usage simulates
+// another program taking the space.
 func (f *FS) SetCapacity(c Capacity) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -37,9 +37,8 @@ func (f *FS) Crash(mode Mode, seed uint64) *FS {
 	return img
 }
 
-// Kill returns the disk as the next process finds it if this process is killed and
-// the machine keeps running: everything written can be read, and unsynced changes
-// are still unsynced. It has no open files, no locks and no hook.
+// Kill simulates a process crash without power loss, and returns the disk as the next process would find it. All writes
+// are readable, and unsynced ones remain unsynced. The returned FS has no open files, locks or hook.
 func (f *FS) Kill() *FS {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -200,9 +199,9 @@ type Image struct {
 	Name string // which it is: the Mode and the seed, or "killed"
 }
 
-// Images returns several states that the disk could be in after a crash at this moment: with none of the unsynced
-// changes, with all of them, and with random parts of them. The parameter draws limits the number of random states for
-// each [Mode]. The last state is the result of [FS.Kill].
+// Images returns possible disk states after a crash at this moment, in which none, all, or a random subset of the
+// unsynced changes survive. It makes the given number of random draws for each [Mode], and drops duplicates. The last
+// state is the result of [FS.Kill].
 func (f *FS) Images(seed uint64, draws int) []Image {
 	var images []Image
 	seen := map[string]bool{}

@@ -24,9 +24,9 @@ type response struct {
 	flags uint32
 }
 
-// Syncs calls start, which must start a process from the calling goroutine, and return a channel that is
-// closed when the process has ended. Each fsync and fdatasync of the process waits for d.Duration before it
-// runs. Concurrent syncs wait concurrently, as on a network disk. Syncs needs Linux 5.19, and no privileges.
+// Syncs runs a process with each fsync and fdatasync delayed by d.Duration. Concurrent delays overlap, as on a network
+// disk. The start function must launch the process from the calling goroutine, and return a channel that is closed when
+// the process exits. Syncs needs Linux 5.19, but no privileges.
 func (d *Delay) Syncs(start func() (ended <-chan struct{}, err error)) error {
 	return d.systemCalls(start, unix.SYS_FSYNC, unix.SYS_FDATASYNC)
 }

@@ -29,8 +29,8 @@ func Pick[T any](quick, full T) T {
 	return quick
 }
 
-// Reduced reports whether tests are quick or run under the race detector. The race detector
-// makes tests about ten times slower, and more repetitions show it nothing new.
+// Reduced reports whether tests should do less work. It is true in quick mode and under the race detector, which is
+// about ten times slower and gains nothing from extra repetitions.
 func Reduced() bool { return !Full() || race.Enabled }
 
 // Share returns an eighth of n, rounded up, if [Reduced] is true, and n otherwise.

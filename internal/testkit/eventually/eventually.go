@@ -18,8 +18,8 @@ type TB interface {
 
 var errFalse = errors.New("it is not so")
 
-// True calls ok until it returns true, and fails the test after [Timeout]. what describes the condition, and follows
-// "timed out waiting until" in the message.
+// True polls the condition until it holds. After [Timeout], it fails the test with the message "timed out waiting
+// until", followed by the given description.
 func True(t TB, what string, ok func() bool) {
 	t.Helper()
 	NoError(t, what, func() error {

@@ -106,8 +106,8 @@ func (n *Node) Change(_ context.Context, c wire.Change) (wire.ChangeReply, error
 	return wire.ChangeReply{Status: wire.ChangeApplied}, nil
 }
 
-// Call returns the handshake message of a running peer. If the request asks the peer to record a feature, Call adds
-// "record" to the actions that [Node.Steps] returns.
+// Call simulates a request to a peer and returns the peer's handshake message. It fails if the peer is not running. A
+// Require request is logged in [Node.Steps] as "record".
 func (n *Node) Call(_ context.Context, _ string, to cluster.NodeID, req wire.Request) (wire.Response, wire.Hello, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -55,8 +55,8 @@ func (s *Server) Stop() { s.stop() }
 // Start starts a stopped server at the same address with the same objects, and waits until it is ready.
 func (s *Server) Start() { s.start() }
 
-// Env returns the variables with which a process uses this server. They also clear all other sources of
-// credentials, so that the environment of the developer has no effect.
+// Env returns the environment variables that point a process at this server. They also clear other AWS credential
+// settings, so that the developer's environment can't affect the test.
 func (s *Server) Env() []string {
 	env := []string{"AWS_ACCESS_KEY_ID=" + AccessKey, "AWS_SECRET_ACCESS_KEY=" + SecretKey, "AWS_ENDPOINT_URL_S3=" + s.Endpoint}
 	env = append(env, "AWS_CONFIG_FILE="+os.DevNull)

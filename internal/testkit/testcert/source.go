@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Credentials returns TLS credentials with p's certificate, and this authority as the only root. Any further arguments
-// form the revocation list.
+// Credentials returns TLS credentials that present p's certificate, trust only this authority, and have the revoked
+// certificates on their revocation list.
 func (a *Authority) Credentials(p Pair, revoked ...Pair) pki.Credentials {
 	a.t.Helper()
 	load := func(p Pair) tls.Certificate {

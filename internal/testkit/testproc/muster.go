@@ -49,9 +49,9 @@ func Muster(t testing.TB) string {
 	return filepath.Join(programs, "muster")
 }
 
-// buildMuster builds cmd/muster once. The cache of go test doesn't notice changes to a program that a test builds, only
-// to files that the test reads or imports. So buildMuster reads the sources below server/, and tests that call Muster
-// import package server to cover its dependencies.
+// buildMuster builds cmd/muster once. The test cache tracks only files that a test reads or imports, so it would miss
+// changes to the program. buildMuster therefore reads the sources under server/, and tests that call Muster import
+// package server to cover its dependencies.
 var buildMuster = sync.OnceValue(func() error {
 	err := filepath.WalkDir("../../server", func(path string, _ os.DirEntry, err error) error {
 		if err == nil && filepath.Ext(path) == ".go" {

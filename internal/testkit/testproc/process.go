@@ -133,8 +133,8 @@ func (p *Process) Output() string {
 	return string(b)
 }
 
-// LastLines returns at most the given number of lines of the output: starting
-// from a panic or fatal error if there is one, and otherwise the last lines.
+// LastLines returns the end of the process's output, limited to the given number of lines. If the output contains a
+// panic or fatal error, the excerpt starts there instead.
 func (p *Process) LastLines(lines int) string {
 	all := strings.Split(strings.TrimSpace(p.Output()), "\n")
 	from := slices.IndexFunc(all, func(l string) bool {

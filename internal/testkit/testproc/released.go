@@ -37,14 +37,13 @@ var Releases = []Release{V01, V02, V03, V04}
 // every data directory and every cluster that requires one.
 var ReleasesWithoutFeatures = []Release{V01, V02}
 
-// ReleasesWithFeatures lists the releases that support required features. They also have cluster tokens, backups and
-// package typed.
+// ReleasesWithFeatures lists the releases in which a cluster can require features. All of them also support cluster
+// tokens, backups and package typed.
 var ReleasesWithFeatures = Releases[len(ReleasesWithoutFeatures):]
 
-// Muster returns the path of muster as the release builds it, without
-// the race detector. Building takes half a minute of CPU time; the program is
-// kept in the user's cache directory, so that it is built once on each machine.
-// The test is skipped where the repository's history is not available.
+// Muster builds the muster binary of release r, without the race detector, and returns its path. A build takes 30
+// seconds of CPU time, so the binary is kept in the user's cache directory. Muster skips the test if the Git history is
+// unavailable.
 func (r Release) Muster(t testing.TB) string {
 	t.Helper()
 	r.requireHistory(t)

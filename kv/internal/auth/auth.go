@@ -98,8 +98,8 @@ func (s *State) Predates(c Caller) bool {
 	return u != nil && c.Revision < u.since
 }
 
-// SameUser reports whether a user has the same password and permissions in s and in later, which must be the result
-// of applying commands to s. It may return false for a user who was changed and changed back.
+// SameUser reports whether the named user has the same password and permissions in both states. The later state must be
+// the result of applying commands to s. SameUser may return false if a change was made and then undone.
 func SameUser(s, later *State, name string) bool { return s.users[name] == later.users[name] }
 
 // Common returns the intersection of two auth states: it grants only the permissions, and accepts only the passwords,

@@ -40,13 +40,11 @@ func Names(records []Write) (users, roles []string) {
 	return users, roles
 }
 
-// Apply executes a request that changes users or roles, enables or disables authentication, or issues a login token,
-// with etcd's rules. index is the request's log index, and h the header for the response. Apply returns the new state,
-// which is s if nothing has changed, the changed records, and the response. If the request is refused, it returns a
-// gRPC error.
+// Apply executes an auth request at the given log index, following etcd's rules. The request may change users or roles,
+// enable or disable authentication, or issue a login token. Apply returns the new state (s if unchanged), the records
+// to write, and a response with header h. It returns a gRPC error if the request is refused.
 //
-// Every change of users or roles increases the revision. A request that changes nothing
-// does not.
+// Every change to users or roles increments the auth revision; a no-op request does not.
 func (s *State) Apply(req proto.Message, index uint64, h *pb.ResponseHeader) (*State, []Write, proto.Message, error) {
 	if r, ok := req.(*pb.InternalAuthenticateRequest); ok {
 		token, err := s.authenticate(r, index)

@@ -10,9 +10,8 @@ import (
 // Caller identifies the user who sent a request. The zero Caller is anonymous.
 type Caller struct {
 	Name string // name of the user
-	// Revision is the revision of the users and roles at which the user was
-	// authenticated, or 0 if there was no authentication. A request is refused if users
-	// or roles have changed since.
+	// Revision is the auth revision at the time the user was authenticated, or 0 for an unauthenticated caller. The
+	// request is refused if users or roles have changed since.
 	Revision uint64
 }
 

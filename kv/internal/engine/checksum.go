@@ -23,8 +23,7 @@ func checksum(b []byte) uint32 {
 	return (c>>15 | c<<17) + 0xa282ead8
 }
 
-// checkBlock returns an error unless b, which was read at the given offset of a table, ends with the checksum
-// of its other bytes.
+// checkBlock verifies the trailing checksum of the SSTable block b. The offset is used only in the error message.
 func checkBlock(b []byte, off int64) error {
 	if n := len(b) - crc32.Size; checksum(b[:n]) != binary.LittleEndian.Uint32(b[n:]) {
 		return fmt.Errorf("the block of %d bytes at byte %d has a checksum mismatch", len(b), off)

@@ -137,8 +137,8 @@ func (c *copier) plan() error {
 	})
 }
 
-// marker returns a function that marks for rewriting each SSTable whose bounds include a given Pebble key. The function
-// must be called with ascending keys.
+// marker returns a function that takes a Pebble key and flags every SSTable that may contain it as needing a rewrite.
+// Keys must be passed in ascending order.
 func (c *copier) marker() func(key []byte) {
 	var next []byte // keys before this one can only be in marked tables
 	return func(key []byte) {

@@ -28,9 +28,8 @@ func damageIn(path string, cause error) error {
 	return fmt.Errorf("%w: %s: %s", statemachine.ErrDamaged, path, line)
 }
 
-// readError classifies an error from reading the engine's files at path. Pebble marks only
-// some of the errors that damage causes. So every error counts as damage, unless the operating
-// system has refused the read for another reason, such as missing permissions.
+// readError classifies an error from reading the engine's files at path. Pebble doesn't flag all corruption as such, so
+// every error counts as damage, except unrelated OS errors such as "permission denied".
 func readError(path string, err error) error {
 	if err == nil || errors.Is(err, statemachine.ErrDamaged) || isSystemError(err) && !diskio.IsLost(err) {
 		return err

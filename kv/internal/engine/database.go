@@ -106,8 +106,7 @@ func (d *Database) Durable() (uint64, error) {
 	return st.Applied, nil
 }
 
-// Flush makes everything durable that was applied before the call. If the disk is
-// full, it returns an error for which [diskio.IsFull] is true.
+// Flush makes all previously applied changes durable. If the disk is full, the error satisfies [diskio.IsFull].
 func (e *Engine) Flush(d *Database) error {
 	d.load.flushing.Add(1)
 	defer d.load.flushing.Add(-1)

@@ -38,8 +38,8 @@ func (fs engineFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	return u, nil
 }
 
-// retry runs an operation on the named file, and retries it while the disk is full if the file belongs to the database.
-// kv.Store.Interrupt and Close end the retries, except for Pebble's manifest.
+// retry runs an operation on the named file. For database files, it retries as long as the disk is full.
+// kv.Store.Interrupt and Close stop the retries, unless the file is Pebble's manifest.
 func (fs engineFS) retry(name string, change func() error) error {
 	if !strings.HasPrefix(name, fs.dir) {
 		return change()

@@ -103,8 +103,8 @@ func (x *Index) SetState(b *pebble.Batch, state []byte) error {
 	return op.Finish()
 }
 
-// NoteChanges is called with changes that are about to be written. If they contain the store's first large value, it
-// starts the build of the keys-only index (see [Index]). The caller must hold [Database.LockWrites].
+// NoteChanges inspects changes before they are written. If they contain the store's first large value, it starts
+// building the keys-only index (see [Index]). The caller must hold [Database.LockWrites].
 func (d *Database) NoteChanges(changes []mvcc.Change) {
 	phase, large := d.Index.Phase.Load(), func(c mvcc.Change) bool { return len(c.Value) >= LargeValue }
 	if (phase == IndexUnneeded || phase == indexUnknown) && slices.ContainsFunc(changes, large) {

@@ -21,8 +21,8 @@ const (
 	tagNewFile2       = 100
 )
 
-// writeManifest writes the manifest and the marker files with which Pebble opens the tables in dir as a database. next
-// must be higher than all file numbers in use. Pebble's API can't do this: Ingest refuses tables with sequence
+// writeManifest turns the SSTables in dir into a Pebble database by writing a manifest and marker files. The next
+// argument must exceed every file number in use. Pebble's own API won't do: Ingest rejects tables with sequence
 // numbers, and Excise leaves the removed bytes in the files.
 func writeManifest(fs vfs.FS, dir string, tables []*copiedTable, next uint64) error {
 	var edit []byte

@@ -123,8 +123,8 @@ func (d *Database) paceFlush() bool {
 	return l.flushing.Load() == 0 && d.Unflushed.Load() < l.memTableBytes*3/2 && d.flushPacer.pace(l, pauseRatio) > 0
 }
 
-// paceMerge throttles a Pebble compaction, and reports whether it paused. The more memtables were flushed since the
-// current series of compactions began, the shorter the pauses, so that compactions keep up with writes.
+// paceMerge throttles a Pebble compaction, and reports whether it paused. So that compactions keep up with writes, the
+// pauses shrink with each memtable flushed during the current round of compactions.
 func (d *Database) paceMerge() bool {
 	return d.mergePacer.pace(&d.load, pauseRatio-(d.load.flushes.Load()-d.scheduler.roundStart.Load())) > 0
 }

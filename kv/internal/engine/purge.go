@@ -152,8 +152,8 @@ func (p *purger) sleep(d time.Duration) error {
 	}
 }
 
-// idleWorkRatio is the ratio of working time to pauses when compacted history is deleted from a store that gets no
-// writes. The pauses leave room for reads.
+// idleWorkRatio is the ratio of work time to pause time for deleting compacted history while there are no writes. The
+// pauses leave capacity for reads.
 const idleWorkRatio = 4
 
 const (

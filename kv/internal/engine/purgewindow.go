@@ -13,13 +13,12 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// purge deletes the history that a compaction at the given revision has made unreadable. It keeps the same versions as
-// etcd: the newest version of each key at or before that revision, if the key exists then; all later versions; and
-// everything written by the compacted revision itself, including tombstones, for watches that start there.
+// purge deletes the history made obsolete by a compaction at the given revision. Like etcd, it keeps the key versions
+// visible at that revision and all later ones. It also keeps that revision's own writes, including tombstones, for
+// watches that start there.
 //
-// purge finds the candidates in the event log, the list of changed keys by revision, which it reads in parts (see
-// purgeWindow). Each part is deleted in the same batch as the last of its key versions, so a restarted member resumes
-// at the part that it had reached.
+// To find what to delete, purge reads the event log, which lists changed keys by revision, one purgeWindow at a time. A
+// window's records are deleted in the same batch as its last key version, so purge can resume after a restart.
 func (p *purger) purge(compacted int64) error {
 	p.pacer.resume(&p.database.load)
 	for from := mvcc.AppendEventKey(nil, mvcc.Revision{}); from != nil; {

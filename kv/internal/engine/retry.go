@@ -86,8 +86,8 @@ func (e *Engine) readTable(read func() error) error {
 		return read()
 	}
 	var err error
-	// Keep Pebble from retrying a background job in a busy loop after it found corrupt data. The read itself would
-	// succeed, so fail it with the error that stopped the engine, which triggers the delay below.
+	// If a background job found corrupt data, Pebble would retry it in a busy loop, because the read itself succeeds.
+	// Force the delay below by failing the read with the engine's fatal error.
 	if last := e.lastJobFailure.Load(); last != nil && !isSystemError(last.err) {
 		err = e.Failure()
 	}

@@ -12,13 +12,12 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// scheduler decides when Pebble merges the tables of a database. Unlike Pebble's own scheduler, it has no timer
-// while nothing is to be merged.
+// scheduler decides when Pebble runs compactions, called merges here. Unlike Pebble's own scheduler, it runs no timer
+// while idle.
 //
-// A merge rewrites the older tables that the flushed ones overlap, which are usually all tables of a level. The more
-// flushes it merges at once, the less often a value is rewritten, but the more tables a read has to search meanwhile.
-// So the scheduler postpones merges while the database is written and seldom searched. It then runs a round of
-// merges, until Pebble wants no more.
+// A merge usually rewrites a whole level. Merging many flushes at once reduces write amplification, but reads must
+// search more tables in the meantime. So the scheduler postpones merges while the load is mostly writes, and then runs
+// them in one round until none are left.
 type scheduler struct {
 	e *Engine
 	d *Database
@@ -135,11 +134,11 @@ func (s *scheduler) startMerges(db pebble.DBForCompaction) {
 	}
 }
 
-// offer lets Pebble start one compaction, and reports whether one was started.
+// offer lets Pebble start one compaction, and reports whether it did.
 //
-// Pebble 2.1 panics if it picked a manual compaction when it called TrySchedule, and that DB.Compact call has since
-// failed or been canceled. offer recognizes the panic by its text and recovers. Retrying is safe, because Pebble has
-// only dropped the compaction, and releases its locks.
+// It recovers from a panic in Pebble 2.1, which occurs if a DB.Compact call fails or is canceled after Pebble has
+// picked its compaction and called TrySchedule. Retrying is safe, because Pebble has merely dropped the compaction, and
+// releases its locks.
 func (s *scheduler) offer(db pebble.DBForCompaction) (started bool) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -83,8 +83,8 @@ func (w *tableWriter) Close() error {
 	return w.flushAnd(func() error { return w.release(fs.ErrClosed) })
 }
 
-// flushAnd flushes the buffer, and then calls next(). If the flush fails, it closes the file, which Pebble would leave
-// open, holding on to space on a full disk.
+// flushAnd flushes the buffer and then calls next(). If the flush fails, it closes the file. Pebble would leave the
+// file open, which ties up space on a full disk.
 func (w *tableWriter) flushAnd(next func() error) error {
 	if w.buf == nil {
 		return w.err

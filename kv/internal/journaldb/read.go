@@ -121,8 +121,8 @@ func (w *walker) damaged() error {
 	return fmt.Errorf("damaged store: entry %d of the journal is missing or invalid", w.after+1)
 }
 
-// Reset deletes the backup journal and its state. If the parameter record is not empty, Reset stores it as the new
-// settings and progress of backups (journal.State.Record). The caller must flush the database.
+// Reset deletes the backup journal and its state. A non-empty record becomes the backup service's new state
+// (journal.State.Record). The caller must flush the database.
 func Reset(db *pebble.DB, record string) (err error) {
 	if _, ok, err := engine.Get(db, stateKey); err != nil || !ok && record == "" {
 		return err

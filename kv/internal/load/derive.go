@@ -38,8 +38,8 @@ func (s *scan) addStored() (obsolete int64, err error) {
 	return obsolete, cmp.Or(err, s.end())
 }
 
-// isObsolete reports whether the compaction has made the key version c unreadable. previous is the version before c in
-// the order of the database.
+// isObsolete reports whether key version c has been compacted away. The previous argument is c's predecessor in
+// database order.
 func (l *Loader) isObsolete(c, previous *mvcc.Change) bool {
 	return c.Main < l.compacted() && (c.Deleted() || previous.Main <= l.compacted() && bytes.Equal(c.Key, previous.Key))
 }

@@ -20,11 +20,11 @@ const (
 	maxSortedValue = 128
 )
 
-// File loads a file in etcd's format, whose alarms must be sorted. It takes the place of Begin and of all other calls
-// before Finish. progress may be nil.
+// File loads a whole etcd snapshot file, whose alarms must be sorted. Call it instead of Begin and the other loading
+// methods, and then call Finish. The progress callback may be nil.
 //
-// Nodes that are restored from the same file must be able to found a cluster, even if their releases differ. So File
-// must produce the same applied index and replicated records as release 0.4.0, which applied the file in batches.
+// File must produce the same applied index and replicated records as release 0.4.0, which applied the file in batches.
+// Otherwise nodes that restored the same file with different releases could not form a cluster.
 func (l *Loader) File(f *etcdsnap.File, progress func(percent int)) error {
 	for i, lease := range f.Leases {
 		f.Leases[i] = LimitLease(lease)

@@ -94,8 +94,8 @@ func (c *ChangeCache) Shipped(revision int64) {
 	c.blocks = slices.Delete(c.blocks, 0, n)
 }
 
-// Read returns the cached key changes, for a backup that ends at the given revision. It also enables the cache, so that
-// later changes are kept.
+// Read returns the cached key changes, and records that a backup is reading up to the given revision. Calling it
+// enables the caching of later changes.
 func (c *ChangeCache) Read(last int64) CachedChanges {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -193,8 +193,8 @@ func (c *Cursor) skipKey() {
 // in the [Summary] for later scans.
 func (c *Cursor) records() bool { return c.r.Summary != nil && !c.part.Single }
 
-// startTally begins to count keys so that the [Summary] can cache their number for later scans. The count starts at
-// the key from, which must not be modified meanwhile.
+// startTally starts counting at the given key, so that the [Summary] can cache the key count for later scans. The key
+// must not be modified until the count ends.
 func (c *Cursor) startTally(from []byte) {
 	if c.records() {
 		c.r.listed = c.r.listed[:0]
@@ -230,9 +230,9 @@ func (c *Cursor) tallyKey(exists bool) {
 	}
 }
 
-// tallyPurged raises the cursor's count of deleted keys to include keys whose versions were already deleted from
-// Pebble. Pebble's iterator doesn't return such keys, but takes about four internal steps over each until its tables
-// are compacted. So their number is estimated from the number of steps.
+// tallyPurged adds an estimate of the purged keys to the cursor's count of deleted keys. Pebble's iterator never
+// returns purged keys, but spends about four internal steps on each until the tables are compacted. The estimate is
+// based on that step count.
 func (c *Cursor) tallyPurged() {
 	c.found.deleted = max(c.found.deleted, int64(c.internalSteps()-c.steps)/4-c.found.count)
 }

@@ -71,9 +71,9 @@ func EventBounds(from Revision) (lower, upper []byte) {
 	return AppendEventKey(nil, from), []byte{eventSpace + 1}
 }
 
-// AppendEvent appends a change to the event log record in dst, which may be empty. user
-// is the changed key, and main the change's main revision. last is the main revision of
-// the previous change in the record, or equals main if the record is empty.
+// AppendEvent appends a change of the given user key to the event log record in dst, which may be empty. The change's
+// main revision is stored as the delta main-last, so last must be the previous change's revision, or equal to main for
+// the first change.
 func AppendEvent(dst []byte, last, main int64, kind EventKind, user []byte) []byte {
 	if len(dst) == 0 {
 		dst = append(dst, eventFormat)

@@ -102,9 +102,9 @@ func revisionOf(key []byte) (r Revision, ok bool) {
 	return Revision{Main: int64(^binary.BigEndian.Uint64(key[n:])), Sub: ^binary.BigEndian.Uint32(key[n+8:])}, true
 }
 
-// SplitVersion splits the Pebble key of a key version or of an index entry into user key and revision. buf is scratch
-// space for unescaping, and is returned, possibly grown, as newBuf. user aliases either key or newBuf. ok is false if
-// key is neither.
+// SplitVersion splits a Pebble key into its user key and revision. ok is false unless the key belongs to a key version
+// or an index entry. buf is scratch space for unescaping, and is returned, possibly grown, as newBuf. The returned user
+// key aliases either the Pebble key or newBuf.
 func SplitVersion(key, buf []byte) (user, newBuf []byte, r Revision, ok bool) {
 	if r, ok = revisionOf(key); !ok {
 		return nil, buf, Revision{}, false

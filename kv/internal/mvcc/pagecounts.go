@@ -40,8 +40,9 @@ func (p *PageCounts) find(s keyrange.Span, rev int64) int {
 	return best
 }
 
-// Count returns the number of keys in s at revision rev, calling scan for any part that is not cached. To cache the
-// count for the next page, it takes the current page's last key and n, the number of keys in s before that key.
+// Count returns the number of keys in s at revision rev, calling scan for any part that is not cached. It also caches a
+// count for the next page. For that, last must be the current page's final key, and n the number of keys in s before
+// that key.
 func (p *PageCounts) Count(s keyrange.Span, rev int64, last []byte, n int64, scan func(keyrange.Span) (int64, error)) (int64, error) {
 	var known pageCount
 	p.mu.Lock()
@@ -65,8 +66,8 @@ func (p *PageCounts) Count(s keyrange.Span, rev int64, last []byte, n int64, sca
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Cache the count for the next page. If this call used the cache entry of the preceding page, overwrite that entry.
-	// Otherwise take another slot: an entry from further back may belong to a slower client that lists the same range.
+	// Cache the count for the next page. Reuse the cache slot only if it was left by the immediately preceding page. A
+	// slot from an earlier page may still be needed by a slower client listing the same range.
 	if at < 0 || known.count-count > 1 {
 		at, p.next = p.next, (p.next+1)%len(p.lists)
 	}

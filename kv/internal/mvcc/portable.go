@@ -59,9 +59,9 @@ func VisitCompacted(ctx context.Context, db pebble.Reader, compacted int64, inIn
 	})
 }
 
-// VisitPortable visits, in key order, the records that a restored cluster needs besides key versions and index
-// entries. It skips the events before the revision compacted. It also skips all metadata except the revisions and the
-// alarms, because the rest belongs to the old cluster and may contain its credentials.
+// VisitPortable visits, in key order, the records that a restored cluster needs in addition to key versions and index
+// entries. It skips events before the given compaction revision. Of the metadata, it visits only the revisions and
+// alarms; the rest belongs to the old cluster and may contain its credentials.
 func VisitPortable(db pebble.Reader, compacted int64, visit func(key, value []byte) error) error {
 	for _, space := range []byte{attachSpace, eventSpace, leaseSpace, metaSpace, localSpace, quotaSpace, authSpace} {
 		err := VisitEntries(db, []byte{space}, []byte{space + 1}, func(it *pebble.Iterator) (bool, error) {

@@ -116,8 +116,8 @@ func (r *Reader) Close() (err error) {
 	return err
 }
 
-// spaceFor chooses whether a read uses the full key versions or the keys-only index, whichever is cheaper. It returns
-// the first byte of their Pebble keys.
+// spaceFor returns the prefix byte of the Pebble keyspace to read. It picks the cheaper keys-only index if the index is
+// available and no values are needed.
 func (r *Reader) spaceFor(d Detail) byte {
 	if r.Indexed && d == KeysOnly {
 		return indexSpace
@@ -234,8 +234,8 @@ func errNoVersion(key []byte) error {
 	return fmt.Errorf("damaged store: %x is not the key of a version", key)
 }
 
-// VisitEntries calls visit for each entry of a database with lower <= key < upper, until
-// it returns false or an error. visit must move the iterator forward.
+// VisitEntries iterates over the database entries in [lower, upper), calling visit until it returns false or an error.
+// The callback must advance the iterator itself.
 func VisitEntries(r pebble.Reader, lower, upper []byte, visit func(*pebble.Iterator) (more bool, err error)) (err error) {
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {

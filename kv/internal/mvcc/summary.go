@@ -92,8 +92,8 @@ func (s *Summary) Reset(rev int64) {
 // This keeps the lists usable for readers that are slightly behind the current revision.
 const settleRevisions = 32
 
-// Apply updates the cached key counts and key lists. It must be called with all changes that are written to the
-// database, in order, before readers may read at their revisions.
+// Apply updates the cached key counts and key lists. Every change written to the database must be passed to Apply, in
+// order, before its revision becomes visible to readers.
 func (s *Summary) Apply(changes []Change) {
 	if len(changes) == 0 {
 		return

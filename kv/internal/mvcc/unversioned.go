@@ -100,6 +100,6 @@ func AppendJournalKey(dst []byte, seq uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(dst, journalSpace), seq)
 }
 
-// JournalBounds returns the Pebble key bounds of the backup journal's records. They differ between members, so
-// [UnversionedSpaces] leaves them out.
+// JournalBounds returns the Pebble key range of the backup journal. The journal's contents differ between members, so
+// [UnversionedSpaces] excludes it.
 func JournalBounds() (lower, upper []byte) { return []byte{journalSpace}, []byte{journalSpace + 1} }

@@ -12,16 +12,16 @@ type Meta struct {
 // MaxMetaLen is the maximum number of bytes that [PutMeta] writes.
 const MaxMetaLen = 3 * binary.MaxVarintLen64
 
-// PutMeta writes the metadata at the start of a version's value and returns its
-// length. main is the revision of the version, and at least m.Create.
+// PutMeta encodes a key version's metadata at the start of dst, and returns the number of bytes written. The main
+// argument is the version's revision, which must be at least m.Create.
 func PutMeta(dst []byte, main int64, m Meta) int {
 	n := binary.PutUvarint(dst, uint64(main-m.Create))
 	n += binary.PutUvarint(dst[n:], uint64(m.Version))
 	return n + binary.PutUvarint(dst[n:], uint64(m.Lease))
 }
 
-// SplitValue splits the stored value of a key version into metadata and user value, which aliases stored. For a
-// tombstone, m.Version is 0 and value is nil. ok is false if stored is damaged.
+// SplitValue splits a stored key version into its metadata and the user's value. The value aliases the input. For a
+// tombstone, m.Version is 0 and value is nil. ok is false if the input is corrupt.
 func SplitValue(stored []byte, main int64) (m Meta, value []byte, ok bool) {
 	if len(stored) == 0 {
 		return Meta{}, nil, true

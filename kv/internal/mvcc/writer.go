@@ -11,9 +11,9 @@ import (
 
 // Writer adds changes to Pebble batches. It reuses its buffers.
 type Writer struct {
-	// MissedDelete must be set if the next batch recreates a key without a stored deletion, as imported history can.
-	// Write then logs the batch's puts as Updated rather than Created. Created implies that a key has no older
-	// versions, so compaction would leave them on disk. Write resets the field.
+	// MissedDelete tells Write that the next batch recreates a key whose deletion was never stored, as can happen in
+	// imported history. Write then logs the batch's puts as Updated, and resets the field. If they were logged as
+	// Created, compaction would assume that the key has no older versions, and leave them on disk.
 	MissedDelete bool
 
 	Indexed bool // also write index entries

@@ -43,8 +43,8 @@ func (r *Record) Covers(key []byte) bool {
 	return len(key) >= len(r.Prefix) && string(key[:len(r.Prefix)]) == r.Prefix
 }
 
-// Exceeded returns the limit that forbids the given growth, and its unit. The limit is 0 if the growth is allowed.
-// A usage that is above its limit may stay the same or shrink.
+// Exceeded returns the limit that the given growth would exceed, and its unit. It returns 0 if the growth is allowed.
+// Only increases are refused, even if usage is already over the limit.
 func (r *Record) Exceeded(growth Amount) (limit int64, unit string) {
 	switch after := r.Used.Plus(growth); {
 	case growth.Keys > 0 && r.MaxKeys > 0 && after.Keys > r.MaxKeys:
@@ -60,8 +60,8 @@ func (r *Record) numbers() [5]*int64 {
 	return [...]*int64{&r.MaxKeys, &r.MaxBytes, &r.Used.Keys, &r.Used.Bytes, &r.Uncounted}
 }
 
-// Append appends the encoding of r to b: its numbers as varints, and then the prefix. The store and the commands about
-// quotas use the same encoding.
+// Append appends the encoding of r to b: the numeric fields as varints, followed by the key prefix. Stored quotas and
+// quota commands share this encoding.
 func (r *Record) Append(b []byte) []byte {
 	b = slices.Grow(b, len(r.numbers())*binary.MaxVarintLen64+len(r.Prefix))
 	for _, number := range r.numbers() {

@@ -72,8 +72,8 @@ func (r *Cache) Add(changes []mvcc.Change) {
 	}
 }
 
-// Flushed evicts the older of the cache's two hash tables once all its keys are on disk, unless the cache is
-// small. The arguments are the store's highest durable Raft index and its applied index.
+// Flushed reports the store's durable and applied Raft indexes to the cache. Unless the cache is small, it evicts the
+// older of its two hash tables once all keys in that table are on disk.
 func (r *Cache) Flushed(durable, applied uint64) {
 	if durable < r.young.from || r.young.bytes() < r.KeepBytes {
 		return

@@ -29,11 +29,9 @@ type Spec struct {
 	PrevKV   bool   // include the previous version of the key, unless it is compacted
 }
 
-// Batch holds events for one watch, or for several watches that receive the
-// same events. It contains all their events of one or more revisions, and continues
-// where the previous batch ended. A revision is divided between batches only if it
-// holds more than 16 MiB of events for the watch. These batches then follow each
-// other directly, with no batch of another watch of the group between them.
+// Batch holds the next events for one watch, or for several watches that receive the same events. It normally covers
+// one or more whole revisions. A revision is split only if it has more than 16 MiB of events for the watch. Its parts
+// are then delivered consecutively, never interleaved with batches for the group's other watches.
 type Batch struct {
 	IDs       []int64         // the watches that receive it
 	Events    []*mvccpb.Event // ordered by revision, then by sub-revision; shared between watches: must not be modified
@@ -102,9 +100,9 @@ func (h *Hub) NewGroup() *Group {
 	return g
 }
 
-// Add creates a watch with an ID that the group does not have, and returns the
-// current revision of the store. If spec.From is compacted, the first batch says
-// so. The errors are [engine.ErrClosed] and [ErrExists].
+// Add creates a watch and returns the store's current revision. If spec.From has been compacted, the watch's first
+// batch reports that. Add returns [ErrExists] if id is already in use in the group, and [engine.ErrClosed] if the store
+// or group is closed.
 func (g *Group) Add(id int64, spec Spec) (revision int64, err error) {
 	if g.byID[id] != nil {
 		return 0, ErrExists
@@ -239,8 +237,8 @@ func (g *Group) PollWithin(fits func(bytes int) bool) (batch *Batch, more bool, 
 	return batch, h.delivered(g, ws, r.through), nil
 }
 
-// Resume continues watches that were paused for lack of memory, and lets the next call of PollWithin begin with them.
-// It ignores IDs of watches that are not paused.
+// Resume resumes watches that were paused for lack of memory. The next call to PollWithin serves them first. Watches
+// that are not paused are ignored.
 func (g *Group) Resume(ids []int64) {
 	g.hub.mu.Lock()
 	defer g.hub.unlock()
@@ -322,9 +320,8 @@ func (g *Group) Progress(id int64) (revision int64, ok bool) {
 	return g.hub.progress(w)
 }
 
-// ProgressAll returns the revision up to which all events of all watches of the
-// group are delivered. ok is false if Progress would be false for any of them, or
-// if the group is empty.
+// ProgressAll is like [Group.Progress], but covers every watch in the group. ok is false if the group is empty, or if
+// Progress would return false for any watch.
 func (g *Group) ProgressAll() (revision int64, ok bool) {
 	return g.hub.progress(slices.Collect(maps.Values(g.byID))...)
 }

@@ -146,8 +146,8 @@ func (r *historyReader) read(st *engine.State) (err error) {
 	return nil
 }
 
-// readKey reads the versions of a single key, which are adjacent on disk. So the
-// watch of a key that rarely changes need not read the event log.
+// readKey reads a single key's history directly from its versions, which are adjacent on disk. For a key that rarely
+// changes, this is cheaper than scanning the event log.
 func (r *historyReader) readKey() (err error) {
 	prefix := mvcc.AppendPrefix(nil, r.span.From)
 	before := mvcc.Revision{Main: r.from.Main - 1, Sub: mvcc.Newest}
@@ -209,8 +209,8 @@ func (r *historyReader) addChunk(c *chunk, from mvcc.Revision) (more bool, err e
 	return r.endOfChunk(c, n), nil
 }
 
-// endOfChunk is called when a watch has finished with c, a part of the event log. It counts the skipped events, from
-// index n on, as scanned, and reports whether the search should continue with the next part.
+// endOfChunk reports whether the scan should continue past the event log chunk c. It also adds the skipped events,
+// c.events[n:], to the scanned count.
 func (r *historyReader) endOfChunk(c *chunk, n int) (more bool) {
 	r.scanned += len(c.events) - n
 	// End the result only at a revision boundary, and only after it covers at least one

@@ -209,8 +209,8 @@ func (h *Hub) deliveredPart(w *watcher, through int64) {
 	h.setBehind(w, true)
 }
 
-// refuse shortens a watch's result when there is no memory for r.events[n]. It drops that event's whole revision and
-// all later ones. bytes is the batch size that didn't fit.
+// refuse truncates a watch's result because r.events[n] doesn't fit in memory. It drops that event's entire revision
+// and all later ones, and records the batch size that was refused.
 func (r *result) refuse(n, bytes int) {
 	revision := r.events[n].Main
 	for n > 0 && r.events[n-1].Main == revision {

@@ -10,13 +10,13 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// BumpUnit is the unit by which a restore raises the revision. It is far above the number of writes that a restore
-// usually loses.
+// BumpUnit is the granularity of revision bumps: a restore raises the store's revision by a multiple of it. It far
+// exceeds the number of writes that a restore typically loses.
 const BumpUnit = 1_000_000_000
 
-// Bump returns the number that a restore from the backup series s adds to the store's revision, so that the restored
-// cluster starts far above every revision in s and in others. The number is a multiple of [BumpUnit], so it rarely
-// changes when new backups are added.
+// Bump returns how much to raise the revision when restoring from s, so that the new cluster starts well above every
+// revision in s and in the other series given. The result is a multiple of [BumpUnit], so adding backups rarely changes
+// it.
 func (s *Series) Bump(others ...*Series) int64 {
 	oldest, newest := int64(math.MaxInt64), int64(0)
 	for f := range s.All {
@@ -42,10 +42,9 @@ func (s *Series) Overtakes(source *Series, bump int64) bool {
 		(slices.ContainsFunc(s.Fulls, later) || slices.ContainsFunc(s.Changes, later))
 }
 
-// MayBeginAt reports whether the cluster that wrote the backups s may have been created by a restore at the given
-// revision. A restored cluster starts out compacted at its first revision, so MayBeginAt compares revision with the
-// compaction revision of the oldest full backup. That misses a cluster that compacted again before this backup. If s
-// has no full backup, the result is true.
+// MayBeginAt reports whether s may belong to a cluster that was restored at the given revision. A restored cluster
+// starts out compacted at that revision, so MayBeginAt checks the compaction revision of the oldest full backup. It
+// gives a false negative if the cluster compacted again before that backup. It returns true if s has no full backup.
 func (s *Series) MayBeginAt(ctx context.Context, t target.Target, revision int64) (bool, error) {
 	if len(s.Fulls) == 0 {
 		return true, nil

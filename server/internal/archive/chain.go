@@ -58,8 +58,8 @@ type chains struct {
 	contains map[junction]bool
 }
 
-// junction is a file of changes (an incremental backup), together with the position in the store's history from which a
-// restore applies that file. The position may be in the middle of the file, because files can overlap.
+// junction is the position at which a restore starts applying an incremental backup file. Files can overlap, so it may
+// be in the middle of the file.
 type junction struct {
 	file *File
 	at   journal.Position
@@ -109,9 +109,9 @@ func (s search) prefers(a, b *link) bool {
 	return b == nil || a.full != b.full && (a.full < b.full) == s.oldest
 }
 
-// follow builds chains of backup files, each a full backup followed by consecutive files of changes. It returns the
-// best chain for each position in the store's history at which a chain ends, sorted by sequence number. It visits the
-// files in the order of their last entries, so it already knows all chains that the next file could extend.
+// follow builds backup chains, each a full backup followed by consecutive incremental backups. It returns the best
+// chain for each end position, sorted by sequence number. Files are visited in order of end position, so every chain
+// that a file could extend has already been built.
 func (c *chains) follow(s search) []*link {
 	var links, open []*link // all chains, and those that may be extended
 	byEnd := map[journal.Position]*link{}
@@ -218,9 +218,9 @@ func (c *chains) windows() []Window {
 			oldest = min(oldest, f.From.Seq)
 		}
 	}
-	// Mark the gaps between restorable periods that are due to expiry rather than loss. Normally those are the gaps
-	// before the oldest incremental backup. But an old file can outlive newer ones, if it is locked or a named restore
-	// point needs it. So also accept the expiry that the catalog records for the adjacent full backups.
+	// A gap between two restorable periods means that backups either expired or were lost. Mark it as expired if it
+	// precedes the oldest incremental backup, or if the catalog flags an adjacent full backup as OnlyFull. The second
+	// test is needed because a lock or a named restore point can keep an old file after newer ones have expired.
 	for i := 1; i < len(windows); i++ {
 		seq := windows[i].First.Position.Seq
 		next := sort.Search(len(fulls), func(i int) bool { return fulls[i].To.Seq >= seq })

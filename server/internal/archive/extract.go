@@ -148,8 +148,8 @@ func (x *extraction) choose(ctx context.Context) error {
 	}
 }
 
-// planBeyondNames is the fallback if, judging by their names, no backup files cover the restore time. It looks for a
-// full backup taken within the same second, or for a file whose entries extend past the time in its name. If it finds
+// planBeyondNames tries to plan a restore when the backup file names suggest that the restore time isn't covered. It
+// looks for a full backup taken in the same second, or a file with entries later than its name indicates. If it finds
 // either, it sets x.plan, the list of files to restore.
 func (x *extraction) planBeyondNames(ctx context.Context) error {
 	if x.plan = x.chains.planFullAtSecond(x.at); x.plan != nil {

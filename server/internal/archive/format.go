@@ -149,13 +149,13 @@ func decodeSummary(h header, trailer []byte) Summary {
 	}
 }
 
-// Clocks is what the member that wrote a file of changes knew about the accuracy of its clock. Release 0.3.0 writes the
-// zero value.
+// Clocks records what a member knew about its clock's accuracy when it wrote an incremental backup. Release 0.3.0
+// writes the zero value.
 type Clocks struct {
 	Compared  bool // the writer has asked the other members, if there are any, for their clocks
 	Confirmed bool // at least two clocks, and most of those that were read, agree with the times of the file
-	// Other is the offset of a conflicting clock from the file writer's clock: positive if it is ahead, 0 if there is
-	// none. The conflicting clock is another member's, or the writer's own before a jump, and may be the correct one.
+	// Other is the offset of a clock that disagreed with the writer's: positive if that clock was ahead, 0 if none
+	// disagreed. It is either another member's clock or the writer's own before a jump, and may be the correct one.
 	Other time.Duration
 }
 

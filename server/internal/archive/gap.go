@@ -70,8 +70,8 @@ func (c *chains) explain(at Moment) error {
 	return fail("%s is after the last restore point, which is %s", moment, show(before))
 }
 
-// DescribeLostEnd returns a message saying that the newest backup files are gone. The arguments are the last point that
-// remains, and the newest point known to have existed.
+// DescribeLostEnd returns a message saying that the newest backup files are missing. The lost range runs from last, the
+// newest remaining restore point, to known, the newest one known to have existed.
 func DescribeLostEnd(last, known Point) string {
 	return fmt.Sprintf("the changes up to %s (%s): the backups had a newer state, but its files are gone",
 		units.FormatTime(known.Time.Local()), revisionsBetween(last, known))

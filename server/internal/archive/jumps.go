@@ -59,8 +59,8 @@ func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 		// ambiguous. The exception is a jump that undoes a jump forward, which had skipped those times.
 		undoes := (previous.Back() + j.Back()).Abs() <= ClockTolerance
 		ambiguous := !undoes && l.at.Time.After(j.To) && l.at.Time.Before(j.From) && !l.isFuture(j.From)
-		// Ignore a jump to or from the far future, because the future time is obviously the wrong one. recordedError
-		// deals with the backup files that have such a time.
+		// Ignore a clock jump to or from the far future, where it is obvious which side is wrong. Backup files with
+		// such timestamps are handled by recordedError.
 		decided := !l.confirmed() && (l.isCertainlyWrong(j.From) || l.isCertainlyWrong(j.To))
 		if !decided && (l.last.Position.Seq <= j.Seq || ambiguous) {
 			d = j.addTo(d)

@@ -93,12 +93,12 @@ func (k Keep) String() string {
 	return text
 }
 
-// Expired returns the backup files that no retained restore point needs, in a safe order for deletion. The last
-// argument names the newest verified full backup, and retention periods are counted back from its time. Damaged and
+// Expired returns the backup files that the retention policy k no longer needs, in a safe order for deletion. The
+// verified parameter names the newest verified full backup; retention periods count back from its time. Damaged and
 // missing files provide no restore point, and expire at the end of their period.
 //
-// Nothing expires unless the named backup is in s and undamaged. Because clocks can be wrong, some files are kept
-// regardless of age: that backup, the previous undamaged full backup, and all changes since the older of the two.
+// Nothing expires unless the verified backup is in s and undamaged. To guard against wrong clocks, Expired always keeps
+// that backup, the undamaged full backup before it, and all changes since the older of the two.
 func (s *Series) Expired(k Keep, verified string) []File {
 	newest := slices.IndexFunc(s.Fulls, func(f File) bool { return f.Name == verified && !f.Health.Bad() })
 	if newest < 0 {
@@ -131,8 +131,8 @@ func (s *Series) Redundant() map[string]bool {
 	for name := range s.Copies(func(f File) bool { return f.Health == Intact || f.Health == Archived && f.Added > 0 }) {
 		names[name] = true
 	}
-	// An empty file exists only to record that the store was unchanged until the file's Time. A later file that starts
-	// from the same state of the store proves that too.
+	// An empty backup file only records that the store was unchanged up to the file's Time. It is redundant once a
+	// later file starts from the same journal position.
 	latest := map[journal.Position]time.Time{}
 	for _, f := range s.Changes {
 		if !f.Health.Bad() && f.Time.After(latest[f.From]) {
@@ -147,8 +147,8 @@ func (s *Series) Redundant() map[string]bool {
 	return names
 }
 
-// Unwanted is like [Series.Expired], but leaves out the files that named restore points (holds) need. The result
-// includes missing files, but no redundant ones.
+// Unwanted is like [Series.Expired], but excludes files needed by named restore points (holds), and files listed by
+// [Series.Redundant]. The result may name files that are already missing.
 func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 	redundant, held := s.Redundant(), map[string]bool{}
 	s = s.withMissing().Without(func(name string) bool { return redundant[name] })
@@ -183,8 +183,8 @@ func (s *Series) MarkOnlyFull(seq uint64) {
 	}
 }
 
-// CheckMoment returns an error if at can't be restored. It judges by the names of the backup files, and ignores the
-// files that are known to be damaged.
+// CheckMoment returns an error if the given moment can't be restored. It looks only at backup file names, and ignores
+// files known to be damaged.
 func (s *Series) CheckMoment(at Moment) error {
 	c := newChains(s.Usable())
 	if c.plan(at) == nil {

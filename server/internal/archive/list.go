@@ -72,9 +72,9 @@ func (s *Series) readFolders(ctx context.Context, t target.Target, trusted Catal
 	return listed, nil
 }
 
-// olderFiles returns a folder's older backup files from the catalog, so that the caller needs to list only the files
-// after the returned name. Names begin with a timestamp, so new files sort last. Timestamps later than the catalog's
-// own come from a wrong clock, and are never used as the cutoff.
+// olderFiles uses the catalog to shorten the listing of a backup folder. It returns a cutoff name and the known files
+// that sort before it; the caller lists only the rest. Names begin with a timestamp, so new files sort last. A file
+// dated later than the catalog was named by a wrong clock, and is never used as the cutoff.
 func (c Catalog) olderFiles(series, folder string) (older []target.File, after string) {
 	var last time.Time
 	files := c.files(series)

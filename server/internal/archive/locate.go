@@ -119,9 +119,9 @@ func (x *extraction) readTimes(ctx context.Context, first int) (*locator, error)
 	return l, nil
 }
 
-// around returns the incremental backups p.changes[first:], plus a few neighboring files on each side. If no later file
-// has changes, the result ends with any empty file that shows the store was idle until the restore time. junction.at is
-// set only for the files in p.
+// around returns the incremental backups p.changes[first:], plus a few neighboring files on each side. If there are no
+// later changes, it appends an empty file that covers the restore time, if one exists, as proof that the store was
+// idle. junction.at is set only for the files in p.
 func (c *chains) around(p *plan, first int) []junction {
 	var before, after []junction
 	for _, f := range c.changes {
@@ -225,8 +225,8 @@ func (l *locator) recordedError() (d time.Duration) {
 	return d
 }
 
-// isFuture reports whether t is in the future by the local clock. It is always false if the requested restore time is
-// in the future too.
+// isFuture reports whether timestamp t is more than a minute ahead of the local clock. The check is disabled if the
+// requested restore time is itself in the future.
 func (l *locator) isFuture(t time.Time) bool {
 	return time.Until(t) > time.Minute && time.Until(l.at.Time) <= ClockTolerance
 }

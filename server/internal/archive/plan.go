@@ -77,8 +77,8 @@ func (c *chains) plan(at Moment) *plan {
 	return p
 }
 
-// planFullAtSecond returns a plan to restore a full backup whose time, truncated to seconds, is at.Time, or nil.
-// Listings show whole seconds, and a user must be able to restore a backup by its listed time.
+// planFullAtSecond returns a plan to restore the full backup taken during the second that starts at at.Time, or nil if
+// there is none. This lets users select a backup by its listed time, which is truncated to seconds.
 func (c *chains) planFullAtSecond(at Moment) *plan {
 	for i := range c.series.Fulls {
 		f := &c.series.Fulls[i]
@@ -89,8 +89,8 @@ func (c *chains) planFullAtSecond(at Moment) *plan {
 	return nil
 }
 
-// lastFileBefore returns the last file of the chain of backup files that gets closest to the requested restore point.
-// It returns nil if there is no chain, or if the chain has only a full backup.
+// lastFileBefore finds the backup chain that comes closest to the given restore point, and returns its last incremental
+// backup, or nil if there is none.
 func (c *chains) lastFileBefore(at Moment) *File {
 	s, _ := c.searchFor(at)
 	if links := c.follow(s); len(links) > 0 && !links[len(links)-1].file.Full {
@@ -146,8 +146,8 @@ func (c *chains) newest() (p Point) {
 	return p
 }
 
-// horizons returns a function that tells how far a chain of backup files can be continued: the highest Seq that is
-// reached by appending files that each begin where the previous one ends.
+// horizons returns a function that computes a backup chain's horizon: the highest Seq that the chain can reach by
+// appending consecutive files.
 func (c *chains) horizons() func(*link) uint64 {
 	horizon := make(map[journal.Position]uint64, len(c.changes))
 	for _, f := range slices.Backward(c.changes) {

@@ -194,8 +194,8 @@ func (r *reader) decode(keys *Keys, z *decompressor, read func(*decoder) error) 
 	return summary, nil
 }
 
-// decompressor holds the buffers with which backup files are read, one at a time. The zero value is ready for use.
-// There is no global pool, because a decoder contains a channel, and tests in virtual time must not share channels.
+// decompressor holds reusable buffers for reading one backup file at a time. The zero value is ready to use.
+// Decompressors are not pooled globally, because a zstd decoder contains a channel, which synctest bubbles can't share.
 type decompressor struct {
 	zstd    *zstd.Decoder
 	records *bufio.Reader

@@ -256,8 +256,8 @@ func (d *decoder) end() {
 	}
 }
 
-// full passes the records of the full backup f to the callbacks, and returns their errors. Errors of
-// decoding are left in d.err.
+// full decodes the full backup f. It calls state once, and then version for each key version. It returns the first
+// callback error; decoding errors are left in d.err.
 func (d *decoder) full(f File, state func(etcdsnap.State) error, version func(etcdsnap.Change) error) error {
 	tag, quotas := d.tagAndQuotas()
 	st := d.state()

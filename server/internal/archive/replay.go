@@ -76,8 +76,8 @@ func (r *replay) applyChanges(src *reader) error {
 		if r.passed = r.plan.at.compare(next) < 0; r.passed {
 			return nil
 		}
-		// Timestamps from different members may be slightly out of order, so keep the latest one. A larger step back
-		// means that a clock was set back, and is accepted.
+		// Timestamps from different members may be slightly out of order, so ignore a small step backward. Accept a
+		// step larger than maxCommitDelay, which means that a clock was set back.
 		if lag := r.point.Time.Sub(next.Time); lag > 0 && lag <= maxCommitDelay {
 			next.Time = r.point.Time
 		}
@@ -136,8 +136,8 @@ type opener interface {
 	Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error)
 }
 
-// readFile calls read with a reader of f. If f is a merged file, it calls read for each part, until read returns
-// errStop. If f is damaged, missing or unreadable, the error is a *fileError.
+// readFile opens f and passes a reader to the callback. For a merged file, the callback runs once per part, and can
+// return errStop to stop early. If f is damaged, missing or unreadable, the error is a *fileError.
 func readFile(ctx context.Context, from opener, f *File, read func(*reader) error) error {
 	src, err := from.Open(ctx, f.Name, 0)
 	if err != nil {
@@ -160,8 +160,8 @@ const (
 	aheadBytes = 1 << 20 // of each file
 )
 
-// readAhead downloads small backup files before they are needed, because each costs a round trip. The files must be
-// opened in their order.
+// readAhead prefetches small backup files to hide the latency of one round trip per file. The caller must open the
+// files in order.
 type readAhead struct {
 	target  target.Target
 	ctx     context.Context

@@ -70,13 +70,13 @@ func WriteFull(ctx context.Context, t target.Target, v journal.View, opt FullOpt
 // ChangesOptions configures [WriteChanges].
 type ChangesOptions struct {
 	WriteOptions
-	// From and FromRevision identify the state of the store after which the incremental backup begins. By default, it
-	// begins with the oldest change that awaits backup.
+	// From and FromRevision are the incremental backup's exclusive starting point. By default, it starts with the
+	// oldest change that has not been backed up.
 	From         journal.Position
 	FromRevision int64
-	// Since is the previous backup file's Time, or zero. The store view being backed up must include all changes
-	// acknowledged before Until, and must have been opened before Now. To limit the effect of a wrong clock, entry
-	// timestamps are clamped to (Since, Now]. If the two bounds conflict, Now wins.
+	// Since is the previous backup file's Time, or zero. Until and Now describe the store view being backed up: it must
+	// include all changes acknowledged before Until, and must have been opened before Now. To limit the effect of a
+	// wrong clock, entry timestamps are clamped to (Since, Now]. If that range is empty, Now is used.
 	Since, Until, Now time.Time
 	Clocks            Clocks
 	// MaxBytes is a soft limit on the file size: the entry that reaches it is the last one written. The file's Time is
@@ -115,8 +115,8 @@ func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt Chan
 	})
 }
 
-// nextChanges describes the next incremental backup. It returns the fields of the file's name, its size before
-// compression, and whether it changes a quota.
+// nextChanges plans the next incremental backup. It returns the metadata for the file's name, the uncompressed size,
+// and whether the file includes a quota change.
 func nextChanges(
 	ctx context.Context, v journal.View, times header, opt ChangesOptions,
 ) (f File, size int64, hasQuotas bool, err error) {
@@ -148,8 +148,8 @@ func nextChanges(
 // trailer is the data just before a backup file's checksum: either a [Summary] or [Clocks].
 type trailer interface{ encode() []byte }
 
-// upload writes the backup file f to the target, and returns f with its name and size. The function body writes the
-// file's records. Both body and the call of t.Put have ended when upload returns.
+// upload writes the backup file f to the target, and returns f with its name and size filled in. The callback writes
+// the file's records. upload returns only after both the callback and t.Put have finished.
 func upload(
 	ctx context.Context, t target.Target, f File, h header, opt WriteOptions, sizeHint int64,
 	body func(*encoder) (trailer, error),
@@ -255,8 +255,8 @@ func writeFile(w io.Writer, h header, recipients []age.Recipient, body func(*enc
 
 // writeHeader writes h to w, and returns the writer of the compressed records.
 func writeHeader(w io.Writer, h header, recipients []age.Recipient) (payload io.WriteCloser, err error) {
-	// age.Encrypt writes its header immediately. That header is buffered, because h precedes it in the file
-	// and contains its checksum.
+	// Buffer the header that age.Encrypt writes immediately. The file's own header, h, must be written first, and its
+	// checksum covers the age header.
 	var ageHeader bytes.Buffer
 	body := &redirect{&ageHeader}
 	payload = body

@@ -43,8 +43,7 @@ func (l *Log) NodeEvent(e event.Event) {
 	}
 }
 
-// credentialRefusals maps the codes of [event.PeerRefused] that mean a failed check of credentials to the result that
-// the audit log shows.
+// credentialRefusals maps each credential-related [event.PeerRefused] code to its result in the audit log.
 var credentialRefusals = map[string]result{
 	"token":                         unauthenticated, // the join token
 	event.CodeTLSToken:              unauthenticated,

@@ -101,8 +101,8 @@ func (r *recordBuilder) describeBody(encoded []byte) {
 	}
 }
 
-// reply has the fields of admin.Done and admin.Error that are recorded. The text of an error is not among
-// them, because it may quote the body of the request.
+// reply holds the fields of admin.Done and admin.Error that go into the audit log. It omits the error message, which
+// may quote the request body.
 type reply struct {
 	Done    string         `json:"done"`
 	ID      cluster.NodeID `json:"id"`

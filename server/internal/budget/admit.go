@@ -1,8 +1,8 @@
 package budget
 
 // A large request at the head of a queue may wait a long time for a slow client to release memory. Smaller requests may
-// overtake it, but must not starve it. So they may take the memory it needs only while older reservations would block
-// it anyway. Once those are released, it waits only for the requests that have already overtaken it.
+// overtake it. To prevent starvation, they may use memory that the large request needs only while older reservations
+// block it anyway. After that, the large request waits only for requests that have already overtaken it.
 
 // place tries to reserve memory for r, which heads its queue, and reports whether it succeeded. It tries r's own share
 // of the budget first, and then the share for large responses.
@@ -27,8 +27,8 @@ func (s *share) hasRoomOutOfTurn(n int64) bool {
 	return first == nil || s.waitsForEarlier(first)
 }
 
-// waitsForEarlier reports whether the given request, the head of the queue, is blocked by memory that earlier requests
-// hold. If so, the later requests that overtook it are not what delays it.
+// waitsForEarlier reports whether the request at the head of the queue is waiting for earlier requests to release
+// memory, and so would be blocked even if no later request had overtaken it.
 func (s *share) waitsForEarlier(first *waiter) bool {
 	earlier := s.used - first.overtaken
 	return earlier > 0 && earlier+first.wants.bytes > s.size

@@ -27,8 +27,8 @@ var ErrClosed = errors.New("the member is stopping")
 // ErrTooLarge is returned for a response that needs more than [Budget.MaxResponse] bytes.
 var ErrTooLarge = errors.New("the response is too large for this member's memory")
 
-// Budget is the memory that responses may use together. Its methods, and those of its
-// accounts and reservations, are safe for concurrent use.
+// Budget limits the total memory used by responses. A Budget and its accounts and reservations are safe for concurrent
+// use.
 type Budget struct {
 	// MaxResponse is the most that a unary request may reserve, or 0 for no maximum. It must be
 	// set before the first use.
@@ -146,9 +146,9 @@ func (a *Account) shareFor(n int64) *share {
 	}
 }
 
-// Reserve blocks until it has reserved n bytes, or returns [ErrClosed], [ErrTooLarge] or ctx's error. The caller must
-// first release the account's other reservations, except those of responses being sent. Reserve waits for those
-// responses, so a client that stops reading gets no more memory.
+// Reserve blocks until it has reserved n bytes, or returns [ErrClosed], [ErrTooLarge] or ctx's error. It first waits
+// for the account's outstanding responses to be sent, so a client that stops reading gets no more memory. The caller
+// must release any other reservations on the account beforehand.
 func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	if most := a.budget.MaxResponse; most > 0 && n > most && a.request.Kind == Unary {
 		return nil, wording.Errorf("%w: it needs %d bytes, and {--max-response-bytes} is %d", ErrTooLarge, n, most)

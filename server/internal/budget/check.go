@@ -69,8 +69,8 @@ func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
 	return stalled
 }
 
-// Holder returns the client that holds the largest part of the memory that other requests are waiting for, and the size
-// of that part. The address is empty for an in-process client.
+// Holder identifies the client that holds the largest share of the memory that requests are waiting for. It returns the
+// client's address, or "" for an in-process client, and the number of bytes held.
 func (b *Budget) Holder() (addr string, bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,8 +87,8 @@ func (b *Budget) Each(visit func(r Request, bytes int64)) {
 	}
 }
 
-// largestHolder groups the reservations that block waiting requests by user, host and key prefix, and returns the
-// largest group.
+// largestHolder returns the user, host and key prefix that hold the most memory. It counts only reservations that block
+// a waiting request.
 func (b *Budget) largestHolder() *usage {
 	all := map[[3]string]*usage{}
 	for r := range b.held {

@@ -35,9 +35,8 @@ type Conn interface {
 	AfterClose(f func()) (stop func() bool)
 }
 
-// NewClient returns the Client for a connection with the given addresses. If local also implements [Conn], it becomes
-// the client's connection. The address is used for this because gRPC and package http give a handler the addresses of
-// its connection, but not the connection itself.
+// NewClient returns the Client for a connection with the given addresses. gRPC and net/http give handlers only a
+// connection's addresses, so the local address may carry the connection itself by implementing [Conn].
 func NewClient(local net.Addr, remote string) Client {
 	conn, _ := local.(Conn)
 	return Client{Addr: remote, Conn: conn}

@@ -19,10 +19,11 @@ const (
 	maxReceiveTime = 200 * time.Millisecond
 )
 
-// Intake limits the memory of the requests in flight. Its methods are safe for concurrent use.
+// Intake limits the memory used by requests in flight. It is safe for concurrent use.
 //
-// A large request stays unread until there is memory for it, so flow control makes its client wait. Even an unread or
-// a small request needs some memory. A request is refused only if the total would exhaust the member's memory.
+// A large request is not read until memory is available, so flow control makes its client wait. Small and unread
+// requests use some memory too, and count toward the total. A request is refused only if that total would exhaust the
+// member's memory.
 type Intake struct {
 	largeBytes, maxBytes int64
 	large                *Slots              // a slot is one byte

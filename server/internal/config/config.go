@@ -57,9 +57,8 @@ func SetFromVariable(f *pflag.Flag, variable, value string) error {
 	return nil
 }
 
-// Load sets the flags that are not on the command line: first from the environment,
-// then from the file that the flag "config" names. It reports all errors at once.
-// The warnings are for the log.
+// Load fills in the flags not given on the command line, first from the environment and then from the --config file. If
+// a source has errors, Load returns them all and stops. The caller should log the warnings.
 func Load(flags *pflag.FlagSet, env map[string]string) (warnings []string, err error) {
 	warnings, err = loadEnvironment(flags, env)
 	if path := flags.Lookup("config").Value.String(); err == nil && path != "" {

@@ -91,8 +91,8 @@ func Text[T any](name string, parse func(string) (T, error)) Kind[string] {
 	return Kind[string]{name, check, func(text string) string { return text }}
 }
 
-// ValueError returns why a flag has refused a value. It strips pflag's prefix "invalid argument for flag", and
-// replaces the errors of package strconv.
+// ValueError makes a flag parsing error readable. It strips pflag's "invalid argument for flag" prefix, and rewords
+// strconv errors in plain language.
 func ValueError(err error) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok && invalid.Unwrap() != nil {
 		err = invalid.Unwrap()

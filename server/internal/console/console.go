@@ -152,8 +152,8 @@ func handle[Req, Resp any](c *Console, f func(context.Context, Req) (Resp, error
 	}
 }
 
-// httpStatus returns the status code for an error of the etcd API. A code below 500 means
-// that the request changed nothing. The page asks the user to sign in after 401.
+// httpStatus returns the HTTP status code for an etcd API error. A code below 500 means that the request changed
+// nothing. A 401 makes the web console ask the user to sign in.
 func httpStatus(err error) int {
 	if errors.Is(err, kv.ErrUserEmpty) || errors.Is(err, kv.ErrAuthOldRevision) {
 		return http.StatusUnauthorized

@@ -84,8 +84,8 @@ type transportStream interface {
 	Read(n int) (mem.BufferSlice, error)
 }
 
-// receive reserves memory for a request in inbound, waiting if necessary, and reads the request into req. decode is
-// gRPC's decoder for the request. If the request is refused, refusal is the error that [Refuse] will return.
+// receive reserves memory for a request, waiting if necessary, and then reads the request into req. The inbound
+// parameter holds the reservation, and decode is gRPC's decoder. A non-nil refusal rejects the request; see [Refuse].
 func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode func(any) error, req proto.Message) (refusal, err error) {
 	client := s.client(ctx)
 	begin := func(bytes int64) (refusal error) {

@@ -94,10 +94,9 @@ func (s *Server) readUsers(ctx context.Context) (kv.AuthOutlook, error) {
 	return s.usersAt(ctx, index)
 }
 
-// usersAt returns the users and roles as of the log index committed, or a later one. That index must have been
-// committed since this member was started. The store usually predicts the result from commands that are not applied
-// yet. usersAt waits for them to be applied only if prediction fails: during a migration, if too many commands are
-// waiting, or if a snapshot is not installed yet.
+// usersAt returns the users and roles as of the given commit index or later. The index must have been committed since
+// this member started. The store can usually predict the result from unapplied commands, so usersAt waits for them only
+// if prediction fails: during a migration, with too many commands pending, or before a snapshot is installed.
 func (s *Server) usersAt(ctx context.Context, committed uint64) (kv.AuthOutlook, error) {
 	o := s.cfg.Store.AuthOutlook(committed)
 	if !o.Certain {
@@ -110,9 +109,9 @@ func (s *Server) usersAt(ctx context.Context, committed uint64) (kv.AuthOutlook,
 	return o, nil
 }
 
-// knownUsers predicts the users and roles that will exist once the commands known to be committed are applied. ok
-// reports whether the request of ctx can be checked against that prediction without asking the leader. ok is false if
-// later log entries may change the users, because the leader may have committed those entries already.
+// knownUsers predicts the users and roles as of this member's commit index. The ok result reports whether the
+// prediction is enough to authorize the request without asking the leader. It is false if later log entries may change
+// the users, because the leader may already have committed them.
 func (s *Server) knownUsers(ctx context.Context) (_ kv.AuthOutlook, ok bool) {
 	through := s.cfg.Node.Glance().Previewed
 	o, later := s.cfg.Store.AuthOutlook(through), s.cfg.Store.AuthOutlook(wholeLog)
@@ -193,9 +192,9 @@ func (s *Server) awaitsAuthAhead() bool {
 // maxRenewalDelay is how long a lease renewal waits for a member that is catching up, while another member leads.
 const maxRenewalDelay = time.Second
 
-// withRenewalDelay returns a context that limits how long a lease renewal waits for this member to catch up. The
-// context ends when another member has been the leader for maxRenewalDelay. That leader keeps counting down the
-// lease's TTL, so the renewal must fail in time for the client to try another member.
+// withRenewalDelay returns a context for a lease renewal that must wait for this member to catch up. The context is
+// canceled after maxRenewalDelay, counting only the time when another member leads. That leader keeps counting down the
+// lease's TTL, so the renewal must fail early enough for the client to try another member.
 func (s *Server) withRenewalDelay(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {

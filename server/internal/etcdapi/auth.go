@@ -35,8 +35,8 @@ func changeAuth[Resp response](ctx context.Context, s *authService, r proto.Mess
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	if c := s.cfg.Credentials; c != nil {
-		// Before changing the users, revoke any certificates that deleted users still have. This change may create a
-		// user with the same name, and a later review could then no longer tell that the old user was deleted.
+		// First revoke any remaining certificates of deleted users. If this change recreated such a user, a later
+		// review would mistake the old certificates for the new user's.
 		if err := c.Review(ctx); err != nil {
 			var none Resp
 			return none, s.toGRPC(err)
@@ -83,11 +83,11 @@ func (s *authService) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (
 	return &pb.AuthStatusResponse{Header: s.header(), Enabled: auth.Enabled(), AuthRevision: auth.Revision()}, nil
 }
 
-// Authenticate implements etcd's Auth.Authenticate. It checks the password before the proposal, because bcrypt is slow.
-// If users or roles change in the meantime, it starts again.
+// Authenticate implements etcd's Auth.Authenticate. It checks the password before proposing the login, because bcrypt
+// is slow, and starts over if users or roles change in between.
 //
-// It doesn't wait for committed entries to be applied, because etcd's client logs in for each new stream, even to renew
-// a lease.
+// It doesn't wait for committed entries to be applied. That would delay lease renewals, because etcd's client logs in
+// for each new stream.
 func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	for {
 		o, err := s.readUsers(ctx)

@@ -28,8 +28,8 @@ type Authentication struct {
 	// ClientCertAuth accepts the common name of a verified client certificate as the user name, if the client sends no
 	// login token.
 	ClientCertAuth bool
-	// RootPassword, if not empty, makes requests wait until authentication is enabled.
-	// [New] does not enable authentication; call [Server.EnableAuth] for that.
+	// RootPassword is the password that [Server.EnableAuth] gives the root user. If it is set, requests wait until
+	// authentication is enabled. [New] doesn't call EnableAuth, so the caller must.
 	RootPassword string
 }
 
@@ -94,8 +94,8 @@ func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func
 	return kv.Caller{Name: name, Revision: auth.Revision()}, nil
 }
 
-// User returns the name of the user who sent the request of ctx, or "" if there is none. It does not wait, so it
-// returns "" for a login token that this member does not know yet.
+// User returns the name of the user making the request in ctx, or "" if there is none. It doesn't wait for this member
+// to catch up, so a very recent login token may also yield "".
 func (s *Server) User(ctx context.Context) (name string) {
 	if !s.cfg.Store.Auth().Enabled() {
 		return ""

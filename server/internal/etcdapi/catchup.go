@@ -29,9 +29,8 @@ const (
 	replayPoll = 5 * time.Millisecond
 )
 
-// replayed reports whether a restarted member has caught up with its state before the restart. The applied index must
-// have reached the commit index at startup. Until leaderWait has passed, it must also have reached the last log index
-// at startup.
+// replayed reports whether a restarted member has reapplied its log. At first it requires every entry that was in the
+// log at startup. After leaderWait, the entries known to be committed at startup are enough.
 func (s startState) replayed(applied uint64) bool {
 	return applied >= s.committed && (applied >= s.last || time.Since(s.at) >= leaderWait)
 }
@@ -107,10 +106,10 @@ func (s *Server) mayUseOwnState(ctx context.Context) (bool, error) {
 	return s.confirmed.Load(), nil
 }
 
-// hasLocalState reports whether the store holds the cluster's data, at least as recent as before this member was
-// started. It is false on a new member until its first snapshot is installed. It is also false after a crash or a
-// repair, until the log has been applied again. The store is then old or empty, so a backup of it would lack keys, and
-// authentication might seem to be disabled.
+// hasLocalState reports whether the store has the cluster's data and has regained its state from before the last
+// restart. It is false until a new member has installed its first snapshot, or a crashed or repaired member has
+// replayed its log. Until then the store is stale or empty: a backup would miss keys, and authentication might appear
+// disabled.
 func (s *Server) hasLocalState() bool {
 	if s.caughtUp.Load() {
 		return true

@@ -122,9 +122,9 @@ func (l *largeMessage) Put(chunk *[]byte) {
 	}
 }
 
-// trackedChunk is one buffer of a large response. When gRPC starts writing the chunk, the chunk tells the memory budget
-// that the client is still reading. It can't wait until it is freed, because on a connection served by net/http, gRPC
-// frees all buffers only at the end.
+// trackedChunk is one buffer of a large response. When gRPC starts writing it, the chunk tells the memory budget that
+// the client is still reading. Reporting progress when the buffer is freed would be too late: over net/http, gRPC frees
+// all buffers only at the end.
 type trackedChunk struct {
 	mem.Buffer
 	reservation *budget.Reservation

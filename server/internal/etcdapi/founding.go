@@ -20,12 +20,11 @@ const (
 	maxResponseTime = 250 * time.Millisecond
 )
 
-// holdUntilMember delays a request while this node is in no cluster. etcd serves its port only when
-// it is ready, so clients that start together with their cluster expect to wait, and don't repeat
-// writes.
+// holdUntilMember delays a request until this node has joined a cluster. This mimics etcd, which doesn't serve until it
+// is ready: clients that start along with their cluster expect to wait, and don't retry writes.
 //
-// The wait ends shortly before the client's deadline. The request then continues as usual, and gets
-// an error that says what the node waits for.
+// The wait ends shortly before the client's deadline, so that the request can fail with an error that says what the
+// node is waiting for.
 func (s *Server) holdUntilMember(ctx context.Context, method string) {
 	if s.isMember() || s.cfg.Ready == nil || strings.HasPrefix(method, "/grpc.") { // health checks and reflection
 		return
@@ -60,9 +59,9 @@ func (s *Server) holdStream(srv any, stream grpc.ServerStream, info *grpc.Stream
 
 func (s *Server) isMember() bool { return !s.cfg.Node.Glance().ClusterID.IsZero() }
 
-// withHoldDeadline returns a context that limits how long a request waits for a cluster, a leader or memory. The
-// context ends shortly before the client's deadline, so that the response arrives in time. A Status request without a
-// deadline waits only for the request timeout, because its response explains why the node has not joined.
+// withHoldDeadline returns a context that limits how long a request waits for a cluster, a leader or memory. It expires
+// shortly before the client's deadline, so that the response arrives in time. Without a client deadline, only Status is
+// limited, to the request timeout: it must respond in order to explain why the node has not joined.
 func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	switch {

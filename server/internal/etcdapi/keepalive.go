@@ -113,8 +113,9 @@ func (s *leaseService) keepAliveAtOnce(stream keepAliveStream, id int64) (done b
 	return err == nil, err
 }
 
-// keepAlive renews a batch of leases and sends the responses. It returns, unanswered, the renewals that the leader
-// can't decide yet. As in etcd, the header has the revision from before the renewal, when the lease still existed.
+// keepAlive renews a batch of leases and sends the responses. Renewals that the leader can't decide yet get no
+// response, and are returned to the caller. As in etcd, the header is read before renewing, so that its revision
+// predates any later revocation.
 func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, batch []renewal) (undecided []renewal, _ error) {
 	header := s.header()
 	users, err := s.usersFor(ctx)

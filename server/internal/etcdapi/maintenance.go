@@ -110,8 +110,9 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 	return &pb.HashKVResponse{Header: s.headerAt(h.Current), Hash: h.Sum, CompactRevision: h.Compacted, HashRevision: h.Revision}, nil
 }
 
-// MoveLeader implements etcd's Maintenance.MoveLeader. As in etcd, only the leader accepts it, and the response has no
-// header. The target must appear to clients as a voter, and have a role that may lead. A standby is promoted first.
+// MoveLeader implements etcd's Maintenance.MoveLeader. As in etcd, only the leader accepts the call, and the response
+// has no header. The target must be eligible to lead, and must be listed to clients as a voter. If it is really a
+// standby, it is promoted first.
 func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	st := s.cfg.Node.Status()
 	if st.Leader == 0 || st.Leader != st.Self.ID {

@@ -101,9 +101,9 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 	return &pb.MemberUpdateResponse{Header: s.headerWithoutRevision(), Members: s.members()}, nil
 }
 
-// MemberPromote implements etcd's Cluster.MemberPromote. It succeeds when the learner is ready to vote. The membership
-// policy may keep it as a standby until another voter is needed. Clients see a standby as a voter, because there is
-// nothing left for them to do.
+// MemberPromote implements etcd's Cluster.MemberPromote. It succeeds once the learner is ready to vote, but the
+// membership policy may keep the learner as a standby until another voter is needed. A standby is listed to clients as
+// a voter, since its promotion needs no further request.
 func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
@@ -120,9 +120,9 @@ func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteR
 	return &pb.MemberPromoteResponse{Header: s.headerWithoutRevision(), Members: all}, nil
 }
 
-// retryRefused calls change, and retries it after a temporary refusal, for at most two election
-// timeouts. A leader needs about that long to see that a new member is ready to vote. etcd has no
-// such delay, so scripts make the next change as soon as the new member serves.
+// retryRefused attempts a membership change, retrying temporary refusals for up to two election timeouts. A leader
+// takes about that long to see that a new member is ready to vote. Scripts written for etcd don't expect this delay,
+// and make their next change as soon as the new member is serving.
 func (s *Server) retryRefused(ctx context.Context, change func() error, temporary func(code string) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.ElectionTimeout)
 	defer cancel()
@@ -135,9 +135,9 @@ func (s *Server) retryRefused(ctx context.Context, change func() error, temporar
 	}
 }
 
-// pauseBeforeRetry waits for the duration pause, and reports whether the caller should retry. It returns false at
-// once unless the deadline of ctx is more than two pauses away. With less time, a retry might time out, and the
-// client would get an unknown outcome instead of a definite refusal.
+// pauseBeforeRetry sleeps for the given duration and reports whether the caller should retry. If ctx has no deadline,
+// or at most 2*pause remains, it returns false immediately. A late retry might time out, leaving the client with an
+// unknown outcome instead of a definite refusal.
 func pauseBeforeRetry(ctx context.Context, pause time.Duration) bool {
 	deadline, _ := ctx.Deadline()
 	return time.Until(deadline) > 2*pause && wait.Sleep(ctx, pause) == nil
@@ -149,8 +149,8 @@ func learnerNotReady(code string) bool {
 	return code == event.CodeNotActive || code == event.CodeCatchingUp || code == event.CodeNotStable
 }
 
-// standbyNotReady reports whether a removal was refused because no member could take over the vote, although a standby
-// may soon be ready to.
+// standbyNotReady reports whether a refused removal is worth retrying: it would have removed the last voter, but a
+// standby may soon be ready to take over.
 func (s *Server) standbyNotReady(code string) bool {
 	st := s.cfg.Node.Status()
 	return code == event.CodeLastVoter && slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool {
@@ -215,16 +215,16 @@ func announcedMember(a cluster.Announced) *pb.Member {
 	return &pb.Member{ID: uint64(a.ID), PeerURLs: a.PeerURLs, IsLearner: a.Learner}
 }
 
-// isLearner reports whether clients see m as a learner. A member whose role never votes is always one, even if it was
-// added as a voter, so that tools don't count on its vote. A voter without data is not shown as a learner, because
+// isLearner reports whether to show m to clients as a learner. A member whose role can never vote is shown as a learner
+// even if it was added as a voter, so that tools don't count on its vote. A voting witness is shown as a voter, or
 // tools would try to promote it, wait for its promotion, or remove it.
 func isLearner(st *cluster.Status, m cluster.Member) bool {
 	return m.Awaits() || !m.NodeRole.MayVote() || outsideVotingRegion(st, m)
 }
 
-// outsideVotingRegion reports whether m is a learner outside the voters' region, which normally means outside the
-// policy's voter zones. Until those zones have a voter, it is true for every learner: promotion may be slow, and
-// clients should stay with the current voters meanwhile.
+// outsideVotingRegion reports whether m is a learner outside the policy's voter zones. If those zones have no data
+// voter yet, every learner counts as outside: promotion may take a while, and clients should stay with the current
+// voters until then.
 func outsideVotingRegion(st *cluster.Status, m cluster.Member) bool {
 	votesInside := func(o cluster.MemberStatus) bool {
 		return o.Role == cluster.Voter && o.NodeRole.StoresData() && st.Policy.VotesIn(o.Zone)
@@ -233,9 +233,9 @@ func outsideVotingRegion(st *cluster.Status, m cluster.Member) bool {
 		m.Role == cluster.Learner && len(st.Policy.VoterZones) > 0 && !slices.ContainsFunc(st.Members, votesInside)
 }
 
-// sortMembers sorts ms by ID as etcd does, but puts the kinds of members that etcd doesn't have last: read replicas and
-// the members of another region, then members without data. Tools connect to the first member, or transfer leadership
-// to the first one that doesn't lead.
+// sortMembers sorts ordinary members first, then read replicas and members in other regions, then members without data.
+// Each group is sorted by ID, as in etcd. The order matters because tools connect to the first member, or transfer
+// leadership to the first follower.
 func sortMembers(st *cluster.Status, ms []*pb.Member) []*pb.Member {
 	rank := func(listed *pb.Member) int {
 		switch m, _ := st.Known(cluster.NodeID(listed.ID)); {

@@ -111,9 +111,9 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 	return nil
 }
 
-// AdmitHTTP returns an error unless this member has caught up as far as required, and the sender of an HTTP request may
-// act as root. A route with the permission [route.User] admits any user. While authentication is enabled, the sender is
-// identified by name and password (Basic), a login token, or the client certificate. The errors are etcd's.
+// AdmitHTTP authorizes an HTTP request. This member must have caught up to the required state, and the sender must have
+// root access, or be any user if the route's permission is [route.User]. If authentication is enabled, the sender is
+// identified by Basic authentication, a login token or a client certificate. AdmitHTTP returns etcd's errors.
 //
 // The caller must already have refused cross-origin requests, because browsers attach passwords and certificates to
 // those too. It must also have read the body, because permissions may change while the body arrives.

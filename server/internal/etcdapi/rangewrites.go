@@ -119,8 +119,8 @@ func NewRangeWrites(log *slog.Logger) *RangeWrites {
 	}
 }
 
-// costsOf returns the cost estimates for the prefix of w and for its parent prefix. The parent's estimate is used for a
-// prefix that has not been measured, such as that of a new lock.
+// costsOf returns the cost estimates for w's key prefix and for its parent prefix. The parent's estimate is the
+// fallback if the prefix has not been measured yet, for example because it belongs to a new lock.
 func (r *RangeWrites) costsOf(w RangeWrite) (costs [2]*atomic.Int64) {
 	prefix := fair.Prefix([]byte(w.Prefix))
 	for i := range costs {
@@ -205,8 +205,8 @@ func (r *RangeWrites) logSlow(w SlowWrite) {
 	r.log.Warn("a write took long to apply, and has delayed other writes", args...)
 }
 
-// timeOf returns how long the store took to apply w, or the given estimate if w was not recorded as a slow write. It
-// ignores a write that began before the given time.
+// timeOf returns how long the store took to apply w, if w was recorded as a slow write starting at or after the given
+// time. Otherwise it returns the estimate.
 func (r *RangeWrites) timeOf(w RangeWrite, since time.Time, estimate time.Duration) time.Duration {
 	if slow, ok := r.Slow(); ok && slow.RangeWrite == w && !slow.Began.Before(since) {
 		return slow.Took

@@ -11,10 +11,9 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// read runs the callback do() if mayRead permits the caller to read. Unless serializable
-// is true, it first waits for a read index. The callback gets the users and roles that
-// mayRead saw. If users or roles change before the callback returns, read fails, because
-// the caller may have lost its permission. All errors are etcd's gRPC errors.
+// read performs a permission-checked read. It waits for a read index unless serializable is true, checks the caller
+// with mayRead, and then runs the do callback with the same users and roles. If those change during the callback, read
+// fails, because the caller may have lost its permission. All errors are etcd's gRPC errors.
 func (s *Server) read(
 	ctx context.Context, serializable bool, mayRead func(*kv.Auth, kv.Caller) error, do func(checked *kv.Auth) error,
 ) error {

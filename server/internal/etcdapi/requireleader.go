@@ -24,9 +24,8 @@ func requiresLeader(ctx context.Context) bool {
 
 func (s *Server) hasLeader() bool { return s.cfg.Node.Glance().Leader != 0 }
 
-// knowsLeader is like hasLeader, but is also true on a follower that knows the leader and whose own disk has stalled.
-// Such a follower can still forward lease renewals. etcd's client always sends those with WithRequireLeader, so a check
-// with hasLeader would refuse them.
+// knowsLeader is like hasLeader, but ignores a stalled disk on a follower, which can still forward lease renewals.
+// Checking hasLeader would refuse those renewals, because etcd's client always sends them with WithRequireLeader.
 func (s *Server) knowsLeader() bool { return s.hasLeader() || s.cfg.Node.Status().Leader != 0 }
 
 // isDisconnected reports whether this member is a follower that has lost its connections to the leader, or a leader
@@ -49,9 +48,9 @@ func (s *Server) isDisconnected() bool {
 	return st.Leader == st.Self.ID && !st.Joint && lost > 0 && voters-lost <= voters/2
 }
 
-// awaitConnected delays a call while this member still knows a leader, but is disconnected and about to lose it. A
-// write forwarded to that leader would have an unknown outcome. After the wait, the call can fail with "no leader"
-// instead, which tells the client that it is safe to retry at another member.
+// awaitConnected delays a call while this member is disconnected but has not yet given up on its leader. A write
+// forwarded now would have an unknown outcome. Waiting lets the call fail with "no leader" instead, which the client
+// can safely retry on another member.
 func (s *Server) awaitConnected(ctx context.Context) {
 	interval := s.leaderCheckInterval() / checksPerTimeout
 	for end := time.Now().Add(3 * s.cfg.ElectionTimeout); s.isDisconnected() && time.Now().Before(end); {
@@ -73,8 +72,8 @@ func (s *Server) requireLeaderUnary(ctx context.Context, method string, req any,
 	}
 	rule := route.OfRPC(method, req)
 	if rule.Permission == route.ByRequest && rule.State == route.AnyState {
-		// The Lock and Election services call this member through etcd's client library, and those calls require a
-		// leader too. Convert that library's "no leader" error back to its gRPC form.
+		// The Lock and Election services use etcd's client library internally, so they can fail with its client-side
+		// "no leader" error. Convert that error back to a gRPC status.
 		resp, err := next(ctx)
 		if errors.Is(err, rpctypes.ErrNoLeader) {
 			err = rpctypes.ErrGRPCNoLeader
@@ -182,9 +181,9 @@ func lostLeader(ctx context.Context) bool {
 const (
 	// checksPerTimeout is how many times per election timeout a member checks that it has a leader.
 	checksPerTimeout = 4
-	// maxLeaderless is how many consecutive checks must find no leader before calls that require one are cancelled. Ten
-	// checks take 2.5 election timeouts, which leaves time for an election. A member needs up to two more to notice
-	// that its leader is gone, so the calls end within five election timeouts of the loss.
+	// maxLeaderless is the number of consecutive failed leader checks after which calls that require a leader are
+	// canceled. Ten checks take 2.5 election timeouts, long enough for an election. Noticing the leader's loss takes up
+	// to two more timeouts, so the calls end within five.
 	maxLeaderless = 10
 )
 
@@ -218,8 +217,8 @@ func (c *ledCalls) begin(ctx context.Context, interval time.Duration, hasLeader 
 	}
 }
 
-// check cancels all calls if the cluster has had no leader for too long, and schedules the next check. Its first
-// argument counts the consecutive checks that have found no leader so far.
+// check cancels all calls if the cluster has had no leader for too long, and schedules the next check. The leaderless
+// parameter counts the consecutive earlier checks that found no leader.
 func (c *ledCalls) check(leaderless int, interval time.Duration, hasLeader func() bool) {
 	if leaderless++; hasLeader() {
 		leaderless = 0

@@ -13,10 +13,9 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// A scan is a read that may take long. Go's scheduler would run each scan for 10 ms at a time, and each of the
-// goroutines that a write passes through would wait behind all scans. So a scan needs a CPU slot, of which there is one
-// per processor, and yields to other goroutines and clients after each time slice. A scan that waits for the disk
-// doesn't block other scans; see [budget.NewProcessors].
+// A scan is a potentially long read. Go's scheduler would let each scan run for 10 ms at a time, delaying writes at
+// every goroutine handoff. To prevent that, a scan must hold a CPU slot (there is one per processor), and yields after
+// each time slice. A scan that is waiting for the disk doesn't block other scans; see [budget.NewProcessors].
 const (
 	scanSlice = 500 * time.Microsecond
 	shortScan = 100 * time.Microsecond // the cost of a scan's first turn; a shorter scan doesn't yield
@@ -109,8 +108,8 @@ func (c *call) endScan() {
 func (c *call) endSlice() {
 	took := time.Since(c.sliceStart)
 	c.readTime, c.sliceStart = c.readTime+took, time.Time{}
-	// Let the goroutines of new requests run while this call still holds its slot. They then find no free slot, and
-	// wait in the fair queue instead of in Go's run queue.
+	// Yield before releasing the slot, so that newly arrived requests get to run and find it taken. That moves them
+	// from Go's run queue into the fair queue.
 	switch {
 	case took < shortScan:
 	case c.server.scans.Full(): // no processor is left to notice new requests and messages

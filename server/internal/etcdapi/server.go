@@ -83,8 +83,8 @@ const (
 	// larger message.
 	maxStreamWindow = 256 << 10
 	connWindow      = 16 << 20
-	// unreadRequests sizes the HTTP/2 stream window. Each stream can buffer a full window before the server reads it,
-	// so this many windows must fit in the memory budget for large requests.
+	// unreadRequests is how many full HTTP/2 stream windows should fit in the memory budget for large requests. It
+	// determines the window size, since each unread request can buffer a full window.
 	unreadRequests  = 512
 	minStreamWindow = 64 << 10 // the minimum of gRPC
 )
@@ -280,8 +280,8 @@ func (s *Server) withRequestTimeout(ctx context.Context) (context.Context, conte
 	return s.timeouts.With(ctx)
 }
 
-// withClientDeadline returns the context for membership changes. The request timeout
-// applies only if the client has set no deadline.
+// withClientDeadline returns ctx unchanged if the client has set a deadline, and otherwise adds the server's request
+// timeout. It is used for membership changes.
 func (s *Server) withClientDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}

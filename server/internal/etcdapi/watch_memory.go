@@ -128,8 +128,8 @@ func (ws *watchStream) poll(ctx context.Context) (b *kv.WatchBatch, held *budget
 			}
 			return nil, nil, more, nil
 		}
-		// The stream is in the middle of a revision that is sent in fragments, and no other response may come between
-		// them. So block the whole stream until there is memory, instead of pausing only these watches.
+		// The stream is partway through sending a fragmented revision, and no other response may come between the
+		// fragments. So block the whole stream, not just these watches, until memory is available.
 		switch m.held, err = m.account.Reserve(ctx, w.wanted); {
 		case errors.Is(err, budget.ErrClosed):
 			return nil, nil, false, ws.toGRPC(err)
@@ -153,8 +153,8 @@ func isSmall(events []*mvccpb.Event) bool {
 	return n <= budget.Small
 }
 
-// sendLarge sends resp, a large response whose watch ID is not set, to each watch in ids. It takes ownership of held,
-// the memory reservation for resp.
+// sendLarge sends a large response to each watch in ids. The caller leaves resp.WatchId unset. sendLarge takes
+// ownership of the response's memory reservation.
 func (ws *watchStream) sendLarge(resp *pb.WatchResponse, ids []int64, held *budget.Reservation) error {
 	limit := ws.MaxMessageBytes()
 	wantsFragments := func(id int64) bool {

@@ -55,8 +55,8 @@ func writeWithValues[Resp response, Req any](
 	return resp, err
 }
 
-// measureFor returns the memory that the response to r needs now. It returns 0 if the caller
-// may not read the keys or the read fails: the state machine reports such errors.
+// measureFor returns how much memory a response to r would need, based on the current data. If c lacks permission or
+// the read fails, it returns 0 and leaves the error for the state machine to report.
 func (s *Server) measureFor(ctx context.Context, c kv.Caller, r *pb.RangeRequest) (n int64) {
 	if s.cfg.Store.Auth().MayRead(c, r.GetKey(), r.GetRangeEnd()) == nil {
 		n, _ = s.measure(ctx, r)

@@ -159,8 +159,8 @@ func undoImport(dir string, r *memberRecord, now memberDir) (Exported, error) {
 	return Exported{Original: true, MovedTo: movedTo}, err
 }
 
-// handOver moves muster's files out of etcd's way, and returns their new location. The memberDir describes the current
-// "member" subdirectory. If the last argument names a directory, the "member" in that directory replaces it.
+// handOver moves muster's files out of etcd's way, and returns their new location. The now argument describes the
+// current "member" subdirectory. If from != "", that subdirectory is replaced with from/member.
 func handOver(dir string, r *memberRecord, now memberDir, from string) (string, error) {
 	var next memberRecord
 	switch {
@@ -176,9 +176,8 @@ func handOver(dir string, r *memberRecord, now memberDir, from string) (string, 
 	return filepath.Join(dir, r.Retired[len(r.Retired)-1].Dir), nil
 }
 
-// etcdMembers returns the peer URLs, by member name, of the etcd cluster that an export creates. ownURL is the peer URL
-// with which this node was last started, or "" if it is unknown. given holds the operator's --initial-cluster, and may
-// be nil.
+// etcdMembers returns the members of the exported etcd cluster, as a map from name to peer URLs. ownURL is this node's
+// peer URL at its last start, or "" if unknown. The given map holds the --initial-cluster flag, and may be nil.
 func etcdMembers(stored *muster.Inspection, ownURL string, given map[string][]string) (map[string][]string, error) {
 	voters := map[string][]string{}
 	var list []string
@@ -222,8 +221,8 @@ func etcdMembers(stored *muster.Inspection, ownURL string, given map[string][]st
 	return given, nil
 }
 
-// stageDatabase writes the data of the node in dir as etcd's database in the data directory staging. It returns the
-// revision and a hash of the data.
+// stageDatabase exports the muster data directory dir as an etcd database in the staging directory. It returns the
+// revision and hash of the exported data.
 func stageDatabase(ctx context.Context, dir, staging string, opt ExportOptions) (revision int64, sum uint32, err error) {
 	db := etcddir.Database(staging)
 	if err := os.MkdirAll(filepath.Dir(db), 0o700); err != nil {

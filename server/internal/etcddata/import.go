@@ -29,8 +29,8 @@ func IsDirectory(path string) bool {
 // HasServed reports whether dir has a node that may have received writes.
 func HasServed(dir string) bool { return hasNode(dir) && hasServed(dir) }
 
-// Import creates a node in dir from the data directory (from) of a stopped etcd, which may be one of several members.
-// If the two directories are the same, any muster node's files there are moved aside. walDir is etcd's --wal-dir.
+// Import converts the data directory of a stopped etcd member into a muster node in dir. The member may belong to a
+// multi-member cluster. If from == dir, any existing muster files are moved aside. walDir is etcd's --wal-dir.
 func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, log *slog.Logger) (restore.Result, error) {
 	s := Start{Node: &muster.Config{DataDir: from, Name: opt.Name, Cluster: opt.Cluster}, WALDir: walDir}
 	source, err := inspectMember(from)
@@ -88,9 +88,8 @@ func checkTarget(from, dir string) error {
 	return nil
 }
 
-// importDir creates a node in dir. It replaces the previous node only when etcd's data has been converted, so that a
-// failure leaves that node as it is. If fixedFounders is set, etcd's list of members has priority over the configured
-// seeds.
+// importDir converts etcd's data into a muster node in dir. An existing node is replaced only after the conversion
+// succeeds. If fixedFounders is set, etcd's member list takes precedence over the configured seeds.
 func importDir(
 	ctx context.Context, etcd *etcddir.Dir, dir string, opt restore.Options, fixedFounders bool, log *slog.Logger,
 ) (restore.Result, error) {
@@ -114,8 +113,8 @@ func importDir(
 	return out, r.confirm(dir, now)
 }
 
-// Restore is like [restore.Run], but supports data directories that are managed by etcd scripts. If dir is new, its
-// "member" subdirectory is created only if likeEtcdutl is set.
+// Restore is like [restore.Run], but also supports data directories managed by scripts written for etcd. In a new
+// directory, it creates etcd's "member" subdirectory only if likeEtcdutl is true.
 func Restore(
 	ctx context.Context, from restore.Source, dir string, opt restore.Options, likeEtcdutl bool, log *slog.Logger,
 ) (restore.Result, error) {

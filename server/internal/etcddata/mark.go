@@ -29,10 +29,10 @@ etcd can't start here. To go back to etcd with the current data, run "muster exp
 etcdutl refuses to restore a snapshot beside muster's files: use "muster snapshot restore" with the same arguments.
 `
 
-// stubText is the content of the stub, a file that muster puts at the path of etcd's database. k0s tests for
-// member/snap/db, and OpenShift for member/snap, to see whether a member exists. The stub is deliberately no valid
-// database, so that neither etcd nor etcdutl takes it for an empty store. It is recognized by its checksum: don't
-// change the text.
+// stubText is the content of the stub file that muster puts in place of etcd's database. Installers look for it to
+// detect an existing member: k0s checks member/snap/db, and OpenShift checks member/snap. The stub is deliberately not
+// a valid database, so that etcd and etcdutl can't mistake it for an empty store. Don't change the text: muster
+// recognizes the stub by its checksum.
 const stubText = `This is not a database. It shows that this data directory belongs to a member of a cluster.
 muster keeps the data beside the directory "member". To save a snapshot, run "muster snapshot save".
 `
@@ -58,9 +58,8 @@ type mark struct {
 	Sum string `json:"sum,omitempty"`
 }
 
-// loadMark reads markFile, which records that muster has used etcd's "member" directory. The second argument is that
-// directory's current state. The result is zero if there is no mark, or if etcd's database changed after the mark was
-// written.
+// loadMark reads markFile, which records that muster has used etcd's "member" directory. It returns the zero mark if
+// the file is missing, or if etcd's database has changed since the file was written.
 func loadMark(dir string, now memberDir) (m mark, err error) {
 	b, err := os.ReadFile(filepath.Join(dir, markFile))
 	switch {
@@ -76,8 +75,8 @@ func loadMark(dir string, now memberDir) (m mark, err error) {
 	return m, nil
 }
 
-// renewMark writes markFile with a new random ID, so that older copies of the subdirectory "member" can be
-// recognized. It does nothing unless that subdirectory is the one that recordFile describes.
+// renewMark writes a new random ID to markFile, so that stale copies of the "member" subdirectory can be detected. It
+// does nothing if the subdirectory is missing or no longer matches recordFile.
 func renewMark(dir string) error {
 	r, now, err := load(dir)
 	if err != nil || now.Content == nothing || !r.describes(now) {

@@ -223,9 +223,8 @@ func (r *memberRecord) adopt(dir string, now memberDir) (err error) {
 // wipe moves the node's files aside. It is called if the operator has removed "member", which is how etcd is wiped.
 func (s Start) wipe(r *memberRecord) error {
 	dir := s.Node.DataDir
-	// If the node was imported from etcd, the operator may have removed the subdirectory "member" only to free disk
-	// space, and may have done so on all members. Let such a node join a cluster but not found one. Otherwise the wiped
-	// members would found a new, empty cluster.
+	// Let a node imported from etcd join a cluster, but not create one. The operator may have removed "member" on every
+	// node just to free disk space, and the wiped nodes would then form a new, empty cluster.
 	joinOnly := r.hadEtcdFiles()
 	if joinOnly && (len(s.Node.Seeds) == 0 || isAlone(dir)) {
 		return s.refuseWipe()
@@ -257,8 +256,8 @@ func beforeRestore(dir string, log *slog.Logger) error {
 	return err
 }
 
-// confirm finishes an import of etcd's data, or accepts a copied data directory, by saving the current state of the
-// "member" subdirectory in recordFile. In other cases it does nothing.
+// confirm saves the current state of the "member" subdirectory in recordFile. This marks an etcd import as finished, or
+// a copied data directory as accepted. If neither applies, confirm does nothing.
 func (r *memberRecord) confirm(dir string, now memberDir) error {
 	if !r.Importing && !r.copied {
 		return nil
@@ -267,8 +266,8 @@ func (r *memberRecord) confirm(dir string, now memberDir) error {
 	return r.save(dir)
 }
 
-// replaceNode makes room for a new node in dir by moving the existing node's files, if any, to a subdirectory. The
-// record next replaces *r and is saved in recordFile.
+// replaceNode makes room for a new node in dir by moving any existing node's files to a subdirectory. It saves the new
+// node's record in recordFile and in *r.
 func replaceNode(dir string, r *memberRecord, next memberRecord, log *slog.Logger) error {
 	next.Retired = r.Retired
 	if hasNode(dir) {
@@ -287,8 +286,8 @@ func replaceNode(dir string, r *memberRecord, next memberRecord, log *slog.Logge
 	return err
 }
 
-// resumeRecord reads dir's recordFile, and completes any pending move that it lists: of the previous node's files, or
-// of the "member" subdirectory.
+// resumeRecord loads dir's recordFile and finishes any interrupted operation recorded there: moving the previous node's
+// files aside, or swapping the "member" subdirectory.
 func resumeRecord(dir string, log *slog.Logger) (memberRecord, error) {
 	r, err := loadRecord(dir)
 	if err == nil && r.Retiring != "" {
@@ -317,8 +316,9 @@ func (r *memberRecord) retire(dir string, log *slog.Logger) error {
 // hasNode reports whether a data directory has the files of a node.
 func hasNode(dir string) bool { return !muster.LastStart(dir).IsZero() }
 
-// hasServed reports whether the node in dir may have served clients. It is false only for a restored node that has not
-// been in a cluster since, and true for a running or damaged node. It reads the whole log.
+// hasServed reports whether the node in dir may have served clients. It returns false only for a freshly restored node
+// that has yet to be part of a cluster. If the node is running or damaged, it errs on the side of true. It reads the
+// whole log.
 func hasServed(dir string) bool {
 	stored, _ := muster.Inspect(dir)
 	return !stored.Restored

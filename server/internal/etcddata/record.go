@@ -65,8 +65,8 @@ type memberRecord struct {
 	// Created is the original creation time of recordFile. If the file system reports a different time, the data
 	// directory has been copied, and Member.Created is meaningless.
 	Created time.Time `json:"created"`
-	// Marks lists the IDs that are accepted in markFile; another ID shows that the subdirectory "member" was
-	// replaced. Release 0.3.0 drops the list when it saves recordFile, and any ID is then accepted.
+	// Marks lists the IDs that markFile may contain. Any other ID means that the "member" subdirectory was replaced.
+	// Release 0.3.0 drops this list when it saves recordFile, which disables the check.
 	Marks []string `json:"marks,omitempty"`
 
 	// Importing is set while etcd's data is being imported, until the node's files are complete.
@@ -108,8 +108,8 @@ type retiredNode struct {
 	Member memberDir `json:"member"` // the subdirectory "member" that they belonged to
 }
 
-// earlierData detects that an operator has restored a previous node's "member" subdirectory. It returns the
-// subdirectory where that node's muster files were set aside, or "" if there was no such restore.
+// earlierData checks whether an operator has put back the "member" subdirectory of a previous node. If so, it returns
+// the subdirectory to which that node's muster files were moved. Otherwise it returns "".
 func (r *memberRecord) earlierData(dir string, now memberDir) string {
 	if now.Content == nothing || r.describes(now) {
 		return ""
@@ -131,8 +131,8 @@ func (r *memberRecord) wasRemoved(dir string) bool {
 	return err == nil && r.Member.Content != nothing && now.Content == nothing
 }
 
-// isReplacedBy reports whether the subdirectory "member" was replaced, that is, whether now.Created differs from the
-// creation time in r. It returns false if the whole data directory was copied.
+// isReplacedBy reports whether the "member" subdirectory has been replaced since r was saved, judging by its creation
+// time. Copying the whole data directory doesn't count as a replacement.
 func (r *memberRecord) isReplacedBy(now memberDir) bool {
 	return !r.copied && !r.Member.Created.Equal(now.Created)
 }

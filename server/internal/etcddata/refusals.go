@@ -138,8 +138,8 @@ func (s Start) refuseWipe() error {
 		"To start without data, empty "+s.path("")+".")
 }
 
-// refusePutBack returns the error to report when an operator has put back the "member" subdirectory of a node that was
-// since replaced. The first argument is the directory that now holds the old node's files.
+// refusePutBack returns the error to report when an operator has put back the "member" subdirectory of a replaced node.
+// The earlier parameter is the directory to which that node's files were moved.
 func (s Start) refusePutBack(earlier string, now memberDir) error {
 	return refuse(fmt.Errorf("%s was put back, but muster doesn't keep its data there: the data from that time was moved to %s",
 		s.path("member"), s.path(earlier)),
@@ -191,8 +191,8 @@ func (s Start) unmarkCommand() string {
 	return command("rm", "-f", s.path(recordFile), s.path(markFile))
 }
 
-// forgetCommand returns a command line that removes recordFile, which ties the node to the subdirectory "member". If
-// move is set, the command also moves etcd's files away.
+// forgetCommand returns a shell command that makes the node forget its "member" subdirectory, by deleting recordFile.
+// If move is true, the command also moves etcd's files aside.
 func (s Start) forgetCommand(move bool) string {
 	remove := command("rm", "-f", s.path(recordFile))
 	if !move {

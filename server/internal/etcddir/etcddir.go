@@ -84,8 +84,8 @@ func Open(path, walDir string) (*Dir, error) {
 	return d, nil
 }
 
-// Lock keeps etcd from starting on a data directory until the result is closed. It returns [ErrRunning] if etcd runs
-// there, and doesn't check the database.
+// Lock prevents etcd from starting on a data directory until the returned Closer is closed. It returns [ErrRunning] if
+// etcd is already running there. A missing or damaged database is not an error.
 func Lock(path string) (io.Closer, error) {
 	db, err := openDatabase(path)
 	switch {

@@ -29,12 +29,11 @@ func (r request) caller() kv.Caller {
 	return kv.Caller{Name: r.GetHeader().GetUsername(), Revision: r.GetHeader().GetAuthRevision()}
 }
 
-// Extract writes the state that etcd 3.7 would serve after a restart to the empty directory dir, as a
-// snapshot of a store. That includes entries that the log doesn't show as committed: etcd records
-// a commit only later, and a single member commits its whole log when it starts.
+// Extract converts etcd's data to a store snapshot in dir, which must be empty. The snapshot holds the state that etcd
+// 3.7 would serve after a restart. It includes entries not yet marked as committed, because etcd records commits late,
+// and a sole member commits its whole log at startup.
 //
-// The errors are [ErrAmbiguous] and those of [kv.Import].
-// It calls progress as [kv.Import] does.
+// The errors are [ErrAmbiguous] and those of [kv.Import]. It calls progress as [kv.Import] does.
 func (d *Dir) Extract(ctx context.Context, dir string, progress func(percent int)) error {
 	if err := kv.Import(ctx, Database(d.path), dir, progress); err != nil {
 		return err
@@ -102,9 +101,8 @@ func checkKeys(auth *kv.Auth, c kv.Caller, op *pb.RequestOp) error {
 	return nil
 }
 
-// mayAddDuplicate reports whether etcd may have handled a RoleGrantPermission request by adding a second permission
-// for a key range, instead of changing the type of the existing one. etcd can fail to find the existing permission if
-// another one starts at the same key.
+// mayAddDuplicate reports whether etcd may have created a duplicate permission when it applied r. etcd normally updates
+// the key range's existing permission, but can overlook it if another permission starts at the same key.
 func mayAddDuplicate(auth *kv.Auth, r *pb.AuthRoleGrantPermissionRequest) bool {
 	role, _ := auth.Role(r.GetName())
 	perms, granted := role.GetKeyPermission(), r.GetPerm()
@@ -162,8 +160,8 @@ func (r request) encode() (command []byte, err error) {
 	return nil, nil
 }
 
-// hashPassword hashes a password that etcd 3.4 has logged in clear text. The bcrypt of that
-// release ignores all but the first 72 bytes.
+// hashPassword hashes a clear-text password found in an etcd 3.4 log. Like that release, it uses only the first 72
+// bytes.
 func hashPassword(password string) (string, error) {
 	hash, err := bcrypt.GenerateFromPassword([]byte(password[:min(len(password), 72)]), bcrypt.DefaultCost)
 	return base64.StdEncoding.EncodeToString(hash), err

@@ -99,8 +99,8 @@ func readFrame(r io.Reader, remaining int64) (frame []byte, length int64, err er
 	return frame, length, err
 }
 
-// isTorn reports whether a record at the given offset has only zeros in one of its sectors. etcd takes that for a
-// write that a power loss has interrupted.
+// isTorn reports whether the record at the given offset is all zeros in any disk sector that it spans. etcd treats that
+// as a write torn by a power loss.
 func isTorn(frame []byte, offset int64) bool {
 	const sector = 512
 	for n := sector - int(offset%sector); len(frame) > 0; n = sector {

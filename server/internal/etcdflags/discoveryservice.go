@@ -25,8 +25,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// This file implements etcd's v3 discovery. The operator stores the size of the new cluster in a
-// service, under a token. Each node registers there, and the first nodes found the cluster.
+// This file implements etcd's v3 discovery. The operator stores the cluster size N under a token in a discovery
+// service. The first N nodes to register under that token become the founders.
 
 const (
 	registryPrefix  = "/_etcd/registry"

@@ -35,8 +35,8 @@ type Result struct {
 	WALDir  string   // --wal-dir
 	Started bool     // the data directory is not new
 
-	// NoCluster says why the flags describe no cluster to found or join, or is nil. A node that is already a member
-	// doesn't need those flags, so the caller should fail with this error only if the node is not a member.
+	// NoCluster is non-nil if the flags don't specify a valid cluster to found or join. An existing member doesn't need
+	// those flags, so the caller should treat the error as fatal only if the node is not yet a member.
 	NoCluster error
 	// ForceNew is the value of --force-new-cluster.
 	ForceNew bool

@@ -122,9 +122,9 @@ func (t *translator) ownURL(listed []*url.URL) *url.URL {
 	return own
 }
 
-// seeds translates --initial-cluster into muster's --seeds, or into --single if a new
-// cluster has only this member. members maps names to peer addresses. listed holds this
-// member's URLs in --initial-cluster, and own is its advertised URL.
+// seeds translates --initial-cluster into muster's --seeds, or into --single for a new one-member cluster. The members
+// map holds peer addresses by name. The listed URLs are this member's entries in --initial-cluster, and must include
+// own, its advertised URL.
 func (t *translator) seeds(members map[string]string, listed []*url.URL, own *url.URL, state string) {
 	name := t.valueOr("name", "default")
 	members[name] = own.Host

@@ -31,9 +31,9 @@ func (t *translator) isSolitary() bool {
 
 // foundAtOnce lets a single node found its cluster without first waiting to hear from an existing one.
 //
-// That is unsafe for a wiped member of a larger cluster, and this cluster can still grow, because muster advertises the
-// real peer port. So a node that gains peers leaves a marker in the system's temporary directory, which makes later
-// nodes on this port wait as usual. A stale marker only costs that wait.
+// The cluster may grow later, and skipping the wait would then be unsafe if the node were wiped. So when the node gains
+// peers, it leaves a marker in the system's temporary directory. Any node that later starts on this port sees the
+// marker and waits as usual. A stale marker only delays startup.
 func foundAtOnce(c *muster.Config, port string) {
 	record := filepath.Join(os.TempDir(), "muster-has-peers-"+port)
 	_, err := os.Lstat(record)

@@ -84,8 +84,8 @@ var ownFlags = map[string]string{
 
 const forService = "for `--discovery-endpoints`, as in etcd"
 
-// ignored are the flags that are accepted and have no effect: muster has no such
-// mechanism, or it is always on. [ignoredBools] lists the boolean ones.
+// ignored lists the etcd flags that muster accepts but ignores, because the feature is either absent or always on.
+// Boolean flags are in [ignoredBools].
 var ignored = strings.Fields(`
 	snapshot-count max-snapshots max-wals snapshot-catchup-entries
 	backend-bbolt-freelist-type backend-batch-interval backend-batch-limit

@@ -22,8 +22,8 @@ const maxStaleness = time.Second
 // valid. The caller must first wait until this member has caught up as far as rule requires. ctx must carry the
 // client's gRPC peer information.
 func (g *Gate) Confirm(ctx context.Context, rule route.Rule) error {
-	// Before a write, a stale member must catch up, so that it knows of revoked certificates. Skip that for changes
-	// that only root may make: they have either waited for a read index already, or need no quorum.
+	// A stale member must catch up before accepting a write, to learn of revoked certificates. Root-only requests are
+	// exempt: they have either waited for a read index already, or must work without a quorum.
 	isWrite := rule.Audit == route.Change && (rule.Permission == route.ByRequest || rule.Permission == route.User)
 	return g.confirm(ctx, rule, isWrite)
 }

@@ -79,8 +79,8 @@ type Revocations interface {
 	CheckRevoked(ctx context.Context, cert *x509.Certificate) (bool, error)
 }
 
-// Gate checks the credentials of requests on the addresses whose certificate the cluster issues. Its methods are safe
-// for concurrent use. A nil *Gate admits all requests.
+// Gate checks client credentials on listeners that use a cluster-issued server certificate. It is safe for concurrent
+// use. A nil *Gate admits all requests.
 type Gate struct {
 	// Trusts reports whether the last certificate of a verified chain is still trusted.
 	Trusts      func(root *x509.Certificate) bool
@@ -300,8 +300,8 @@ func (g *Gate) admitCall(ctx context.Context, method string) error {
 	if err != nil {
 		return err
 	}
-	// A proxy's certificate doesn't suffice for requests that need root. Require root for changes to users, since a
-	// caller could use them to become root. Treat compaction as ordinary key access, so that a proxy may request it.
+	// Adjust the required permission for proxy certificates, which never grant root. Changes to users must require
+	// root, because a caller could use them to become root. Compaction must not, so that a proxy can request it.
 	p := rule.Permission
 	if strings.HasPrefix(method, "/"+pb.Auth_ServiceDesc.ServiceName+"/") && p == route.ByRequest {
 		p = route.Root

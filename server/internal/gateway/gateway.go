@@ -35,8 +35,8 @@ type Gateway struct {
 	sockets  sync.WaitGroup // open WebSockets; none is added when stopping
 }
 
-// New returns a gateway to the gRPC server behind conn, which takes messages of up to
-// maxMessage bytes. Large requests wait for memory from intake.
+// New returns a gateway to the gRPC server behind conn. maxMessage is that server's message size limit in bytes. Large
+// requests must first reserve memory from the given [budget.Intake].
 func New(conn *grpc.ClientConn, maxMessage int, intake *budget.Intake) *Gateway {
 	g := &Gateway{maxMessage: jsonPerByte * int64(maxMessage), decoders: budget.NewSlots(goruntime.GOMAXPROCS(0)), intake: intake}
 	g.closed, g.close = context.WithCancel(context.Background())

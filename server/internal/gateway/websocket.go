@@ -157,8 +157,8 @@ func receiveMessage(ctx context.Context, conn *websocket.Conn, body io.Writer) b
 	return true
 }
 
-// asPost turns the request that opened a WebSocket into the request for the gateway. As in etcd, the login token comes
-// as a subprotocol after the word Bearer, or in a cookie: browsers let pages set no other header.
+// asPost converts a WebSocket upgrade request into a POST for the gateway. Browsers can't set an Authorization header
+// on a WebSocket, so as in etcd, the login token comes from a cookie or from the subprotocol list "Bearer, TOKEN".
 func asPost(r *http.Request, body *socketBody) *http.Request {
 	h := http.Header{}
 	if p := r.Header.Get("Sec-WebSocket-Protocol"); p != "" {

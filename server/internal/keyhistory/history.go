@@ -83,8 +83,8 @@ func isText(value []byte) bool {
 	return utf8.Valid(value) && bytes.IndexByte(value, 0) < 0 && bytes.Count(value, newline) <= maxLines
 }
 
-// indentJSON indents a value that is one line of JSON, and returns other values unchanged. It adds the spaces
-// itself, because [json.Indent] would turn a deeply nested megabyte into gigabytes.
+// indentJSON pretty-prints single-line JSON, and returns other values unchanged. It caps the indentation depth, because
+// [json.Indent] would expand a megabyte of deeply nested JSON to gigabytes.
 func indentJSON(value []byte) (indented []byte) {
 	var flat bytes.Buffer
 	if bytes.Contains(bytes.TrimSpace(value), newline) || json.Indent(&flat, value, "", "") != nil || !isText(flat.Bytes()) {

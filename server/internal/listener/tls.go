@@ -105,8 +105,8 @@ func TLSState(c net.Conn) *tls.ConnectionState {
 	return nil
 }
 
-// Credentials returns the gRPC server's credentials for connections of a [Splitter],
-// whose TLS handshake is complete. They tell the services the client's certificate.
+// Credentials returns gRPC server credentials for connections from a [Splitter]. The Splitter has already done the TLS
+// handshake, so the credentials only expose the client's certificate to the handlers.
 func Credentials() credentials.TransportCredentials {
 	return connCredentials{insecure.NewCredentials()}
 }

@@ -1,7 +1,7 @@
-// Package memconn provides buffered connections in memory, for clients in the server's own process.
+// Package memconn provides buffered in-memory connections for clients in the server's own process.
 //
-// gRPC's package bufconn is not used, because a deadline that was cleared there may still expire. All
-// later reads then fail. Package http sets and clears a deadline in each call of Hijack.
+// It replaces gRPC's bufconn, where a cleared deadline can still fire and make all later reads fail. That would break
+// net/http's Hijack, which always sets and then clears a deadline.
 package memconn
 
 import (

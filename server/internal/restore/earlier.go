@@ -37,10 +37,9 @@ func (e *EarlierRestoreError) Unwrap() error { return e.Err }
 // neighborTimeout limits the search for other backup series, because a series may have been copied to a huge bucket.
 const neighborTimeout = 30 * time.Second
 
-// checkNeighbors guards against reusing revisions. It returns an error if neighboring backup series show that another
-// cluster has already used the revisions that the restored cluster would use. It only warns if the user has set the
-// revision bump explicitly. It also only warns if the other cluster began with the same state, because this machine may
-// just be joining that cluster late.
+// checkNeighbors keeps a restored cluster from reusing revisions. It fails if a neighboring backup series shows that
+// another cluster has already used them. The error becomes a warning if the user set the revision bump explicitly, or
+// if the other cluster started from the same state, since this node may just be joining it late.
 func (b Backups) checkNeighbors(ctx context.Context, j *job, at archive.Point) error {
 	bump := j.result.BumpRevision
 	if b.Config.Location == "" || bump == 0 {

@@ -156,11 +156,11 @@ func (j *job) noteEncryption(s *kv.Store) error {
 	return nil
 }
 
-// create creates the data directory of the restored node. The callback write puts the restored store into an empty
-// directory, and returns its log index.
+// create creates the restored node's data directory. The callback must write the restored store to an empty directory
+// and return its log index.
 //
-// Restored nodes form one cluster only if they all have the same log index and the same id. They may be restored by
-// different releases, so the way in which a [Source] computes these two values must never change.
+// Restored nodes form a cluster only if their log indexes and ids match. Different releases may restore them, so a
+// [Source] must never change how it computes those two values.
 func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) (err error) {
 	node := muster.RestoreOptions{Name: j.opt.Name, Cluster: j.opt.Cluster, Seeds: j.opt.Seeds, Source: id}
 	j.result.Restoration, err = muster.RestoreWithFeatures(ctx, j.dir, node, func(files string) (uint64, cluster.Features, error) {

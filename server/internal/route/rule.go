@@ -51,9 +51,9 @@ type State byte
 const (
 	// Latest requires the member to have applied every entry committed before the request. This needs a quorum.
 	Latest State = iota
-	// LatestOrRefusing is like Latest, with one exception. While the cluster refuses writes because fewer members can
-	// store them than the setting min-copies requires, a read index may time out. An up-to-date voter then checks the
-	// request against its local state. Otherwise root could not send the request that lowers min-copies.
+	// LatestOrRefusing is like Latest, but lets root lower min-copies while the cluster is refusing writes for lack of
+	// copies. A read index may time out in that state, so an up-to-date voter checks the request against its local
+	// state instead.
 	LatestOrRefusing
 	// SinceStart requires a member that has caught up at least once since it was started.
 	SinceStart
@@ -61,8 +61,8 @@ const (
 	// again, unless the leader confirms that its users are current or there is no leader to ask. A leader only has to
 	// satisfy LatestOrRefusing.
 	SinceJoin
-	// SinceJoinOrCertificate is like SinceJoin, but an HTTP request with root's certificate doesn't wait for the member
-	// to catch up, although the certificate may have been revoked. The states below make the same exception.
+	// SinceJoinOrCertificate is like SinceJoin, but serves an HTTP request with root's certificate without catching up,
+	// at the risk of missing that certificate's revocation. The states below make the same exception.
 	SinceJoinOrCertificate
 	// Predicted is like SinceJoin, but it is enough that the member has the committed entries in its log, even if it
 	// has not applied them. The handler checks the caller against the users that those entries will produce.
@@ -70,8 +70,8 @@ const (
 	// Local requires that the member has received the cluster's state and, after a restart, has replayed its own log.
 	// It needs no quorum.
 	Local
-	// LocalOrNoCluster is like Local, but also allows a node that is in no cluster. The handler must not give such
-	// a caller any power over a cluster that the node joins later.
+	// LocalOrNoCluster is like Local, but also lets a node serve the request before joining a cluster. In that case,
+	// the handler must not give the caller any power over the cluster that the node later joins.
 	LocalOrNoCluster
 	// AnyState requires nothing. It is only for requests whose permission doesn't depend on the users.
 	AnyState

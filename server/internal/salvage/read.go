@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/server/internal/scratch"
 )
 
-// Read calls read with a temporary copy of the newest intact state of a stopped member. The copy is below the directory
-// temp; see [scratch.Use]. On the member's own disk, the copy consists mostly of hard links.
+// Read passes the callback a temporary copy of a stopped member's newest intact state. The copy is created under temp;
+// see [scratch.Use]. If temp is on the member's disk, the copy consists mostly of hard links.
 func Read(ctx context.Context, remains *muster.Remains, temp string, read func(*kv.Store)) error {
 	s := &saver{fs: fsys.FromContext(ctx), remains: remains}
 	return s.withBest(ctx, temp, func(best state) error {

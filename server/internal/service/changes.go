@@ -36,10 +36,10 @@ func (c *Changes) Notify() {
 	})
 }
 
-// Await waits until ready returns true or the timeout has passed. It returns false if ctx has ended.
+// Await waits until the condition holds or the timeout expires. It returns false if ctx has ended.
 //
-// The function ready runs in the goroutine that applies commands, so that a write wakes no service that it doesn't
-// concern. It must therefore be quick, and must not block.
+// The condition must be quick and must not block. It is evaluated on the goroutine that applies commands, so that a
+// write wakes only the services it affects.
 func (c *Changes) Await(ctx context.Context, timeout time.Duration, ready func() bool) bool {
 	w := &waiter{ready, make(chan struct{})}
 	c.mu.Lock()

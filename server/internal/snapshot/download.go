@@ -30,9 +30,10 @@ type Download struct {
 	Revision int64 // of the received snapshot; 0 if the server hasn't named it
 }
 
-// SaveAs saves the snapshot to path, syncs and verifies the file, and returns its size. The file is packed as the
-// extension of name says: with gzip, zstd, zip, tar, or tar and gzip or zstd. If the file does not fit on the disk,
-// SaveAs returns an error that wraps ENOSPC as soon as the size is known. After an error, the caller must remove the file.
+// SaveAs saves the snapshot to path, syncs and verifies the file, and returns its size. The extension in the name
+// argument selects the packaging: gzip, zstd, zip, or tar with optional gzip or zstd. If the file won't fit on the
+// disk, SaveAs fails as soon as the size is known, with an error wrapping ENOSPC. After an error, the caller must
+// remove the file.
 func (d *Download) SaveAs(ctx context.Context, path, name string) (size int64, err error) {
 	return writeFile(ctx, path, name, d.Format, func(write func(content, int64) error) error {
 		return d.receive(ctx, func(r io.Reader, size int64) error {

@@ -98,9 +98,8 @@ func tempError(err error) error {
 	return fmt.Errorf("write a temporary copy: %w; set TMPDIR to use another directory", err)
 }
 
-// TempDirFor returns the directory for the temporary files of a restore to dir. Unless the user has set
-// TMPDIR, it is on the disk of dir: /tmp is often small or in memory, and read-only in containers.
-// The result "" stands for [os.TempDir].
+// TempDirFor returns where to put temporary files when restoring to dir, or "" for [os.TempDir]. Unless TMPDIR is set,
+// it prefers dir's file system, because /tmp is often small, memory-backed, or read-only in containers.
 func TempDirFor(fs fsys.FS, dir string) string {
 	if _, err := fs.Stat(descriptors); err != nil || os.Getenv("TMPDIR") != "" {
 		return "" // on this system, the temporary file would be visible in dir

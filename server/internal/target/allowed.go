@@ -39,8 +39,8 @@ type allowedBucket struct {
 // absolute directory path, s3://bucket/prefix, or https://host:port/bucket/prefix, and covers everything below that
 // location.
 //
-// The second argument holds the member's own S3 settings. They supply the only allowed CA file, and the endpoint for
-// s3:// entries. If they have no endpoint, it comes from the environment or the AWS profile.
+// The own parameter holds this member's S3 settings, which supply the only allowed CA file and the endpoint for s3://
+// entries. If own.Endpoint is empty, the endpoint comes from the environment or the AWS profile.
 func ParseAllowlist(entries []string, own Config) (*Allowlist, error) {
 	if len(entries) == 0 {
 		return nil, nil

@@ -72,8 +72,8 @@ func (s *keySource) get(ctx context.Context) (keys, error) {
 	return k, nil
 }
 
-// find returns the first source of credentials, in the order of AWS's tools, or an error if that source is broken. It
-// sends no request, and chooses a metadata service only if a setting asks for that.
+// find searches for credentials in the same order as the AWS tools. It returns the first source it finds, or an error
+// if that source is broken. It makes no network requests, and selects a metadata service only if configured to.
 func (s *keySource) find(ctx context.Context) (keys, profiles, error) {
 	if env("AWS_ACCESS_KEY_ID") != "" || env("AWS_SECRET_ACCESS_KEY") != "" {
 		k, err := staticKeys("the environment", env, strings.ToUpper)

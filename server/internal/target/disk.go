@@ -16,8 +16,8 @@ const (
 	diskTimeout = time.Minute
 	// cancelGrace is how long a caller whose context has ended still waits for the running file operation.
 	cancelGrace = 250 * time.Millisecond
-	// maxAbandoned limits the calls that still hang after their caller has given up, because each occupies
-	// a thread. At the limit, new calls wait.
+	// maxAbandoned limits the number of hung file operations whose callers have given up, since each ties up a thread.
+	// At the limit, new operations block.
 	maxAbandoned = 8
 	// copyBytes is the size of one read or write.
 	copyBytes = 256 << 10

@@ -115,8 +115,8 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 	}))
 }
 
-// ignoreDeleted returns nil if a response means that the object or upload is gone. For a DELETE, the
-// client accepts only the status 204, but some servers send 200.
+// ignoreDeleted returns nil if err only means that the object or upload is gone, and err otherwise. That includes
+// status 200, which some servers send for a DELETE, but which the S3 client treats as an error.
 func ignoreDeleted(err error) error {
 	r, _ := errors.AsType[minio.ErrorResponse](err)
 	if r.StatusCode == http.StatusOK || r.Code == minio.NoSuchKey || r.Code == minio.NoSuchUpload {
@@ -152,8 +152,8 @@ func (b *bucket) Clean(ctx context.Context, folder string, age time.Duration) er
 	return nil
 }
 
-// isOlder reports whether an upload is known to have begun at least age ago. SeaweedFS does not list
-// that time, so the time of the first part is used instead.
+// isOlder reports whether a multipart upload is known to have reached the given age. SeaweedFS doesn't report when an
+// upload began, so isOlder falls back to the first part's timestamp.
 func (b *bucket) isOlder(ctx context.Context, u minio.ObjectMultipartInfo, age time.Duration) (bool, error) {
 	if age <= 0 {
 		return true, nil

@@ -28,8 +28,8 @@ const (
 	maxAttempts = 6
 	// joinBytes gives S3 more time to complete a large multipart upload: one extra timeout per joinBytes uploaded.
 	joinBytes = 128 << 20
-	// maxDocument limits the size of a response that is not a file. A page of a listing has at most
-	// 1000 keys of 1024 bytes, which encoding can triple.
+	// maxDocument limits the size of S3 responses other than file contents. It must fit a listing page: up to 1000 keys
+	// of 1024 bytes each, or three times that once escaped.
 	maxDocument = 16 << 20
 )
 

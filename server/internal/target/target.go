@@ -23,10 +23,9 @@ import (
 // by themselves if they make no progress for a while. Errors name the target and the likely cause.
 // If the target refuses to read, replace or delete a file, the error wraps fs.ErrPermission or [ErrArchived].
 type Target interface {
-	// Put stores the content of r. The file appears only when it is whole and durable, and not at all
-	// if r returns an error other than io.EOF. sizeHint is an estimate of the size, or 0 for a small file.
-	// If the target fails or ctx ends, the whole file may still appear. Put reads r only until it
-	// returns, and does not interrupt a Read that blocks.
+	// Put writes the contents of r to the named file. sizeHint is the estimated size, or 0 for a small file. The file
+	// appears only once it is complete and durable. It never appears if reading r fails, but may still appear if the
+	// target fails or ctx ends. Put does not interrupt a blocked Read, and does not use r after returning.
 	Put(ctx context.Context, name string, r io.Reader, sizeHint int64) error
 	// Open reads a file from an offset on. If the file is missing, the error wraps fs.ErrNotExist.
 	Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error)
@@ -68,19 +67,19 @@ type Options struct {
 	// Folder names a folder that must exist in the directory. It detects an unmounted disk, whose mount point still
 	// exists but lacks the folder. Buckets ignore Folder.
 	Folder string
-	// DataDir is the data directory of the member that writes. A target inside of DataDir is refused. If both
-	// are on one file system, Put fails before it uses the last free space.
+	// DataDir is the data directory of the member that writes the backups. The target must be outside it. If the two
+	// share a file system, Put fails rather than fill the disk.
 	DataDir string
 	// Unreserved, if not nil, returns the free bytes on the file system of DataDir, minus those that the member
 	// reserves for its own data.
 	Unreserved func() int64
 	// Allowed lists the permitted targets. Open refuses any other before it reads or writes anything.
 	Allowed *Allowlist
-	// Wait, if not nil, makes ReadDir and reads wait up to two minutes while the target is unavailable. It is
-	// called with messages for the user, by the goroutines that wait.
+	// Wait, if not nil, makes ReadDir and file reads wait up to two minutes for an unavailable target. Waiting
+	// goroutines call it with status messages for the user.
 	Wait func(message string)
-	// OnStall, if not nil, is called with the error of each operation to which the target has not responded,
-	// before that operation returns.
+	// OnStall, if not nil, is called when an operation fails because the target didn't respond. It receives the error
+	// before the operation returns.
 	OnStall func(error)
 }
 

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/backoff"
 )
 
-// CheckAddress returns an error if address can't be that of a collector. Valid forms are
-// HOST:PORT, http://HOST:PORT, https://HOST:PORT, and gRPC's unix:FILE and dns:///HOST:PORT.
+// CheckAddress validates a trace collector's address. Valid forms are HOST:PORT, http://HOST:PORT, https://HOST:PORT,
+// and gRPC's unix:FILE and dns:///HOST:PORT.
 func CheckAddress(address string) error {
 	_, err := endpoint(address)
 	return err

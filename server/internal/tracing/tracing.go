@@ -105,8 +105,8 @@ func end(span trace.Span, err error) {
 // maxTextBytes is the length at which keys and other strings in spans are cut off.
 const maxTextBytes = 512
 
-// sanitize returns the beginning of s as valid UTF-8. One string that is invalid or very
-// long would make the export of a whole batch of spans fail.
+// sanitize truncates s to maxTextBytes and replaces invalid UTF-8. A single invalid or oversized string would fail the
+// export of a whole batch of spans.
 func sanitize[S string | []byte](s S) string {
 	return strings.ToValidUTF8(string(s[:min(len(s), maxTextBytes)]), "\uFFFD")
 }

@@ -70,8 +70,8 @@ func (s *summary) print(w io.Writer) {
 // occurred.
 const minSeeds = 1000
 
-// verdict returns an error if the simulations have reached an expected event too rarely, or if too many of them were
-// slow to elect a leader after the last fault.
+// verdict returns an error if an expected event occurred too rarely across the simulations, or if too many simulations
+// were slow to elect a leader after their last fault.
 func (s *summary) verdict() error {
 	if s.seeds < minSeeds {
 		return nil

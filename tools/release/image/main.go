@@ -48,8 +48,8 @@ const (
 	uid        = 65532
 )
 
-// links maps symbolic links to their targets. muster selects a command by the name of
-// the link: see server/cli/internal/container.
+// links maps the image's symbolic links to their targets. The muster binary picks a command based on the name under
+// which it is invoked; see server/cli/internal/container.
 var links = map[string]string{
 	entrypoint:               binMuster,
 	"/usr/local/bin/etcd":    binMuster,
@@ -62,8 +62,8 @@ var links = map[string]string{
 	"/opt/bitnami/scripts/etcd/run.sh":         binMuster,
 }
 
-// writable lists the directories where deployments of etcd usually mount volumes, and one for backups.
-// A new named volume inherits the directory's mode, so the container can run as any user.
+// writable lists the image's world-writable directories: the usual mount points for etcd volumes, plus one for backups.
+// A new named volume inherits its mount point's mode, so the container can run as any user.
 var writable = []string{
 	home, "/tmp", "/bitnami/etcd", "/bitnami/etcd/data", "/data", "/default.etcd",
 	"/etcd", "/etcd-data", "/etcd_data", "/var/etcd", "/var/lib/etcd", "/var/backups/muster",
@@ -110,12 +110,12 @@ func run() error {
 	return tarball.WriteToFile(*output, ref, image)
 }
 
-// kubeadmTag returns the tag of the image for kubeadm, such as 3.7.3-muster.0.5.0.
+// kubeadmTag returns the image tag for kubeadm, such as 3.7.3-muster.0.5.0.
 //
-// kubeadm reads the tag as a semantic version of etcd. It chooses etcd's flags by it, and an upgrade
-// keeps the running image if that has a higher version. So the tag begins with the version of etcd,
-// and sorts above Kubernetes' own tags for that version, such as 3.7.3-0. A pre-release of muster
-// would sort above its release. Its suffix therefore follows "_", after which kubeadm compares nothing.
+// kubeadm parses the tag as etcd's semantic version. It uses the version to choose flags, and never upgrades to a lower
+// one. So the tag starts with the etcd version, and sorts above Kubernetes' own tags such as 3.7.3-0. A muster
+// pre-release suffix is attached with "_", which makes kubeadm ignore it; with "-" it would sort above the final
+// release.
 func kubeadmTag(etcd, muster string) string {
 	return etcd + "-muster." + strings.Replace(muster, "-", "_", 1)
 }

@@ -79,9 +79,9 @@ var (
 	errZone    = errors.New("the copy has another time zone; store times in UTC")
 )
 
-// A comparer compares a value with its copy, including which pointers, slices and maps share memory. The first pass
-// compares the data and records the addresses. A second pass runs in two cases: to name a field whose sharing the copy
-// has lost, or to check the sharing within unexported fields.
+// A comparer checks that a copy has the same data as the original, and the same aliasing among its pointers, slices and
+// maps. The first pass compares the data and records addresses. A second pass runs only if needed to identify a field
+// that lost its aliasing, or to check aliasing within unexported fields.
 type comparer struct {
 	Rules
 	walk
@@ -225,8 +225,8 @@ func (c *comparer) field(f *field, a, b reflect.Value) error {
 	return err
 }
 
-// holdsData reports whether data is lost when a copy leaves a value of type t empty. It returns false for structs with
-// exported fields, which are checked field by field instead.
+// holdsData reports whether emptying a value of type t counts as data loss. It returns false for structs with exported
+// fields, which are checked field by field instead.
 func (t *typeInfo) holdsData() bool {
 	return !t.isUnreadable() && t.kind != reflect.Interface && len(t.encoded) == 0
 }

@@ -261,8 +261,8 @@ func setFloat(v reflect.Value, f float64) error {
 	return setInteger(v, uint64(f), false)
 }
 
-// maxSpare caps the memory spent on restoring slice capacities. Without it, slices of one large buffer would each
-// allocate the rest of that buffer. The total unused capacity may exceed the total length by at most this many bytes.
+// maxSpare limits the unused capacity of decoded slices, in bytes: in total it may not exceed their used size plus
+// maxSpare. Without a limit, every subslice of a large buffer would be allocated with that buffer's remaining capacity.
 const maxSpare = 64 << 20
 
 // capacity returns the capacity to allocate for a decoded slice of length n: n+spare, or just n if that would exceed

@@ -66,10 +66,10 @@ func (f FieldHashes) Since(earlier FieldHashes) FieldHashes {
 	return f
 }
 
-// Part converts the hashes to a statemachine.HashPart, labeled with the field names of typ.
+// Part converts f to a statemachine.HashPart, labeling each hash with the name of its field in typ.
 //
-// The last argument says whether snapshots store the value in this package's encoding. If so, the result records that
-// fields added by an upgrade must start out empty, unless the type has an unmarshaling method that may fill them.
+// Set stored to true if snapshots use this package's encoding for the value. The result then requires fields added by
+// an upgrade to start out empty, unless typ has an unmarshaling method that could fill them.
 func (f FieldHashes) Part(name string, typ reflect.Type, stored bool) statemachine.HashPart {
 	return f.part(name, infoOf(typ), stored)
 }

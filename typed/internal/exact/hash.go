@@ -99,8 +99,8 @@ func Hash(state any, budget int) (sum uint64, fields FieldHashes, partial bool, 
 	return sum, fields, h.cuts > 0, err
 }
 
-// Sample is a fast variant of [Hash] that never calls Hash methods. It returns 0 on error, or if it may have missed all
-// of the data, as when the state has only unexported fields.
+// Sample is a fast variant of [Hash] that never calls a type's own Hash method. It returns 0 on error, or if the hash
+// may not cover any data, for example because the state has only unexported fields.
 func Sample(state any, budget int) uint64 {
 	h := hasher{sample: true, shallow: true}
 	if sum, err := h.root(state, scope{budget: budget}); err == nil && (sum != 0 || infoOf(reflect.TypeOf(state)).visible) {
@@ -240,8 +240,8 @@ func (h *hasher) fields(t *typeInfo, v reflect.Value, s scope) uint64 {
 	})
 }
 
-// usedContainers counts the fields of the struct v that hold elements. Empty fields are not counted, because a field
-// that a new version adds but doesn't use yet must not change which elements of the other fields are hashed.
+// usedContainers counts the nonempty container fields of the struct v. Empty ones are skipped so that adding an unused
+// field in a new version doesn't change which elements are sampled for the hash.
 func (s scope) usedContainers(t *typeInfo, v reflect.Value) (n int) {
 	for _, f := range t.declared {
 		switch {

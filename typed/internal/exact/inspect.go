@@ -74,8 +74,8 @@ func (r *Report) noteOmitted(f *field, path string) {
 	}
 }
 
-// findUnproven looks for parts of the type that can't be verified. It sets r.Unproven if comparing a field requires a
-// missing Equal or Hash method. Types whose unexported fields are not hashed go into r.Unhashed.
+// findUnproven finds the parts of a type whose values can't be verified. It sets r.Unproven if a field can't be
+// compared for lack of an Equal or Hash method. It lists types with unhashed unexported fields in r.Unhashed.
 func (r *Report) findUnproven(root *typeInfo) {
 	var paths []string
 	root.eachType(root.typ.String(), func(t *typeInfo, f *field, path string) bool {

@@ -52,8 +52,8 @@ func (t *typeInfo) innermost() *typeInfo {
 	return t
 }
 
-// Check returns an [ErrUnknownField] if decoding lost data, that is, if a field in the inventory is now missing or
-// empty. As long as the total number of values has not dropped, it assumes that such a field was only renamed.
+// Check returns an [ErrUnknownField] if decoding lost data: a field in the inventory is now missing or empty, and the
+// total number of values has dropped. If the total has not dropped, the field is assumed to have been renamed.
 func (inventory Inventory) Check(decoded any) error {
 	now, err := TakeInventory(decoded)
 	if err != nil || now.Values >= inventory.Values {

@@ -202,8 +202,8 @@ func (f missingField) without(document any, name string) []byte {
 	return data
 }
 
-// findMissing compares two parsed JSON documents, and records in the map each non-empty field that only the first has.
-// t is the documents' Go type, or nil if unknown.
+// findMissing compares two parsed JSON documents, and records the non-empty fields that appear in the first but not the
+// second. t is the documents' Go type, or nil if unknown.
 func (c jsonCheck) findMissing(missing map[string]missingField, t *typeInfo, path string, before, after any) {
 	t = t.target()
 	switch before := before.(type) {

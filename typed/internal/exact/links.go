@@ -40,8 +40,8 @@ func (l *links) sort() (ok bool) {
 	return ok
 }
 
-// merge sorts memory ranges and joins those that overlap. ok reports whether the ranges' copies overlap in the same
-// way, that is, whether overlapping ranges are always equally far from their copies.
+// merge sorts memory ranges and joins those that overlap. The ok result reports whether the copy preserves the
+// overlaps, meaning that overlapping ranges have all moved by the same offset.
 func merge(all []link) (merged []link, ok bool) {
 	slices.SortFunc(all, func(a, b link) int { return cmp.Or(byStart(a.span, b.span), a.order-b.order) })
 	merged, ok = all[:1], true
@@ -64,8 +64,8 @@ func (l *links) find(side int, s span) *link {
 	return nil
 }
 
-// keeps reports whether a deep copy preserves aliasing: all references to the memory range s in the original must map
-// to one address in the copy. copied is the address that the current reference maps to.
+// keeps reports whether a deep copy preserves aliasing for one reference, which points to s in the original and to the
+// given address in the copy. All references to s must map to the same address.
 func (l *links) keeps(s span, copied uintptr) bool {
 	x := l.find(0, s)
 	return x == nil || x.distance == copied-s.start
@@ -78,8 +78,7 @@ func (t *typeInfo) isRecord() bool {
 		slices.ContainsFunc(t.elem.declared, func(f *field) bool { return !f.hidden }))
 }
 
-// census counts how many references in an unexported field share memory, and how many don't. It covers the pointers,
-// slices or maps of one type.
+// census counts the aliased and unaliased references within an unexported field, for one pointer, slice or map type.
 type census struct {
 	own      int // memory that no other field has referred to
 	outside  int // memory that another field refers to

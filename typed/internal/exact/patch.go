@@ -2,9 +2,9 @@ package exact
 
 import "reflect"
 
-// A struct with unexported fields must be decoded by its own methods, which may build an index, for example. If a round
-// trip through these methods changes an exported field, the exported fields are encoded a second time, as a patch. The
-// decoder applies the patch in place, so that pointers to the fields, as from such an index, stay valid.
+// A struct with unexported fields must be decoded by its own unmarshaling method, which may rebuild internal state such
+// as an index. If that round trip changes an exported field, the exported fields are also encoded separately, as a
+// patch. The decoder applies the patch in place, so that the struct's internal pointers to those fields stay valid.
 
 // patchFor returns a second encoding of a value's exported fields, if a round trip through the value's own marshaling
 // methods changes them. The decoder uses this patch to correct the fields. It returns nil if no such patch is needed

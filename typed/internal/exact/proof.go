@@ -118,8 +118,8 @@ func (t *typeInfo) hasPrivate() bool {
 	return slices.ContainsFunc(t.declared, func(f *field) bool { return f.private })
 }
 
-// needsProof reports whether f can be compared only through an Equal or Hash method, because even a correct copy may
-// differ internally, as in the shape of a tree.
+// needsProof reports whether comparing f requires an Equal or Hash method. That is the case if equal values may have
+// different internal structure, such as two trees of different shapes.
 func (f *field) needsProof() bool {
 	return f.private && f.lacksProof() && f.contains((*typeInfo).lacksProof, func(p *typeInfo) bool {
 		return p.cyclic || p.kind == reflect.Interface || p.isUnreadable()

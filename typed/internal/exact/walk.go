@@ -77,9 +77,9 @@ func targetOf(v reflect.Value) reflect.Value {
 	return copied
 }
 
-// withLock calls f while holding the given mutex field of a struct. Other goroutines may use the struct's unexported
-// fields: a reader may fill a cache, and a B-tree shares its free list with its clones. The application's lock order is
-// unknown, so withLock gives up after about a second instead of risking a deadlock.
+// withLock calls f while holding mutex, a field of the struct being walked. The lock is needed because other goroutines
+// may change the struct's unexported fields, for example to fill a cache. The application's lock order is unknown, so
+// withLock gives up after about a second rather than risk a deadlock.
 func (w *walk) withLock(mutex reflect.Value, f func() error) error {
 	if w.locked[mutex.UnsafeAddr()] {
 		return f()

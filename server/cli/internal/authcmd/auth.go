@@ -21,8 +21,8 @@ import (
 
 func authClient(s *session.Session) pb.AuthClient { return pb.NewAuthClient(s.Etcd) }
 
-// smallCommand returns a command that uses etcd's API. The usage line, use, determines the number of arguments;
-// arguments in brackets are optional.
+// smallCommand builds a simple subcommand that calls etcd's API. It derives the number of arguments from the usage
+// line, in which brackets mark optional arguments.
 func smallCommand(p *process.Process, use, short string, run session.Run) *cobra.Command {
 	most := strings.Count(use, " ")
 	return session.APICommand(p, &cobra.Command{

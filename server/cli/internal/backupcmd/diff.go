@@ -89,8 +89,8 @@ func (d *diffRun) run(ctx context.Context, args []string) error {
 	})
 }
 
-// load opens one of the two states that are compared, from the running cluster or from the backups. It sets the
-// revision, time and state of side, and calls use. side.state is valid only during that call.
+// load opens one side of the diff, from the running cluster or from the backups. It fills in that side's revision, time
+// and state, and then runs the callback. side.state is valid only until the callback returns.
 func (d *diffRun) load(ctx context.Context, side *diffSide, use func() error) (err error) {
 	opt := undo.Options{Prefix: []byte(d.prefix)}
 	if side.Live {

@@ -90,8 +90,8 @@ const (
 	maxSilence = time.Minute
 )
 
-// awaitJob polls the backup status and prints the progress, until the cluster has finished the request with the given
-// number. job selects the part of the status that tracks such requests. awaitJob returns the final status.
+// awaitJob polls the backup status, printing progress, until the request with the given number has finished. It returns
+// the final status. The job function selects which of the status's jobs to watch.
 func awaitJob(
 	ctx context.Context, p *process.Process, s *session.Session, request uint64, job func(backups.Status) backups.Job,
 ) (backups.Status, error) {

@@ -87,8 +87,8 @@ Reading backups through the cluster needs the role root. Other users need --from
 			err = u.source.InScratch(func(scratch string) error { return u.run(ctx, scratch) })
 			return err
 		})
-		// If keys may have been written, return the error that says so. After a signal, the error from Interruptible
-		// would wrongly say that nothing has changed.
+		// Prefer an error that warns that keys may have been written. After a signal, Interruptible's error would
+		// wrongly claim that nothing has changed.
 		if exit.CodeOf(err) == exit.Unknown {
 			return err
 		}

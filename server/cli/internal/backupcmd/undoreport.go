@@ -46,8 +46,8 @@ type PlannedKey struct {
 	Lease       int64 `json:"lease,omitempty"`
 }
 
-// eachShownStep calls show for each planned change of a key that the output lists, and returns the number of changes
-// that the output leaves out.
+// eachShownStep calls show for the first shownKeys planned steps of each action, or for all steps if u.showAll is set.
+// It returns the number of steps omitted.
 func (u *undoRun) eachShownStep(show func(*undo.Step)) (hidden int64, err error) {
 	seen := map[undo.Action]int{}
 	err = u.plan.Steps(func(s *undo.Step) error {
@@ -155,8 +155,7 @@ func (u *undoRun) printResult() error {
 	return w.Flush()
 }
 
-// reversible reports whether the cluster's backups will have the state from before this `muster backup undo`, so that
-// the undo can itself be reverted.
+// reversible reports whether this undo can itself be undone, which requires incremental backups to be on.
 func (u *undoRun) reversible() bool {
 	return u.status.On && u.status.Settings.MaxLoss != backups.MaxLossOff
 }

@@ -39,8 +39,8 @@ func (b *Source) OpenCurrent(ctx context.Context, s *session.Session) (revision 
 	return revision, b.AwaitMoment(ctx, s)
 }
 
-// shipped reports whether uploads have reached the time or revision in b.Moment. A later full backup doesn't prove
-// that, because it can be uploaded before the changes that precede it.
+// shipped reports whether the uploaded backups reach the time or revision in b.Moment. A later full backup is not
+// enough, because earlier incremental backups may still be waiting for upload.
 func (b *Source) shipped() bool {
 	at := b.Moment
 	if at.Time.IsZero() && at.Revision == 0 {
@@ -61,9 +61,9 @@ func (b *Source) shipped() bool {
 // shipmentMargin is how long a command keeps waiting for the next incremental backup after it is due (--max-loss).
 const shipmentMargin = 20 * time.Second
 
-// AwaitMoment waits until the backups cover the time or revision in b.Moment, if the cluster is about to upload those
-// changes. It returns at once if neither is set. If the changes don't arrive, that is no error here; reading the
-// backups fails later, with the details.
+// AwaitMoment waits for the cluster to upload its pending changes up to the time or revision in b.Moment. It returns at
+// once if b.Moment has neither, or if no upload is expected. It doesn't fail if the changes never arrive; the later
+// read of the backups reports that in detail.
 func (b *Source) AwaitMoment(ctx context.Context, s *session.Session) error {
 	at := b.Moment.Time
 	if at.IsZero() && b.shipped() || time.Until(at) > time.Second {

@@ -147,8 +147,8 @@ func (b *Source) Parse() (err error) {
 	return nil
 }
 
-// Open lists the backup files, and looks up the restore point named by --at-hold. It ignores s if --from is set. The
-// caller must call Close even if Open fails.
+// Open lists the backup files, directly if --from is set and otherwise through the session s. It also resolves the
+// restore point named by --at-hold. The caller must call Close even if Open fails.
 func (b *Source) Open(ctx context.Context, s *session.Session) (err error) {
 	if b.Direct() {
 		err = b.openTarget(ctx)
@@ -216,8 +216,8 @@ func (b *Source) openTarget(ctx context.Context) error {
 	return nil
 }
 
-// ListAll makes b.Series match the files that really are in the backup storage. It adds the files that the catalog,
-// the stored index of the backups, doesn't list, and removes the listed files that are gone.
+// ListAll updates b.Series from a full listing of the backup storage, instead of trusting the catalog. It adds files
+// that the catalog omits, and drops files that no longer exist.
 func (b *Source) ListAll(ctx context.Context) error {
 	series, err := b.Series.Complete(ctx, b.Target)
 	if err == nil {
@@ -316,8 +316,8 @@ func readOptions(p *process.Process) target.Options {
 	}}
 }
 
-// explainTarget returns err, the error from looking for backups at the location c. If the location holds muster data in
-// another format, the returned error names that format.
+// explainTarget improves the error from a failed search for backups at location c. If the location holds some other
+// kind of muster data, the returned error says which kind. Otherwise it returns err unchanged.
 func explainTarget(ctx context.Context, c target.Config, err error) error {
 	if err == nil || ctx.Err() != nil || !c.IsDirectory() { // after a timeout, the directory may hang
 		return err

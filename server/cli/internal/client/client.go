@@ -72,9 +72,8 @@ func New(flags *pflag.FlagSet, network address.Host) *Client {
 	return c
 }
 
-// Complete reads the environment and the certificates, and checks the settings. If --user
-// has no password and the reader is a terminal, Complete prompts for the password. Warnings go to
-// prompt too.
+// Complete finishes configuring c: it reads the environment, loads the certificates, and validates the settings. If
+// --user has no password and the input is a terminal, it asks for one. Prompts and warnings go to the prompt writer.
 func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Reader, prompt io.Writer) error {
 	if err := config.LoadClient(flags, env); err != nil {
 		return exit.Usagef("%w", err)

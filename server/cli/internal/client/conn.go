@@ -28,11 +28,11 @@ const (
 	maxSilence = 2 * time.Second
 )
 
-// Conn sends requests of etcd's API to the cluster. It connects and logs in at the first request, and
-// turns to another member if its member fails. It repeats reads, and writes that were refused. By default it doesn't
-// repeat a write whose outcome is unknown. Its errors are ready to be shown, and carry their exit code.
+// Conn sends etcd API requests to the cluster. It connects and logs in on first use, and fails over between members. It
+// retries reads and refused writes, but by default not writes whose outcome is unknown. Its errors are worded for the
+// user and carry an exit code.
 //
-// Pass it to the constructors of package etcdserverpb. A Conn serves one request at a time.
+// Pass a Conn to the client constructors in package etcdserverpb. It serves one request at a time.
 type Conn struct {
 	// Warn, if not nil, receives the error when Watch or KeepAlive can't find an available member.
 	Warn func(error)

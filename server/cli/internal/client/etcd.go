@@ -20,8 +20,7 @@ type Etcd struct {
 	user         string
 }
 
-// NewEtcd returns an Etcd and registers its command-line flags. The second argument names
-// the flag that takes etcd's endpoints.
+// NewEtcd returns an Etcd and registers its command-line flags, using the given name for the endpoints flag.
 func NewEtcd(flags *pflag.FlagSet, flag string) *Etcd {
 	e := &Etcd{flag: flag}
 	flags.StringSliceVar(&e.endpoints, flag, nil, "client addresses of all members of etcd")

@@ -51,8 +51,8 @@ func Temporary(err error) bool {
 	return timedOut(err) || errors.As(err, new(connectError))
 }
 
-// Range reads keys at one revision, and calls handle with parts of about a megabyte. Each part has the header
-// and the count; More is set in the last part only. The time that handle takes is not limited by --timeout.
+// Range reads keys at a single revision, and passes them to the callback in parts of about a megabyte. Every part has
+// Header and Count set, but only the last can have More. Time spent in the callback doesn't count toward --timeout.
 func (c *Conn) Range(ctx context.Context, req *pb.RangeRequest, handle func(part *pb.RangeResponse, last bool) error) error {
 	whole := func(req *pb.RangeRequest) error {
 		resp, err := pb.NewKVClient(c).Range(ctx, req)
@@ -151,8 +151,8 @@ func (c *Conn) Deletions(ctx context.Context, key []byte, rev int64) (list []*mv
 	return nil, compacted, nil
 }
 
-// watch implements Watch. A nonzero until is the revision at which the watch ends; such a watch fails if no member can
-// serve it.
+// watch implements Watch. If until != 0, the watch ends at that revision, and fails instead of retrying forever when no
+// member can serve it.
 func (c *Conn) watch(ctx context.Context, req *pb.WatchCreateRequest, until int64, handle func(*pb.WatchResponse) error) error {
 	req, started := proto.CloneOf(req), false
 	return c.persist(ctx, &started, func(ctx context.Context, timer *time.Timer) error {

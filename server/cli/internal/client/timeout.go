@@ -14,8 +14,8 @@ import (
 // maxExplainTime limits how long [Client.Explain] spends querying the members.
 const maxExplainTime = 4 * time.Second
 
-// Explain asks a member what the cluster waits for, if err reports a timeout or the lack of a leader. It returns
-// that member's endpoint and its response. why is nil for other errors, and if no member responds.
+// Explain diagnoses a timeout or no-leader error by asking a member what the cluster is waiting for. It returns that
+// member's endpoint and response. The response is nil for other errors, or if no member responds.
 func (c *Client) Explain(ctx context.Context, err error) (endpoint string, why *admin.WhyAnswer) {
 	refused, _ := errors.AsType[*admin.Error](err)
 	waits := refused != nil && (refused.Code == admin.CodeNoLeader || refused.Code == admin.CodeUnknownOutcome)

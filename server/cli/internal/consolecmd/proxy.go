@@ -33,11 +33,11 @@ const (
 var forwarded = regexp.MustCompile(
 	`^(GET /console(/[\w-]+\.\w+)?|(GET|POST) /console/api/[\w-]+|GET /v1/(backup|disk|du|events|quotas|top))$`)
 
-// proxy serves the web console to one browser. The first browser that presents an access code gets a cookie, and is
+// proxy serves the web console to one browser. The first browser to present an access code gets a cookie and is
 // redirected to a random path.
 //
-// Each later request needs both the cookie and the path. The path alone is visible in the address bar and the history.
-// A cookie without a secret path would be sent to every other port of 127.0.0.1 too.
+// Later requests need both, because neither is safe alone. The path is visible in the address bar and history, and a
+// cookie not scoped to a secret path would be sent to every port on 127.0.0.1.
 type proxy struct {
 	send    func(*http.Request) (*http.Response, error)
 	timeout time.Duration

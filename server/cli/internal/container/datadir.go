@@ -15,8 +15,8 @@ import (
 // must keep its directory, or it would serve an empty store.
 
 // bitnamiDataDir returns the data directory to use when muster replaces Bitnami's etcd image, or "" for etcd's default.
-// The argument is the value of ETCD_DATA_DIR. Like Bitnami's image, muster normally ignores it, but there are
-// exceptions, such as a directory that already holds data.
+// It takes the value of ETCD_DATA_DIR. Bitnami's image ignores that variable, so muster honors it only in special
+// cases, such as when the directory already holds data.
 func (s *Settings) bitnamiDataDir(given string) string {
 	hasVolume, usual := s.inVolume(bitnamiData), bitnamiData
 	if !hasVolume && s.mounted(home) {
@@ -37,8 +37,8 @@ func (s *Settings) bitnamiDataDir(given string) string {
 	return usual
 }
 
-// mergeInto adds the variables ETCD_CFG_... to the settings of a configuration file, and
-// chooses the data directory. Outside muster's image, it changes nothing.
+// mergeInto merges the ETCD_CFG_* environment variables into a configuration file's settings, and chooses the data
+// directory. It does nothing outside muster's container image.
 func (s *Settings) mergeInto(file map[string]string) {
 	if !Inside(s.Env) {
 		return

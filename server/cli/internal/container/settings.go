@@ -35,17 +35,17 @@ type Settings struct {
 	WorkDir      string   // the directory to change to, or ""
 	Notes        []string // for the log
 
-	// StoredNames returns the names of the member and of the cluster in a data directory.
-	// A caller that starts a member sets it before it calls Parse.
+	// StoredNames returns the member name and cluster name stored in a data directory. When starting a member, set this
+	// field before calling Parse.
 	StoredNames func(dir string) (member, cluster string)
 
 	mounted func(dir string) bool
 	cfg     map[string]string // the values of ETCD_CFG_..., by the name of the flag
 }
 
-// EtcdSettings translates the variables of Bitnami's image into those of etcd, and applies
-// the defaults of the image that is being replaced. Outside muster's image, it changes nothing.
-// The function mounted reports whether a directory is a volume.
+// EtcdSettings translates Bitnami's environment variables to etcd's, and applies the defaults of the container image
+// that muster replaces. It changes nothing outside muster's image. The mounted callback reports whether a directory is
+// a volume.
 func EtcdSettings(env map[string]string, mounted func(dir string) bool) (*Settings, error) {
 	s := &Settings{Env: maps.Clone(env), mounted: mounted, cfg: map[string]string{}}
 	if !Inside(env) {
@@ -143,8 +143,8 @@ func (s *Settings) renameCfg() error {
 	return nil
 }
 
-// checkBitnami rejects settings that Bitnami's etcd image would reject too, and that image's snapshot restore settings,
-// which muster doesn't support.
+// checkBitnami rejects settings that are invalid for Bitnami's etcd image. It also rejects the image's snapshot restore
+// settings, which muster doesn't support.
 func (s *Settings) checkBitnami() error {
 	if s.RootPassword == "" && !isYes(s.Env[allowNone]) {
 		return fmt.Errorf("%s is empty or not set: set it, or set %s=yes to let clients connect without a password",

@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// Notify relays the signals that would end this process to c. It also keeps Ctrl-Z from stopping the process,
-// which would let the lock expire while the command runs.
+// Notify relays termination signals to c. It also disables Ctrl-Z, because suspending this process would let the lock
+// expire while the command is still running.
 func Notify(c chan<- os.Signal) {
 	signal.Notify(c, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
 	if !signal.Ignored(syscall.SIGHUP) { // as under nohup

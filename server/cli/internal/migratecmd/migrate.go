@@ -172,8 +172,8 @@ To use the members for something else, start them with empty data directories.`,
 	})
 }
 
-// settled reports whether a command can stop waiting for the switchover from etcd to muster. Either the switchover has
-// finished, or it was abandoned and the attempt to re-enable etcd's writes has succeeded or failed.
+// settled reports whether the switchover from etcd to muster is over, so that a command can stop waiting. An abandoned
+// switchover is over only after an attempt to re-enable writes on etcd, successful or not.
 func settled(st migration.Status) bool {
 	if st.Phase == migrationstate.Finished {
 		return st.Activity == "" // the leader may be comparing again

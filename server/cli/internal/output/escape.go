@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// Escape returns s with control characters and invalid UTF-8 written as in a Go string. Names,
-// zones and reasons come from other users, and must not move the cursor or begin a new line.
+// Escape replaces control characters and invalid UTF-8 in s with Go escape sequences. It keeps untrusted text, such as
+// member names and zones, from moving the terminal's cursor or starting a new line.
 func Escape(s string) string {
 	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !strconv.IsGraphic(r) }) {
 		return s

@@ -14,8 +14,8 @@ func TimeWithAge(t time.Time) string {
 	return fmt.Sprintf("%s (%v ago)", text, ago)
 }
 
-// LocalTime formats a time in whole seconds. The time of a full backup in this format can be passed to --at to select
-// that backup.
+// LocalTime formats t as RFC 3339 in the local time zone. Although it drops fractional seconds, the result is precise
+// enough to select a full backup with --at.
 func LocalTime(t time.Time) string { return t.Local().Format(time.RFC3339) }
 
 // TimeWithUTC returns a time in its own zone, and in UTC.

@@ -70,8 +70,8 @@ func (p *Process) Subprocess(command []string, env ...string) *exec.Cmd {
 	return c
 }
 
-// Interruptible calls run with a context that a signal ends, so that run can remove its temporary
-// files. A second signal ends the process at once.
+// Interruptible calls run with a context that is canceled on the first signal, so that run can remove its temporary
+// files. A second signal kills the process.
 func Interruptible(ctx context.Context, run func(context.Context) error) error {
 	signals := []os.Signal{syscall.SIGTERM}
 	for _, s := range []os.Signal{os.Interrupt, syscall.SIGHUP} {

@@ -292,9 +292,9 @@ func (c *quorumCall) printResult(w io.Writer) {
 		}
 	}
 	for _, u := range c.Unasked {
-		// A node with an empty data directory normally joins the rebuilt cluster automatically. But if an uncommitted
-		// entry has already added the node, the recovery removes it along with the other members. So if there are
-		// uncommitted entries, list an empty data node as lost.
+		// A node with an empty data directory normally joins the recovered cluster by itself. But an uncommitted entry
+		// may already have added it, in which case the recovery removes it along with the other members. So count such
+		// a data node as lost unless the whole log is committed.
 		if u.Joins && (!u.Member.NodeRole.StoresData() || best.Committed == best.LastIndex) {
 			running = append(running, u.Name)
 		} else {

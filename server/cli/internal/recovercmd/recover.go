@@ -33,8 +33,8 @@ were put back from copies that were taken at different times.
 	return cmd
 }
 
-// offlineCommand sets up a command that works on the data directory of a stopped member.
-// It adds the flags --data-dir and --output to cmd, and makes cmd call run.
+// offlineCommand sets up cmd to operate on a stopped member's data directory. It adds the --data-dir and --output
+// flags, and installs the callback as the command's action.
 func offlineCommand(
 	p *process.Process, cmd *cobra.Command, run func(ctx context.Context, dir string, out *output.Printer) error,
 ) *cobra.Command {

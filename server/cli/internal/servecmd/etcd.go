@@ -21,9 +21,8 @@ import (
 	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
-// etcdCommand is the hidden command that runs `muster serve --etcd-flags`. It is separate
-// from serve because it parses flags in another way: etcd's flags may have one dash, and
-// some have the same name as a flag of muster, but other values.
+// etcdCommand is the hidden command behind `muster serve --etcd-flags`. It needs its own flag parser, because etcd
+// allows single-dash flags, and some etcd flags share a name with a muster flag but take different values.
 const etcdCommand = "serve-etcd-flags"
 
 // EtcdArgs replaces `serve --etcd-flags` in args by the name of the hidden command that implements it.

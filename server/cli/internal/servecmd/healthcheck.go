@@ -84,15 +84,16 @@ processes. If it finds none, it uses its own environment variables.`,
 	return cmd
 }
 
-// namesMember reports whether MUSTER_ENDPOINT names the member to check. A value set for the member's whole container
-// doesn't count: it may name a service that routes only to healthy members, so the check could never pass.
+// namesMember reports whether the health check should use MUSTER_ENDPOINT as the member's address. It ignores a
+// container-wide value, which may point to a service that routes only to healthy members. The check could then never
+// pass.
 func namesMember(env map[string]string, local []container.Member) bool {
 	name := config.Variable("endpoint")
 	return env[name] != "" && !(container.Inside(env) && len(local) == 1 && local[0].Env[name] == env[name])
 }
 
-// checkOne checks the health of a single member. The client argument selects the member by its endpoint; if it is nil,
-// the only local member is checked. An ambiguous choice is an error.
+// checkOne checks the health of the member at the given client's endpoint, or of the only local member if the client is
+// nil. It returns an error if the choice is ambiguous.
 func (p healthProbe) checkOne(ctx context.Context, host address.Host, local []container.Member, named *client.Client) error {
 	var chosen server.Config
 	var dir string

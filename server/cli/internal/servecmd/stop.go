@@ -26,9 +26,9 @@ const (
 	printTime = 500 * time.Millisecond
 )
 
-// stopSignals returns a channel that receives a value for each SIGINT or SIGTERM, and a function that the caller must
-// call to stop listening. If the process is still running stopTime+closeTime after the first signal, the optional
-// callback is called.
+// stopSignals listens for SIGINT and SIGTERM, and reports each on the returned channel. The caller must call ignore to
+// stop listening. The late callback, if not nil, runs if shutdown takes longer than stopTime+closeTime from the first
+// signal.
 func stopSignals(p *process.Process, late func()) (signals <-chan struct{}, ignore func()) {
 	in := p.Signals
 	if in == nil {

@@ -59,10 +59,9 @@ func statusText(srv *server.Server) string {
 	return strings.Join(waits, "; ")
 }
 
-// aliveness returns the health check for systemd's watchdog. The check fails, and systemd
-// restarts the member, only if the event loop hangs while the disk works: a restart would
-// not help against a stalled disk. The first argument probes the event loop. The second
-// probes the disk, and blocks while the disk is stalled.
+// aliveness returns the health check for systemd's watchdog. The check fails only if the event loop hangs while the
+// disk is working, because a restart won't fix a stalled disk. The responds callback probes the event loop. The write
+// callback probes the disk, and blocks while it is stalled.
 func aliveness(responds func(context.Context) error, write func()) func(context.Context) error {
 	written := make(chan struct{}) // closed when the last write has returned
 	close(written)

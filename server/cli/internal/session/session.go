@@ -77,8 +77,8 @@ func CommandWith(p *process.Process, c *client.Client, cmd *cobra.Command, run R
 	return cmd
 }
 
-// APICommand is like ServerCommand, for a command that sends its requests through s.Etcd. The flag --timeout
-// applies to each request, so the time in which the command reads its input or writes its output doesn't count.
+// APICommand is like ServerCommand, but also sets up Session.Etcd for etcd API requests. The --timeout flag applies to
+// each request rather than to the whole command, so slow input or output can't cause a timeout.
 func APICommand(p *process.Process, cmd *cobra.Command, run Run) *cobra.Command {
 	ServerCommand(p, cmd, func(_ context.Context, s *Session, args []string) error {
 		s.Etcd = s.Conn()

@@ -58,8 +58,8 @@ or twice as much unless FILE is the plain snapshot.
 	return cmd
 }
 
-// statusFormats maps the values of --write-out to the functions that print them. Except in the table,
-// the fields have the names and the order that scripts for etcdutl expect.
+// statusFormats maps each --write-out format to its print function. All formats except "table" use etcdutl's field
+// names and order, so that existing scripts keep working.
 var statusFormats = map[string]func(io.Writer, server.SnapshotStatus){
 	"table": func(w io.Writer, s server.SnapshotStatus) {
 		output.Table(w, []string{"HASH", "#REVISION", "#COMPACTED", "#KEYS", "#VERSIONS", "#SIZE"}, [][]string{{

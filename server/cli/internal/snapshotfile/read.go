@@ -32,8 +32,8 @@ func AddReadFlags(flags *pflag.FlagSet, opt *snapshot.Options) {
 	usage.IgnoreFlags(flags, "timeout", "endpoints", "cacert", "cert", "key")
 }
 
-// ShowReading sets the callbacks in opt that print progress while a snapshot is verified and extracted. activity is
-// the label of the second step.
+// ShowReading sets opt's callbacks to print progress while a snapshot is verified and extracted. The activity string
+// labels the extraction's progress lines.
 func ShowReading(p *process.Process, opt *snapshot.Options, activity string) {
 	progress := p.NewProgress()
 	opt.Verified = func(bytes int64) { progress("verifying the snapshot: %s", event.Bytes(bytes)) }

@@ -80,9 +80,9 @@ func (a *api) ordinals(ctx context.Context, name string) (ordinals, error) {
 	}
 	path := "/apis/apps/v1/namespaces/" + a.namespace + "/statefulsets/" + name
 	err := a.do(ctx, http.MethodGet, path, nil, &set)
-	// Earlier Helm charts permit reading only the StatefulSet's /scale subresource, so fall back to that. It doesn't
-	// report the first pod's ordinal, which is then taken as 0. Skip the fallback if the ordinals are known to start
-	// elsewhere, because the wrong members would be removed.
+	// Older Helm charts allow reading only the StatefulSet's /scale subresource, so fall back to that. It omits the
+	// start ordinal, so 0 is assumed. Don't fall back if the start is known to be nonzero, or the wrong members would
+	// be removed.
 	if errors.Is(err, errForbidden) && !a.shifted.Load() {
 		err = a.do(ctx, http.MethodGet, path+"/scale", nil, &set)
 	}

@@ -53,8 +53,8 @@ type Pod struct {
 	ClusterTokenCopy string
 }
 
-// New returns the pod of the node that cfg describes. env holds the environment variables.
-// zoneLabel is the label of the Kubernetes node that names its zone, or "".
+// New returns the Pod for the muster node configured by cfg and the environment variables in env. If zoneLabel is not
+// empty, it names the Kubernetes node label that holds the zone.
 func New(cfg muster.Config, zoneLabel string, env map[string]string, log *slog.Logger) (*Pod, error) {
 	p := &Pod{log: log, base: cfg, nodeName: env["NODE_NAME"], zoneLabel: zoneLabel, joinTokenFile: mountedJoinToken}
 	p.set = cfg.Name[:max(0, strings.LastIndex(cfg.Name, "-"))]

@@ -27,10 +27,9 @@ type Member interface {
 	RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error
 }
 
-// Run records the cluster ID in the pods' shared Kubernetes Secret. While m leads, it also removes the members whose
-// pods the StatefulSet no longer includes. s are the settings with which m was started. Run returns nil when ctx
-// ends, [ErrRestart] if the settings change before m is in a cluster, and [muster.ErrData] if m is in the wrong
-// cluster.
+// Run records the cluster ID in the pods' shared Kubernetes Secret. While m is the leader, Run also removes members
+// whose pods have left the StatefulSet. s holds m's startup settings. Run returns nil when ctx ends, [ErrRestart] if
+// the settings change before m is in a cluster, and [muster.ErrData] if m is in the wrong cluster.
 func (p *Pod) Run(ctx context.Context, m Member, s Settings) error {
 	var recorded, warned time.Time
 	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, pollInterval) {

@@ -14,19 +14,19 @@ const (
 	// removalTime is how long a stopping member waits to be removed after a scale-down, unless the quorum needs it. The
 	// same limit applies if the member can't tell whether the StatefulSet was scaled down.
 	removalTime = 45 * time.Second
-	// quorumTime is how long a member delays its stop while the quorum needs it. The chart's
-	// terminationGracePeriodSeconds is longer.
+	// quorumTime is the maximum time that a member delays its shutdown to preserve the quorum. It is shorter than the
+	// Helm chart's terminationGracePeriodSeconds.
 	quorumTime = time.Hour
 	// leaderlessTime is the time without a leader after which the quorum counts as lost.
 	leaderlessTime = 15 * time.Second
 )
 
-// BeforeStop blocks until m may stop. If the StatefulSet no longer includes this pod, m must
-// run until the leader has removed it, because the removal may need its vote. m must also run
-// while the others have no quorum without it: with the Parallel policy, a rollout deletes a pod
-// whether or not the pods with lower ordinals are ready, and ignores disruption budgets.
+// BeforeStop blocks until it is safe to stop m. If the StatefulSet no longer includes this pod, it waits for the leader
+// to remove m, which may need m's vote. It also waits while the other members need m for a quorum. Kubernetes doesn't
+// check that: under the Parallel policy, a rollout ignores both disruption budgets and the readiness of pods with lower
+// ordinals.
 //
-// The caller must end ctx when m has stopped, and must let [Pod.Run] continue meanwhile.
+// The caller must keep [Pod.Run] running during the wait, and cancel ctx once m has stopped.
 func (p *Pod) BeforeStop(ctx context.Context, m Member, s Settings) {
 	if m.Status().ClusterID.IsZero() {
 		return
@@ -111,7 +111,7 @@ func neededForQuorum(st *cluster.Status, set string, want ordinals, podOf func(n
 	if allStop || available > len(voters)/2 {
 		return false, nil
 	}
-	// The other voters have no quorum without this member. Waiting helps if an unavailable voter may return. If all are
-	// available, as in a cluster of two voters, it helps only if the StatefulSet will add another.
+	// The other voters have no quorum without this member. Wait only if that can change, because an unavailable voter
+	// may return or the StatefulSet will add a voter.
 	return len(missing) > 0 || want.replicas > len(voters), missing
 }

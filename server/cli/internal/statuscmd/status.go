@@ -142,9 +142,8 @@ func memberNotes(m admin.MemberLine, replacement string) string {
 	return strings.Join(notes, "; ")
 }
 
-// replacementNote returns a note that explains why the member id has the same name as another member, or "". That
-// happens while a new member replaces an old one. If both also have the same address, the note says that the old member
-// has lost its disk.
+// replacementNote returns a status note if the given member is replacing, or being replaced by, a member of the same
+// name. Otherwise it returns "". If the two also share an address, the note says that the old disk was lost.
 func replacementNote(id cluster.NodeID, byID map[cluster.NodeID]cluster.Member) string {
 	m := byID[id]
 	for otherID, other := range byID {

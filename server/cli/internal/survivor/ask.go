@@ -83,9 +83,9 @@ type survey struct {
 	peerResponds map[string]func() bool // by peer address; waits for the result of the probe
 }
 
-// probePeers schedules a peer-port probe for each of a.Members. The probe runs concurrently with the request to the
-// member's client port, so a dead member costs one timeout instead of two. If the client port responds quickly, the
-// probe is skipped, because the member might report it as a refused connection.
+// probePeers schedules a peer-port probe for each of a.Members. The probe overlaps with the request to the client port,
+// so a dead member costs one timeout instead of two. It is skipped if the client port responds quickly, since a probe
+// can make a healthy member report a refused connection.
 func (q *survey) probePeers(ctx context.Context, a *Asked) {
 	for _, m := range a.Members {
 		if q.peerResponds[m.PeerAddr] == nil {
@@ -196,8 +196,8 @@ func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
 	return members
 }
 
-// listedEndpoints returns the client addresses still to query: those of the members that are known to a survivor but
-// have not responded. Reading a member's directory is not a response, because the directory may be a copy.
+// listedEndpoints returns the client addresses of the members that a survivor lists but that have not responded yet. It
+// includes members whose data directory was read directly, since that directory may be a copy.
 func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
 	for _, a := range survivors {
 		for _, m := range a.Members {

@@ -43,9 +43,9 @@ type Comparison struct {
 // DefaultTimeout is a timeout for [CompareBackups] that doesn't hold up a recovery for long.
 const DefaultTimeout = 15 * time.Second
 
-// CompareBackups compares a stopped member with the backups at the location recorded in its store. It reads that
-// location only if allowed permits it, and never writes there. timeout applies separately to reading the member and to
-// reading the backups.
+// CompareBackups compares a stopped member's data with its cluster's backups, without modifying them. The backup
+// location comes from the member's store, and must be on the allowlist. Reading the member and reading the backups each
+// get the full timeout.
 func CompareBackups(ctx context.Context, member *muster.Inspection, allowed *target.Allowlist, timeout time.Duration) Comparison {
 	c := Comparison{Verdict: NoBackups}
 	if !member.NodeRole.StoresData() {
@@ -70,8 +70,8 @@ func CompareBackups(ctx context.Context, member *muster.Inspection, allowed *tar
 	return c
 }
 
-// readStore calls read with the store that the member will have after `muster recover force-new`. It doesn't call read
-// if backups were never configured.
+// readStore reconstructs the store as `muster recover force-new` would leave it, and passes it to the callback. It does
+// nothing if backups were never configured.
 func readStore(ctx context.Context, member *muster.Inspection, read func(*kv.Store)) error {
 	remains, err := muster.OpenRemains(ctx, member.Dir)
 	if err != nil {

@@ -80,8 +80,8 @@ func (s *Survey) CheckQuorum() error {
 	return nil
 }
 
-// countVoters counts the voters in the given member's configuration. It returns the number of surviving voters that
-// satisfy the predicate, and the total.
+// countVoters counts the voters in the given member's view of the cluster. n is the number that survived and satisfy
+// the predicate, and all is the total.
 func (s *Survey) countVoters(of *Asked, counts func(*Asked) bool) (n, all int) {
 	for _, m := range of.Members {
 		if m.Role != cluster.Voter {

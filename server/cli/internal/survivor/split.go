@@ -52,8 +52,8 @@ func WhySplit(ctx context.Context, host address.Host, stored *muster.Inspection)
 	return ""
 }
 
-// memberNames returns the names of the members that the node at the peer address addr lists, or nil.
-// A node lists none if its peer port has TLS or a token.
+// memberNames fetches the member names from the peer port at addr. It returns nil on failure, including when the port
+// requires TLS or a token.
 func memberNames(ctx context.Context, host address.Host, addr string) (names []string) {
 	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
 	defer cancel()

@@ -135,8 +135,8 @@ Either flag ` + usage.NoDowngrade("0.5.0") + `.`,
 	})
 }
 
-// checkRenewal returns an error if f would overwrite existing files. Only a certificate that the cluster issued for the
-// same user may be replaced.
+// checkRenewal returns an error if writing f would overwrite existing files, unless this is a renewal: the existing
+// certificate was issued by the cluster for the same user.
 func (f ClientFiles) checkRenewal() error {
 	text, _ := os.ReadFile(f.Cert) // a file that can't be read is not replaced
 	if cert, err := firstCertificate(text); err == nil && cert.Subject.CommonName == f.User && client.IssuedByCluster(cert) {

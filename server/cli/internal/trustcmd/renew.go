@@ -87,9 +87,8 @@ No renewal is valid after the end that --max-ttl has given the certificate.`,
 	})
 }
 
-// isOwnAuthority returns a predicate that recognizes the present and past CAs of the client's cluster. It is needed
-// because the client's CA file may also list other clusters' CAs. A CA matches if it is in the PEM bundle current, or
-// has signed a certificate in certFile.
+// isOwnAuthority returns a predicate that tells this cluster's current and former CAs from any others in the client's
+// CA file. A CA matches if it is in the given PEM bundle or has signed a certificate in certFile.
 func isOwnAuthority(certFile, current string) func(*x509.Certificate) bool {
 	text, _ := os.ReadFile(certFile) // after an error, a retired authority stays in the file
 	chain, authorities := certs.Parse(text), certs.Parse([]byte(current))

@@ -18,8 +18,8 @@ type Suggester struct {
 	lastDelete      time.Time
 }
 
-// A run is a sequence of deletes in quick succession, such as from a loop in a script. It ends after maxRunPause
-// without a delete, or at a put of a key that has the common prefix of the deleted keys.
+// A run is a burst of deletes, such as from a loop in a script. It ends after a pause of maxRunPause, or when a key is
+// written under the deleted keys' common prefix.
 const (
 	maxRunPause = 5 * time.Second
 	minRunKeys  = 3

@@ -19,8 +19,8 @@ func (s *backups) openTarget(ctx context.Context, c target.Config, opt target.Op
 // open is a variable so that tests can substitute fake S3 buckets.
 var open = target.Open
 
-// warnOfUnpinnedCredentials logs a warning if a change of the backup settings could make this member send its S3
-// credentials to any server.
+// warnOfUnpinnedCredentials logs a warning if this member has S3 credentials but no --backup-allow list. Anyone who can
+// change the backup settings could then direct its signed requests to an arbitrary server.
 func (s *backups) warnOfUnpinnedCredentials(ctx context.Context) {
 	if s.allowed == nil && target.HasCredentials(ctx) {
 		s.Log.Warn(wording.Expand("this member has credentials for S3, but no {--backup-allow}: " +

@@ -81,9 +81,9 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 		own := s.savedSince(st)
 		if err == nil || errors.Is(err, errBehind) {
 			own.err = nil
-			// The data is backed up, so there is normally no more to do. But if the cluster refuses writes because too
-			// few members can store them, the backup status can still be OK. Repeat the attempt periodically then, so
-			// that a failure of the backup target is noticed.
+			// The data is backed up, so normally we are done. But while writes are refused for lack of copies, the
+			// backup status may still read OK. In that case repeat the attempt periodically, to notice if the backup
+			// target fails.
 			done, retry = !s.writesRefused(), backoff{until: time.Now().Add(maxCheckInterval)}
 		} else if ctx.Err() == nil && !errors.Is(err, context.Canceled) && !s.changedSince(st) {
 			if own.err == nil {
@@ -137,9 +137,9 @@ func (s *backups) serveSave(_ context.Context, r *http.Request) (any, error) {
 	return response, nil
 }
 
-// saveAlone backs up this member's state without needing a quorum. It uploads the changes that the backups lack, and
-// then takes a full backup if wantsFull returns true. wantsFull is told whether the state can already be restored. If
-// saveAlone returns no error, the state can be restored.
+// saveAlone backs up this member's state without a quorum. It uploads any missing changes, and then asks wantsFull
+// whether to take a full backup too, passing true if the state is already restorable. On success, the state is
+// restorable.
 func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool) bool) (got saved, err error) {
 	err = s.saving.do(ctx, func() error {
 		st := s.current()
@@ -212,9 +212,9 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	if err == nil && len(s.Fulls) == 0 && !archive.IsSeries(ctx, u.target, u.series) {
 		err = fmt.Errorf("%s does not have the series %s", u.target, u.series)
 	}
-	// Reading the catalog (the stored list of backup files) costs a request, so read it only if st reports damage or
-	// lists no catalog writers for this folder. In the first case, the catalog may list more damaged files. In the
-	// second, only its content shows whether it was written under newer settings.
+	// Reading the backup catalog costs a request, so do it in only two cases. If st reports damage, the catalog may
+	// list more damaged files. If st lists no catalog writers for this folder, only the catalog itself can show whether
+	// it was written under newer settings.
 	if err == nil && (len(st.Damage) > 0 || len(st.Writers[cmp.Or(st.Markers[u.self.ID], st.Marker)]) == 0) {
 		s.Catalog, err = archive.ReadCatalog(ctx, u.target, u.series, s.Catalogs)
 		s.SetCatalog(s.Catalog)
@@ -238,10 +238,9 @@ func (u *uploader) checkMissedKeys(ctx context.Context, s *archive.Series) error
 	return err
 }
 
-// lastKnownCurrent returns the latest time, up to now, at which the store view v is known to have had all of the
-// cluster's acknowledged writes. It takes the newest timestamp in r and in v's pending changes. Each of these came with
-// a Raft command that v has applied. A write that was acknowledged before that command was proposed precedes it in the
-// log, so v has that write too.
+// lastKnownCurrent returns the latest time at which the store view v is known to have been up to date, capped at now.
+// It uses the newest timestamp in r or in v's pending changes. This is safe because v has applied the command that
+// carried the timestamp, and every write acknowledged earlier precedes that command in the log.
 func lastKnownCurrent(ctx context.Context, v journal.View, r *backupRecord, now time.Time) (time.Time, error) {
 	j, times := v.Journal(), []time.Time{r.shippedUntil(now), r.Inventory.Time, r.Dropped}
 	if f := r.newest(); f != nil && f.Position == j.End {

@@ -139,8 +139,8 @@ func (a *assigner) firstThatWrites(ctx context.Context, st *state, candidates []
 	return 0
 }
 
-// reachableOthers returns the other members, except those to which this member has failed to connect.
-// The leader comes last, because it should be spared the work.
+// reachableOthers returns the other members, omitting followers that this member has failed to reach. The leader comes
+// last, so that followers are preferred for backup work.
 func reachableOthers(members *cluster.Status) []cluster.MemberStatus {
 	others := slices.DeleteFunc(slices.Clone(members.Members), func(m cluster.MemberStatus) bool {
 		return m.ID == members.Self.ID || !m.Connected && m.ID != members.Leader && m.Err != ""

@@ -52,8 +52,7 @@ func (c *catalog) setFiles(s *archive.Series, listed time.Time) {
 	c.latest.Store(&latest)
 }
 
-// updateCatalog copies the file states that the current maintenance pass has found into the backup catalog, and tries
-// to store it.
+// updateCatalog updates the backup catalog with the findings of the current maintenance pass, and tries to upload it.
 func (m *maintainer) updateCatalog(ctx context.Context) {
 	m.catalog.setFiles(m.files, m.listed)
 	_ = m.step(ctx, taskCatalog, m.storeCatalog) // the record has the error
@@ -122,8 +121,8 @@ func (u *uploader) writeCatalog(ctx context.Context) (archive.CatalogID, error) 
 	return id, nil
 }
 
-// essentials returns the parts of catalog c in which a change warrants a new upload. It omits empty backup files and
-// last-checked times, because both change even in an idle cluster.
+// essentials returns the catalog data that is compared to decide whether c must be uploaded again. It omits empty
+// backup files and last-checked times, which change even in an idle cluster.
 func essentials(c archive.Catalog) (files []archive.CatalogEntry) {
 	for _, e := range c.Files {
 		if f, _, _ := archive.ParseName(e.Name); !f.Empty() {

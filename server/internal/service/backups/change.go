@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// None turns encryption off if it is the value of Settings.SSE, or the only element of Settings.Recipients. As
-// Settings.SSEKeyID, it selects the S3 server's default key.
+// None is a special value for the encryption settings. It disables encryption when used as Settings.SSE or as the only
+// element of Settings.Recipients. As Settings.SSEKeyID, it selects the S3 server's default key.
 const None = "none"
 
 // Groups of backup settings, listed by JSON field name.

@@ -64,8 +64,8 @@ func (c Client) Release(ctx context.Context, name string) (admin.Done, error) {
 	return c.Admin.Post(ctx, "/v1/backup/release", map[string]string{"name": name})
 }
 
-// Now requests a full backup, and returns the number of the request. The backup is verified, or has failed,
-// when Status.NowJob.Done reaches that number.
+// Now requests an immediate full backup, and returns the request's sequence number. Once Status.NowJob.Done reaches
+// that number, the backup has either been verified or failed.
 func (c Client) Now(ctx context.Context) (uint64, error) { return c.request(ctx, "/v1/backup/now") }
 
 // Save makes the member take and verify a full backup of its own data. The cluster need not be able to write.

@@ -15,8 +15,8 @@ import (
 )
 
 // dissent remembers the largest recent clock skew between members, so that incremental backups can flag their
-// timestamps as unreliable. The value is kept after the clocks agree again, because changes made during the skew may be
-// uploaded much later. Recording it in an empty backup file is not enough, since such files get deleted.
+// timestamps as unreliable. The affected changes may be uploaded long after the clocks agree again, so the skew is
+// remembered until a non-empty backup file has recorded it. Empty files don't count, because they get deleted.
 type dissent struct {
 	mu   sync.Mutex
 	size time.Duration
@@ -43,8 +43,8 @@ func (s *backups) readClock(ctx context.Context) cluster.Time {
 	return t
 }
 
-// timeOfFile returns the timestamp for an incremental backup that begins at from, and how well the members' clocks
-// agree. since is the time of the previous backup file.
+// timeOfFile returns the timestamp for an incremental backup, and how well the members' clocks agree. It takes the
+// backup's starting position and the previous file's timestamp.
 func (s *backups) timeOfFile(ctx context.Context, from journal.Position, since time.Time) (time.Time, archive.Clocks) {
 	t := s.readClock(ctx)
 	if back := since.Sub(t.Now); back > archive.ClockTolerance && !t.Confirmed { // the clock was set during a restart
@@ -58,12 +58,12 @@ func (s *backups) timeOfFile(ctx context.Context, from journal.Position, since t
 	return t.Now, archive.Clocks{Compared: true, Confirmed: t.Confirmed}
 }
 
-// correctionPeriod is how long after a backward clock jump a forward jump may count as its correction. This applies
-// only to jumps across restarts; see afterRestart.
+// correctionPeriod is the window after a backward clock jump in which a forward jump can be treated as correcting it.
+// It applies only to jumps across restarts; see afterRestart.
 const correctionPeriod = 7 * 24 * time.Hour
 
-// recordJumps records each jump of the cluster's wall clock against the monotonic clock, until ctx ends. shipped is the
-// last restore point that was uploaded before this uploader began, or nil.
+// recordJumps detects jumps in the cluster's wall clock by comparing it with the monotonic clock, and records them
+// until ctx ends. The shipped argument is the last restore point uploaded before this uploader started, or nil.
 func (u *uploader) recordJumps(ctx context.Context, shipped *point) {
 	var confirmed clock.Reading // the last confirmed time
 	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, clockCheckInterval/2) {
@@ -104,8 +104,8 @@ func afterRestart(jumps []archive.Jump, restart archive.Jump) []archive.Jump {
 	}
 	jumps = slices.Clone(jumps)
 	for i, j := range jumps {
-		// The clock went back during the earlier restart j, and has now moved forward at least as far. So it may have
-		// been behind all the time in between. Extend j to mark the timestamps of that period as unreliable too.
+		// If this restart undoes the backward jump j of an earlier restart, the clock may have been behind ever since
+		// j. Extend j so that the timestamps between the two restarts count as unreliable.
 		if j.Restart && -restart.Back() >= j.Back() && restart.From.Sub(j.To) < correctionPeriod {
 			jumps[i].Seq = restart.Seq
 		}

@@ -142,9 +142,9 @@ func (c *configurations) update(self string, given Settings, members []cluster.M
 	return changed
 }
 
-// applicable returns the names of the backup settings to copy to the cluster after a member's configuration has changed
-// from previous to given. changed lists the settings that differ, and current holds the cluster's settings. The result
-// is never nil.
+// applicable decides which changes to a member's backup configuration should be copied to the cluster, and returns
+// those settings' names, never nil. It takes the names of the changed settings, the member's old and new
+// configurations, and the cluster's current settings.
 func applicable(changed []string, previous, given, current Settings) []string {
 	names := []string{}
 	moved := current.Location != previous.Location && current.Location != given.Location // by `muster backup set`
@@ -182,9 +182,9 @@ func checksum(s Settings) string {
 	return fmt.Sprintf("%x", sha256.Sum256(encoded))
 }
 
-// inferConfiguration recovers the backup settings last applied from a member's configuration, of which r stores only a
-// checksum. It tries combinations until one matches, with three candidates for each setting: the given value, the
-// cluster's current value, and unset.
+// inferConfiguration reconstructs the backup settings that were last applied from a member's configuration. r stores
+// only their checksum, so it searches for a combination that matches. For each setting, it tries the given value, the
+// cluster's current value, and no value.
 func (r *backupRecord) inferConfiguration(given Settings) Settings {
 	if r.Configuration == "" {
 		return Settings{}
@@ -212,8 +212,8 @@ func (r *backupRecord) inferConfiguration(given Settings) Settings {
 	if search(slices.Collect(maps.Keys(all))) {
 		return guess.settings()
 	}
-	// No combination matches, so there is no telling which settings the operator changed. Apply only the harmless ones,
-	// which can't lose or expose a backup. Leaving them out of the result makes the caller treat them as changed.
+	// No combination matches, so it is unknown which settings the operator changed. Assume that only the harmless ones
+	// changed: those that can't lose or expose a backup. Omit them from the result, so that the caller applies them.
 	harmless := []string{"every", "max_loss", "max_pending"}
 	if len(r.Settings.Recipients) == 0 {
 		harmless = append(harmless, "encrypt_to")

@@ -164,8 +164,8 @@ func refuseUnlessOneWrites(probes []probe) error {
 	return refusal(fmt.Sprintf("nothing was changed, because no member can write to the target: %v", probes[0].err))
 }
 
-// set switches backups on with the given settings. keysChosen is true if the operator has explicitly chosen public keys
-// or no encryption.
+// set enables backups with the given settings. keysChosen is true if the operator explicitly configured encryption,
+// either by giving public keys or by turning it off.
 func (r *backupRecord) set(settings Settings, keysChosen bool, series string, members *cluster.Status, now time.Time) {
 	moved := !settings.HasAddressOf(r.Settings)
 	if series != r.Series || moved {

@@ -120,8 +120,9 @@ func (u *uploader) leaveSeries(ctx context.Context, cause string) error {
 // IDs that still have a stored catalog are kept beyond this limit.
 const maxWriters = 4
 
-// addWriter registers a process that is about to write catalogs (lists of backup files) to the current backup folder.
-// This lets the cluster tell its own catalogs from a clone's. The last argument lists the folder's existing catalogs.
+// addWriter registers a process that is about to write catalogs (lists of backup files) to the current backup folder,
+// so that the cluster can tell its own catalogs from a clone's. It also registers the writers of the folder's existing
+// catalogs, which the caller passes in.
 func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 	known := r.Writers[r.Marker]
 	if slices.Contains(known, writer) {
@@ -145,11 +146,11 @@ func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 	writers[r.Marker], r.Writers = known, writers
 }
 
-// findForeign searches s for a backup file written by a clone of this cluster. If the store view v is current, such a
+// findForeign searches s for a backup file written by a clone of this cluster. Provided that v is up to date, such a
 // file means that the members' disks were copied or rolled back.
 //
-// It returns the earliest file whose end position is not in v's history. Failing that, it returns the newest catalog if
-// its writer is unknown, or else the zero File.
+// It returns the earliest file whose end position is not in v's history. If there is none, it returns the newest
+// catalog if an unknown process wrote it. Otherwise it returns the zero File.
 func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archive.Series, marker string) (first archive.File, err error) {
 	j := v.Journal()
 	unmatched, last := map[journal.Position]archive.File{}, j.Start.Seq

@@ -107,8 +107,8 @@ func (m *maintainer) findMissing(st *state) (found []damage) {
 	return found
 }
 
-// report records the result of a backup file check in the cluster's replicated state. It adds the newly found damage,
-// and drops damage reports that no longer apply. before is the replicated state from before the files were listed.
+// report records the outcome of checking the backup files in the replicated state. It adds newly found damage, and
+// drops damage reports that no longer apply. The state passed in must have been read before the files were listed.
 func (m *maintainer) report(ctx context.Context, before *state, found []damage, intact map[string]bool) error {
 	listed, redundant := map[string]bool{}, m.files.Redundant()
 	anyBad, archived := len(m.files.Missing) > 0, 0

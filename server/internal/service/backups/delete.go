@@ -101,8 +101,9 @@ func (m *maintainer) deleteDue(ctx context.Context, mayExpire bool) (err error) 
 	}))
 }
 
-// checkMerged returns the deletions in due that are safe. Before a small backup file is deleted, it verifies the merged
-// file that replaces it, because the last check may be hours old. health caches the results by file name.
+// checkMerged filters out unsafe deletions. A backup file that was merged into a larger one may be deleted only if the
+// merged file is intact. The last check may be hours old, so checkMerged verifies that file again, and caches the
+// result in the health map.
 func (m *maintainer) checkMerged(
 	ctx context.Context, due []deletion, health map[string]archive.Health,
 ) (safe []deletion, err error) {

@@ -15,9 +15,9 @@ import (
 // previous uploader can't still be writing them.
 const leftoverAge = 10 * time.Minute
 
-// markExpired marks the backup files that the retention policy no longer needs, so that they are deleted after a grace
-// period, and unmarks those that it needs again. It reports whether it has brought the marks up to date. It does
-// nothing while the newest verified full backup is damaged, so a failed backup never causes a deletion.
+// markExpired applies the retention policy: it marks unneeded backup files for deletion after a grace period, and
+// unmarks files that are needed again. It reports whether the marks are now up to date. It does nothing unless the
+// newest verified full backup is intact, so a failed backup never causes a deletion.
 func (m *maintainer) markExpired(ctx context.Context) (current bool, err error) {
 	st := m.current()
 	m.holds = st.Holds
@@ -80,9 +80,9 @@ func (m *maintainer) markOnlyFull() {
 	m.files.MarkOnlyFull(through)
 }
 
-// hasPassed reports whether a backup's timestamp is in the past, going by the slower clock if the members disagree.
-// Retention periods count back from that timestamp, so one far in the future would expire all older backups. hasPassed
-// returns an error if no other member has confirmed the time, or if the operator must correct a clock.
+// hasPassed reports whether a backup's timestamp is in the past. Retention is measured back from that timestamp, so a
+// backup dated far in the future would expire all older ones. If the members' clocks disagree, the slower one counts.
+// hasPassed returns an error if no other member has confirmed the time, or if the operator must correct a clock.
 func (s *backups) hasPassed(ctx context.Context, taken time.Time) (bool, error) {
 	const margin = 10 * time.Minute
 	t, members := s.Node.ClusterTime(ctx), s.Node.Status()

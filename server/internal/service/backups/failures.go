@@ -46,9 +46,9 @@ var tasks = []taskNames{
 // hasFailed reports whether the last attempt of a backup task has failed.
 func (r *backupRecord) hasFailed(t task) bool { return r.Failures[t] != failure{} }
 
-// uploaderFails reports whether the member that now uploads the backups has failed to write to the target. Failures of
-// its predecessors don't count. Those stay recorded until the failed task succeeds, so counting them would get the new
-// member replaced before it could finish a long backup.
+// uploaderFails reports whether the current backup uploader has failed to write to the target. It ignores the failures
+// of earlier uploaders, which stay on record until the task succeeds. Otherwise a new uploader would be replaced before
+// it could finish a long backup.
 func (r *backupRecord) uploaderFails() bool {
 	return slices.ContainsFunc([]task{taskOpen, taskShip, taskFull}, func(t task) bool {
 		return r.hasFailed(t) && r.Failures[t].Epoch == r.Epoch

@@ -15,8 +15,9 @@ import (
 // Members running release 0.4.0 also preserve it.
 const keyRequired = "required"
 
-// RecordRequiringKey is the initial backup state of a cluster that was restored from encrypted backups. The cluster
-// must require [Feature] and [Feature2]. All restored nodes need the same value, so it must never change.
+// RecordRequiringKey is the initial backup state of a cluster restored from encrypted backups. It marks an encryption
+// key as required. The cluster must require [Feature] and [Feature2]. Never change this value, because all restored
+// nodes must agree on it.
 const RecordRequiringKey = `{"settings":{"encrypt_to":["` + keyRequired + `"]}}`
 
 // CheckKeys returns an error if the backups are waiting for an operator to set a public key or disable encryption.
@@ -48,8 +49,8 @@ func (u *uploader) checkPrevious(ctx context.Context, st *state) error {
 	return cmp.Or(u.update(ctx, func(e *edit) { e.leavePrevious(encrypted) }), errReplaced)
 }
 
-// leavePrevious lets a cluster start its new backup folder after recovering from a lost quorum. If needsKey is set and
-// the settings have no public key, backups wait until an operator sets one or turns encryption off.
+// leavePrevious forgets the backup folder used before a quorum recovery, so that backups can start in a new one. If
+// needsKey is true and no public key is configured, backups wait until an operator sets a key or turns encryption off.
 func (r *backupRecord) leavePrevious(needsKey bool) {
 	if needsKey && len(r.Settings.Recipients) == 0 {
 		r.Settings.Recipients = []string{keyRequired}
@@ -58,10 +59,10 @@ func (r *backupRecord) leavePrevious(needsKey bool) {
 	r.Epoch++
 }
 
-// checkRetention returns an error if the new settings p could make a member on an older release delete too many
-// backups. After a change of target, release 0.4.0 drops the named restore points that the new target lacks. After the
-// retention is shortened, 0.3.0 deletes expired files without a grace period. The target check is skipped if
-// voter-zones is set, because that setting rules out both releases.
+// checkRetention rejects the new settings p if they could make a member on an older release delete too many backups. If
+// the target changes, release 0.4.0 drops the named restore points missing from the new target. If the retention is
+// shortened, 0.3.0 deletes expired files without a grace period. The first check is unnecessary when voter-zones is
+// set, because that setting requires a newer release on every member.
 func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy) error {
 	old := r.Settings
 	if len(r.Holds) > 0 && !p.HasAddressOf(old) && len(s.Node.Status().Policy.VoterZones) == 0 {
@@ -78,8 +79,8 @@ func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy)
 	return nil
 }
 
-// allSupportFeature2 reports whether all members support [Feature2]. An unresponsive member counts as supporting it if
-// ifSilent is true.
+// allSupportFeature2 reports whether all members support [Feature2]. The ifSilent argument is the answer to assume for
+// members that don't respond.
 func (s *backups) allSupportFeature2(ctx context.Context, ifSilent bool) bool {
 	members := s.Node.Status()
 	if members.Features.Has(Feature2) || len(members.Policy.VoterZones) > 0 { // that setting is newer than Feature2

@@ -125,9 +125,9 @@ func (r *backupRecord) addHold(h archive.Hold) error {
 	return nil
 }
 
-// checkHolds sets r.LostHolds to the holds (named restore points) that can no longer be restored from s. The last
-// argument gives the holds that existed before s was listed. Newer holds are skipped, because the listing may not
-// include their files.
+// checkHolds sets r.LostHolds to the holds (named restore points) that can no longer be restored from s. The earlier
+// slice contains the holds that existed before s was listed. Only those are checked, because the listing may lack the
+// files of newer holds.
 func (r *backupRecord) checkHolds(s *archive.Series, earlier []archive.Hold) {
 	r.LostHolds = nil
 	for _, h := range r.Holds {
@@ -161,8 +161,8 @@ func (s *backups) serveRelease(ctx context.Context, r *http.Request) (any, error
 	return admin.Done{Done: h.Name + " is released; its files now expire like all others"}, err
 }
 
-// release removes a named restore point, and reports whether it existed. If the point could no longer be restored,
-// release also dismisses the damage report for its file.
+// release removes a named restore point, and reports whether it existed. If the point was already lost to a damaged
+// file, release also dismisses that file's damage report.
 func (r *backupRecord) release(name string) bool {
 	at := slices.IndexFunc(r.Holds, func(h archive.Hold) bool { return h.Name == name })
 	if at < 0 {

@@ -82,8 +82,8 @@ func (r *backupRecord) restorable() *archive.Point {
 	return &p
 }
 
-// shipIfIdle brings an idle cluster's newest restore point up to date by requesting the upload of an empty backup file.
-// Idle clusters skip most of these uploads; if none has been skipped, shipIfIdle does nothing.
+// shipIfIdle requests an upload if the cluster has been skipping uploads while idle. The uploaded backup file is empty,
+// but brings the newest restore point up to date.
 func (s *backups) shipIfIdle() {
 	if u := s.uploader.Load(); u != nil && !s.current().LastFile.IsZero() {
 		u.requestShipping()

@@ -22,8 +22,8 @@ func (s *backups) hasUrgentWork(st *state) bool {
 	return st.NowJob.pending() || st.VerifyJob.pending() || (!unbroken || st.FullDue) && st.fullIsLate(s.uploaderTime(st))
 }
 
-// paused reports whether backups should wait. They do while the cluster is avoiding or refusing writes, provided that
-// all changes are uploaded and no work is urgent.
+// paused reports whether backups are paused because the cluster is avoiding or refusing writes. They pause only if all
+// changes have been uploaded and no work is urgent.
 func (s *backups) paused() bool {
 	return (s.Node.Status().AvoidWrites || s.writesRefused()) && s.allShipped() && !s.hasUrgentWork(s.current())
 }

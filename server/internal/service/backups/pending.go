@@ -14,12 +14,11 @@ import (
 // compacted history that it was keeping for the backup.
 const lowDiskWait = 3 * time.Second
 
-// limitPending limits the size of the journal, the store's list of changes that await backup. If the journal keeps
-// compacted history on the disk, limitPending requests an upload at once. If keeping the journal could harm the
-// cluster, it drops the journal. It runs on every member, because each has its own disk.
+// limitPending bounds the journal, the store's list of changes awaiting backup. It runs on every member, because each
+// has its own disk. If the journal is pinning compacted history, limitPending requests an immediate upload.
 //
-// The journal is dropped before the free disk space falls to the member's reserve, because from then on writes would
-// have to wait.
+// If keeping the journal could harm the cluster, limitPending drops it. It does so before free disk space falls to the
+// member's reserve, at which point writes would block.
 func (s *backups) limitPending(ctx context.Context) {
 	var start journal.Position
 	var heldSince time.Time // since when the journal has held compacted history without a change of its start
@@ -43,8 +42,8 @@ func (s *backups) limitPending(ctx context.Context) {
 	}
 }
 
-// dropPending discards the changes that await backup, if keeping them could harm the cluster. They keep compacted
-// history on disk, and needsSpace reports whether that space is needed.
+// dropPending discards the changes awaiting backup if keeping them could harm the cluster. Pending changes pin
+// compacted history on disk; the needsSpace callback reports whether the member needs that space back.
 func (s *backups) dropPending(ctx context.Context, needsSpace func() bool) {
 	// Catch up before deciding, because a lagging member may not know yet that its pending changes were uploaded.
 	if s.whyDrop(s.current(), s.journal.State(), needsSpace()) == "" || s.readIndex(ctx) != nil {
@@ -76,8 +75,8 @@ func (s *backups) whyDrop(st *state, j *journal.State, needsSpace bool) string {
 	if st.policy.maxLoss == 0 {
 		return "changes are not shipped"
 	}
-	// The store keeps uncompacted history anyway. Until the pending changes are compacted, only their journal entries
-	// take extra space.
+	// Count the pending changes' keys and values against the limit only after a compaction. Until then the store keeps
+	// them anyway, so only their journal entries take extra space.
 	_, compacted := s.Store.Revision()
 	holdsHistory := j.Holds(compacted)
 	if limit := st.policy.MaxPending; j.OwnBytes > limit || holdsHistory && j.Bytes > limit {

@@ -41,12 +41,12 @@ type probe struct {
 
 func (p probe) ok() bool { return p.err == nil }
 
-// probeTimeout limits a member's test write to the backup target. It is shorter than the timeout of the request that
-// sets backups.
+// probeTimeout is the timeout for a member's test write to the backup target. It is shorter than the timeout of the
+// request that configures backups.
 const probeTimeout = 5 * time.Second
 
-// probeAll asks members to test writing to the backup folder that r names. If exercise is set, they try every operation
-// that backups need. The results are in the order of members.
+// probeAll asks each member to test write access to r's backup folder, and returns the results in the same order. If
+// exercise is true, the members try every operation that backups need.
 func (s *backups) probeAll(ctx context.Context, r *backupRecord, members []cluster.MemberStatus, exercise bool) []probe {
 	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, s.RequestTimeout*3/4))
 	defer cancel()
@@ -172,12 +172,12 @@ func isShared(markers map[cluster.NodeID]string) bool {
 const notShared = "the members don't share the target: each backup is only on the member that took it, " +
 	"and is lost with that member's disk"
 
-// mayCreate reports whether a member may create the backup folder and its parent if they are missing. Once backups have
-// begun, a missing folder usually means an unmounted disk, and must not be recreated.
+// mayCreate reports whether a member may create a missing backup folder and its parent. Once backups have begun, a
+// missing folder usually means an unmounted disk, so it must not be recreated.
 //
-// So the member must never have seen the folder, and either backups have not begun or each member is known to use its
-// own directory. Backups have begun if two members have seen the folder, a backup was verified, or the target was used
-// before. This is computed rather than stored, because release 0.4.0 would drop a new field.
+// A member that has already seen the folder may never create it. Other members may if backups have not begun, or if
+// each member is known to use its own directory. Whether backups have begun is inferred rather than stored, because
+// release 0.4.0 would drop a new field.
 func (r *backupRecord) mayCreate(id cluster.NodeID) bool {
 	begun := len(r.Markers) > 1 || r.Verified != nil || slices.Contains(r.Used, r.Settings.address())
 	return r.Markers[id] == "" && (!begun || !isShared(r.Markers))

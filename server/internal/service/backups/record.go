@@ -19,9 +19,9 @@ import (
 // store's list of changes that await backup, and the replicated backup state.
 const Feature cluster.Feature = "backup"
 
-// Feature2 is the cluster feature for the newer fields of the replicated backup state. A member that supports only
-// [Feature] would drop those fields, so the cluster requires Feature2 of all members before it first sets one that must
-// not be lost. The default settings don't need it.
+// Feature2 is the cluster feature that guards the newer fields of the replicated backup state. A member that supports
+// only [Feature] would drop those fields, so the cluster requires Feature2 before storing anything essential in them.
+// The default settings don't need it.
 const Feature2 cluster.Feature = "backup-2"
 
 // backupRecord is the replicated state of the service. It is stored as JSON in [journal.State]. A member of an older
@@ -51,8 +51,8 @@ type backupRecord struct {
 
 // progress is the part of the replicated backup state that is reset when the backups move to another folder or target.
 type progress struct {
-	// Markers has the random ID that each member has read from the marker file in the backup folder. The IDs differ if
-	// the members don't share the storage. Marker is the ID that the last uploading member has read.
+	// Markers detects members that don't share the same backup storage. It maps each member to the random ID that it
+	// read from the backup folder's marker file. Marker is the ID read by the most recent uploader.
 	Markers map[cluster.NodeID]string `json:"markers,omitempty"`
 	Marker  string                    `json:"marker,omitempty"`
 
@@ -62,8 +62,8 @@ type progress struct {
 	// is idle, when the uploader advances Shipped.Time without writing files. If a member running an older release
 	// drops this field, the uploader sets it again.
 	LastFile time.Time `json:"last_file,omitzero"`
-	// Dropped is the last time at which the cluster gave up on backing up its pending changes, and discarded the list
-	// of them. A member of an older release may leave this field unset; see lastKnownCurrent.
+	// Dropped is when the cluster last discarded its backlog of changes without backing them up. Members running an
+	// older release may leave it unset; see lastKnownCurrent.
 	Dropped time.Time `json:"dropped,omitzero"`
 	// Jumps lists the jumps of the clock, which the uploader copies to the catalog. An older release may drop this field.
 	Jumps archive.Jumps `json:"jumps,omitzero"`
@@ -78,8 +78,8 @@ type progress struct {
 	// Previous names the backup folder that the cluster used before it recovered from a lost quorum. It is cleared when
 	// checkPrevious has found out whether those backups are encrypted.
 	Previous string `json:"previous,omitempty"`
-	// Used lists the addresses of former backup targets on which the current or the Previous folder was created. If the
-	// cluster returns to such a target, the folder must still be there; see mayCreate.
+	// Used lists the addresses of former backup targets where the cluster created its current or previous folder. If
+	// the cluster switches back to such a target, the folder must still exist; see mayCreate.
 	Used []string `json:"used,omitempty"`
 
 	Holds     []archive.Hold `json:"holds,omitempty"`      // they need Feature2

@@ -114,9 +114,9 @@ func (r *backupRecord) restoresNewest(f archive.File) bool {
 // tiny file costs a request.
 const minFileCost = 64 << 10
 
-// rereadRate returns the bytes per second at which unchanged backup files of the given total size are read again. A
-// directory is read within a day. A bucket charges for downloads and has checksums of its own, so it is read within a
-// month. The rate has a minimum, so small backups are read more often.
+// rereadRate returns the rate, in bytes per second, at which to reverify backups of the given total size. A full pass
+// takes a day for a directory, but a month for a bucket, which charges for downloads and has its own checksums. A
+// minimum rate makes passes over small backups shorter.
 func (p policy) rereadRate(total float64) float64 {
 	const day = 24 * 60 * 60
 	if p.IsDirectory() {

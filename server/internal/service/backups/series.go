@@ -101,10 +101,10 @@ func (u *uploader) recordMarker(e *edit, marker string) {
 		}
 	}
 	e.setMarker(u.self.ID, marker)
-	// If this member reads a different ID from the backup folder's marker file than the previous uploader did, it
-	// probably sees different storage, so start over with a full backup. The exception is if both members used to read
-	// the same ID: then the storage is the same, and the marker file was deleted and recreated. Keep e.Inventory in
-	// that case, so that any other deleted files are reported.
+	// The marker file's ID identifies the backup storage. If this member sees a different ID than the previous
+	// uploader, it probably has different storage, so start over with a full backup. But if both used to see the same
+	// ID, the marker was just deleted and recreated. In that case keep e.Inventory, so that other deleted files get
+	// reported.
 	if marker != e.Marker && (old == "" || old != e.Marker) {
 		e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: u.Clock.Now(), Seq: e.journal.Start.Seq}
 	}

@@ -37,8 +37,8 @@ type backups struct {
 	saved       atomic.Pointer[saved] // see savedSince
 }
 
-// Service returns the service that takes the cluster's backups. configured holds the settings in this
-// member's configuration, or is nil. allowed holds the targets that the member may use.
+// Service returns the service that takes the cluster's backups. The settings come from this member's configuration, and
+// may be nil. The allowlist restricts which targets the member may use.
 func Service(m *service.Member, configured *Settings, allowed *target.Allowlist, disk Disk) service.Service {
 	s := &backups{Member: m, journal: m.Store.Journal(), disk: disk.Usage, allowed: allowed, saving: newMutex()}
 	s.Clock = func() time.Time { return s.readClock(m.Context).Now }

@@ -160,8 +160,8 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 // overdueMargin is added to each deadline, to allow for a change of the uploader and for clock skew.
 const overdueMargin = 3 * time.Second
 
-// nearest returns whichever of a and b is closer to now. That is normally the later one, but simply taking the later
-// one would let a timestamp far in the future, from a bad clock, hide an overdue backup.
+// nearest returns whichever of a and b is closer to now. Taking the later time would be wrong: a bad clock can produce
+// a timestamp far in the future, which would hide an overdue backup.
 func nearest(now, a, b time.Time) time.Time {
 	if now.Sub(a).Abs() < now.Sub(b).Abs() {
 		return a

@@ -138,10 +138,12 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 	return err
 }
 
-// recordFailure records a backup task's error in the replicated backup state. The caller passes the state from when the
-// task began. If an operator's backup or verify request depends on the task, recordFailure hands the uploader role to
-// another member. It fails the request instead if no other member can write to the target, if the previous uploader
-// failed at the same task, or if the backup is damaged.
+// recordFailure records a backup task's error in the replicated backup state. The caller passes the state as of the
+// task's start.
+//
+// If the failure blocks a backup or verification that an operator requested, another member takes over as uploader. The
+// request fails instead if no other member can write to the target, the previous uploader failed at the same task, or
+// the backup is damaged.
 func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err error) {
 	blocksJobs := (t == taskOpen || t == taskFull || t == taskVerify) && (before.NowJob.pending() || before.VerifyJob.pending())
 	predecessorFailed := before.hasFailed(t) && before.Failures[t].Epoch != u.epoch

@@ -68,8 +68,8 @@ func (u *uploader) recordVerified(ctx context.Context, f full) error {
 	})
 }
 
-// backlogTimeout is how long `muster backup now` waits without progress while the changes that precede its full backup
-// are uploaded. Each uploaded file restarts the timeout.
+// backlogTimeout is how long `muster backup now` waits for each upload of the pending changes that precede its full
+// backup.
 const backlogTimeout = 30 * time.Second
 
 // awaitEarlierChanges waits for the upload of the changes that precede the full backup f, and reports whether it

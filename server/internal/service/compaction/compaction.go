@@ -18,8 +18,8 @@ import (
 )
 
 // Service returns the auto-compaction service, which follows etcd's schedule. It retains history for the given period
-// or, if period is 0, for the given number of revisions. If both are 0, it compacts nothing. Setting initial restricts
-// compaction to clusters that were marked at creation (see [Mark]) and hold no migrated data.
+// or, if period is 0, for the given number of revisions. If both are 0, it compacts nothing. If initial is true, it
+// compacts only if the cluster opted in at creation (see [Mark]) and holds no migrated data.
 func Service(m *service.Member, period time.Duration, revisions int64, initial bool) service.Service {
 	requests := map[byte]muster.RequestHandler{
 		service.CompactionRequest: func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return nil, checkMark(m) },

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// markFile returns the path of an empty marker file. If the file exists, the cluster was created empty, and automatic
-// compaction is on by default. The file name includes the cluster ID, because a restore may reuse the directory for
-// another cluster. Using a file instead of replicated state lets members run earlier releases.
+// markFile returns the path of the marker file that enables automatic compaction by default in a cluster that was
+// created empty. The name includes the cluster ID, because a restore may reuse the directory for another cluster. The
+// marker is a file rather than replicated state for compatibility with older releases.
 func markFile(dataDir string, id cluster.ClusterID) string {
 	return filepath.Join(dataDir, "compacts-"+id.String())
 }

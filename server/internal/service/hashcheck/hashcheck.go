@@ -1,5 +1,5 @@
-// Package hashcheck is the service that exchanges hashes of the members' stores. Package compare decides who is asked,
-// and which member is wrong.
+// Package hashcheck detects diverged stores by exchanging hashes between members. It relies on package compare to
+// choose which members to query and to decide which have diverged.
 package hashcheck
 
 import (

@@ -118,8 +118,8 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
-// isDue reports whether it is time for the next comparison. The comparison is postponed if the store has grown so much
-// that hashing will take far longer than last time, and while this member computes a hash for another member.
+// isDue reports whether it is time for the next hash comparison. The minimum interval grows with the store's current
+// size. No comparison is due while this member is computing a hash for another member.
 func (m *Monitor) isDue() bool {
 	m.mu.Lock()
 	next, compared := m.next, m.compared

@@ -55,8 +55,8 @@ func Service(m *service.Member, monitor bool, check Schedule) service.Service {
 }
 
 // checkForAlarm compares the keys of all members, and raises the CORRUPT alarm for each member that differs. If
-// monitored is set, members in the standby region are exempt: they turn clients away on their own, and an alarm would
-// stop all writes.
+// monitored is true, it raises none for learners outside the voter zones: they stop serving clients on their own,
+// whereas an alarm would stop all writes.
 func checkForAlarm(ctx context.Context, m *service.Member, x *Monitor, monitored bool) {
 	const timeout = 10 * time.Minute // each member reads its whole store
 	ctx, cancel := context.WithTimeout(ctx, timeout)

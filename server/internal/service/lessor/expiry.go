@@ -39,8 +39,8 @@ type batch struct {
 	took  time.Duration
 }
 
-// run revokes leases until ctx ends. For each time received from cutoffs, a value of Lessor.now, it revokes the leases
-// that had expired by then.
+// run revokes expired leases until ctx ends. Whenever it receives a cutoff time, as measured by Lessor.now, it revokes
+// the leases that had expired by then.
 func (r *revoker) run(ctx context.Context, cutoffs <-chan time.Duration) {
 	defer r.committing.Wait()
 	for {

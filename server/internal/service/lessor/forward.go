@@ -12,11 +12,10 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Format of the requests that a Keeper sends to the leader with Node.Ask: their type, the
-// kind of the request, and lease IDs. A response to renewRequest has an Outcome and a TTL
-// per lease. A response to leftRequest has an Outcome, the remaining TTL and the granted
-// TTL. All numbers have 8 bytes, big-endian. Members of different releases send each other
-// these requests, so the format must not change.
+// A Keeper sends these requests to the leader with Node.Ask. A request consists of the service's type byte, one of
+// these codes, and lease IDs. The response to renewRequest holds an Outcome and a TTL per lease. The response to
+// leftRequest holds an Outcome, the remaining TTL and the granted TTL. Numbers are 8 bytes, big-endian. Different
+// releases exchange these requests, so the format must not change.
 const (
 	renewRequest = 'r'
 	leftRequest  = 'l'

@@ -52,8 +52,8 @@ type Config struct {
 	Stopping <-chan struct{}
 }
 
-// Keeper runs the [Lessor] of a member. If another member leads, it sends the requests
-// to that member. Its methods may be called concurrently.
+// Keeper runs a member's [Lessor]. On a follower, it forwards lease requests to the leader. It is safe for concurrent
+// use.
 type Keeper struct {
 	cfg     Config
 	lessor  *Lessor
@@ -200,8 +200,8 @@ func (k *Keeper) confirm(ctx context.Context) error {
 func (k *Keeper) glance() cluster.Glance {
 	g := k.cfg.Node.Glance()
 	if g.Leader == 0 {
-		// Use the leader from the node's full status only if that is another member. If this member was elected after g
-		// was read, g.Term may be stale.
+		// Take the leader from the node's full status, unless it is this member. In that case the election may have
+		// happened after g was read, and g.Term would be stale.
 		if leader := k.cfg.Node.Status().Leader; leader != g.Self {
 			g.Leader = leader
 		}

@@ -23,8 +23,8 @@ const (
 	maxQuorumWait = 200 * time.Millisecond
 	// revokeRetry is the time after which the revocation of an expired lease is retried, as in etcd.
 	revokeRetry = 3 * time.Second
-	// DefaultCheckpointInterval is the default time between two checkpoints of a
-	// lease, as in etcd. Leases with less time left get none.
+	// DefaultCheckpointInterval is the default time between checkpoints of a lease, as in etcd. A lease that expires
+	// within one interval is not checkpointed.
 	DefaultCheckpointInterval = 5 * time.Minute
 	// maxCheckpoints is the maximum number of leases in one command, as in etcd.
 	maxCheckpoints = 1000
@@ -282,8 +282,8 @@ func (l *Lessor) awaitQuorum(confirm func() error) error {
 	return err
 }
 
-// Expired returns up to limit expired leases, and the term for the commands that revoke
-// them. A lease that still exists after some time is returned again.
+// Expired returns the IDs of at most limit expired leases, and the Raft term to use when revoking them. If a lease
+// isn't revoked after a while, a later call returns it again.
 func (l *Lessor) Expired(limit int) (ids []int64, term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -146,8 +146,8 @@ func withOutlook(r Result, o kv.LeaseOutlook) Result {
 // AtOnce reports whether the leases were renewed without asking a quorum.
 func (r *Renewal) AtOnce() bool { return r.round.term == 0 }
 
-// Results returns one result per lease, in the order of the IDs. If Next has just returned Propose, the leases that are
-// waiting for that command to reset their checkpoints have the outcome Retry.
+// Results returns one result per lease, in the same order as the IDs. If Next has just returned Propose, leases whose
+// checkpoints must first be reset by that proposal have the outcome Retry.
 func (r *Renewal) Results() []Result { return r.results }
 
 // renewAtOnce renews leases without contacting a quorum. It changes nothing and
@@ -209,9 +209,9 @@ func (l *Lessor) renewLocked(ids []int64) (results []Result, reset *pb.LeaseChec
 	return results, reset, l.seq
 }
 
-// renewEarly renews leases with a checkpointed TTL on a new leader, before [Lessor.TakeOver]. The leases get their full
-// TTL at the takeover. Like renew, it returns the command that clears their checkpoints. It returns nil if the term is
-// stale or its takeover has already happened.
+// renewEarly handles renewals of checkpointed leases that reach a new leader before [Lessor.TakeOver]. It marks the
+// leases to get their full TTL at the takeover. Like renew, it returns the command that clears their checkpoints. It
+// returns nil if the term is stale or the takeover has already happened.
 func (l *Lessor) renewEarly(term uint64, ids []int64) (reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -236,9 +236,9 @@ func (l *Lessor) isExpiredLocked(e *lease) bool { return e.revoking || e.deadlin
 // or was proposed and may still be applied.
 func (e *lease) hasCheckpoint() bool { return e.checkpoint != 0 || e.checkpointSeq != 0 }
 
-// wasReset records that the checkpoint-clearing command returned by renew has been committed. It forgets those leases'
-// checkpoints with a sequence number below seq. They can no longer take effect, because the store rejects checkpoint
-// commands that arrive out of order.
+// wasReset is called once the reset command returned by renew has been committed with sequence number seq. It forgets
+// the affected leases' earlier checkpoints. Those can no longer take effect, because the store rejects out-of-order
+// checkpoint commands.
 func (l *Lessor) wasReset(reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -137,9 +137,8 @@ func (k *Keeper) retry(ctx context.Context, ask func(context.Context, cluster.Gl
 	}
 }
 
-// checkLeader returns an error unless this member leads in the given term. If it succeeds
-// for the same term before and after a read index, a quorum has confirmed that this member
-// leads, because a term has only one leader.
+// checkLeader returns an error unless this member is the leader of the given term. To confirm leadership with a quorum,
+// call it with the same term before and after ReadIndex. That suffices because a term has only one leader.
 func (k *Keeper) checkLeader(term uint64) error {
 	if now := k.leadership(); !now.Leads || now.Term != term {
 		return errNotLeader

@@ -159,8 +159,8 @@ func preferLeader(ctx context.Context, c migrationstate.Cluster, first int) (*re
 	return connect(ctx, c, first) // for its error
 }
 
-// probe reads from etcd and muster until an error occurs. A watch or a download would not notice a member that stops
-// responding.
+// probe polls the revisions of etcd and muster until a request fails. This detects an unresponsive member, which a
+// watch or a download would not notice.
 func (b *back) probe(ctx context.Context) error {
 	for {
 		revision, err := b.muster.revision(ctx)

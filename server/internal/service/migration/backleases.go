@@ -15,9 +15,9 @@ import (
 
 var errOtherTTL = fmt.Errorf("%w: a lease with keys has another TTL in etcd than in muster", errDiffers)
 
-// prepareLeases copies to etcd the leases that the given changes refer to, before those changes are replayed there. If
-// a lease ID was reused with another TTL, etcd's lease must be revoked and granted again now. Once the lease has keys,
-// revoking it would delete them, and create a revision that muster doesn't have.
+// prepareLeases copies the leases used by the given changes to etcd, before the changes are replayed there. If a lease
+// ID was reused with a different TTL, the lease must be recreated in etcd now, while it has no keys. Revoking it later
+// would delete its keys, creating a revision that muster doesn't have.
 func (b *back) prepareLeases(ctx context.Context, changes []*mvccpb.KeyValue) error {
 	for _, c := range changes {
 		if c.Lease == 0 || b.leaseCopiedAt[c.Lease] >= c.ModRevision {
@@ -34,8 +34,8 @@ func (b *back) prepareLeases(ctx context.Context, changes []*mvccpb.KeyValue) er
 	return nil
 }
 
-// copyLease ensures that lease id exists in etcd with the same TTL as in muster. If muster has already revoked it, any
-// TTL will do. The last argument is the lease's TTL in etcd, or 0 if unknown.
+// copyLease ensures that lease id exists in etcd with the same TTL as in muster. If muster has already revoked the
+// lease, any TTL will do. The argument known is the lease's last known TTL in etcd, or 0.
 func (b *back) copyLease(ctx context.Context, id, known int64) error {
 	ours, err := b.muster.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id})
 	if err != nil || known != 0 && known == ours.GrantedTTL {
@@ -85,8 +85,8 @@ func (b *back) readMinTTL(ctx context.Context) error {
 // syncLeases grants and revokes leases in etcd to match those in muster. Replaying watch events is not enough, because
 // a lease without keys causes no events.
 //
-// With all == true, it also compares the TTLs of leases that exist on both sides. b.keeper must then have just renewed
-// the leases, because that is how it learns their TTLs in etcd.
+// If all is true, it also compares the TTLs of leases that exist on both sides. The TTLs in etcd are known only from
+// renewals, so b.keeper must have just renewed the leases.
 func (b *back) syncLeases(ctx context.Context, all bool) error {
 	b.replaying.Lock() // a lease must not get a key just before it is revoked
 	defer b.replaying.Unlock()

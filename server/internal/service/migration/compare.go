@@ -84,8 +84,8 @@ func (c *comparison) compareAll(ctx context.Context) error {
 	}
 }
 
-// compareChanged checks that etcd and muster agree, at the given revision, on the total
-// number of keys and on each key that has ModRevision > since in muster.
+// compareChanged compares etcd with muster at the given revision. It checks the total key count, and the keys that have
+// changed in muster (ModRevision > since).
 func (c *comparison) compareChanged(ctx context.Context, since, revision int64) error {
 	theirs, err := c.etcd.Range(ctx, &pb.RangeRequest{Key: allKeys, RangeEnd: allKeys, Revision: revision, CountOnly: true})
 	if err != nil {
@@ -113,9 +113,8 @@ func (c *comparison) compareEach(ctx context.Context, revision int64, ours []*mv
 	return group.Wait()
 }
 
-// compareRange reads the range [from, end) from etcd at the given revision. It returns an
-// error unless the result starts with muster's key-value pairs, which are passed as ours.
-// A nil end selects a single key.
+// compareRange reads [from, end) from etcd at the given revision, and checks that the result starts with the given
+// key-value pairs from muster. A nil end selects a single key.
 func (c *comparison) compareRange(ctx context.Context, from, end []byte, revision int64, ours []*mvccpb.KeyValue) error {
 	req := &pb.RangeRequest{Key: from, RangeEnd: end, Revision: revision, Limit: int64(len(ours)), Serializable: true}
 	theirs, err := c.etcd.Range(ctx, req)

@@ -31,9 +31,9 @@ func refuseDiffering(r *migrationstate.Record) error {
 	return refusedf("%s; start all members with empty data directories, and migrate again", r.Difference())
 }
 
-// Start begins to copy the etcd cluster described by source into this cluster, which must be empty. If a migration is
-// already running or was aborted, Start continues it with the endpoints and credentials in source. After the switchover
-// to muster, Start can only replace stored credentials that can no longer be decrypted.
+// Start begins copying the source etcd cluster into this cluster, which must be empty. If a migration is running or was
+// aborted, Start resumes it with source's endpoints and credentials. After the switchover to muster, its only use is to
+// replace stored credentials that fail to decrypt.
 func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) error {
 	if len(source.Endpoints) == 0 {
 		return fmt.Errorf("%w: the source has no endpoints", muster.ErrConfig)

@@ -161,8 +161,8 @@ func (m *Migrator) connectSource(ctx context.Context, r *migrationstate.Record, 
 	return connect(ctx, source, first)
 }
 
-// fetchKey gets the key that encrypts the credentials for etcd from any member. It returns errKeyMissing if no member
-// responds with the key.
+// fetchKey asks the members for the key used to encrypt the etcd credentials. It returns errKeyMissing if none of them
+// supplies it.
 func (m *Migrator) fetchKey(ctx context.Context, id string) (k secretKey, err error) {
 	found := func(response []byte) bool { return json.Unmarshal(response, &k) == nil && k.id() == id }
 	if m.askUntil(ctx, m.Node.Status().Members, keyRequest{Fetch: id}, found) != nil {

@@ -190,8 +190,8 @@ func (s *session) finish(ctx context.Context) error {
 	return s.observe(ctx)
 }
 
-// checkDeadline returns nil if the attempt to finish the migration may go on. After the deadline, it waits for
-// [Migrator.lead] to end the attempt, and returns the error of ctx.
+// checkDeadline returns an error if the attempt to finish the migration has timed out or been canceled. On a timeout,
+// it first waits for [Migrator.lead] to cancel ctx, so the error is always ctx.Err().
 func (s *session) checkDeadline(ctx context.Context) error {
 	if time.Now().After(s.deadline) {
 		<-ctx.Done()
@@ -199,8 +199,8 @@ func (s *session) checkDeadline(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// stopWrites raises the alarm that stops writes to etcd, at most once in an attempt to finish the migration. An
-// operator may have cleared the alarm while muster was down, and the next leader must not undo that.
+// stopWrites blocks writes to etcd by raising an alarm. It does so at most once per switchover attempt: if an operator
+// cleared the alarm while muster was down, the next leader must not raise it again.
 func (s *session) stopWrites(ctx context.Context) error {
 	if s.Store.Migration().Alarmed {
 		return s.source.checkStopped(ctx)

@@ -128,9 +128,9 @@ func (k *keeper) renewThrough(ctx context.Context, etcd *remote) error {
 	return ctx.Err()
 }
 
-// addListed starts tracking the listed leases that k doesn't know yet. etcd lists leases in order of expiry but without
-// TTLs, so assume that lease i expires in i milliseconds. This errs on the early side, because a new etcd leader
-// spreads expiries out to fewer than one per millisecond.
+// addListed starts tracking any new leases in list. etcd lists leases in expiry order but without TTLs, so addListed
+// assumes that lease i expires in i milliseconds. That is conservative, because a new etcd leader spaces expiries more
+// than a millisecond apart on average.
 func (k *keeper) addListed(list []*pb.LeaseStatus) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

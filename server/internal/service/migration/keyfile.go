@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// secretKey is a random AES-256 key that encrypts one set of credentials. It is JSON on disk and
-// between members: never rename a field.
+// secretKey is a random AES-256 key that encrypts one set of credentials. It is stored and sent to other members as
+// JSON, so its JSON field names must never change.
 type secretKey struct {
 	Cluster cluster.ClusterID `json:"cluster"`
 	Seq     uint64            `json:"seq"` // the Record.Seq after the step that stores the credentials
@@ -34,8 +34,8 @@ func newSecretKey(id cluster.ClusterID, seq uint64) secretKey {
 	return k
 }
 
-// id returns the ID by which the encryption key is looked up: a hash of its bytes. A damaged key has another hash, so a
-// lookup doesn't find it.
+// id returns the key's ID, a hash of its bytes. A corrupted key therefore gets a different ID, and lookups never return
+// it.
 func (k secretKey) id() string {
 	sum := sha256.Sum256(k.Bytes)
 	return hex.EncodeToString(sum[:16])
@@ -113,12 +113,11 @@ func (f *keyFile) add(k secretKey) error {
 	return f.write(append(others, k))
 }
 
-// prune deletes the encryption keys that are no longer needed. It keeps the key used by r, the migration's replicated
-// state.
+// prune deletes obsolete encryption keys. It keeps the key that the migration record r currently uses.
 //
-// Members receive a new key before r is updated to use it, so prune also keeps this cluster's keys with Seq > r.Seq.
-// For any older key, the update has already been applied or will be refused as stale. The file can also hold another
-// cluster's keys, if a member was restored into its old directory.
+// It also keeps this cluster's keys with Seq > r.Seq, because members receive a new key before r refers to it. An
+// unused older key is safe to delete: an update that switched to it would be refused as stale. Keys from another
+// cluster are leftovers from restoring a member into its old directory.
 func (f *keyFile) prune(id cluster.ClusterID, r *migrationstate.Record) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

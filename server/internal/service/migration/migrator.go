@@ -209,8 +209,8 @@ func (s *session) run(ctx context.Context, attempt int) (err error) {
 	return runTogether(ctx, s.poll, s.measure, s.follow)
 }
 
-// runTogether runs the functions concurrently until one returns, and cancels the others. It returns the first result,
-// unless another function has found that etcd and muster differ.
+// runTogether runs the functions concurrently, and cancels the rest as soon as one returns. It returns the first
+// result, except that errDiffers (a mismatch between etcd and muster) takes precedence.
 func runTogether(ctx context.Context, functions ...func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	results := make(chan error)

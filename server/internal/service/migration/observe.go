@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 )
 
-// observeTime is how long after the switchover to muster the leader looks for changes in etcd, which would not reach
-// muster. The credentials for etcd are kept for this long.
+// observeTime is how long the leader keeps monitoring etcd after the switchover, to detect stray writes that would
+// never reach muster. The etcd credentials are kept until then.
 const observeTime = 24 * time.Hour
 
 // observe repeatedly checks that etcd has not changed since the switchover to muster. It returns the first error.

@@ -86,9 +86,8 @@ func (s *session) compare(ctx context.Context) error {
 	return err
 }
 
-// syncAuth copies etcd's users and roles if they have changed. It downloads a whole
-// snapshot, because no other request returns password hashes. etcd 3.4 does not report
-// such changes; with that version, syncAuth copies only if ifUnknown is true.
+// syncAuth copies etcd's users and roles if they have changed. It downloads a whole snapshot, the only way to get
+// password hashes. etcd 3.4 doesn't report whether they have changed; set ifUnknown to copy them anyway.
 func (s *session) syncAuth(ctx context.Context, ifUnknown bool) error {
 	theirs, err := s.source.users(ctx)
 	changed := usersDiffer(theirs, s.users()) || theirs.Revision == 0 && ifUnknown

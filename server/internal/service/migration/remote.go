@@ -107,8 +107,8 @@ func connectTo(ctx context.Context, c migrationstate.Cluster, endpoint string) (
 	return r, nil
 }
 
-// dial connects only once. gRPC would otherwise reconnect unnoticed, perhaps to a member
-// that was restored from a backup since its data was compared.
+// dial connects to addr on the first call, and fails on later calls. Otherwise gRPC could silently reconnect to a
+// member that was restored from a backup after the migration compared its data.
 func (r *remote) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if r.dialed.Swap(true) {
 		return nil, fmt.Errorf("the connection to %s was lost", addr)
@@ -137,8 +137,8 @@ func tlsConfig(c migrationstate.Credentials) (*tls.Config, error) {
 
 func (r *remote) close() { _ = r.conn.Close() }
 
-// login gets a new login token. refused is the token that the server has rejected; if another goroutine has already
-// replaced that token, login does nothing.
+// login replaces a login token that the server has refused. It does nothing if another goroutine has already replaced
+// that token.
 func (r *remote) login(ctx context.Context, refused string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

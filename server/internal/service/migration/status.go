@@ -76,8 +76,8 @@ func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	}
 	var leaders Status
 	err = json.Unmarshal(response, &leaders)
-	// A leader of an earlier release doesn't set Verified, so derive it from Agrees. Do so only before the switchover
-	// to muster, because such a leader compares nothing afterwards.
+	// Leaders running older releases don't set Verified, so fall back to Agrees. That is valid only until the
+	// switchover to muster, after which they no longer compare the two clusters.
 	leaders.Verified = leaders.Verified || leaders.Agrees && leaders.Phase == migrationstate.Following
 	return m.statusWith(r, leaders.Progress), err
 }

@@ -165,8 +165,8 @@ func (s *shortener) delete(keys []*mvccpb.KeyValue) (op *pb.RequestOp, n int) {
 		n *= 2
 	}
 	n += sort.Search(min(n-1, len(keys)-n), func(i int) bool { return !covers(n + i + 1) })
-	// Checking an open-ended delete is slow, because it counts the keys in the range. So try one only where it helps:
-	// if later puts fall in the range, which etcd allows for such a delete, or to avoid sending a long end key.
+	// An open-ended delete has two advantages: etcd allows later puts within its range, and it needs no long end key.
+	// Try one only if either matters, because checking it requires a slow count of the keys in the range.
 	_, putLater := s.changesIn(from, keyrange.After(keys[min(n, len(keys)-1)].Key))
 	if (putLater || n == len(keys) && len(keys[n-1].Key) > shortKey) && s.deletes(from, allKeys, len(keys)) {
 		return deleteOp(from, allKeys), len(keys)
@@ -182,8 +182,8 @@ func (s *shortener) delete(keys []*mvccpb.KeyValue) (op *pb.RequestOp, n int) {
 	return deleteOp(from, end), n
 }
 
-// deletes reports whether etcd would accept a delete of [from, end) as the next operation of the transaction, and would
-// delete n keys.
+// deletes reports whether a delete of [from, end) can be appended to the transaction: etcd must accept it, and it must
+// remove exactly n keys.
 func (s *shortener) deletes(from, end []byte, n int) bool {
 	added, putLater := s.changesIn(from, end)
 	if putLater && !bytes.Equal(end, allKeys) {
@@ -211,8 +211,8 @@ func (s *shortener) changesIn(from, end []byte) (added int, putLater bool) {
 	return added, putLater
 }
 
-// shortKey is the maximum length of a key that is used as is to bound a range delete. For longer keys, finding a
-// shorter bound is worth the extra reads.
+// shortKey is the length above which the bounds of a range delete are shortened. Shortening costs extra reads, so it
+// pays off only for long keys.
 const shortKey = 16
 
 // shortestPrefix returns the length of the shortest proper prefix of key that satisfies ok,

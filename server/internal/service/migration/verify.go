@@ -48,8 +48,8 @@ func (s *session) verify(ctx context.Context, f *etcdsnap.File) error {
 	return nil
 }
 
-// compareHistory checks that f has every version of a key that the local store can read
-// up to the given revision, and no other changes. It skips what either side has compacted.
+// compareHistory checks that the etcd snapshot f and the local store have the same key history up to the given
+// revision. It skips revisions that either side has compacted.
 func (s *session) compareHistory(ctx context.Context, f *etcdsnap.File, revision int64) error {
 	_, compacted := s.Store.Revision()
 	if compacted = max(compacted, f.Compacted); compacted > revision {

@@ -113,7 +113,7 @@ func (l *Log) run(ctx context.Context) {
 }
 
 // share stores this member's outage events and sends them to the other members, which may have missed a short outage.
-// In return, it copies their events from before the given time.
+// The members respond with their own events, and share stores those that predate the given time.
 func (l *Log) share(ctx context.Context, own []record, since time.Time) {
 	l.add(own...)
 	body, _ := json.Marshal(own) // it can't fail

@@ -108,9 +108,9 @@ func (l *Largest) check(ctx context.Context) *measurement {
 	return &m
 }
 
-// isDueAfter reports whether it is time to rescan the sizes of the key prefixes, given the last scan. A new alarm
-// always triggers a scan. Otherwise the store must have changed, and many times the last scan's duration must have
-// passed, so that frequent runs of `muster why` can't keep the member busy.
+// isDueAfter reports whether the key prefix sizes should be rescanned, given the last scan. A new alarm always triggers
+// a scan. Otherwise a scan needs a change to the store, and a pause much longer than the last scan took. This keeps
+// frequent `muster why` calls from overloading the member.
 func (m *measurement) isDueAfter(last measurement) bool {
 	pause := time.Since(last.ended)
 	return m.alarmed && !last.alarmed ||

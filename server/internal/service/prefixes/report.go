@@ -17,8 +17,8 @@ import (
 // While authentication is enabled, key prefixes are left out of metrics and `muster why`, which anyone can read. Only
 // root sees the prefixes in `muster why`.
 
-// fullRatio is the fraction of a quota at which `muster why` reports it as full. It is below 1 because a limit on bytes
-// refuses writes before the last byte is used.
+// fullRatio is the usage ratio at which `muster why` reports a quota as full. It is below 1 because writes stop fitting
+// before a byte quota is completely used.
 const fullRatio = 0.95
 
 // usedRatio returns the used fraction of the quota's limit on keys or on bytes, whichever is higher.

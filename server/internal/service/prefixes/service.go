@@ -46,8 +46,8 @@ func nameOf(key string) Name {
 	return Name{Text: quoted[1 : len(quoted)-1], Raw: []byte(key)}
 }
 
-// parseQuery returns the parameters of r. Unlike [url.URL.Query], it doesn't skip a malformed prefix, which would
-// make the request apply to all keys.
+// parseQuery returns r's query parameters, or an error if any is malformed. [url.URL.Query] would silently drop a
+// malformed "prefix" parameter, making the request apply to all keys.
 func parseQuery(r *http.Request) (url.Values, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {

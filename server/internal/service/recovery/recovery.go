@@ -48,16 +48,15 @@ type Survivor struct {
 	PeerAddr string `json:"peer_addr,omitempty"`
 	Revision int64  `json:"revision,omitempty"`
 	Backups  bool   `json:"backups,omitempty"` // the cluster takes backups
-	// MustStop is set if the member has to be stopped before the cluster can be recovered from it. It can't authorize a
-	// [Request], because it is waiting for a repair and may lack the latest users.
+	// MustStop is set if the member must be stopped before its data can be used to recover the cluster. Such a member
+	// is awaiting repair and may have an outdated user list, so it can't authorize a [Request].
 	MustStop bool `json:"must_stop,omitempty"`
 }
 
 // Request asks a member to re-form the cluster from its own log.
 type Request struct {
-	// ID and Generation are the node ID and the number of past recoveries that the member reported when the caller
-	// inspected it. The request has no effect unless both still match, so it is harmless if it is repeated or reaches
-	// another member.
+	// ID and Generation are the receiver's expected node ID and recovery count, from an earlier inspection. The request
+	// takes effect only if both still match, so a duplicate or misdirected request is harmless.
 	ID         cluster.NodeID `json:"id"`
 	Generation uint64         `json:"generation"`
 
@@ -65,9 +64,9 @@ type Request struct {
 	Survivors    []cluster.Member `json:"survivors"`             // see muster.RecoverOptions
 	VoterZones   []string         `json:"voter_zones,omitempty"` // likewise
 
-	// Chosen, if set, makes this request a mere announcement that the cluster will be recovered from the named member.
-	// For [HoldTime], the receiver then refuses a recovery from any other member. A restart makes the receiver forget
-	// that, so Epoch, which changes on each restart, must match the receiver's.
+	// Chosen, if set, names the member that the cluster will be recovered from, and the request only announces that
+	// choice. For [HoldTime], the receiver then refuses recovery from any other member. The choice doesn't survive a
+	// restart, so Epoch must match the receiver's epoch, which changes on each restart.
 	Chosen string `json:"chosen,omitempty"`
 	Epoch  uint64 `json:"epoch,omitempty"`
 }
@@ -116,8 +115,8 @@ func Service(m *service.Member, node Node, stopThen func(func() error)) service.
 			if err != nil {
 				return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 			}
-			// Give a member that has just started time to connect to the others. It must not conclude that the quorum
-			// is lost, or trust a caller whose credentials were revoked while it was down.
+			// Give a newly started member time to connect to its peers. Otherwise it could wrongly conclude that the
+			// quorum is lost, or accept credentials that were revoked while it was down.
 			if err := wait.Sleep(ctx, meetTime-time.Since(started)); err != nil {
 				return nil, fmt.Errorf("%w: this member has just started; try again", muster.ErrRefused)
 			}
@@ -194,8 +193,8 @@ func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
 		}
 	}
 	// If a majority of the voters responds, an election should succeed. A joint configuration also needs a majority of
-	// the old voters, but the status doesn't list them. Assume that they are gone if there has been no leader for ten
-	// election timeouts.
+	// the old voters, whom the status doesn't list. Assume that the old majority is lost after ten election timeouts
+	// without a leader.
 	if responding > voters/2 && (!st.Joint || m.Node.Glance().Leaderless < 10*m.ElectionTimeout) {
 		return Electing
 	}

@@ -27,8 +27,8 @@ func (r *Reserve) answer(context.Context, cluster.NodeID, []byte) ([]byte, error
 	return []byte(hasRoom), nil
 }
 
-// othersHaveRoom reports whether the cluster can take puts without this member. If so, it may also return a voter that
-// has free disk space.
+// othersHaveRoom reports whether the other members have enough disk space to commit puts without this one. If so, roomy
+// is a voter with free space, or 0 if none was identified.
 func (r *Reserve) othersHaveRoom(ctx context.Context) (ok bool, roomy cluster.NodeID) {
 	st := r.node.Status()
 	if st.Self.Role != cluster.Voter {

@@ -161,8 +161,7 @@ func (r *Reserve) reclaim(ctx context.Context) {
 	r.checks.wake()
 }
 
-// snapshot takes a new snapshot. That frees the tables that the store has deleted, but to which the old snapshot
-// still has hard links.
+// snapshot takes a new snapshot to free disk space: the old snapshot's hard links keep deleted SSTables on disk.
 func (r *Reserve) snapshot(ctx context.Context) {
 	defer r.snapshotRewrites.Store(r.m.Store.Files().Rewrites)
 	// Propose a command that changes nothing, because a new snapshot needs a new log index.

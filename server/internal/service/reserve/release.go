@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// releasePause is the minimum time between two releases of reserved disk space. A write that waits for space is
-	// retried more often than that, so it can use one part before the next is released.
+	// releasePause is the minimum time between releases of reserved disk space. It is longer than the retry interval of
+	// a blocked write, so the write can use the freed space before more is released.
 	releasePause = 250 * time.Millisecond
 	// growDelay is how long released disk space stays free before it is reserved again, unless there is plenty of room.
 	growDelay = 5 * time.Second
@@ -68,8 +68,8 @@ func (r *Reserve) nextPart() (part amount) {
 	target := s.ballastTarget()
 	var keep amount
 	if !r.state.Load().refuses && len(r.m.Node.Status().Members) > 1 {
-		// The cluster keeps writing, and would soon use up all released space. So release only half of the reserved
-		// space, which lets the requests in flight finish. Keep the other half for a restart or a compaction.
+		// The cluster still accepts writes, which would soon consume any released space. Release only half of the
+		// reserve, so that in-flight requests can finish, and keep the rest for a restart or a compaction.
 		keep = amount{target.bytes / 2, target.inodes / 2}
 	}
 	if s.total.inodes > 0 && s.free.inodes < marginInodes && have.inodes > keep.inodes {

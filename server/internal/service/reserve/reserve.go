@@ -82,12 +82,12 @@ type state struct {
 // lacksRoom reports whether disk space is short, or has not recovered since this member raised the alarm NOSPACE.
 func (st *state) lacksRoom() bool { return st.short() || st.alarmed && !st.recoveredFrom(st.lowest) }
 
-// mustReclaim reports whether disk space is so short that the member should delay puts, and use its reserved space to
-// rewrite the store without compacted history.
+// mustReclaim reports whether the member should free disk space now, by delaying puts and using its reserve to rewrite
+// the store without compacted history.
 //
-// That is usually pointless if a quorum of other members has room: the cluster goes on taking puts, which would use up
-// the reserved space. The member does it anyway if it has recently kept compacted history for a pending backup. Freeing
-// that history keeps an outage of the backup storage from putting the member out of service.
+// A member that is low on space normally skips this if the others have enough room to form a quorum, because their puts
+// would keep coming and consume the reserve. The exception is a member that recently retained compacted history for a
+// pending backup: a backup storage outage should not put it out of service.
 func (st *state) mustReclaim() bool {
 	return st.short() && (!st.spared || time.Since(st.heldAt) < reclaimRetry)
 }
@@ -167,8 +167,9 @@ func (r *Reserve) why() []event.Reason {
 	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}
 }
 
-// Filling reports whether the disk is full or nearly full, and whether the store is a main cause. Set alarmed while the
-// NOSPACE alarm is raised; Filling then requires more free space to report false. It doesn't block, and r may be nil.
+// Filling reports whether the disk is full or nearly full, and whether the store is largely to blame. For hysteresis,
+// it requires more free space if alarmed is true, meaning that the NOSPACE alarm is active. It doesn't block, and r may
+// be nil.
 func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 	if r == nil {
 		return false, false
@@ -212,8 +213,9 @@ func (r *Reserve) awaitCheck(ctx context.Context) error {
 	return r.checks.await(ctx)
 }
 
-// take tries to admit a put of the given size in bytes, and reports whether it succeeded. Each disk check grants a byte
-// allowance that lasts until the next check. take fails if the check st is unfinished or its allowance is used up.
+// take tries to admit a put of the given size in bytes, and reports whether it succeeded. Each disk space check allows
+// a certain number of bytes to be written before the next one. st describes the latest check; take fails if that check
+// is unfinished or its allowance is used up.
 func (r *Reserve) take(st *state, cost int64) bool {
 	before := r.inFlight.Add(cost) - cost
 	if !st.undecided && before+r.m.Store.Written()-st.written < st.allowance() {

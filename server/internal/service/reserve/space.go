@@ -34,14 +34,14 @@ func (s space) ballastTarget() amount {
 	}
 }
 
-// needed returns how much disk space the member must keep in reserve, including the files that hold part of it.
+// needed returns how much disk space the member must keep in reserve, including its ballast files.
 //
-// Freeing deleted data takes extra space: the store rewrites its SSTables, and the old ones stay until the next
-// snapshot. A store of up to about 256 MiB may be rewritten all at once, and so needs its own size again. A larger
-// store is rewritten in steps with snapshots between them, and needs room for only one step.
+// Freeing deleted data temporarily takes extra space: the store rewrites its SSTables, and the old ones stay until the
+// next snapshot. A store of up to about 256 MiB may be rewritten all at once, doubling its size. A larger store is
+// rewritten in steps with snapshots in between, and needs room for only one step.
 //
-// Each SSTable also needs a spare inode, because a snapshot has a hard link to it, and some file systems count links as
-// inodes. `snapshot save` needs no space; see kv.Store.Export.
+// Each SSTable also needs a spare inode, because snapshots hard-link it, and some file systems count links as inodes.
+// `snapshot save` needs no space; see kv.Store.Export.
 func (s space) needed() amount {
 	rewrite := amount{
 		bytes:  min(s.storeBytes, 256<<20+s.storeBytes/8, 1<<30+s.storeBytes/64),

@@ -1,9 +1,9 @@
-// Package tokenhash finds out whether all members accept login tokens that the Raft log stores as hashes. Members of
-// earlier releases accept a token only if the log has its plain text.
+// Package tokenhash determines whether all members support hashed login tokens in the Raft log. Earlier releases accept
+// a token only if the log holds it in plain text.
 //
-// A new format is usually enabled for good as a cluster feature, but then no cluster with users could be downgraded.
-// Asking the members is enough here, because a wrong answer does little harm: tokens are not part of the replicated
-// state, and a client whose token is refused logs in again.
+// New formats are usually gated by a permanent cluster feature, but that would block downgrades for every cluster with
+// users. Polling the members is enough here, because a wrong result does little harm: tokens are not part of the
+// replicated state, and a client whose token is refused logs in again.
 package tokenhash
 
 import (

@@ -3,8 +3,8 @@ package top
 import "sync"
 
 const (
-	// keysPerClient limits the per-key counters for a client's open resources, such as watches. Beyond the limit,
-	// resources are counted by key prefix, with up to as many counters again.
+	// keysPerClient limits how many per-key counters track a client's open resources, such as watches. Further
+	// resources are counted by key prefix, using up to keysPerClient more counters.
 	keysPerClient = 64
 	// maxKeyedHoldings caps per-key tracking: once there are this many [Holding] counters, new ones omit the key.
 	maxKeyedHoldings = 4096

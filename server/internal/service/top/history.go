@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The history of the clients' load covers five minutes, in intervals (steps) of stepLength. Each has the totals and the
-// heaviest rows. All releases must agree on stepLength, and on the buckets of a histogram.
+// The client load history covers five minutes, in steps of stepLength. Each step stores the totals and the heaviest
+// rows. All releases must use the same stepLength and histogram buckets.
 const (
 	stepLength   = 2 * time.Second
 	historySteps = 150

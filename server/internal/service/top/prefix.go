@@ -10,9 +10,9 @@ import (
 const (
 	// prefixLevels is the maximum depth of a key prefix. For example, /registry/events/ has two levels.
 	prefixLevels = 2
-	// minShare is the share of its parent's load, not counting heavier siblings, that a key prefix needs for its own
-	// row in a report. Lighter prefixes are counted in the parent's row. Otherwise writes to /jobs/ID/state would be
-	// spread over thousands of rows, each too small to be listed.
+	// minShare is the fraction of its parent's load that a key prefix needs to get its own row in a report. Heavier
+	// siblings are subtracted from that load first. Prefixes below the threshold are folded into the parent's row, so
+	// that writes to /jobs/ID/state aren't scattered over thousands of rows too small to list.
 	minShare = 0.05
 )
 
@@ -38,8 +38,8 @@ func prefixOf(key string, levels int) string {
 	return key
 }
 
-// parentOf returns a shorter prefix of key, which must not be empty. The prefix ends after punctuation, and before the
-// first digit of the key's last level, because an ID usually begins there.
+// parentOf returns the prefix under which a nonempty key is grouped. It cuts the key's last path segment at
+// punctuation, or at its first digit, where an ID usually begins.
 func parentOf(key string) string {
 	// Limit the number of ancestors that a key can have. A full statistics table shrinks by merging rows into their
 	// parent prefixes, which takes one pass over the table per ancestor.
@@ -62,9 +62,9 @@ func parentOf(key string) string {
 	return key[:end]
 }
 
-// choosePrefixes groups usages by key prefix for a report, and returns the prefix chosen for each element. All keys
-// must start with base. Prefixes extend base by at most one level, or by prefixLevels if base is the root. The weight
-// function computes an element's load.
+// choosePrefixes returns, for each usage, the key prefix under which the report groups it. All keys must start with
+// base. A prefix extends base by at most one level, or by up to prefixLevels levels if base is the root. The weight
+// function computes the load of a usage.
 func choosePrefixes(usages []usage, base string, weight func(Amounts) float64) []string {
 	prefix := func(u usage, levels int) string { return base + prefixOf(string(u.Key[len(base):]), levels) }
 	depth := prefixLevels

@@ -107,8 +107,8 @@ type period struct {
 // activity is the client load that one member has recorded. Members send it to each other as JSON.
 type activity struct {
 	AllCalls bool // false from release 0.4.0, which counts only some calls, and ignores the period
-	// Seconds is the time that Total and Usages cover. Counts of open resources, such as watches, are multiplied by
-	// Seconds, so that all amounts can be divided by it alike.
+	// Seconds is the length of the period that Total and Usages cover. Dividing any amount by Seconds gives its
+	// average. To allow that, gauges such as the number of open watches are stored multiplied by Seconds.
 	Seconds float64
 	Total   Amounts
 	Usages  []usage
@@ -138,8 +138,8 @@ type usage struct {
 	Samples []float64 `json:",omitempty"`
 }
 
-// minSamples applies to members of release 0.4.0, which estimate the load from a sample of the requests. A key that
-// they report is listed only if it was sampled this often, because the estimate is unreliable otherwise.
+// minSamples is the number of samples needed to list a key reported by a member running release 0.4.0. That release
+// estimates load by sampling requests, and fewer samples are unreliable.
 const minSamples = 5
 
 // activity returns a copy of the usage statistics for period p.

@@ -15,11 +15,11 @@ const (
 	// Longer keys, causes and names are truncated. That keeps a response to another member below its limit of 4 MiB.
 	maxKeyBytes  = 200
 	maxNameBytes = 64
-	// crowded is the number of rows that must be merged into a prefix's row before new keys with that prefix stop
-	// getting their own rows. From then on they are counted in the prefix's row.
+	// crowded is the number of merged rows at which a key prefix counts as crowded. New keys under a crowded prefix are
+	// normally counted in the prefix's row instead of getting their own.
 	crowded = 4
-	// admitOneIn is a sampling rate. A full table normally counts cheap calls in a coarser row, but gives one call in
-	// admitOneIn its own row, so that a new hot key or client is noticed.
+	// admitOneIn is the sampling rate at which a full table adds rows for cheap calls. Most such calls are counted in a
+	// coarser row, but one in admitOneIn gets its own, so that a new hot key or client is still noticed.
 	admitOneIn = 128
 )
 
@@ -143,10 +143,11 @@ func getOrAdd[K comparable, V any](m *map[K]*V, k K) *V {
 	return v
 }
 
-// add adds the amounts of e, multiplied by factor.
+// add records e in the table, scaling its amounts by factor.
 //
-// Once the table has been full, a cheap call is counted directly in a less specific row, such as that of its prefix,
-// where it would soon be merged anyway. That makes a flood of distinct keys or clients cheap to record.
+// Once the table has overflowed, a small call usually goes straight into a broader row, such as the row for its key
+// prefix. A row of its own would soon be merged anyway, and skipping it keeps a flood of distinct keys or clients
+// cheap.
 func (t *table) add(e *Entry, factor float64) {
 	t.total.add(&e.Amounts, factor)
 	light := t.shrunk && e.Amounts[Calls] <= 1 && e.Amounts.share(&t.total) < 2.0/maxRows && rand.N(admitOneIn) > 0
@@ -171,8 +172,8 @@ func (t *table) add(e *Entry, factor float64) {
 	}
 }
 
-// crowdedPrefix looks for a prefix of action.Key whose row has absorbed many other rows. It returns that row, or nil.
-// Shorter prefixes are less informative, so they must have absorbed more rows.
+// crowdedPrefix returns the row for the longest crowded prefix of action.Key, or nil. A prefix is crowded if many rows
+// have been merged into its row. The threshold is higher for shorter prefixes, which are less informative.
 func (a *account) crowdedPrefix(action Action) *row {
 	for needed := crowded; action.Key != ""; needed = min(2*needed, maxRows/4) {
 		action = action.parent()

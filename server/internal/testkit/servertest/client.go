@@ -27,8 +27,8 @@ func (c *Cluster) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 // Conn returns a new plain-text gRPC connection to the host's client port. It is closed when the test ends.
 func (h *Host) Conn() *grpc.ClientConn { return h.c.Dial(h.ClientAddr(), nil) }
 
-// Dial returns a new gRPC connection to an address, in plain text if config is nil. It reconnects every
-// 200 ms, and is closed with the test. The options override the defaults.
+// Dial returns a new gRPC connection to addr, in plain text if config is nil. Failed dials are retried every 200 ms,
+// and the connection is closed when the test ends. opts override the defaults.
 func (c *Cluster) Dial(addr string, config *tls.Config, opts ...grpc.DialOption) *grpc.ClientConn {
 	creds := insecure.NewCredentials()
 	if config != nil {

@@ -58,8 +58,8 @@ type Cluster struct {
 	Log io.Writer
 	// LinkDelay, if not nil, returns the additional latency between two hosts. Set it before the first start.
 	LinkDelay func(a, b string) time.Duration
-	// ZoneDelay is the time that bytes take between members of different zones, each way. Unlike LinkDelay, it is exact,
-	// and also delays the opening of connections. Set it before the first start.
+	// ZoneDelay is the one-way network latency between members in different zones. Unlike LinkDelay, it is exact, and
+	// also applies to connection setup. Set it before starting any member.
 	ZoneDelay time.Duration
 
 	t           testing.TB
@@ -78,9 +78,9 @@ func Run(t *testing.T, test func(t *testing.T, c *Cluster)) {
 	bubble.Run(t, func(t *testing.T) { test(t, newCluster(t, t.Output())) })
 }
 
-// NewReal returns a cluster without hosts for use outside a bubble. Only the data directories and the connections
-// between members are in memory. Client ports, other connections and other files are those of the operating system, and
-// the store has its usual sizes. When the test ends, all servers are killed.
+// NewReal returns an empty cluster that runs in real time, outside a synctest bubble. Only data directories and peer
+// connections are simulated in memory; all other files and sockets are real. The store uses its normal size settings.
+// All servers are killed when the test ends.
 func NewReal(t testing.TB, log io.Writer) *Cluster {
 	c := newCluster(t, log)
 	c.real = true
@@ -122,8 +122,8 @@ func (c *Cluster) logger(w io.Writer) *slog.Logger {
 	}))
 }
 
-// Add adds a host with an empty disk, and doesn't start it. The hosts are named n1, n2 and so on. The
-// configuration of the new host joins the cluster of the earlier ones.
+// Add adds a host with an empty disk, without starting it. Hosts are named n1, n2 and so on. The new host is configured
+// to join the existing hosts' cluster.
 func (c *Cluster) Add() *Host {
 	c.mu.Lock()
 	defer c.mu.Unlock()

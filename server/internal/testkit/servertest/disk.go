@@ -16,10 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
 
-// alwaysFits reports whether a file may be written even if the simulated disk is full. Pebble may hold a mutex while
-// it creates its MANIFEST and the marker file that names it, so a wait for space would stop virtual time. And if
-// Pebble's Open can't create its OPTIONS file or its empty log, it leaks a goroutine, which testing/synctest reports
-// as a deadlock.
+// alwaysFits reports whether a file is exempt from the simulated disk's size limit. The exemptions keep Pebble from
+// hanging a synctest bubble. Pebble may create its MANIFEST and marker files while holding a mutex, so waiting for
+// space would freeze virtual time. Its Open also leaks a goroutine if it can't create the OPTIONS file or the log.
 func alwaysFits(name string) bool {
 	base := path.Base(name)
 	return strings.HasPrefix(base, "MANIFEST-") || strings.HasPrefix(base, "marker.") || strings.HasSuffix(base, ".dbtmp") ||

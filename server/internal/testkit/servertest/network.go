@@ -78,8 +78,8 @@ func (l slowListener) Accept() (net.Conn, error) {
 	return slowConn{conn, l.p}, nil
 }
 
-// slowConn is a connection with the latency and the bandwidth of its host. It delays reads and not writes,
-// because writers often hold a mutex.
+// slowConn is a connection that simulates its host's latency and bandwidth. It sleeps in Read rather than Write, to
+// avoid sleeping while a writer holds a mutex.
 type slowConn struct {
 	net.Conn
 	p *process

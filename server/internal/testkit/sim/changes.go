@@ -99,8 +99,8 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	}
 }
 
-// checkFewerVoters checks that c, which reduces the number of voters, was requested by an operator. The last argument
-// is the new number of voters.
+// checkFewerVoters checks that c is allowed to reduce the number of voters to the given count. An automatic change must
+// respect the configured cluster size, and any other demotion needs an operator's request.
 func (w *World) checkFewerVoters(c wire.Change, at uint64, before *cluster.Membership, now int) {
 	old, policy := len(before.Voters()), before.Policy.Or(w.plan.policy)
 	if c.Why == whyRoster || c.Why == whyStops {

@@ -7,9 +7,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file checks the setting min-copies, the minimum number of disks that must store each write. Clients can read a
-// write as soon as one member applies it, so the write must have its copies by then, even if the writer has had no
-// response.
+// This file checks the min-copies setting, the minimum number of disks that must store each write. The copies must
+// exist by the time any member applies the write, because other clients can read it from then on, even if the writer
+// has no response yet.
 
 var (
 	copiesEnforced = expect("a write was committed under min-copies")

@@ -8,9 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// These are the events that a run counts, see [World.saw]. An event created by the function
-// expect must occur at least once in a thousand runs, to show that the faults are severe
-// enough to reveal bugs.
+// These are the events that the simulator counts; see [World.saw]. Events declared with expect() must occur at least
+// once in 1000 runs, which shows that the injected faults are severe enough to reveal bugs.
 var (
 	leaderDied           = expect("a leader died")
 	leaderDiedInJoint    = expect("a leader died in a joint configuration")

@@ -73,8 +73,8 @@ func (w *World) damageAfter(index uint64, f Fault, until instant) {
 			holders = append(holders, n)
 		}
 	}
-	// Don't damage what may be the only copy of a committed entry. This is also a risk if a witness has later entries:
-	// it counts toward the quorum but stores no commands, so those may be on a single disk.
+	// Don't damage what may be the only copy of a committed entry. A witness counts toward the quorum but stores no
+	// commands, so if its log extends past index, the later commands may be on a single disk.
 	if len(holders) < 2 || slices.ContainsFunc(w.nodes, func(n *node) bool { return n.isWitness() && lastIndex(n.fs) > index }) {
 		return
 	}

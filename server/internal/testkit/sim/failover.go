@@ -66,8 +66,8 @@ func (w *World) others(n *node) []*node {
 	return slices.DeleteFunc(slices.Clone(w.nodes), func(o *node) bool { return o == n })
 }
 
-// outage returns how long the connection fault f lasts. Half of the durations are chosen so that the fault ends at
-// about the time when followers begin to replace an unreachable leader.
+// outage returns the duration of the connection fault f. Half of all outages are under 300 ms, so that they end around
+// the time followers start replacing an unreachable leader.
 func outage(f Fault) instant {
 	if f.N%2 == 0 {
 		return instant(f.N/2%300) * millisecond
@@ -152,8 +152,9 @@ func (p *process) noteLeader(from *process, hello wire.Hello, b *wire.Batch) {
 	}
 }
 
-// minWait is how long a follower must wait after hearing from a live leader before it supports an early election. It
-// equals the period in which a leader renews leases without asking a quorum, on the fastest simulated clock.
+// minWait is the minimum time between a follower's last contact with a live leader and its support for an early
+// election. It is the time a leader may renew leases without contacting a quorum, scaled for the fastest simulated
+// clock.
 const minWait = instant(float64(lessor.DefaultMaxAge/time.Microsecond) * minSkew)
 
 // checkPreVotes checks the pre-votes that p grants in the message batch b. Before its election timeout, p may grant one

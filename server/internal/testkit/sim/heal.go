@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 )
 
-// Time limits for the recovery after the last fault. Most runs have a leader within
-// usualLeaderTime (see Result.LateLeader), and all must within maxLeaderTime.
+// These are the time limits for recovering from the last fault. Every run must elect a leader within maxLeaderTime, and
+// most do within usualLeaderTime; see Result.LateLeader.
 const (
 	election        = electionTicks * 100 * millisecond
 	usualLeaderTime = 4 * election

@@ -18,8 +18,8 @@ const (
 	longestLease    = 6 // seconds
 )
 
-// lockClient is a client that holds a lock with a lease, and writes only while it
-// has the lock. Some of these clients stop renewing their lease and go on writing.
+// lockClient is a simulated client that acquires a lease-based lock and writes while it believes it holds the lock.
+// Some clients stop renewing their lease but keep writing.
 type lockClient struct {
 	w         *World
 	client    int

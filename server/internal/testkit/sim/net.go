@@ -186,8 +186,8 @@ func (p *process) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 	})
 }
 
-// serve delivers req, with p's handshake message, to the far process. It passes the response to the end callback, which
-// is never called if the request or the response is lost.
+// serve delivers req from process p to process far, along with p's Hello. It calls end with the response, unless the
+// request or the response is lost.
 func (x *network) serve(p, far *process, mine wire.Hello, req wire.Request, end func(wire.Response, wire.Hello, error)) {
 	if x.chance(x.loss) {
 		return // the caller's timeout will end

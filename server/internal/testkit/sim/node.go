@@ -278,8 +278,8 @@ func (p *process) tick() {
 // has not failed.
 func (p *process) alive() bool { return !p.dead && p.afterCrash == nil && p.why == nil }
 
-// input schedules a callback to run after delay d, and then lets the member process its effects. The first argument
-// labels the event in the transcript.
+// input schedules a callback to run after delay d, followed by a call to the member's Drive method. The string labels
+// the event in the transcript.
 func (p *process) input(what string, d instant, do func()) {
 	p.node.w.schedule(d, what, p, func() {
 		do()

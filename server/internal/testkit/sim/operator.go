@@ -100,8 +100,8 @@ func (r *request) answer(x wire.ChangeReply) {
 	}
 }
 
-// applied handles r, the reply confirming that change c was applied. It checks that the removed members are gone, and
-// stops p if p removed itself and is not the leader.
+// applied is called when p learns from reply r that change c was applied. It checks that the members removed by c are
+// gone. If p is one of them, it stops p, unless p is the leader.
 func (o *operators) applied(p *process, c wire.Change, r wire.ChangeReply) {
 	for _, s := range c.Steps {
 		if s.Op != wire.OpRemove {

@@ -153,8 +153,8 @@ func (t *checker) sharedWith(p *process) uint64 {
 	}
 }
 
-// unpromoted returns "" if the given standby region has taken over the cluster, and otherwise describes the missing
-// step. before is the membership before the failover.
+// unpromoted describes what is still missing for the given standby region to take over, or returns "" if the failover
+// is complete. The before parameter is the pre-failover membership.
 func (w *World) unpromoted(region string, before *cluster.Membership) string {
 	for _, n := range w.nodesIn(region) {
 		if _, same := before.Member(n.inc.NodeID()); !same && !n.isWitness() {

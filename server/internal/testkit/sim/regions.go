@@ -33,8 +33,8 @@ var (
 	standbyOutlived = expect("regions: a standby was away for longer than remove-after")
 )
 
-// RegionSeeds is the lowest random seed that simulates a cluster in two regions. Such seeds have their own range, so
-// that the lower seeds, on which tests and mutants rely, keep their meaning.
+// RegionSeeds is the first of the random seeds that simulate a two-region cluster. They have a separate range so that
+// lower seeds still produce the scenarios that tests and mutation tests rely on.
 const RegionSeeds = 1_000_000_000_000
 
 // regionRuns sets how often [Seeds] adds a two-region simulation: once per regionRuns single-region simulations. A
@@ -132,8 +132,8 @@ var regionKinds = []kind{
 	{"repair all", 14, (*World).repairAll},
 }
 
-// addRegionFaults replaces about half of the faults in s with entries of regionKinds. It replaces instead of adding,
-// because the votes move between regions only while almost all machines work.
+// addRegionFaults turns about half of the faults in s into region faults. It keeps the total number of faults the same,
+// because votes move between regions only while almost all machines are healthy.
 func addRegionFaults(seed uint64, s Script) {
 	var weighted []string
 	for _, k := range regionKinds {

@@ -174,8 +174,8 @@ func (r *rollbacks) checkHeld(p *process) {
 	}
 }
 
-// keeps returns the node whose data p's `muster why` advises keeping. It returns nil unless p has halted because the
-// members' logs conflict.
+// keeps returns the node to recover from, according to p's `muster why` output. It returns nil unless p has halted
+// because the members' logs conflict.
 func (p *process) keeps() *node {
 	for _, r := range p.view.Why {
 		for _, n := range p.node.w.nodes {
@@ -237,8 +237,8 @@ func (w *World) sameData() string {
 	return ""
 }
 
-// reformAround forces a new cluster from the data of the node keep, as `muster why` advises after the logs have
-// diverged. The other nodes rejoin with empty disks.
+// reformAround forces a new cluster from the given node's data, as `muster why` advises after the logs have diverged.
+// The other nodes rejoin with empty disks.
 func (w *World) reformAround(keep *node) {
 	w.logf("operator: the cluster is re-formed around %s", keep.host)
 	for _, n := range w.nodes {

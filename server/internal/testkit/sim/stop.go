@@ -61,8 +61,8 @@ func (s *stop) handOver() {
 	})
 }
 
-// end completes the stop by killing the process, unless the run has entered its final,
-// fault-free phase. The argument is appended to the transcript line.
+// end finishes the simulated shutdown by killing the process, unless the run is in its final, fault-free phase. The
+// string how is appended to the "stops" message in the transcript.
 func (s *stop) end(how string) {
 	if s.over {
 		return

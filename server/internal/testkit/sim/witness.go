@@ -29,8 +29,8 @@ var (
 // witnessRuns sets how often the simulated cluster has a witness: once in every witnessRuns runs.
 const witnessRuns = 3
 
-// drawRoles derives each machine's role from the seed. In runs with a witness (a voter without data), the witness is
-// the third machine, which gives it its own zone if there are three. Most later machines are then witnesses or read
+// drawRoles derives each machine's role from the seed. If the run has a witness (a voter without data), it is the third
+// machine, so in a three-zone run it gets a zone to itself. Machines that join later are then mostly witnesses or read
 // replicas, because an ordinary node would take over the witness's vote.
 func drawRoles(seed uint64, founders int) (roles [maxNodes]cluster.NodeRole) {
 	r := rand.New(rand.NewPCG(seed, 5))
@@ -134,8 +134,8 @@ func (t *checker) reopened(p *process) {
 	}
 }
 
-// withCommands returns the full form of the entry e in p's log. If p is a witness, which stores entries without their
-// commands, that is the entry as the other members have stored it.
+// withCommands returns entry e of p's log, including its commands. A witness stores no commands, so for a witness it
+// returns the other members' copy of the entry.
 func (t *checker) withCommands(p *process, e *raftpb.Entry) *raftpb.Entry {
 	if !p.node.isWitness() {
 		return e
