@@ -29,9 +29,9 @@ func TestListThatGobOmitsPreventsTheSnapshot(t *testing.T) {
 	s := backlog{1, list.New()}
 	s.pending.PushBack("job")
 	for _, format := range []int{format1, format2} {
-		m := holding(t, &s, format, Options{Codec: gobCodec{}})
+		m := captureOf(t, &s, format, Options{Codec: gobCodec{}})
 		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "pending")
-		_, err := m.Check()
+		_, err := m.program.Check()
 		wantError(t, err, nil, "backlog.pending")
 	}
 }
@@ -165,7 +165,7 @@ func TestStoredFieldCanBecomeDerived(t *testing.T) {
 	}{[]string{"a"}, map[string]int{"outdated": 1}}
 	for _, opt := range []Options{{}, {Codec: gobCodec{}}} {
 		for _, format := range []int{format1, format2} {
-			got, err := loadAs[directory](t, saved(t, holding(t, &old, format, opt)), opt)
+			got, err := loadAs[directory](t, saved(t, captureOf(t, &old, format, opt)), opt)
 			if err != nil || !reflect.DeepEqual(got.Position, map[string]int{"a": 0}) {
 				t.Errorf("format %d, codec %T: got %+v, %v", format, opt.Codec, *got, err)
 			}

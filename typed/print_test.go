@@ -11,7 +11,7 @@ import (
 func TestPrintShowsTheHeaderAndTheState(t *testing.T) {
 	for _, format := range []int{format1, format2} {
 		for state, codec := range map[string]Codec{`{"A":7}}`: nil, `{"$note":"only the program`: gobCodec{}} {
-			m := holding(t, &inner{7}, format, Options{AppVersion: 3, Codec: codec})
+			m := captureOf(t, &inner{7}, format, Options{AppVersion: 3, Codec: codec})
 			m.contents.version, m.contents.seq, m.contents.time = 2, 5, 1e9
 			want := fmt.Sprintf(`{"format":%d,"app_version":3,"required_version":2,"seq":5,"time":"1970-01-01T00:00:01Z","state":`, format)
 			var out bytes.Buffer

@@ -12,14 +12,6 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-func summaryOf[S any](t *testing.T, state S) statemachine.Summary {
-	s, err := holding(t, &state, format2, Options{}).Summarize()()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s
-}
-
 func TestUpgradeComparesNilAndLargeFields(t *testing.T) {
 	type state struct {
 		P *inner
@@ -47,7 +39,7 @@ func (l *limited) MarshalJSON() ([]byte, error)    { return json.Marshal(l.items
 func (l *limited) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &l.items) }
 
 func TestPrivateMemoryIsNotHashedButReported(t *testing.T) {
-	warnings, err := holding(t, new(limited), format2, Options{}).Check()
+	warnings, err := programOf[limited, int](t, Options{}).Check()
 	if stateHash(t, limited{limit: 1}) != stateHash(t, limited{limit: 2}) || len(warnings) != 1 || err != nil {
 		t.Errorf("want equal hashes and one warning; got %q, %v", warnings, err)
 	}
@@ -64,7 +56,7 @@ func (c customer) Hash() uint64              { return uint64(c.ID) }
 func TestMethodsOfAPlainRecordAreNoProof(t *testing.T) {
 	state := []customer{{ID: 1}}
 	state[0].Login.password = "secret"
-	err := holding(t, &state, format2, Options{Codec: gobCodec{}}).Save(io.Discard)
+	err := captureOf(t, &state, format2, Options{Codec: gobCodec{}}).Save(io.Discard)
 	wantError(t, err, statemachine.ErrUnsavable, "Login.password: ")
 }
 
@@ -92,10 +84,10 @@ func (d *doubling) Rebuild() { d.twice = 2 * d.A }
 
 // The earlier program would serve with the field empty.
 func TestProgramThatStoresADerivedFieldRefusesTheSnapshot(t *testing.T) {
-	snapshot := saved(t, holding(t, &doubling{1, 2}, format2, Options{}))
-	_, err := loadAs[struct{ A, Twice int }](t, snapshot, Options{})
+	snapshot := saved(t, captureOf(t, &doubling{1, 2}, format2, Options{}))
+	_, err := decodeAs[struct{ A, Twice int }](t, snapshot, Options{})
 	wantError(t, err, nil, "Twice: the program that wrote the data derives")
-	if got, err := loadAs[inner](t, snapshot, Options{}); err != nil || got.A != 1 {
+	if got, err := decodeAs[inner](t, snapshot, Options{}); err != nil || got.A != 1 {
 		t.Errorf("a program without the field got %v, %v", got, err)
 	}
 	var printed strings.Builder

@@ -63,8 +63,8 @@ func (l *level) UnmarshalText(text []byte) error {
 // needsFormat2 checks that format 1 refuses the state with the path, and that format 2 keeps it.
 func needsFormat2[S any](t *testing.T, path string, state S) {
 	t.Helper()
-	wantError(t, holding(t, &state, format1, Options{}).Save(io.Discard), statemachine.ErrUnsavable, path)
-	got, err := loadAs[S](t, saved(t, holding(t, &state, format2, Options{})), Options{})
+	wantError(t, captureOf(t, &state, format1, Options{}).Save(io.Discard), statemachine.ErrUnsavable, path)
+	got, err := decodeAs[S](t, saved(t, captureOf(t, &state, format2, Options{})), Options{})
 	if err != nil || !reflect.DeepEqual(*got, state) || stateHash(t, *got) != stateHash(t, state) {
 		t.Errorf("got %+v, %v; want %+v", *got, err, state)
 	}
@@ -129,18 +129,18 @@ func (q *equalQueue) Equal(other *equalQueue) bool { return q.items.Len() == oth
 func TestOwnEncodingIsVerified(t *testing.T) {
 	for _, format := range []int{format1, format2} {
 		q := &equalQueue{queue{cache: []int{1}}}
-		m := holding(t, &q.queue, format, Options{})
+		m := captureOf(t, &q.queue, format, Options{})
 		q.items.PushBack(byte(1))
 		saved(t, m)
 		q.forgotten = 1
 		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "forgotten: ")
-		saved(t, holding(t, q, format, Options{}))
+		saved(t, captureOf(t, q, format, Options{}))
 		q.forgotten = 0
 		q.items.PushBack(byte(0))
 		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "another hash")
 
-		wantError(t, holding(t, new(opaque), format, Options{}).Save(io.Discard), statemachine.ErrUnsavable, "unsupported")
-		zero := holding(t, &struct{ P *int }{new(0)}, format, Options{Codec: gobCodec{}})
+		wantError(t, captureOf(t, new(opaque), format, Options{}).Save(io.Discard), statemachine.ErrUnsavable, "unsupported")
+		zero := captureOf(t, &struct{ P *int }{new(0)}, format, Options{Codec: gobCodec{}})
 		wantError(t, zero.Save(io.Discard), statemachine.ErrUnsavable, "P: ")
 	}
 }
@@ -203,14 +203,14 @@ func TestHashVisitsSharedValuesOnce(t *testing.T) {
 	for range 200 {
 		top = &tree{top, top}
 	}
-	if _, err := holding(t, top, format2, Options{}).hashState(top, unlimited); err != nil {
+	if _, err := captureOf(t, top, format2, Options{}).program.hashState(top, unlimited); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestCodecThatIgnoresMuchDataIsNoticedInFormat1(t *testing.T) {
 	opt := Options{Codec: gobCodec{}}
-	v1 := saved(t, holding(t, &leasesV1{map[string]string{"a": strings.Repeat("b", 200)}, 7}, format1, opt))
+	v1 := saved(t, captureOf(t, &leasesV1{map[string]string{"a": strings.Repeat("b", 200)}, 7}, format1, opt))
 	_, err := loadAs[poolsV2](t, v1, opt)
 	wantError(t, err, nil, "the codec has ignored")
 }
@@ -236,7 +236,7 @@ func TestDataWithoutAPlaceIsRefusedOrMigrated(t *testing.T) {
 		format int
 		codec  Codec
 	}{{format1, nil}, {format2, nil}, {format2, gobCodec{}}} {
-		v1 := saved(t, holding(t, &leasesV1{map[string]string{"a": "b"}, 7}, c.format, Options{AppVersion: 1, Codec: c.codec}))
+		v1 := saved(t, captureOf(t, &leasesV1{map[string]string{"a": "b"}, 7}, c.format, Options{AppVersion: 1, Codec: c.codec}))
 		for version := range 3 {
 			got, err := loadAs[poolsV2](t, v1, Options{AppVersion: version, Codec: c.codec})
 			if wantError(t, err, nil, "Leases: "); got.Next != 0 {
@@ -248,11 +248,11 @@ func TestDataWithoutAPlaceIsRefusedOrMigrated(t *testing.T) {
 		if err != nil || pools.Pools["default"]["a"] != "b" {
 			t.Errorf("%+v: got %+v, %v", c, pools, err)
 		}
-		v2 := saved(t, holding(t, pools, c.format, opt))
+		v2 := saved(t, captureOf(t, pools, c.format, opt))
 		opt.AppVersion = 3
 		opt.Migration = opt.Migration.Then(Migrate(2, func(old *poolsV2, s *string) error { *s = fmt.Sprint(*old); return nil }))
 		for _, snapshot := range [][]byte{v1, v2} {
-			if got, err := loadAs[string](t, snapshot, opt); err != nil || *got != "{map[default:map[a:b]] 7}" {
+			if got, err := decodeAs[string](t, snapshot, opt); err != nil || *got != "{map[default:map[a:b]] 7}" {
 				t.Errorf("%+v: got %s, %v", c, *got, err)
 			}
 		}
@@ -265,11 +265,11 @@ func TestDroppedFieldIsDiscarded(t *testing.T) {
 		Next   int
 	}
 	for _, format := range []int{format1, format2} {
-		got, err := loadAs[v2](t, saved(t, holding(t, &leasesV1{map[string]string{"a": "b"}, 7}, format, Options{})), Options{})
+		got, err := decodeAs[v2](t, saved(t, captureOf(t, &leasesV1{map[string]string{"a": "b"}, 7}, format, Options{})), Options{})
 		if err != nil || got.Next != 7 {
 			t.Fatalf("got %+v, %v", got, err)
 		}
-		if back, err := loadAs[leasesV1](t, saved(t, holding(t, got, format, Options{})), Options{}); err != nil || back.Leases == nil {
+		if back, err := decodeAs[leasesV1](t, saved(t, captureOf(t, got, format, Options{})), Options{}); err != nil || back.Leases == nil {
 			t.Errorf("the earlier version got %+v, %v", back, err)
 		}
 	}
@@ -280,7 +280,7 @@ func TestUnusableMigrationsAreRefused(t *testing.T) {
 	wantError(t, err, muster.ErrConfig, "less than 1")
 	_, err = New(unchanged[int], &Options{AppVersion: 2, Migration: Migrate(1, toPools)})
 	wantError(t, err, muster.ErrConfig, "converts to typed.poolsV2")
-	wantError(t, newError[struct{ Old Dropped }](), muster.ErrConfig, "omitzero")
+	wantError(t, coderError[struct{ Old Dropped }](), nil, "omitzero")
 }
 
 func TestCommandWithAFieldThatDecodesItselfIsCheckedForUTF8(t *testing.T) {
@@ -288,9 +288,9 @@ func TestCommandWithAFieldThatDecodesItselfIsCheckedForUTF8(t *testing.T) {
 		Addr  netip.Addr
 		Owner string
 	}
-	m := newReplica(t, func(*int, command, Info) (int, error) { return 0, nil }, Options{}).machine
+	p := programOf[int, command](t, Options{})
 	for _, exact := range []bool{false, true} {
-		wantError(t, m.encodeCommand(&envelope{exact: exact}, &command{Owner: "\xff"}), nil, "Owner: a string is not valid UTF-8")
+		wantError(t, p.encodeCommand(&envelope{exact: exact}, &command{Owner: "\xff"}), nil, "Owner: a string is not valid UTF-8")
 	}
 }
 
@@ -306,11 +306,11 @@ func BenchmarkSnapshot(b *testing.B) {
 		state[fmt.Sprint("key-", i)] = record{fmt.Sprint("owner-", i), i, []string{"a", "b"}}
 	}
 	for _, format := range []int{format1, format2} {
-		m := holding(b, &state, format, Options{})
+		m := captureOf(b, &state, format, Options{})
 		snapshot := saved(b, m)
 		for name, step := range map[string]func() error{
 			"save": func() error { return m.Save(io.Discard) },
-			"load": func() error { _, err := m.load(bytes.NewReader(snapshot)); return err },
+			"load": func() error { _, err := m.program.load(bytes.NewReader(snapshot)); return err },
 		} {
 			b.Run(fmt.Sprint(name, "/format", format), func(b *testing.B) {
 				b.ReportAllocs()

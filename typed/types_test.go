@@ -59,19 +59,22 @@ func TestTypesThatWouldLoseDataAreRefused(t *testing.T) {
 		M map[int]int `json:",omitempty"`
 	}
 	_ = hidden{}.a
-	_, command := New(func(*int, hidden, Info) (int, error) { return 0, nil }, nil)
-	_, result := New(func(*int, int, Info) (any, error) { return 0, nil }, nil)
+	for text, err := range map[string]error{
+		"M[].a is not exported": coderError[struct{ M map[string]*hidden }](),
+		"V[] is an interface":   coderError[struct{ V []any }](),
+		"JSON can't encode":     coderError[struct{ F func() }](),
+		"pointers as keys":      coderError[map[*inner]int](),
+		"same JSON name":        coderError[twice](),
+	} {
+		wantError(t, err, nil, text)
+	}
+	_, types := New(func(*badClone, hidden, Info) (any, error) { return 0, nil }, nil)
 	_, option := New(unchanged[int], &Options{MaxKeys: -1})
 	_, version := Start(t.Context(), muster.Config{AppVersion: 1}, unchanged[int], &Options{AppVersion: 2})
 	for text, err := range map[string]error{
-		"M[].a is not exported":    newError[struct{ M map[string]*hidden }](),
-		"V[] is an interface":      newError[struct{ V []any }](),
-		"JSON can't encode":        newError[struct{ F func() }](),
-		"pointers as keys":         newError[map[*inner]int](),
-		"same JSON name":           newError[twice](),
-		"Clone() *typed.badClone":  newError[badClone](),
-		"hidden.a is not exported": command,
-		"{} is an interface":       result,
+		"Clone() *typed.badClone":  types,
+		"hidden.a is not exported": types,
+		"{} is an interface":       types,
 		"must not be negative":     option,
 		"Config.AppVersion is 1":   version,
 	} {
@@ -92,15 +95,9 @@ func TestTypesThatWouldLoseDataAreRefused(t *testing.T) {
 		Stamped stamped
 		Omitted []omitted
 	}
-	if err := errors.Join(newError[fine](), newError[opaque](), newError[int](), newError[map[string][]byte]()); err != nil {
+	if err := errors.Join(newError[fine](), newError[int](), coderError[opaque](), coderError[map[string][]byte]()); err != nil {
 		t.Error(err)
 	}
-}
-
-func stateHash[S any](t *testing.T, state S) uint64 {
-	r := newReplica(t, unchanged[S], Options{})
-	r.machine.contents.state = &state
-	return hashOf(t, r.Machine())
 }
 
 func numbers(n int) map[int]int {
@@ -175,10 +172,6 @@ func TestLargeStateIsHashedInPartUnlessItIsCloned(t *testing.T) {
 	if without || !with {
 		t.Errorf("the machine is a Capturer: %t without Clone, %t with it", without, with)
 	}
-}
-
-func digestOf[C any](t *testing.T, command C) uint64 {
-	return newReplica(t, func(*int, C, Info) (int, error) { return 0, nil }, Options{}).machine.digest(&command, nil)
 }
 
 // A client may repeat its request on a member with another version.

@@ -1,0 +1,60 @@
+package typed
+
+import (
+	"bytes"
+	"reflect"
+	"testing"
+
+	"github.com/musterhq/muster/statemachine"
+)
+
+// The compiler needs about a second for each combination of types with which a test instantiates a Replica or a
+// machine. The helpers in this file instantiate at most a program, which is much cheaper. Prefer them for a type that
+// a test only checks, saves, decodes or hashes.
+
+// coderError returns the reason why New refuses T as a state, a command or a result.
+func coderError[T any]() error {
+	_, err := newCoder(reflect.TypeFor[T](), nil)
+	return err
+}
+
+func programOf[S, C any](t testing.TB, opt Options) *program[S, C, int] {
+	t.Helper()
+	p, err := newProgram(func(*S, C, Info) (int, error) { return 0, nil }, opt)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.replayStarts.Store(&[]resultHashes{{}})
+	return p
+}
+
+// captureOf returns the state as if a machine had captured it. Its Save method writes the given format.
+func captureOf[S any](t testing.TB, state *S, format int, opt Options) *captured[S, int, int] {
+	t.Helper()
+	p := programOf[S, int](t, opt)
+	p.format.required.Store(format == format2)
+	return &captured[S, int, int]{program: p, contents: contents[S, int]{state: state}}
+}
+
+// decodeAs returns the state in a snapshot. Unlike loadAs, it doesn't build derived fields.
+func decodeAs[S any](t testing.TB, snapshot []byte, opt Options) (*S, error) {
+	t.Helper()
+	c, err := programOf[S, int](t, opt).load(bytes.NewReader(snapshot))
+	return c.state, err
+}
+
+// summaryOf returns the hashes of a state that has no Clone method.
+func summaryOf[S any](t *testing.T, state S) statemachine.Summary {
+	t.Helper()
+	s, err := programOf[S, int](t, Options{}).summarize(&contents[S, int]{state: &state}, pauseBudget)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func stateHash[S any](t *testing.T, state S) uint64 { return summaryOf(t, state).Sum }
+
+func digestOf[C any](t *testing.T, command C) uint64 {
+	return programOf[int, C](t, Options{}).digest(&command, nil)
+}
