@@ -95,7 +95,7 @@ func (k killer) run(ctx context.Context, dir, overlay string, verbose bool) (by 
 	if k.layer == "sim" {
 		return k.simulate(ctx, dir, overlay, verbose)
 	}
-	args := []string{"test", "-json", "-count=1", "-vet=off", "-timeout=4m", "-overlay=" + overlay}
+	args := []string{"test", "-json", "-count=1", "-failfast", "-vet=off", "-timeout=4m", "-overlay=" + overlay}
 	if _, err := os.Stat(filepath.Join(k.args[0], "go.mod")); err == nil { // the package is the root of a module
 		args = slices.Concat([]string{"-C", k.args[0]}, args, k.args[1:])
 	} else {
