@@ -135,7 +135,7 @@ soak: ## simulated clusters for an hour, from a seed that nobody ran before
 #
 # With -fuzz, go test compiles all dependencies once more, to measure their coverage.
 # The quick run measures only that of muster's own packages.
-FUZZ_BUILD := $(call depth,-gcflags=github.com/musterhq/muster/...=-d=libfuzzer,-fuzz .)
+FUZZ_BUILD := $(call depth,'-gcflags=github.com/musterhq/muster/...=-d=libfuzzer -dwarf=false',-fuzz .)
 # The quick run tries the same inputs each time, as far as Go allows: it has a fixed seed (see
 # internal/fuzz/pcg.go in Go's source), one worker and an empty cache, and doesn't shorten inputs.
 # A target that is slow or iterates over maps still varies. The deep run looks for new inputs.
@@ -146,7 +146,7 @@ FUZZ_CACHE := $(call depth,$$work,$$($(GO) env GOCACHE)/fuzz)
 fuzz: ## fuzz every target with FUZZTIME inputs (2000x; deep: 20000x)
 	@work=$$(mktemp -d); program=$$work/fuzz.test; trap 'rm -rf "$$work"' EXIT; \
 	for dir in $$(grep -rlE --include='*_test.go' --exclude-dir={bin,dist,node_modules} '^func Fuzz' . | xargs -n 1 dirname | sort -u); do \
-		$(GO) test -c -vet=off $(FUZZ_BUILD) -ldflags=-w -o "$$program" "$$dir"; \
+		$(GO) test -c -vet=off $(FUZZ_BUILD) -ldflags=-s -o "$$program" "$$dir"; \
 		found=$(FUZZ_CACHE)/$$($(GO) list "$$dir"); \
 		for target in $$(grep -ohE '^func Fuzz[A-Za-z0-9_]*' "$$dir"/*_test.go | cut -c6-); do \
 			echo "fuzz $$dir $$target"; \
