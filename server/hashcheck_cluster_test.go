@@ -1,4 +1,4 @@
-package hashcheck_test
+package server_test
 
 import (
 	"bytes"
