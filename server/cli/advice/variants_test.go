@@ -1,6 +1,7 @@
 package advice
 
 import (
+	"flag"
 	"maps"
 	"slices"
 	"strings"
@@ -97,22 +98,32 @@ func TestAdviceEndsTheWaitWithEtcdFlags(t *testing.T) {
 	followAll(t, variant{etcdFlags: true}, func(keys []string) bool { return !lists(notWithEtcdFlags, keys...) })
 }
 
-// followAll takes the steps of the cases for whose keys applies is true.
+var allSteps = flag.Bool("all-steps", false, "take every step of every case, and some of them again in each variant")
+
+// followAll takes the steps of the cases for whose keys applies is true. Below full depth, it takes only some of them.
 func followAll(t *testing.T, v variant, applies func(keys []string) bool) {
+	n := 0 // the number of steps so far
 	for i, c := range adviceCases() {
-		if depth.Reduced() && (i%16 != 0 || v != variant{}) {
-			continue // `make advice` runs all cases
+		keys := strings.Fields(c.keys)
+		if !applies(keys) {
+			continue
 		}
 		for _, words := range slices.Sorted(maps.Keys(c.steps)) {
-			if keys := strings.Fields(c.keys); applies(keys) {
-				t.Run(keys[0]+"/"+words, func(t *testing.T) {
-					t.Parallel()
-					inWorld(t, func(w *world) {
-						w.variant = v
-						c.run(w, words)
-					})
-				})
+			n++
+			selected := v == variant{} && i%16 == 0
+			if *allSteps { // a step that names a flag may be worded differently with etcd's flags
+				selected = v == variant{} || n%5 == 0 || v.etcdFlags && flagName.MatchString(words)
 			}
+			if !selected && depth.Reduced() {
+				continue
+			}
+			t.Run(keys[0]+"/"+words, func(t *testing.T) {
+				t.Parallel()
+				inWorld(t, func(w *world) {
+					w.variant = v
+					c.run(w, words)
+				})
+			})
 		}
 	}
 }
@@ -121,8 +132,8 @@ func followAll(t *testing.T, v variant, applies func(keys []string) bool) {
 // place. The flags that etcd lacks become variables.
 func (w *world) parseEtcdFlags(name string, set *pflag.FlagSet, parsed *serveflags.Flags) {
 	values, env := map[string]string{"--cluster": "muster"}, map[string]string{}
-	for key, flag := range w.host(name).flags {
-		_, value, hasValue := strings.Cut(flag, "=")
+	for key, arg := range w.host(name).flags {
+		_, value, hasValue := strings.Cut(arg, "=")
 		if values[key] = value; !hasValue {
 			values[key] = "true"
 		}

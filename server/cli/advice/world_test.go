@@ -354,14 +354,18 @@ func (w *world) try(at, args string) (string, error) {
 	}
 	root := &cobra.Command{Use: "muster", SilenceErrors: true, SilenceUsage: true}
 	for _, command := range []func(*process.Process) *cobra.Command{
-		statuscmd.Status, statuscmd.Members, statuscmd.Plan, statuscmd.Why,
+		statuscmd.Why, statuscmd.Status, statuscmd.Members, statuscmd.Plan,
 		membercmd.Approve, membercmd.Leave, membercmd.Pause, membercmd.Policy,
 		membercmd.Promote, membercmd.Remove, membercmd.Resume, membercmd.Transfer,
 		keycmd.Get, keycmd.Put, keycmd.Del, keycmd.Alarm, keycmd.Compact, authcmd.Auth, authcmd.Role, authcmd.User,
 		recovercmd.AbandonGenesis, recovercmd.Recover, restorecmd.Restore, snapshotcmd.Snapshot,
 		backupcmd.Backup, trustcmd.Cert, trustcmd.Token, spacecmd.Quota,
 	} {
-		root.AddCommand(command(p))
+		cmd := command(p)
+		root.AddCommand(cmd)
+		if strings.HasPrefix(args+" ", cmd.Name()+" ") {
+			break // building all commands takes longer than running one
+		}
 	}
 	root.SetArgs(strings.Fields(args))
 	root.SetOut(&out)
