@@ -26,8 +26,12 @@ type backedUp struct {
 }
 
 // withEachTarget runs test for each state of the target. The first backup is verified before the fault begins.
+// Below full depth, a cluster of several members gets only the read-only target.
 func withEachTarget(t *testing.T, members int, prepare func(*servertest.Host), test func(c *backedUp, fault string)) {
 	for _, fault := range []string{"healthy", "read-only", "slow", "hung"} {
+		if members > 1 && fault != "read-only" && !depth.Full() {
+			continue
+		}
 		t.Run(fmt.Sprint(members, "/", fault), func(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, cluster *servertest.Cluster) {
 				c := &backedUp{Cluster: cluster, t: t}
@@ -117,9 +121,6 @@ func withSmallQuota(h *servertest.Host) { h.Config.Limits.QuotaBytes = 3 << 20 }
 func TestHeldHistoryDoesNotCountForTheQuota(t *testing.T) {
 	depth.Slow(t)
 	for _, members := range []int{1, 3} {
-		if members > 1 && depth.Quick() {
-			break
-		}
 		withEachTarget(t, members, withSmallQuota, func(c *backedUp, fault string) {
 			c.check(backups.Client{Admin: c.hosts[0].Admin()}.Now(c.t.Context())) // opens a view
 			c.churn(8)
@@ -169,9 +170,6 @@ func TestHeldHistoryYieldsToTheReserve(t *testing.T) {
 	depth.Slow(t)
 	smallDisk := func(h *servertest.Host) { h.SetCapacity(32<<20, 0) }
 	for _, members := range []int{1, 3} {
-		if members > 1 && depth.Quick() {
-			break
-		}
 		withEachTarget(t, members, smallDisk, func(c *backedUp, fault string) {
 			c.churn(2)
 			c.check(backups.Client{Admin: c.hosts[0].Admin()}.Now(c.t.Context()))

@@ -17,7 +17,7 @@
 //	checks_test.go      checks at the end of a run
 //	situations_test.go  rare situations that a long drill must reach
 //
-// `go test` runs a few seeds, and `make virtual-drill` runs 200. To run one seed 20 times:
+// `go test` runs one seed, and `make virtual-drill` runs 200. To run one seed 20 times:
 //
 //	go test ./server/cli/drill -first SEED -runs 1 -count 20
 //

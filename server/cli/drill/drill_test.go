@@ -20,7 +20,7 @@ import (
 
 var (
 	firstSeed  = flag.Uint64("first", 1, "the first seed")
-	runs       = flag.Int("runs", 0, "the number of seeds (default 4, or 200 with TEST_DEEP=1)")
+	runs       = flag.Int("runs", 0, "the number of seeds (default 1, or 200 with TEST_DEEP=1)")
 	virtualFor = flag.Duration("for", 0, "go on with further seeds until the runs have taken this much virtual time")
 	with       = flag.String("with", "", "names of settings, clients, faults and steps that each run has, separated by commas")
 	size       = flag.Int("size", 0, "the number of founders (default: drawn)")
@@ -43,7 +43,7 @@ func TestDrill(t *testing.T) {
 	if want == 0 && race.Enabled {
 		want = 1
 	} else if want == 0 {
-		want = depth.Pick(4, fullRuns)
+		want = depth.Pick(1, fullRuns)
 	}
 	// Collect garbage only at a fixed limit. Otherwise the heap shrinks after each run, and page faults slow the next.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))

@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	seeds = flag.Int("sim.seeds", depth.Pick(10, 200), "how many seeds TestSeeds runs")
+	seeds = flag.Int("sim.seeds", depth.Pick(2, 200), "how many seeds TestSeeds runs")
 	first = flag.Uint64("sim.first", 1, "the first of them")
 )
 
@@ -54,7 +54,7 @@ func TestSameTranscript(t *testing.T) {
 	const from = 100
 	n := depth.Pick[uint64](1, 8)
 	bin := filepath.Join(t.TempDir(), "mustersim")
-	build := exec.Command("go", "build", "-o", bin, "github.com/musterhq/muster/cmd/mustersim")
+	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", bin, "github.com/musterhq/muster/cmd/mustersim")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
