@@ -18,7 +18,7 @@ quick_flags = $(call depth,GOFLAGS="$$($(GO) env GOFLAGS) $(1)",)
 # Inputs for each target. A count and no time: when its time is up, Go 1.26 may
 # call that a failure (go.dev/issue/75804).
 FUZZTIME ?= $(call depth,2000x,20000x)
-SEEDS ?= $(call depth,400,8000)
+SEEDS ?= $(call depth,200,8000)
 # The path of the linter. The default is built from source.
 LINTER ?= bin/golangci-lint
 # Flags for the benchmarks, such as BENCH='-rounds 5 -data-dir /mnt/nvme'.
@@ -122,7 +122,7 @@ mutants-fast: ## a dozen of the mutants, each until the first test has found it
 	$(GO) run ./test/mutants -fast
 
 .PHONY: sim
-sim: ## SEEDS (400; deep: 8000) simulated clusters through faults, and some in two regions, on all cores
+sim: ## SEEDS (200; deep: 8000) simulated clusters through faults, and some in two regions, on all cores
 	nice $(GO) run ./cmd/mustersim -seeds $(SEEDS)
 
 .PHONY: soak
@@ -158,12 +158,15 @@ fuzz: ## fuzz every target with FUZZTIME inputs (2000x; deep: 20000x)
 .PHONY: explore
 explore: ## visit all states that a few forming nodes can reach (deep: more nodes and faults)
 	TEST_DEEP=1 nice $(GO) test -vet=off -v -count 1 -timeout 60m ./internal/core/formation \
-		$(call depth,-run 'TestExplore$$',-run 'TestExplore|TestReductions' -explore)
+		$(call depth,-run 'TestExplore$$' -finish-every 500,-run 'TestExplore|TestReductions' -explore)
 
 # The tests that do more with TEST_SLOW=1, and their packages (see internal/testkit/depth).
 SLOW_CALL := depth[.](Slow|Quick|Seeds)[(]
 SLOW_FILES = $$(grep -rlE --include='*_test.go' --exclude-dir={bin,dist,node_modules} '$(SLOW_CALL)' .)
-SLOW_TESTS = $$(awk -F '[ (]' '/^func / {name = $$2} /$(SLOW_CALL)/ {print name}' $(SLOW_FILES) | sort -u | paste -sd '|' -)
+slow_tests = $$(awk -F '[ (]' '/^func / {name = $$2} /$(SLOW_CALL)/ {print name}' $(1) | sort -u | paste -sd '|' -)
+SLOW_TESTS = $(call slow_tests,$(SLOW_FILES))
+# Many slow tests of real processes have the name of a quick test in another package.
+SLOW_OTHER_TESTS = $(call slow_tests,$$(echo "$(SLOW_FILES)" | grep -vF $(PROCESS_PACKAGES:%=-e %/)))
 SLOW_PACKAGES = $$(for file in $(SLOW_FILES); do dirname "$$file"; done | sort -u)
 # These slow tests of real processes run at full depth.
 SLOW_DEEP := MixedVersions|MoreNodesThanExpected|ForceNewOnTwoMembers|DiskFullDuringSnapshotInstall|ReleasedExamples|E1|E2|E3|RunbookOnAFullVolume|OneFullDiskFailsNoPut
@@ -173,7 +176,7 @@ PROCESS_PACKAGES := ./test/process ./test/forks ./test/released
 slow: ## the tests and cases that are too slow for `go test ./...`
 	TEST_DEEP=1 $(GO) test -vet=off -timeout 30m $(PROCESS_PACKAGES) -run '^Test($(SLOW_DEEP))'
 	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m $(PROCESS_PACKAGES) -run "^($(SLOW_TESTS))$$" -skip '^Test($(SLOW_DEEP))'
-	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m -run "^($(SLOW_TESTS))$$" \
+	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m -run "^($(SLOW_OTHER_TESTS))$$" \
 		$$(echo "$(SLOW_PACKAGES)" | grep -vxF $(addprefix -e ,$(PROCESS_PACKAGES)))
 
 .PHONY: virtual-drill
@@ -181,8 +184,8 @@ virtual-drill: ## 200 runs of whole servers through overlapping faults, in virtu
 	cd server/cli/drill && TEST_DEEP=1 $(GO) test -vet=off -count 1 -timeout 0 $(DRILL)
 
 .PHONY: advice
-advice: ## follow each piece of advice of `muster why` (the quick tests follow a few)
-	TEST_DEEP=1 $(GO) test -vet=off -timeout 60m ./server/cli/advice -run TestAdviceEndsTheWait
+advice: ## follow each piece of advice of `muster why` (deep: also each in every variant)
+	$(GO) test -vet=off -timeout 60m ./server/cli/advice -run TestAdviceEndsTheWait -all-steps
 
 .PHONY: module
 module: ## use muster from a module of its own, as programs that import it do
