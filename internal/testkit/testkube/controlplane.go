@@ -28,6 +28,9 @@ import (
 // Host is the name under which pods know the API server.
 const Host = "kubernetes.default.svc"
 
+// LessGC is an environment variable with which the programs of Kubernetes use more memory and less CPU time.
+const LessGC = "GOGC=400"
+
 // Config describes a control plane.
 type Config struct {
 	Dir        string   // for logs and credentials
@@ -35,7 +38,8 @@ type Config struct {
 	Port       string   // of the API server, which listens on 127.0.0.1 by default
 	Store      []string // client URLs of the store's members
 
-	OnlyAPIServer bool // leaves out the scheduler and the controller manager
+	OnlyAPIServer bool     // leaves out the scheduler and the controller manager
+	Env           []string // further environment variables for all programs
 
 	// Further flags for each program. They override the flags of this package.
 	APIServer, Scheduler, ControllerManager []string
@@ -46,13 +50,14 @@ type ControlPlane struct {
 	Certificate string // of the API server, self-signed, in PEM
 
 	dir, url, token string
+	env             []string
 	client          *http.Client
 	processes       []*testproc.Process
 }
 
 // Start starts a control plane, and waits until its API server is ready. On an error no process is left running.
 func Start(ctx context.Context, c Config) (*ControlPlane, error) {
-	p := &ControlPlane{dir: c.Dir, url: "https://127.0.0.1:" + c.Port, token: rand.Text()}
+	p := &ControlPlane{dir: c.Dir, url: "https://127.0.0.1:" + c.Port, token: rand.Text(), env: c.Env}
 	if err := p.writeCredentials(c.Kubeconfig); err != nil {
 		return nil, err
 	}
@@ -99,7 +104,7 @@ func (p *ControlPlane) startAll(ctx context.Context, c Config) error {
 func (p *ControlPlane) file(name string) string { return filepath.Join(p.dir, name) }
 
 func (p *ControlPlane) start(program string, args ...[]string) error {
-	process := &testproc.Process{Log: p.file(program + ".log")}
+	process := &testproc.Process{Log: p.file(program + ".log"), Env: p.env}
 	if err := process.Start(program, slices.Concat(args...)...); err != nil {
 		return err
 	}
@@ -109,7 +114,7 @@ func (p *ControlPlane) start(program string, args ...[]string) error {
 
 // Await polls until ready returns nil, a control plane process exits, or ctx is done.
 func (p *ControlPlane) Await(ctx context.Context, ready func() error) error {
-	return testproc.Await(ctx, ready, p.processes...)
+	return testproc.AwaitEvery(ctx, 100*time.Millisecond, ready, p.processes...)
 }
 
 // Stop kills the programs. It returns an error if one of them had ended by itself.
@@ -148,6 +153,6 @@ func (p *ControlPlane) writeCredentials(kubeconfig string) error {
 kind: Config
 current-context: test
 contexts: [{name: test, context: {cluster: test, user: test}}]
-clusters: [{name: test, cluster: {server: %q, certificate-authority-data: %q}}]
+clusters: [{name: test, cluster: {server: %q, certificate-authority-data: %q, disable-compression: true}}]
 users: [{name: test, user: {token: %q}}]`, p.url, base64.StdEncoding.EncodeToString([]byte(p.Certificate)), p.token), 0o600))
 }

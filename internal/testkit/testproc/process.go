@@ -159,8 +159,13 @@ func (p *Process) Alive() error {
 // last error of ready. If one of the processes ends, it returns an error with
 // that process's output.
 func Await(ctx context.Context, ready func() error, ps ...*Process) error {
+	return AwaitEvery(ctx, 10*time.Millisecond, ready, ps...)
+}
+
+// AwaitEvery is like [Await], with the given pause between calls. Use it if ready is expensive.
+func AwaitEvery(ctx context.Context, interval time.Duration, ready func() error, ps ...*Process) error {
 	var ended error
-	err := eventually.Every(ctx, 10*time.Millisecond, func() error {
+	err := eventually.Every(ctx, interval, func() error {
 		err := ready()
 		for _, p := range ps {
 			if err != nil && ended == nil {
