@@ -37,6 +37,7 @@ var (
 	muster   = flag.String("muster", "", "path of the program muster")
 	etcdctl  = flag.String("etcdctl", "", "path of the program etcdctl")
 	licenses = flag.String("licenses", "", "file with the licenses of both programs")
+	level    = flag.Int("compression", 6, "gzip level of the layer, from 0 to 9")
 	output   = flag.String("o", "", "archive to write")
 )
 
@@ -222,5 +223,5 @@ func newLayer(files map[string]file, modified time.Time) (v1.Layer, error) {
 		return nil, err
 	}
 	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(archive.Bytes())), nil }
-	return tarball.LayerFromOpener(open, tarball.WithCompressedCaching, tarball.WithCompressionLevel(6))
+	return tarball.LayerFromOpener(open, tarball.WithCompressedCaching, tarball.WithCompressionLevel(*level))
 }
