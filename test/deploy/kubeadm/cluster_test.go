@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/shell"
-	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // cluster is a network with nodes, and a load balancer for their API servers.
@@ -190,7 +189,7 @@ func (c *cluster) upgrade(nodes ...*node) {
 		n.run("systemctl restart kubelet")
 		// An upgraded kubelet computes different UIDs for the static pods, and so recreates them (kubernetes#116080).
 		// The old pods keep serving for a while, so a response from the API server doesn't show that the new ones run.
-		check(c.t, eventually.Within(awaitTimeout, n.checkStaticPods))
+		c.poll(n.checkStaticPods)
 		n.await(n.kubectl()+"version", "Server Version: v"+newKubernetes)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/testkube"
 )
 
 const root = "../../.."
@@ -66,7 +67,7 @@ func runIsolated() (err error) {
 	cmd := exec.CommandContext(ctx, "unshare", args...)
 	cmd.Env = []string{
 		"KUBEADM_TEST_DIR=" + dir, "TEST_DEEP=" + os.Getenv("TEST_DEEP"),
-		"PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+		"PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", testkube.LessGC,
 	}
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

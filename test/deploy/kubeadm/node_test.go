@@ -97,10 +97,18 @@ func (n *node) run(script string) string {
 // awaitTimeout is long, because a container that has lost its store may have to wait for the kubelet's back-off.
 const awaitTimeout = 3 * eventually.Timeout
 
+// poll calls try until it returns nil. It pauses for a second, because each call starts processes.
+func (c *cluster) poll(try func() error) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), awaitTimeout)
+	defer cancel()
+	check(c.t, eventually.Every(ctx, time.Second, try))
+}
+
 // await repeats a script until it succeeds with an output that contains all of wants.
 func (n *node) await(script string, wants ...string) (out string) {
 	n.t.Helper()
-	check(n.t, eventually.Within(awaitTimeout, func() (err error) {
+	n.poll(func() (err error) {
 		if out, err = n.try(script); err != nil {
 			return err
 		}
@@ -110,7 +118,7 @@ func (n *node) await(script string, wants ...string) (out string) {
 			}
 		}
 		return nil
-	}))
+	})
 	return out
 }
 

@@ -6,6 +6,11 @@ apiServer:
   extraArgs:
     - {name: request-timeout, value: 10s}
     - {name: shutdown-send-retry-after, value: "true"}
+  extraVolumes: [{name: programs, hostPath: /work, mountPath: /work, readOnly: true}]
+controllerManager:
+  extraVolumes: [{name: programs, hostPath: /work, mountPath: /work, readOnly: true}]
+scheduler:
+  extraVolumes: [{name: programs, hostPath: /work, mountPath: /work, readOnly: true}]
 dns: {disabled: true}
 proxy: {disabled: true}
 ---
