@@ -57,6 +57,7 @@ func startKubernetes(t *testing.T) *kubernetes {
 		Kubeconfig: os.Getenv("KUBECONFIG"),
 		Port:       "6443",
 		Store:      []string{"http://127.0.0.1:2379"},
+		Env:        []string{testkube.LessGC},
 		APIServer: []string{"--bind-address=0.0.0.0", "--advertise-address=" + gateway,
 			"--disable-admission-plugins=TaintNodesByCondition"},
 		Scheduler: []string{"--leader-elect=false"},

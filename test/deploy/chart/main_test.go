@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
+	"github.com/musterhq/muster/internal/testkit/testkube"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -56,6 +58,7 @@ func runInNamespaces() error {
 	if uid := os.Geteuid(); uid != 0 {
 		return fmt.Errorf("these tests create namespaces, so they must run as root, not as user %d", uid)
 	}
+	ramdisk.Use()
 	dir, err := os.MkdirTemp("", "chart")
 	if err != nil {
 		return err
@@ -72,7 +75,10 @@ func runInNamespaces() error {
 	// The scenarios mostly wait, so they all run at once.
 	args := []string{"--net", "--pid", "--mount-proc", "--kill-child", os.Args[0], "-test.parallel=12"}
 	cmd := exec.Command("unshare", append(args, os.Args[1:]...)...)
-	cmd.Env = []string{"CHART_TEST_DIR=" + dir, "TMPDIR=" + dir, "HOME=" + dir, "KUBECONFIG=" + dir + "/kubeconfig", "PATH=" + os.Getenv("PATH")}
+	cmd.Env = []string{
+		"CHART_TEST_DIR=" + dir, "TMPDIR=" + dir, "HOME=" + dir, "KUBECONFIG=" + dir + "/kubeconfig",
+		"PATH=" + os.Getenv("PATH"), testkube.LessGC,
+	}
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd.Run()

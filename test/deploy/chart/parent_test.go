@@ -51,7 +51,7 @@ func newApp(r *release, parent, subchart string) *app {
 
 // try installs or upgrades the parent chart. The values are those of the subchart, and replace the previous ones.
 func (a *app) try(values string) (string, error) {
-	args := []string{"upgrade", "--install", "app", a.chart, "-n", a.namespace, "--reset-values"}
+	args := []string{"upgrade", "--install", "app", a.chart, "-n", a.namespace, serverValidates, "--reset-values"}
 	for value := range strings.FieldsSeq(values) {
 		args = append(args, "--set", "etcd."+value)
 	}

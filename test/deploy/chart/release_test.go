@@ -53,10 +53,15 @@ func (r *release) statefulSet() string {
 	return "/apis/apps/v1/namespaces/" + r.namespace + "/statefulsets/" + r.set
 }
 
+// serverValidates is a flag of helm. Without it, helm parses the OpenAPI schemas for each object, only to learn that
+// the API server validates the object itself.
+const serverValidates = "--disable-openapi-validation"
+
 // helm installs or upgrades the chart, with the given values in addition to the previous ones.
 func (r *release) helm(values string) {
 	r.t.Helper()
-	run(r.t, "", "helm", "upgrade", "--install", "muster", chartDir, "-n", r.namespace, "--reset-then-reuse-values", "--set", values)
+	run(r.t, "", "helm", "upgrade", "--install", "muster", chartDir, "-n", r.namespace, serverValidates,
+		"--reset-then-reuse-values", "--set", values)
 }
 
 // kubectl runs kubectl with arguments that are separated by spaces.
@@ -205,7 +210,7 @@ func (r *release) writeDuring(f func()) time.Duration {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	defer cancel()
 	group.Go(func() {
-		for last := time.Now(); sleep(ctx, 50*time.Millisecond); {
+		for last := time.Now(); sleep(ctx, 200*time.Millisecond); {
 			key, err := r.put()
 			if pause = max(pause, time.Since(last)); err != nil {
 				errs = append(errs, err)
