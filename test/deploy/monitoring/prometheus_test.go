@@ -78,7 +78,7 @@ func (p *prometheus) await(t *testing.T, q string, ok func(model.Vector) bool) (
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	check(t, testproc.Await(ctx, func() (err error) {
+	check(t, testproc.AwaitEvery(ctx, 200*time.Millisecond, func() (err error) {
 		if result, err = p.query(q); err == nil && !ok(result) {
 			err = fmt.Errorf("%s: unexpected result [%v]", q, result)
 		}

@@ -78,12 +78,17 @@ func writeFile(t *testing.T, path, content string) {
 // await calls probe until it succeeds with a result that contains want, and returns that result.
 func await(t *testing.T, want string, probe func() (string, error)) (out string) {
 	t.Helper()
-	eventually.NoError(t, fmt.Sprintf("the output contains %q", want), func() (err error) {
+	ctx, cancel := context.WithTimeout(t.Context(), eventually.Timeout)
+	defer cancel()
+	err := eventually.Every(ctx, 250*time.Millisecond, func() (err error) { // most probes start processes
 		if out, err = probe(); err != nil || !strings.Contains(out, want) {
 			return errors.Join(err, fmt.Errorf("the output is:\n%s", out))
 		}
 		return nil
 	})
+	if err != nil {
+		t.Fatalf("waiting until the output contains %q: %v", want, err)
+	}
 	return out
 }
 
