@@ -31,7 +31,7 @@ func TestWitnessOn32BitARM(t *testing.T) {
 	}
 	ready(t, ms...)
 	trio{members: ms}.awaitHealthy(t)
-	writer := newLoad(t, 2, data[0])
+	writer := newLightLoad(t, 2, data[0])
 	writer.add(data[1])
 
 	crash := func(m *member) {

@@ -17,11 +17,12 @@ import (
 // electionTimeout is the program's default.
 const electionTimeout = time.Second
 
-// load puts keys, each once, as fast as it can, and keeps account of them.
+// load puts keys, each once, and keeps account of them.
 type load struct {
-	t    *testing.T
-	stop chan struct{}
-	wg   sync.WaitGroup
+	t     *testing.T
+	pause time.Duration // of each worker, before each put
+	stop  chan struct{}
+	wg    sync.WaitGroup
 
 	mu      sync.Mutex
 	members []*member
@@ -31,8 +32,16 @@ type load struct {
 	acks    chan time.Time // the start times of acknowledged puts; may be full
 }
 
-func newLoad(t *testing.T, workers int, first *member) *load {
-	l := &load{t: t, stop: make(chan struct{}), members: []*member{first}, acks: make(chan time.Time, 1)}
+// newLoad starts workers that write as fast as they can.
+func newLoad(t *testing.T, workers int, first *member) *load { return startLoad(t, workers, first, 0) }
+
+// newLightLoad is like newLoad, for tests that mostly wait. Its workers pause between puts, except at full depth.
+func newLightLoad(t *testing.T, workers int, first *member) *load {
+	return startLoad(t, workers, first, depth.Pick(20*time.Millisecond, 0))
+}
+
+func startLoad(t *testing.T, workers int, first *member, pause time.Duration) *load {
+	l := &load{t: t, pause: pause, stop: make(chan struct{}), members: []*member{first}, acks: make(chan time.Time, 1)}
 	for w := range workers {
 		l.wg.Go(func() { l.run(w) })
 	}
@@ -74,6 +83,7 @@ func (l *load) run(worker int) {
 				return
 			default:
 			}
+			time.Sleep(l.pause)
 			err = l.put(c, fmt.Sprintf("load/%d/%d", worker, k))
 			k++ // a key whose outcome is unknown is never put again
 		}

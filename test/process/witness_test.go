@@ -99,7 +99,7 @@ func TestWitnessThroughEachFailureAndPartition(t *testing.T) {
 	witness.useToken(data[0].commandWithToken("token", "witness", witness.name, witness.peer))
 	witness.start()
 	voters(t, data[0], 3)
-	writer, clients := newLoad(t, 2, data[0]), newCheckedClients(t, 2, data...)
+	writer, clients := newLightLoad(t, 2, data[0]), newCheckedClients(t, 2, data...)
 	writer.add(data[1])
 
 	// A fault gets the leader, the other member with data and the witness, and returns what undoes it.
