@@ -215,6 +215,7 @@ func makeTypedFiles(t *testing.T, out string) {
 // continue, and both releases restore them.
 func TestRollingUpgradeWithToken(t *testing.T) {
 	depth.Slow(t)
+	t.Parallel()
 	for _, release := range depth.Pick([]testproc.Release{testproc.LastRelease}, testproc.ReleasesWithFeatures) {
 		t.Run(string(release), func(t *testing.T) { rollingUpgradeWithToken(t, release) })
 	}

@@ -1,6 +1,9 @@
 package released
 
 import (
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,7 +23,7 @@ import (
 const processTests = "DocumentedCommands|WrongFlags|AddressInUse|DataDirectoryRefused|JoinTokenFile|" +
 	"JoinNeedsApproval|RestoreWithFlags|RestoreOnEveryMachine|SnapshotUnderLoad"
 
-// TestReleasedCommands runs each release's own tests of its commands against today's program. Unlike today's tests,
+// TestReleasedCommands runs a release's own tests of its commands against today's program. Unlike today's tests,
 // they don't change together with the behaviour that they check. The package comment says what to do if one fails.
 func TestReleasedCommands(t *testing.T) {
 	depth.Slow(t)
@@ -33,24 +36,83 @@ func TestReleasedCommands(t *testing.T) {
 	}
 	t.Setenv("TMPDIR", os.Getenv("TMPDIR")) // undoes ramdisk.Use when the test ends
 	ramdisk.Use()
-	skipped := "^(" + strings.Join(readLines(t, "skipped.txt"), "|") + ")$"
 
 	// The tests mostly wait, so all releases run at once. t.Parallel would allow only one for each core.
 	var releases sync.WaitGroup
-	for _, release := range testproc.Releases {
-		if release == testproc.V03 && !depth.Full() {
-			continue // 0.4.0 has later versions of nearly all of its tests
-		}
+	for _, release := range testproc.SampleReleases() {
 		releases.Go(func() {
 			t.Run(string(release), func(t *testing.T) {
+				skipped := readLines(t, "skipped.txt")
+				if release == testproc.LastRelease && !depth.Full() {
+					skipped = append(skipped, unchangedCommandTests(t, release)...)
+				}
 				source, env := editedSource(t, release), isolatedEnv(t, program)
-				runReleasedTests(t, filepath.Join(source, commandsDir(source)), env, "-test.skip="+skipped)
+				runReleasedTests(t, filepath.Join(source, commandsDir(source)), env, "-test.skip="+anyOf(skipped))
 				env = append(env, "TEST_SLOW=1") // since 0.4.0, two of processTests need it
 				runReleasedTests(t, filepath.Join(source, "test/process"), env, "-test.run="+processTests)
 			})
 		})
 	}
 	releases.Wait()
+}
+
+// unchangedCommandTests returns the release's tests that today's server/cli has word for word, together with all
+// helpers and tables of their files. They run with today's tests anyway.
+func unchangedCommandTests(t *testing.T, release testproc.Release) (names []string) {
+	t.Helper()
+	const dir = "server/cli"
+	source := t.TempDir()
+	release.Files(t, source, dir)
+	for _, name := range testFiles(filepath.Join(source, dir)) {
+		today, err := os.ReadFile(filepath.Join("../..", dir, name))
+		// The tests of serve send signals, so they check more with a process than today's do without one.
+		if err == nil && name != "serve_test.go" {
+			names = append(names, unchangedTests(t, readText(t, filepath.Join(source, dir, name)), string(today))...)
+		}
+	}
+	return names
+}
+
+// unchangedTests returns the tests that are equal in two versions of a Go file. It returns none if a declaration
+// other than a test or an import has changed.
+func unchangedTests(t *testing.T, released, today string) (names []string) {
+	t.Helper()
+	const slow = "\tdepth.Slow(t)\n" // `make slow` runs such a test too
+	released, today = strings.ReplaceAll(released, slow, ""), strings.ReplaceAll(today, slow, "")
+	file, err := parser.ParseFile(token.NewFileSet(), "", released, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, decl := range file.Decls {
+		if d, ok := decl.(*ast.GenDecl); ok && d.Tok == token.IMPORT {
+			continue
+		}
+		text := released[decl.Pos()-file.FileStart : decl.End()-file.FileStart]
+		rest, _, _ := strings.Cut(released[decl.End()-file.FileStart:], "\n") // of the last line
+		test, same := testFunction.FindStringSubmatch(text), strings.Contains(today, "\n"+text+rest+"\n")
+		switch {
+		case test != nil && same:
+			names = append(names, test[1])
+		case test == nil && !same:
+			return nil
+		}
+	}
+	return names
+}
+
+func TestOnlyUnchangedTestsAreSkipped(t *testing.T) {
+	const released = "package p\nimport \"os\"\nconst want = 1\nfunc TestA() { a() }\nfunc TestB() { b() }\n"
+	for _, c := range []struct{ from, to, want string }{
+		{`"os"`, `"io"`, "TestA TestB"},
+		{"a()", "c()", "TestB"},
+		{"func TestB", "// func TestB", "TestA"},
+		{"want = 1", "want = 10", ""},
+	} {
+		got := unchangedTests(t, released, strings.Replace(released, c.from, c.to, 1))
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("with %s for %s: got %q, want %q", c.to, c.from, got, c.want)
+		}
+	}
 }
 
 // isolatedEnv returns the environment for a release's tests. It has none of the developer's settings, and replaces
@@ -113,7 +175,7 @@ func runReleasedTests(t *testing.T, dir string, env []string, selection string) 
 		t.Fatalf("the tests did not run properly: %v\n%s", err, out)
 	}
 	t.Logf("repeating %s", failed)
-	if out, err := run("-test.run=^("+strings.Join(failed, "|")+")$", "-test.parallel=1"); err != nil {
+	if out, err := run("-test.run="+anyOf(failed), "-test.parallel=1"); err != nil {
 		t.Errorf("today's program fails the release's tests; see test/released/doc.go:\n%s", out)
 	}
 }

@@ -7,7 +7,8 @@
 //   - TestReleasedLibrary runs the last release's tests of the library, unchanged,
 //     against today's packages.
 //   - TestReleasedCommands runs each release's own tests of its commands against
-//     today's program. Those of 0.3.0 run only at full depth.
+//     today's program. Without TEST_DEEP, it runs those of the first release, and
+//     those of the last release that have changed since.
 //   - server/cli/testdata/released lists the commands, flags, variables,
 //     configuration keys and JSON fields; a test in server/cli looks for them.
 //   - test/process/testdata/released has what a release wrote to disk, its metrics
@@ -16,7 +17,7 @@
 //
 // # If a release's test of a command fails
 //
-//	TEST_SLOW=1 go test ./test/released -run TestReleasedCommands/cba57176
+//	TEST_DEEP=1 go test ./test/released -run TestReleasedCommands/cba57176
 //
 // A failure means that a user's script may break, so fix the program if you can.
 // Otherwise change the single expectation, in one of the files in testdata/commands.

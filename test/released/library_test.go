@@ -87,7 +87,6 @@ func runLibraryTests(t *testing.T, released, today string) {
 	if !changed {
 		t.Skip("today's package has all test files of the release")
 	}
-	anyOf := func(names []string) string { return "^(" + strings.Join(names, "|") + ")$" }
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-v", "-vet=off", "-overlay", writeOverlay(t, replace),
 		"-run", anyOf(tests), "-skip", anyOf(skippedLibraryTests))
 	cmd.Dir = today
@@ -98,6 +97,9 @@ func runLibraryTests(t *testing.T, released, today string) {
 	}
 	t.Logf("%d tests passed", len(passedTest.FindAll(out, -1)))
 }
+
+// anyOf returns a pattern for the flags -run and -skip that matches the given tests.
+func anyOf(names []string) string { return "^(" + strings.Join(names, "|") + ")$" }
 
 func testFiles(dir string) []string {
 	names, _ := fs.Glob(os.DirFS(dir), "*_test.go") // the pattern is valid

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // Release is the commit of a release that today's build must stay compatible with.
@@ -32,6 +34,10 @@ const LastRelease = V04
 
 // Releases lists all releases, oldest first.
 var Releases = []Release{V01, V02, V03, V04}
+
+// SampleReleases returns the releases with which to repeat an expensive test: the first and the last, or all at full
+// depth.
+func SampleReleases() []Release { return depth.Pick([]Release{V01, LastRelease}, Releases) }
 
 // ReleasesWithoutFeatures lists the releases that know nothing of required features, and so refuse
 // every data directory and every cluster that requires one.
@@ -98,7 +104,7 @@ func (r Release) build() (string, error) {
 		return "", err
 	}
 	built := filepath.Join(source, "built")
-	cmd := exec.Command("go", "build", "-o", built, "./cmd/muster")
+	cmd := exec.Command("go", "build", "-ldflags=-w", "-o", built, "./cmd/muster")
 	cmd.Dir = source
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build muster of commit %s: %w: %s", r, err, out)
