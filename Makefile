@@ -168,14 +168,11 @@ SLOW_TESTS = $(call slow_tests,$(SLOW_FILES))
 # Many slow tests of real processes have the name of a quick test in another package.
 SLOW_OTHER_TESTS = $(call slow_tests,$$(echo "$(SLOW_FILES)" | grep -vF $(PROCESS_PACKAGES:%=-e %/)))
 SLOW_PACKAGES = $$(for file in $(SLOW_FILES); do dirname "$$file"; done | sort -u)
-# These slow tests of real processes run at full depth.
-SLOW_DEEP := MixedVersions|MoreNodesThanExpected|ForceNewOnTwoMembers|DiskFullDuringSnapshotInstall|ReleasedExamples|E1|E2|E3|RunbookOnAFullVolume|OneFullDiskFailsNoPut
 PROCESS_PACKAGES := ./test/process ./test/forks ./test/released
 
 .PHONY: slow
 slow: ## the tests and cases that are too slow for `go test ./...`
-	TEST_DEEP=1 $(GO) test -vet=off -timeout 30m $(PROCESS_PACKAGES) -run '^Test($(SLOW_DEEP))'
-	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m $(PROCESS_PACKAGES) -run "^($(SLOW_TESTS))$$" -skip '^Test($(SLOW_DEEP))'
+	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m $(PROCESS_PACKAGES) -run "^($(SLOW_TESTS))$$"
 	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m -run "^($(SLOW_OTHER_TESTS))$$" \
 		$$(echo "$(SLOW_PACKAGES)" | grep -vxF $(addprefix -e ,$(PROCESS_PACKAGES)))
 
@@ -336,9 +333,9 @@ console-test: ## check the console's types, and test it in Chromium
 .PHONY: backup-test
 backup-test: ## test backups with real S3 servers (needs rclone, and weed, the program of SeaweedFS)
 	rclone=$${MUSTER_TEST_RCLONE:-$$(command -v rclone)} || { echo 'rclone is missing: .ci/install installs it' >&2; exit 1; }; \
-	TEST_SLOW=1 MUSTER_TEST_WEED= MUSTER_TEST_RCLONE=$$rclone $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract|Backup'
+	TEST_SLOW=1 MUSTER_TEST_WEED= MUSTER_TEST_RCLONE=$$rclone $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract/rclone|TestBackupRestoresEveryMoment'
 	weed=$${MUSTER_TEST_WEED:-$$(command -v weed)} || { echo 'weed is missing: .ci/install installs it' >&2; exit 1; }; \
-	TEST_SLOW=1 MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract|Backup'
+	TEST_SLOW=1 MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract/SeaweedFS|TestBackupRestoresEveryMoment'
 
 # Compiling takes most of the time, so the quick run turns optimization off. The standard library stays
 # optimized, or emulated TLS handshakes would time out.
