@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 
@@ -33,7 +34,7 @@ type scenario struct {
 	play       func(*trial)
 
 	deep bool // runs only at full depth
-	// busy scenarios need the processors, so the servers take turns. Otherwise all three run at the same time.
+	// busy scenarios need the processors, so the servers take turns. Otherwise they run at the same time.
 	busy bool
 }
 
@@ -81,12 +82,20 @@ func muster(t *testing.T, name string) system.Kind {
 	return system.Muster.Program(testproc.Release(name).Muster(t))
 }
 
-// compare plays the scenario on all servers. It repeats that while today's build is worse, and fails the test if the
+// compare plays the scenario on the servers. It repeats that while today's build is worse, and fails the test if the
 // build is still worse after the last round.
 func (s scenario) compare(t *testing.T, servers [3]server) {
 	var all results
 	for round := 1; ; round++ {
-		all = append(all, s.playRound(t, round, servers))
+		all = append(all, [3]*counts{})
+		if s.busy {
+			s.playOn(t, all, servers, today)
+			for _, other := range s.references(all) {
+				s.playOn(t, all, servers, other)
+			}
+		} else {
+			s.playOn(t, all, servers, append(s.references(all), today)...)
+		}
 		if t.Failed() {
 			return
 		}
@@ -102,19 +111,22 @@ func (s scenario) compare(t *testing.T, servers [3]server) {
 	}
 }
 
-// playRound plays the scenario once on each server.
-func (s scenario) playRound(t *testing.T, round int, servers [3]server) (seen [3]*counts) {
+// references returns the servers that must play beside today's build. The quick run leaves out a server whose further
+// counts can't change the verdict.
+func (s scenario) references(all results) []int {
+	return slices.DeleteFunc([]int{etcd, release}, func(other int) bool {
+		return !depth.Full() && !all.mayBeWorse(s.name, other)
+	})
+}
+
+// playOn plays the scenario on the chosen servers at the same time, and stores their counts in the last round.
+func (s scenario) playOn(t *testing.T, all results, servers [3]server, chosen ...int) {
+	round, seen := len(all), &all[len(all)-1]
 	var wg, starting sync.WaitGroup
-	if !s.busy {
-		starting.Add(len(servers))
-	}
-	for i, srv := range servers {
+	starting.Add(len(chosen))
+	for _, i := range chosen {
 		seen[i] = new(counts)
-		started := sync.OnceFunc(func() {
-			if !s.busy {
-				starting.Done()
-			}
-		})
+		srv, started := servers[i], sync.OnceFunc(starting.Done)
 		wg.Go(func() {
 			defer started()
 			played := false
@@ -128,10 +140,6 @@ func (s scenario) playRound(t *testing.T, round int, servers [3]server) (seen [3
 				t.Errorf("-run must select whole scenarios, such as %s", t.Name())
 			}
 		})
-		if s.busy {
-			wg.Wait()
-		}
 	}
 	wg.Wait()
-	return seen
 }

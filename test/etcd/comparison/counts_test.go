@@ -66,7 +66,7 @@ const (
 	today
 )
 
-// results holds the counts of each round of a scenario, by server.
+// results holds the counts of each round of a scenario, by server. They are nil if the server has not played.
 type results [][3]*counts
 
 // measures returns the names of all measures, sorted.
@@ -74,33 +74,43 @@ func (r results) measures() []string {
 	all := map[string]int{}
 	for _, round := range r {
 		for _, c := range round {
-			maps.Copy(all, c.values)
+			if c != nil {
+				maps.Copy(all, c.values)
+			}
 		}
 	}
 	return slices.Sorted(maps.Keys(all))
 }
 
-// of returns a server's count in each round.
+// of returns a server's count in each round that it has played.
 func (r results) of(server int, measure string) (values []int) {
 	for _, round := range r {
-		values = append(values, round[server].values[measure])
+		if c := round[server]; c != nil {
+			values = append(values, c.values[measure])
+		}
 	}
 	return values
 }
 
-// worse returns the measures in which today's build is worse than etcd or the last release. That means that its best
-// round exceeds the other server's worst round by more than the allowance. So a further round can only clear a measure.
-func (r results) worse(scenario string) (measures []string) {
-	for _, m := range r.measures() {
-		best := slices.Min(r.of(today, m)) - r[0][today].allowance(m)
-		for _, other := range []int{etcd, release} {
-			if best > slices.Max(r.of(other, m)) && !isListed(scenario, m, other) {
-				measures = append(measures, m)
-				break
-			}
-		}
-	}
-	return measures
+// isWorse reports whether the best round of today's build exceeds the other server's worst round by more than the
+// allowance. A server that has not played has a count of zero. So a further trial can only clear a measure.
+func (r results) isWorse(scenario, measure string, other int) bool {
+	best := slices.Min(r.of(today, measure)) - r[0][today].allowance(measure)
+	return best > slices.Max(append(r.of(other, measure), 0)) && !isListed(scenario, measure, other)
+}
+
+// worse returns the measures in which today's build is worse than etcd or the last release.
+func (r results) worse(scenario string) []string {
+	return slices.DeleteFunc(r.measures(), func(m string) bool {
+		return !r.isWorse(scenario, m, etcd) && !r.isWorse(scenario, m, release)
+	})
+}
+
+// mayBeWorse reports whether today's build can still end up worse than the other server.
+func (r results) mayBeWorse(scenario string, other int) bool {
+	return r[0][today] == nil || slices.ContainsFunc(r.measures(), func(m string) bool {
+		return r.isWorse(scenario, m, other)
+	})
 }
 
 // table formats the counts of the measures, with a number for each round.

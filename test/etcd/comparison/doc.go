@@ -2,8 +2,9 @@
 // release and on the current build, and counts the clients' errors. The current build must do at least as well as the
 // better of the other two, except as listed in differences_test.go.
 //
-// By default it runs the regression scenarios and one event. With TEST_DEEP=1 it runs every combination of an event
-// and a test condition. From the repository's root:
+// By default it runs the regression scenarios and one event, and leaves out etcd or the release as soon as its counts
+// can't change the verdict. With TEST_DEEP=1 it runs every combination of an event and a test condition, on all three
+// servers. From the repository's root:
 //
 //	make comparison
 //	make comparison TEST_DEEP=1 COMPARISON='-run /leader-pause'

@@ -41,6 +41,27 @@ func TestOnlyALastingDifferenceIsWorse(t *testing.T) {
 	}
 }
 
+func TestServerIsLeftOutOnlyIfItCannotChangeTheVerdict(t *testing.T) {
+	failed := func(n int) *counts {
+		return &counts{values: map[string]int{failedCalls: n}, allowed: map[string]int{failedCalls: 2}}
+	}
+	for name, tt := range map[string]struct {
+		round [3]*counts
+		plays [2]bool
+	}{
+		"nothing is known":     {[3]*counts{}, [2]bool{etcd: true, release: true}},
+		"within the allowance": {[3]*counts{today: failed(2)}, [2]bool{}},
+		"beyond the allowance": {[3]*counts{today: failed(3)}, [2]bool{etcd: true, release: true}},
+		"worse than etcd":      {[3]*counts{failed(0), failed(1), failed(3)}, [2]bool{etcd: true}},
+	} {
+		for other, want := range tt.plays {
+			if got := (results{tt.round}).mayBeWorse("leader-stop-fast", other); got != want {
+				t.Errorf("%s: mayBeWorse is %v for server %d", name, got, other)
+			}
+		}
+	}
+}
+
 func TestAlertsFollowTheValuesOfMetrics(t *testing.T) {
 	const (
 		put     = `{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary",`
