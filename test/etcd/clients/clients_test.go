@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -34,6 +35,11 @@ var cases = []struct {
 // killTime is for how long members are killed.
 var killTime = depth.Pick(4*time.Second, 10*time.Second)
 
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	m.Run()
+}
+
 func TestClients(t *testing.T) {
 	for _, kind := range system.Kinds() {
 		t.Run(kind.Name, func(t *testing.T) {
@@ -45,6 +51,9 @@ func TestClients(t *testing.T) {
 			// was taken can't be given back, for its key is drawn anew each time.
 			t.Run("RWMutex", func(t *testing.T) { rwMutex(t, c) })
 			t.Run("killed", func(t *testing.T) {
+				if kind.Name == system.Etcd.Name && !depth.Full() {
+					t.Skip("runs on etcd with TEST_DEEP=1")
+				}
 				stop := killing(t, c)
 				defer stop()
 				for end := time.Now().Add(killTime); time.Now().Before(end) && !t.Failed(); {

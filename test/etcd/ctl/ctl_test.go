@@ -16,6 +16,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -32,6 +33,11 @@ type subject struct {
 
 // endlessTime is how long a command that never exits, such as watch, is left running.
 const endlessTime = 5 * time.Second
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	m.Run()
+}
 
 // TestScript compares what etcdctl prints of an etcd and of a muster.
 func TestScript(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
@@ -88,9 +89,7 @@ func (d *drill) others(m *member) []*member {
 // await calls check until it returns nil.
 func (d *drill) await(what string, check func(context.Context) error) {
 	d.t.Helper()
-	ctx, cancel := context.WithTimeout(d.t.Context(), 2*system.Patience)
-	defer cancel()
-	err := testproc.Await(ctx, func() error {
+	err := eventually.Within(2*system.Patience, func() error {
 		ctx, cancel := context.WithTimeout(d.t.Context(), 20*time.Second)
 		defer cancel()
 		return check(ctx)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -41,6 +42,11 @@ var faults = []struct {
 		d.damage(m, "*", "machine/*", "machine/*/*", "snapshot/*/*", "snapshot/*/*/*")
 	}},
 	{"run the previous release", (*drill).downgrade},
+}
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	m.Run()
 }
 
 func TestDrill(t *testing.T) {
@@ -76,6 +82,9 @@ func (d *drill) replace(m *member) {
 			out, err := run(ctx, d.etcdctl, append(args, "--endpoints", d.others(m)[0].Client)...)
 			if strings.Contains(out, ifRepeated) {
 				return nil
+			}
+			if err != nil {
+				time.Sleep(250 * time.Millisecond) // each attempt starts a process
 			}
 			return err
 		})

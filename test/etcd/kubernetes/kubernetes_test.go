@@ -78,7 +78,7 @@ func servedByMuster(t *testing.T, pkg, notes string) {
 
 func build(t *testing.T) string {
 	out := filepath.Join(t.TempDir(), "muster")
-	cmd := exec.Command("go", "build", "-o", out, "./cmd/muster")
+	cmd := exec.Command("go", "build", "-ldflags=-w", "-o", out, "./cmd/muster")
 	cmd.Dir = "../../.."
 	if text, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build muster: %v\n%s", err, text)

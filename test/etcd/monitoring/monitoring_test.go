@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -48,6 +49,11 @@ func find(pattern, text string) (groups []string) {
 func metrics(m *system.Member, pattern string) []string {
 	page, _ := get(m, "/metrics")
 	return find(pattern, page)
+}
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	m.Run()
 }
 
 func TestMetricsAndHealthRoutes(t *testing.T) {

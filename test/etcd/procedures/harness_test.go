@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/internal/testkit/testproc"
@@ -36,10 +38,11 @@ type procedure struct {
 	musterOnly string
 }
 
-// run runs each procedure on etcd and on muster, in parallel.
+// run runs each procedure on etcd and on muster, in parallel. A run on etcd checks only the test itself,
+// so below full depth only the first procedure runs there.
 func run(t *testing.T, procedures []procedure) {
 	t.Parallel()
-	for _, p := range procedures {
+	for i, p := range procedures {
 		t.Run(p.name, func(t *testing.T) {
 			t.Parallel()
 			for _, kind := range system.Kinds() {
@@ -47,6 +50,9 @@ func run(t *testing.T, procedures []procedure) {
 					continue
 				}
 				t.Run(kind.Name, func(t *testing.T) {
+					if kind.Name == system.Etcd.Name && i > 0 && !depth.Full() {
+						t.Skip("runs on etcd with TEST_DEEP=1")
+					}
 					t.Parallel()
 					c := &cluster{T: t, kind: kind, dir: t.TempDir(), flags: p.flags}
 					c.found(p.members)
@@ -199,13 +205,16 @@ func (m *member) awaitExit() int {
 // await calls done until it returns nil. It fails at once if one of the given members ends.
 func (c *cluster) await(what string, done func() error, running ...*member) {
 	c.Helper()
-	var processes []*testproc.Process
-	for _, m := range running {
-		processes = append(processes, &m.Process)
-	}
-	ctx, cancel := context.WithTimeout(c.Context(), system.Patience)
-	defer cancel()
-	if err := testproc.Await(ctx, done, processes...); err != nil {
+	err := eventually.Within(system.Patience, func() error {
+		err := done()
+		for _, m := range running {
+			if err != nil && !m.Running() {
+				c.Fatalf("waiting until %s: %v", what, m.Alive())
+			}
+		}
+		return err
+	})
+	if err != nil {
 		c.Fatalf("waiting until %s: %v", what, err)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -31,6 +32,11 @@ const (
 )
 
 var trafficTime = depth.Pick(5*time.Second, 12*time.Second)
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	m.Run()
+}
 
 func TestRobustness(t *testing.T) {
 	for _, kind := range system.Kinds() {

@@ -38,7 +38,8 @@ func must(t *testing.T, err error) {
 // buildEtcd builds muster under the name etcd, and returns its path.
 func buildEtcd(t *testing.T) string {
 	path := filepath.Join(t.TempDir(), "etcd")
-	if out, err := exec.Command("go", "-C", "../../../..", "build", "-o", path, "./cmd/muster").CombinedOutput(); err != nil {
+	build := exec.Command("go", "-C", "../../../..", "build", "-ldflags=-w", "-o", path, "./cmd/muster")
+	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build muster: %v\n%s", err, out)
 	}
 	return path
