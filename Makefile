@@ -18,7 +18,7 @@ quick_flags = $(call depth,GOFLAGS="$$($(GO) env GOFLAGS) $(1)",)
 # Inputs for each target. A count and no time: when its time is up, Go 1.26 may
 # call that a failure (go.dev/issue/75804).
 FUZZTIME ?= $(call depth,2000x,20000x)
-SEEDS ?= $(call depth,200,8000)
+SEEDS ?= $(call depth,400,8000)
 # The path of the linter. The default is built from source.
 LINTER ?= bin/golangci-lint
 # Flags for the benchmarks, such as BENCH='-rounds 5 -data-dir /mnt/nvme'.
@@ -122,7 +122,7 @@ mutants-fast: ## a dozen of the mutants, each until the first test has found it
 	$(GO) run ./test/mutants -fast
 
 .PHONY: sim
-sim: ## SEEDS (200; deep: 8000) simulated clusters through faults, and some in two regions, on all cores
+sim: ## SEEDS (400; deep: 8000) simulated clusters through faults, and some in two regions, on all cores
 	nice $(GO) run ./cmd/mustersim -seeds $(SEEDS)
 
 .PHONY: soak
@@ -158,7 +158,7 @@ fuzz: ## fuzz every target with FUZZTIME inputs (2000x; deep: 20000x)
 .PHONY: explore
 explore: ## visit all states that a few forming nodes can reach (deep: more nodes and faults)
 	TEST_DEEP=1 nice $(GO) test -vet=off -v -count 1 -timeout 60m ./internal/core/formation \
-		$(call depth,-run 'TestExplore$$' -finish-every 500,-run 'TestExplore|TestReductions' -explore)
+		$(call depth,-run 'TestExplore$$',-run 'TestExplore|TestReductions' -explore)
 
 # The tests that do more with TEST_SLOW=1, and their packages (see internal/testkit/depth).
 SLOW_CALL := depth[.](Slow|Quick|Seeds)[(]

@@ -251,7 +251,7 @@ func (d *driver) same(other *driver) {
 // TestCrashBetweenPartialBatches simulates a crash after each partial batch. After
 // a restart, the member must have the state before the command. After applying the
 // command again it must have the same state as a member that did not crash, also
-// after several restarts. Below full depth, it checks every third crash and the last.
+// after several restarts.
 func TestCrashBetweenPartialBatches(t *testing.T) {
 	for _, tt := range large {
 		t.Run(tt.name, func(t *testing.T) {
@@ -274,9 +274,6 @@ func TestCrashBetweenPartialBatches(t *testing.T) {
 			})
 			tt.do(d)
 			for i, disk := range crashes {
-				if !depth.Full() && i%3 != 0 && i != len(crashes)-1 {
-					continue
-				}
 				for range 2 {
 					after := &driver{TB: t, Store: New(smallOptions(disk)), index: index}
 					applied, err := after.Open("kv")

@@ -10,10 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/race"
 )
 
-var (
-	deep        = flag.Bool("explore", false, "explore tens of millions of states; takes some minutes")
-	finishEvery = flag.Uint64("finish-every", 100, "continue without faults from one in this many states, unless -explore is set")
-)
+var deep = flag.Bool("explore", false, "explore tens of millions of states; takes some minutes")
 
 // quickLimit bounds the number of states in each scope of a quick test.
 const quickLimit = 1 << 13
@@ -85,7 +82,7 @@ func exploreScope(t *testing.T, s scope) int64 {
 		s.limit = quickLimit
 	}
 	x := newExplorer(s)
-	ends := sample{every: *finishEvery, max: depth.Share(2000)}
+	ends := sample{every: 100, max: depth.Share(2000)}
 	if *deep {
 		ends = sample{every: 1000, max: 10000}
 	}

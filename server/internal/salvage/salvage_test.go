@@ -258,10 +258,10 @@ func TestAnyDamageOfAnOnlyMember(t *testing.T) {
 	depth.Slow(t)
 	for i := range 4 {
 		snapshots, killed := i&1 != 0, i&2 != 0
-		if snapshots == killed && !depth.Full() {
-			continue
-		}
 		t.Run(fmt.Sprintf("snapshots=%t,killed=%t", snapshots, killed), func(t *testing.T) {
+			if !snapshots || killed {
+				depth.Slow(t)
+			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				m := found(t, c, 1, snapshots)
 				m.fill(1000)

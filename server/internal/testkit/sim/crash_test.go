@@ -129,13 +129,8 @@ func TestPowerLossDuringConfChange(t *testing.T) {
 		"follower": func(s *scene, l *node) *node { return s.other(l) },
 		"newcomer": func(s *scene, _ *node) *node { return s.nodes[4] },
 	}
-	// Below full depth, these pairs cover each change and each victim.
-	pairs := []string{"add/leader", "promote/leader", "promote/newcomer", "remove/follower", "demote/follower"}
 	for what, change := range changes {
 		for who, victim := range victims {
-			if !depth.Full() && !slices.Contains(pairs, what+"/"+who) {
-				continue
-			}
 			t.Run(what+"/"+who, func(t *testing.T) {
 				if what != "promote" || who != "leader" {
 					depth.Slow(t)
