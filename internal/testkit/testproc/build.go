@@ -2,6 +2,7 @@ package testproc
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"os"
 	"os/exec"
@@ -23,7 +24,7 @@ func Build(ctx context.Context, dir, out, pkg string, flags ...string) error {
 	if race.Enabled {
 		args = append(args, "-race")
 	}
-	copied := out + ".new" // another test may be running out
+	copied := out + "." + rand.Text() // another test may be building or running the same program
 	cmd := exec.CommandContext(ctx, "go", append(args, pkg, copied)...)
 	cmd.Dir = dir
 	if output, err := cmd.CombinedOutput(); err != nil {
