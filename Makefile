@@ -50,7 +50,7 @@ test: ## run all tests
 
 # Packages in which the race detector finds nothing: their code has no goroutines,
 # or they only start other programs. TestExplore has goroutines of its own.
-NO_RACES := internal/core/|server/internal/testkit/sim$$|test/
+NO_RACES := internal/core/|server/internal/testkit/sim$$|/simcmd$$|muster/test/
 # The quick run skips the slow tests, an example with much data, and the tests that repeat one case with many faults or reasons.
 RACE_SKIP := $(call depth,TenThousandSubmissions|Advice|Screens|Crash|PowerLoss|Every|BitFlips|Model|Metamorphic,)
 # The quick run includes only the scenarios and the tests of processes that do many things at once.
