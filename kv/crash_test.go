@@ -81,6 +81,7 @@ type crashState struct {
 // close. After each, the store must have the state after one of the Apply calls, no
 // older than what Durable has reported, and must be able to continue.
 func TestPowerLoss(t *testing.T) {
+	depth.Slow(t)
 	for seed := range uint64(depth.Pick(1, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()

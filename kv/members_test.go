@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -192,6 +193,7 @@ func isKnown(cmd []byte) bool {
 // calls and partial batches, which replies they return, what is in memory, and when
 // they restore each other's snapshots.
 func TestMembersAgree(t *testing.T) {
+	depth.Slow(t)
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
@@ -55,6 +56,7 @@ func rawContent(t *testing.T, file []byte) (all []byte) {
 // TestNativeExportHasWhatEtcdsFormatHas compares the two formats for stores with and without an index, whose purge
 // is finished, running, or held up by backups. Each restored store is written to and exported again.
 func TestNativeExportHasWhatEtcdsFormatHas(t *testing.T) {
+	depth.Slow(t)
 	marks := regexp.MustCompile(`<[a-z]+ \d+>`)
 	for seed := range uint64(6) {
 		d, r, serial := newDriver(t), newRand(seed), 0

@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/query"
@@ -302,6 +303,7 @@ func TestPurgeFailureStopsStore(t *testing.T) {
 // flushes. After each, the newest versions of all keys must be correct for the next
 // command, and the purge must complete normally.
 func TestCrashDuringPurge(t *testing.T) {
+	depth.Slow(t)
 	mem := vfs.NewCrashableMem()
 	var mu sync.Mutex
 	var after []*vfs.MemFS

@@ -12,12 +12,14 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/service/hashcheck"
 )
 
 // The tests of this file check that a store or a keyring that is missing is not taken for an empty one.
 
 func TestNodeWithoutTheStateDoesNotDescribeIt(t *testing.T) {
+	depth.Slow(t)
 	for _, state := range []string{"blank", "catching up", "repairing"} {
 		t.Run(state, func(t *testing.T) {
 			bubble.Run(t, func(t *testing.T) {
@@ -51,6 +53,7 @@ func checkHasNoHash(t *testing.T, s *Server) {
 
 // A node without its keyring can't know that its own token was revoked.
 func TestLostKeyringDoesNotUndoARevocation(t *testing.T) {
+	depth.Slow(t)
 	for _, lost := range []string{"keyring", "keyring state"} {
 		t.Run(lost, func(t *testing.T) {
 			bubble.Run(t, func(t *testing.T) {

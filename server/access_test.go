@@ -220,6 +220,7 @@ func TestRestartedMemberAsksTheLeaderAboutUsers(t *testing.T) {
 
 // A restarted member that can't catch up serves its own data only while the cluster's users are still the same.
 func TestMemberThatCannotCatchUp(t *testing.T) {
+	depth.Slow(t)
 	for usersChanged, want := range map[bool]outcome{false: served, true: unavailable} {
 		bubble.Run(t, func(t *testing.T) {
 			c, anonymous := newVirtualCluster(t), caller{rank: visitor}

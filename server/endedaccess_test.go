@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -139,6 +140,7 @@ func (lt *leaseTest) wantNext(watch <-chan error, want codes.Code) {
 // The watch of bob ends, whether its member applies the change or gets it in a snapshot. That of ann goes on, although
 // her login token has expired.
 func TestWatchEndsWithItsPermission(t *testing.T) {
+	depth.Slow(t)
 	changes := map[string]func(*leaseTest, pb.AuthClient){
 		"revoke-permission": func(lt *leaseTest, auth pb.AuthClient) {
 			lt.must(auth.RoleRevokePermission(lt.root,

@@ -139,6 +139,7 @@ func (s scene) inLibrary(t *testing.T) (*mustertest.Cluster, map[string]byte) {
 }
 
 func TestLibraryComparesMembers(t *testing.T) {
+	depth.Slow(t)
 	forEachScene(t, func(t *testing.T, s scene) {
 		synctest.Test(t, func(t *testing.T) {
 			c, data := s.inLibrary(t)
@@ -197,10 +198,8 @@ func saveSnapshot(ctx context.Context, h *servertest.Host) error {
 }
 
 func TestServerComparesMembers(t *testing.T) {
+	depth.Slow(t)
 	forEachScene(t, func(t *testing.T, s scene) {
-		if len(s.members) > 3 {
-			depth.Slow(t)
-		}
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 			data := s.inServer(t, c, true, 0)
 			for _, h := range c.Running() {
@@ -227,10 +226,8 @@ func TestCorruptCheckReplacesAWrongLeader(t *testing.T) {
 
 // The background comparison is off here, so only the backup's own comparison can find the difference.
 func TestBackupComparesMembers(t *testing.T) {
+	depth.Slow(t)
 	forEachScene(t, func(t *testing.T, s scene) {
-		if len(s.members) > 3 {
-			depth.Slow(t)
-		}
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 			data := s.inServer(t, c, false, 0)
 			client := backups.Client{Admin: c.Leader().Admin()}
@@ -252,6 +249,7 @@ func TestBackupComparesMembers(t *testing.T) {
 
 // An only voter can't give up leadership.
 func TestWrongLeaderSendsNoSnapshot(t *testing.T) {
+	depth.Slow(t)
 	s := scene{"baa", 1, true}
 	check := func(t *testing.T, leaderWhy func() []event.Reason, joiner func() *cluster.Status) {
 		time.Sleep(20 * time.Second)
@@ -280,6 +278,7 @@ func TestWrongLeaderSendsNoSnapshot(t *testing.T) {
 
 // A wrong member gives leadership up at once, so each transfer to it costs two elections.
 func TestLeadershipIsNotHandedToAWrongMember(t *testing.T) {
+	depth.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, data := scene{"baa", 3, true}.inLibrary(t)
 		leader := c.Leader(t.Context())

@@ -15,6 +15,7 @@ import (
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
@@ -35,6 +36,7 @@ func posting(t testing.TB, addr, path string, length int) net.Conn {
 // A stop doesn't wait for clients that keep streams open, nor for those that take
 // nothing of what they asked for.
 func TestStopWaitsForNobodyIdle(t *testing.T) {
+	depth.Slow(t)
 	s, _ := single(t, func(c *Config) { c.GRPC.Reflection = true })
 	conn := dialGRPC(t, s.ClientAddr())
 	reflecting, err := reflectionpb.NewServerReflectionClient(conn).ServerReflectionInfo(t.Context())

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -175,6 +176,7 @@ func (lt *leaseTest) survivesStall(d time.Duration, renew func() (int64, error),
 }
 
 func TestRenewalsDuringStall(t *testing.T) {
+	depth.Slow(t)
 	for name, renewer := range map[string]func(*leaseTest) func() (int64, error){
 		"new streams": func(lt *leaseTest) func() (int64, error) { return lt.renewer(1) },
 		"one stream": func(lt *leaseTest) func() (int64, error) {
@@ -230,6 +232,7 @@ func (lt *leaseTest) certificate(user string) (*x509.Certificate, func(*serverte
 }
 
 func TestRenewalsWithCertificateDuringStall(t *testing.T) {
+	depth.Slow(t)
 	runLeaseTest(t, withToken(), func(lt *leaseTest) {
 		_, lt.dial = lt.certificate("root")
 		_, ann := lt.certificate("ann")
@@ -250,6 +253,7 @@ func TestRenewalsWithCertificateDuringStall(t *testing.T) {
 
 // A member must know the certificates that are issued and revoked while its applier stalls, also after a restart.
 func TestCertificatesChangeDuringStall(t *testing.T) {
+	depth.Slow(t)
 	runLeaseTest(t, withToken(), func(lt *leaseTest) {
 		_, lt.dial = lt.certificate("root")
 		lt.enableAuth()
@@ -337,6 +341,7 @@ func TestRenewalFollowsNewLeader(t *testing.T) {
 
 // A restarted member applies its own log again. After a crash, its store may not even know that there are users.
 func TestRenewalsOnRestartedMemberDuringStall(t *testing.T) {
+	depth.Slow(t)
 	for _, how := range []string{"stopped", "killed", "all killed"} {
 		t.Run(how, func(t *testing.T) {
 			runLeaseTest(t, nil, func(lt *leaseTest) {
@@ -380,6 +385,7 @@ func TestRenewalsOnRestartedMemberDuringStall(t *testing.T) {
 
 // Much may queue up behind a long command. None of it may delay a renewal, or the login before it.
 func TestRenewalsBesideOtherRequestsDuringStall(t *testing.T) {
+	depth.Slow(t)
 	for name, others := range map[string]func(lt *leaseTest, stalled, working *grpc.ClientConn){
 		"a change of users": func(lt *leaseTest, _, working *grpc.ClientConn) {
 			lt.must(pb.NewAuthClient(working).RoleAdd(lt.root, &pb.AuthRoleAddRequest{Name: "new"}))
@@ -459,6 +465,7 @@ func TestLoginOutlivesLeaderDuringStall(t *testing.T) {
 // A leader that was cut off may have commands in its log that are never committed. They must not count, whether
 // entries or a snapshot replace them.
 func TestUncommittedChangeOfUsersDoesNotCount(t *testing.T) {
+	depth.Slow(t)
 	for name, puts := range map[string]int{"entries": 0, "snapshot": 30} {
 		t.Run(name, func(t *testing.T) {
 			runLeaseTest(t, func(h *servertest.Host) { h.Config.Node.SnapshotLogBytes = 16 << 10 }, func(lt *leaseTest) {
@@ -608,6 +615,7 @@ func TestUndecidedRenewalDelaysNoOther(t *testing.T) {
 }
 
 func TestNoRenewalByUserWhoseRemovalIsInTheLog(t *testing.T) {
+	depth.Slow(t)
 	for name, remove := range map[string]func(context.Context, pb.AuthClient){
 		"deleted": func(ctx context.Context, a pb.AuthClient) { a.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "bob"}) },
 		"new password": func(ctx context.Context, a pb.AuthClient) {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -67,6 +68,7 @@ func callsOfEachKind(ctx context.Context, conn *grpc.ClientConn) map[string]func
 }
 
 func TestNoLeaderWithinFiveElectionTimeouts(t *testing.T) {
+	depth.Slow(t)
 	for _, how := range []string{"killed", "stopped", "silent"} {
 		for _, led := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, survivor led %t", how, led), func(t *testing.T) {
@@ -137,6 +139,7 @@ func TestNoLeaderSinceTheStart(t *testing.T) {
 
 // The clients of a crashed leader reconnect during the election. "No leader" would end their watches for good.
 func TestCallsWaitForAnElection(t *testing.T) {
+	depth.Slow(t)
 	for _, delay := range []time.Duration{0, time.Millisecond, 30 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond} {
 		t.Run(delay.String(), func(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/pki"
 )
@@ -56,6 +57,7 @@ func (c *virtualCluster) proposeAuth(requests ...proto.Message) {
 }
 
 func TestAuthenticationEndsWhatApplicationsHaveObtained(t *testing.T) {
+	depth.Slow(t)
 	for _, order := range []string{"first", "again", "without the API"} {
 		t.Run(order, func(t *testing.T) {
 			t.Parallel()
@@ -91,6 +93,7 @@ func TestAuthenticationEndsWhatApplicationsHaveObtained(t *testing.T) {
 }
 
 func TestLaterUserOfANameGetsNoEarlierCredentials(t *testing.T) {
+	depth.Slow(t)
 	for _, order := range []string{"enabled", "disabled", "without the API"} {
 		t.Run(order, func(t *testing.T) {
 			t.Parallel()

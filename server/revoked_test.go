@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // credentialsToEnd return credentials of root, and a function that ends them through n1.
@@ -44,6 +45,7 @@ const needsNoQuorum = `/v3/, /v3beta/, /debug/pprof/, POST /v1/abandon-genesis, 
 // A request may arrive at a member that has missed a revocation, and wait there until the member has caught up.
 // It must then be refused.
 func TestMemberThatCatchesUpRefusesEndedCredentials(t *testing.T) {
+	depth.Slow(t)
 	for kind, create := range credentialsToEnd {
 		for _, state := range []string{"restarted", "cut off"} {
 			t.Run(kind+" "+state, func(t *testing.T) {

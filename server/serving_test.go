@@ -132,15 +132,13 @@ func TestFullDiskOfOneMemberFailsNoRequest(t *testing.T) {
 }
 
 func TestMemberThatFallsBehindSendsItsClientsAway(t *testing.T) {
+	depth.Slow(t)
 	for name, slow := range map[string]func(*servertest.Host, time.Duration){
 		"disk":    (*servertest.Host).SetSyncDelay,
 		"applier": (*servertest.Host).SetApplyDelay,
 	} {
 		for _, role := range []string{"follower", "leader"} {
 			t.Run(name+" of the "+role, func(t *testing.T) {
-				if name == "disk" || role == "leader" {
-					depth.Slow(t)
-				}
 				servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 					hosts := c.Found(3, nil)
 					client, stalled, working := etcdClientOf(t, c, hosts...), c.Leader(), c.Followers()[0]
@@ -178,6 +176,7 @@ func TestMemberThatFallsBehindSendsItsClientsAway(t *testing.T) {
 
 // Some client libraries don't reopen a watch that the server ends. A lagging etcd only delays the events of a watch.
 func TestShortLagEndsOnlyWatchesThatAreReopened(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Found(3, nil)
 		lagging, client := c.Followers()[0], etcdClientOf(t, c, c.Leader())
@@ -297,6 +296,7 @@ func TestNobodyIsSentAwayWhileAllMembersAreSlow(t *testing.T) {
 
 // Reads still work then, so a health check that only reads would not notice.
 func TestNoMemberIsHealthyWhileNoQuorumWrites(t *testing.T) {
+	depth.Slow(t)
 	for _, role := range []string{"leader", "follower"} {
 		t.Run("only the disk of the "+role+" works", func(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -19,6 +20,7 @@ import (
 // A member that has received a snapshot lacks the commands in it until the snapshot is installed. The installation
 // may wait for the applier or for the disk.
 func TestRenewalsWhileSnapshotIsNotInstalled(t *testing.T) {
+	depth.Slow(t)
 	for _, tt := range []struct {
 		name               string
 		stall, deletesUser bool

@@ -84,12 +84,10 @@ var changesOfAccess = map[string]changeOfAccess{
 // In the tests of this file, n3 leads and is cut off, so the change stays at the end of its log. To n3, that is the
 // same as a change that the others have committed without telling it.
 func TestMemberServesOnlyWhatItsWholeLogPermits(t *testing.T) {
+	depth.Slow(t)
 	for name, prepare := range changesOfAccess {
 		for _, state := range []string{"restarted", "cut off"} {
 			t.Run(name+" "+state, func(t *testing.T) {
-				if name != "auth enable" {
-					depth.Slow(t)
-				}
 				t.Parallel()
 				bubble.Run(t, func(t *testing.T) { askAfterChange(t, prepare, state == "restarted") })
 			})

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/s3test"
 	"github.com/musterhq/muster/server/cli/internal/exit"
@@ -338,6 +339,7 @@ func TestVerifyAfterACompactionComparesTheFullBackup(t *testing.T) {
 }
 
 func TestRestoreFromS3(t *testing.T) {
+	depth.Slow(t)
 	s3 := s3test.StartFakeTLS(t)
 	s3.Setenv(t)
 	to := fmt.Sprintf("s3://%s/a/ --s3-endpoint %s --s3-path-style --s3-ca-file %s", s3test.Bucket, s3.Endpoint, s3.CAFile)

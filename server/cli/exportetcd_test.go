@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
@@ -60,6 +61,7 @@ func (m *etcdMember) importInPlace(want exit.Code) {
 }
 
 func TestEveryKindOfDirectoryIsFencedAndCanBeExported(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	origins := map[string]func(*etcdMember){
 		"restored beside etcd's files": func(m *etcdMember) { m.restore(); m.restoreSnapshot(emptySnapshot(m.t)) },
@@ -88,6 +90,7 @@ func TestEveryKindOfDirectoryIsFencedAndCanBeExported(t *testing.T) {
 }
 
 func TestStartContinuesAnInterruptedFence(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	const (
 		stage = "mkdir -p etcd-fence.tmp/member/snap && cp %s/member/snap/db etcd-fence.tmp/member/snap"

@@ -104,6 +104,7 @@ func (fullDisk) Write([]byte) (int, error) {
 }
 
 func TestFailedOutputFailsTheCommand(t *testing.T) {
+	depth.Slow(t)
 	member := answering(t, map[string]string{"GET /v1/status?cluster=1": statusJSON, "POST /v1/leave": `{"done":"left"}`})
 	lines := []string{
 		"", "--version", "version", "version -o json", "completion bash", "serve --help-all", "serve --etcd-flags --version",

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
 
@@ -95,6 +96,7 @@ func (m *etcdMember) expectExists(want bool) {
 const missingHere = "they are missing here"
 
 func TestStartOnMemberAloneIsRefused(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	for name, origin := range memberOrigins {
 		t.Run(name, func(t *testing.T) {
@@ -151,6 +153,7 @@ func TestWaysOutOfMemberAlone(t *testing.T) {
 
 // The data beside the subdirectory is then not the data that the operator meant to put there.
 func TestCopyOverAMemberIsRefused(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	for _, name := range []string{"created", "imported"} {
 		for how, line := range map[string]string{

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -44,6 +45,7 @@ func writeAccepted(t *testing.T, c *mustertest.Cluster) {
 // operator when the others have lost their disks after accepting a genesis.
 // They may have founded a cluster. The operator's decision must be durable.
 func TestGenesisIsAbandoned(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		c := mustertest.New(t, mustertest.Options{})
 		writeAccepted(t, c)

@@ -17,6 +17,7 @@ import (
 // A node without approval stays out through restarts, lost disks and changes of the leader,
 // also if it has a member's name. Members that lose their disks still rejoin.
 func TestUnapprovedNodesStayOut(t *testing.T) {
+	depth.Slow(t)
 	for seed := range uint64(depth.Share(3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {

@@ -213,6 +213,7 @@ func TestTokenHidesTheTrafficAndStaysOffTheDisk(t *testing.T) {
 }
 
 func TestNodeWithoutAValidTokenIsToldWhy(t *testing.T) {
+	depth.Slow(t)
 	for _, tt := range []struct {
 		name       string
 		token      func(c *tokenCluster) string
@@ -413,6 +414,7 @@ func TestRemovedMemberIsShutOut(t *testing.T) {
 }
 
 func TestRunningClusterMovesToTheToken(t *testing.T) {
+	depth.Slow(t)
 	for name, before := range map[string]func(*testing.T) func(string, *muster.Config){
 		"plain text": func(*testing.T) func(string, *muster.Config) { return nil },
 		"files":      func(t *testing.T) func(string, *muster.Config) { return newCertified(t).config },
@@ -520,11 +522,9 @@ func TestMembersWithNothingInCommonMeetWithANewToken(t *testing.T) {
 
 // The token expires soon after the nodes have started. They then get a new one.
 func TestTokenExpiresDuringTheFounding(t *testing.T) {
+	depth.Slow(t)
 	for early := time.Millisecond; early < 2*time.Second; early *= 10 {
 		subtestInVirtualTime(t, early.String(), func(t *testing.T) {
-			if early != 100*time.Millisecond {
-				depth.Slow(t)
-			}
 			c := newTokenCluster(t)
 			c.token = muster.NewToken(5 * time.Second)
 			info, err := muster.ParseToken(c.token)
@@ -627,6 +627,7 @@ func TestOnlyMemberLosesItsKeyring(t *testing.T) {
 }
 
 func TestRecoveryWithAToken(t *testing.T) {
+	depth.Slow(t)
 	subtestInVirtualTime(t, "force-new", func(t *testing.T) {
 		c := startTokenCluster(t)
 		c.must(c.authority().Rotate(t.Context()))

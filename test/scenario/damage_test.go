@@ -214,12 +214,10 @@ func (c *stores) wantWhy(name, code string, words ...string) {
 // Whichever file is damaged in whichever way, the member heals, the others stay intact, and the
 // member keeps its identity unless it may have forgotten a vote or an entry.
 func TestAnyDamageHeals(t *testing.T) {
+	depth.Slow(t)
 	for seed := range *damageSeeds * len(fileKinds) {
 		kind := fileKinds[seed%len(fileKinds)]
 		subtestInVirtualTime(t, fmt.Sprint("seed=", seed), func(t *testing.T) {
-			if seed%4 != 0 {
-				depth.Slow(t)
-			}
 			c := startStores(t, 3, uint64(seed), scrubInterval)
 			c.Join(t.Context(), "n4")
 			if c.rand.IntN(2) == 0 {
@@ -339,6 +337,7 @@ func TestDamagedLogsOfAllRunningMembers(t *testing.T) {
 }
 
 func TestDamagedLogIsKeptUntilAQuorumAgrees(t *testing.T) {
+	depth.Slow(t)
 	steps := map[string]func(c *stores, undo func()){
 		"start the others": func(c *stores, _ func()) {
 			c.Start("n2")
@@ -373,9 +372,6 @@ func TestDamagedLogIsKeptUntilAQuorumAgrees(t *testing.T) {
 	for name, step := range steps {
 		for _, leader := range []string{"n1", "n2", "n3"} {
 			subtestInVirtualTime(t, name+"/leader "+leader, func(t *testing.T) {
-				if leader != "n3" {
-					depth.Slow(t)
-				}
 				c := startStores(t, 3, 1, scrubInterval)
 				if err := c.Leader(t.Context()).Transfer(t.Context(), c.Member(leader).Status().Self.ID); err != nil {
 					t.Fatal(err)

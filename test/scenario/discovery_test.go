@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -48,6 +49,7 @@ func (b *board) String() string { return "a board" }
 // results of discovery, even if these are incomplete and contain the node itself,
 // but not while they contain a silent address. A late node joins in any case.
 func TestFoundByDiscovery(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		b := &board{}
 		c := mustertest.New(t, mustertest.Options{Config: func(name string, c *muster.Config) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -57,6 +58,7 @@ func TestOpenRosterSplit2of4(t *testing.T) {
 // nothing and say why. When one of them stops, the others found a cluster, and
 // that one joins when it returns.
 func TestMoreNodesThanExpected(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		c := newExpecting(t, 6, 3, rotated)
 		c.Start()

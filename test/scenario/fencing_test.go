@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -36,6 +37,7 @@ func (f *fence) elect(t *testing.T, c *mustertest.Cluster) {
 }
 
 func TestTermRisesAcrossRestores(t *testing.T) {
+	depth.Slow(t)
 	for name, names := range map[string][]string{"one node": {"n1"}, "three nodes": {"n1", "n2", "n3"}} {
 		subtestInVirtualTime(t, name, func(t *testing.T) {
 			var f fence

@@ -69,6 +69,7 @@ func TestJoinerBootstrapsItself(t *testing.T) {
 // TestThreeNodeFormationTimesOut checks that three nodes found a cluster
 // whatever the order of their starts, up to a minute apart.
 func TestThreeNodeFormationTimesOut(t *testing.T) {
+	depth.Slow(t)
 	orders := [][]string{{"n1", "n2", "n3"}, {"n1", "n3", "n2"}, {"n2", "n1", "n3"}, {"n2", "n3", "n1"}, {"n3", "n1", "n2"}, {"n3", "n2", "n1"}}
 	for i, order := range orders {
 		for _, gaps := range [][2]time.Duration{{time.Duration(i) * 37 * time.Millisecond, time.Minute}, {time.Minute, time.Duration(i) * 7 * time.Second}} {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -53,6 +54,7 @@ func noneSays(c *mustertest.Cluster, code string) bool {
 }
 
 func TestDifferingStateIsNamed(t *testing.T) {
+	depth.Slow(t)
 	for kind, wrap := range map[string]func(string, *counter) statemachine.Memory{
 		"plain":  func(_ string, c *counter) statemachine.Memory { return hashedCounter{counter: c} },
 		"inline": func(_ string, c *counter) statemachine.Memory { return inlineHash{hashedCounter{counter: c}} },

@@ -9,12 +9,14 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
 // As in etcd, a cluster forms if most of its founders were started as new, whatever they are restarted with. Each word
 // has the starts of one founder, n for new and e for existing. Only the last starts overlap.
 func TestInitialStates(t *testing.T) {
+	depth.Slow(t)
 	states := map[byte]muster.InitialState{'n': muster.StateNew, 'e': muster.StateExisting}
 	for starts, forms := range map[string]bool{
 		"ne": true, "ne ne ne": true, "n ne n": true, "ne nee e": true, "e n n": true, "en e ne": true,

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -154,6 +155,7 @@ func (c *lagCluster) wantWest(at string, unknown bool, least, most float64) time
 }
 
 func TestLagMatchesTheTrueLag(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		c := startLagCluster(t, func(*muster.Config) {})
 		last := c.leader().Status().Last

@@ -49,6 +49,7 @@ func (c *movingCluster) awaitEnd() {
 func autoTLS(_ string, cfg *muster.Config) { cfg.PeerTLS.Auto = true }
 
 func TestRunningClusterMovesToTLS(t *testing.T) {
+	depth.Slow(t)
 	for name, settings := range map[string]func(*testing.T) func(string, *muster.Config){
 		"files": func(t *testing.T) func(string, *muster.Config) { return newCertified(t).config },
 		"auto":  func(*testing.T) func(string, *muster.Config) { return autoTLS },

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -44,6 +45,7 @@ func (o *tally) propose(ctx context.Context, m *mustertest.Member, timeout time.
 }
 
 func TestSlowMachineRefusesEarly(t *testing.T) {
+	depth.Slow(t)
 	const length = 10 * time.Second
 	for name, load := range map[string]struct {
 		members, burst int
@@ -113,6 +115,7 @@ func busyLeader(t *testing.T, applyTime time.Duration) (leader *mustertest.Membe
 // A node knows the speed of its state machine only after the first batch. If that batch ends shortly before the
 // deadline of a waiting caller, the caller must still be refused, so that it doesn't hold up the queue.
 func TestCallerIsRefusedAfterALateEstimate(t *testing.T) {
+	depth.Slow(t)
 	const timeout = 2 * time.Second
 	for _, left := range []time.Duration{500 * time.Millisecond, 80 * time.Millisecond, 10 * time.Millisecond} {
 		t.Run(left.String(), func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -239,6 +240,7 @@ func TestRunningMemberListsMembersOfUnappliedEntries(t *testing.T) {
 // A recovery commits the whole log, and then removes all other members for good. So a leader that has lost its quorum
 // must not append an entry that adds a waiting node.
 func TestWipedMajorityJoinsAfterARecovery(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := startCluster(t, mustertest.Options{})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -110,6 +111,7 @@ func wantNextCount(t *testing.T, c *mustertest.Cluster, want int64) {
 }
 
 func TestChangedApplyIsRefused(t *testing.T) {
+	depth.Slow(t)
 	for _, founders := range []int{1, 3} {
 		t.Run(fmt.Sprint(founders), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {

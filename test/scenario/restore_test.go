@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -35,6 +36,7 @@ func restoreJournal(t *testing.T, c *mustertest.Cluster, name, command string) {
 
 // Without RestoreOptions.Source, the library compares backups by their files.
 func TestRestoreOnEveryNode(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		c := mustertest.New(t, mustertest.Options{})
 		for _, node := range [][2]string{{"n1", "monday"}, {"n2", "monday"}, {"n3", "tuesday"}} {

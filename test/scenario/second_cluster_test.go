@@ -172,6 +172,7 @@ func TestWipedSeedsJoinTheRemainingMembers(t *testing.T) {
 }
 
 func TestFounderThatFoundedAgainReportsIt(t *testing.T) {
+	depth.Slow(t)
 	for name, protect := range credentials {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
@@ -214,6 +215,7 @@ func TestFounderThatFoundedAgainReportsIt(t *testing.T) {
 }
 
 func TestReusedAddressIsNoConflict(t *testing.T) {
+	depth.Slow(t)
 	type change = func(*testing.T) func(*muster.Config)
 	cases := map[string][2]change{ // for the cluster, and for the node that reuses the address
 		"name": {credentials["plain"], func(*testing.T) func(*muster.Config) {
@@ -366,15 +368,13 @@ func TestNodesWithRevokedTokenFoundNothing(t *testing.T) {
 }
 
 func TestNodesWithOtherCredentialsFoundNothing(t *testing.T) {
+	depth.Slow(t)
 	for name, protect := range credentials {
 		for other, protectOther := range credentials {
 			if name == "plain" && other == "plain" {
 				continue
 			}
 			t.Run(name+"/"+other, func(t *testing.T) {
-				if name != "plain" || other != "cluster token" {
-					depth.Slow(t)
-				}
 				inVirtualTime(t, func(t *testing.T) {
 					secure := protect(t)
 					c := mustertest.New(t, mustertest.Options{Config: func(name string, cfg *muster.Config) {

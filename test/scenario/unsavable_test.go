@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -117,6 +118,7 @@ func TestTakeSnapshotContainsTheLastCommand(t *testing.T) {
 
 // A cluster must be able to replace its members while no snapshot can be taken.
 func TestMembersCatchUpWithAnUnsavableState(t *testing.T) {
+	depth.Slow(t)
 	for _, history := range []string{"no snapshot", "snapshots", "re-formed"} {
 		for _, token := range []string{"", muster.NewToken(0)} {
 			subtestInVirtualTime(t, fmt.Sprintf("%s, token %t", history, token != ""), func(t *testing.T) {

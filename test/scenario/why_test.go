@@ -4,12 +4,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
 // TestWhy checks that a node that can't continue says what it waits for and how
 // to end the wait, and that a healthy one gives no reasons.
 func TestWhy(t *testing.T) {
+	depth.Slow(t)
 	says := func(t *testing.T, c *mustertest.Cluster, name, code string, words ...string) {
 		t.Helper()
 		if !why(c.Member(name), code, words...) {
@@ -86,6 +88,7 @@ func TestWhy(t *testing.T) {
 // TestClockSkew checks that members compare their clocks and report whose clock
 // is wrong, by how much and in which direction, until it is corrected.
 func TestClockSkew(t *testing.T) {
+	depth.Slow(t)
 	for name, c := range map[string]struct {
 		ahead time.Duration
 		words string

@@ -191,6 +191,7 @@ func (m *member) done(fs *crashfs.FS) error {
 
 // The power fails, and the process is killed, before every single operation.
 func TestCrashAtEveryStep(t *testing.T) {
+	depth.Slow(t)
 	src := source(t)
 	images := 0
 	for _, st := range stories {
@@ -248,6 +249,7 @@ func kindOf(op *crashfs.Op, errno error) error {
 // Every single operation fails, in every way. The error comes out and is
 // sorted, the images there were stay, and the same can be done again.
 func TestEveryOperationFailsOnce(t *testing.T) {
+	depth.Slow(t)
 	src := source(t)
 	faults := 0
 	for _, st := range stories {

@@ -2,10 +2,12 @@
 // seeds, rounds and states. With TEST_DEEP=1 in the environment, which `make check-deep`
 // sets, they run at full depth.
 //
-// TEST_SLOW=1 selects a level in between, which CI runs. It adds the tests that process much data or
-// simulate a long time, and those that repeat a quick test with real processes, an earlier release or
-// other seeds. `make slow` runs each test whose own function calls [Slow], [Quick] or [Seeds], so a
-// helper must not call them.
+// TEST_SLOW=1 selects a level in between, which CI runs. It adds the slow tests: those that take about a second of CPU
+// time or more and reach little code that quick tests don't, and those that repeat a quick test with real processes, an
+// earlier release or other seeds. Most slow tests get the race detector only at full depth, so keep a test of
+// concurrency quick.
+//
+// `make slow` runs each test whose own function calls [Slow], [Quick] or [Seeds], so a helper must not call them.
 package depth
 
 import (

@@ -5,9 +5,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 func TestRecoverySaysFromWhenWritesMayBeLost(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	for format, pattern := range map[string]string{
 		"table": `Writes acknowledged after (\S+)`,

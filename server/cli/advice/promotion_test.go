@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/recovery"
 )
@@ -51,6 +52,7 @@ func (w *world) idsOf(hosts string) (ids []cluster.NodeID) {
 
 // Members that have no more than the best survivor keep their IDs, also those that were down.
 func TestPromotionWipesNoMember(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		eastAndWest(w)
@@ -147,6 +149,7 @@ func TestOldRegionStopsAndKeepsItsWrites(t *testing.T) {
 }
 
 func TestOperatorChoosesBetweenSurvivingRegions(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		eastAndWest(w)
@@ -169,6 +172,7 @@ func TestOperatorChoosesBetweenSurvivingRegions(t *testing.T) {
 
 // The east has learned of the promotion of the west, but has none of its entries when the west is lost too.
 func TestPromotionAfterAMissedOneRaisesTheRevisionFurther(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		eastAndWest(w)
@@ -253,6 +257,7 @@ func TestSurvivorWithAnOldPasswordDoesNotBlockRecovery(t *testing.T) {
 
 // The link drops packets, so the connections to the east still look open.
 func TestPromotionRightAfterACut(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		w.set("n6", "--role=replica")
@@ -272,6 +277,7 @@ func TestPromotionRightAfterACut(t *testing.T) {
 }
 
 func TestRejoinAsksForANewWitnessToken(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		const issue = "token witness n3 n3:2380 --zone east"

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
@@ -179,6 +180,7 @@ func (w *world) watchFrom(at string, revision int64) (r *pb.WatchResponse) {
 
 // A client that has seen lost writes resumes its watch at a revision that the survivor has not reached.
 func TestWatchNoticesLostWrites(t *testing.T) {
+	depth.Slow(t)
 	for name, recovery := range map[string]func(*world){
 		"running": func(w *world) { w.start("n1"); w.retry("n1", "recover quorum --yes") },
 		"stopped": func(w *world) { w.followRecovery(w.run("n1", "recover quorum --yes --data-dir "+w.path("n1"))) },

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server/cli/internal/output"
 )
@@ -40,6 +41,9 @@ type whyCase struct {
 
 // TestWhyScreens compares each screen with its file.
 func TestWhyScreens(t *testing.T) {
+	if !*rewrite {
+		depth.Slow(t)
+	}
 	for _, x := range whyCases {
 		t.Run(x.name, func(t *testing.T) {
 			t.Parallel()

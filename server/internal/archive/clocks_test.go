@@ -208,6 +208,7 @@ func TestAnUnconfirmedClockLeavesConfirmedTimesAlone(t *testing.T) {
 }
 
 func TestAClockThatStaysWrongForLongGivesNoWrongState(t *testing.T) {
+	depth.Slow(t)
 	for _, offset := range []time.Duration{-30 * time.Second, 30 * time.Second} {
 		c := newCluster(t, newFolder(t), 1)
 		c.runWithClocks(20, 0, 0)
@@ -225,6 +226,7 @@ func TestAClockThatStaysWrongForLongGivesNoWrongState(t *testing.T) {
 
 // A pause looks like a jump forward, so it says nothing about when a clock went wrong or was corrected.
 func TestAPauseDoesNotConfirmAWrongClock(t *testing.T) {
+	depth.Slow(t)
 	for _, offset := range []time.Duration{-30 * time.Second, 30 * time.Second} {
 		c := newCluster(t, newFolder(t), 1)
 		c.clocks = Clocks{Compared: true}

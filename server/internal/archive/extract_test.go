@@ -20,6 +20,7 @@ import (
 )
 
 func TestRandomMomentsRestoreToTheRecordedState(t *testing.T) {
+	depth.Slow(t)
 	for seed := range uint64(depth.Pick(2, 40)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			c := newCluster(t, newFolder(t), seed)
@@ -60,6 +61,7 @@ func TestRandomMomentsRestoreToTheRecordedState(t *testing.T) {
 }
 
 func TestLargeValuesAndFilesAreRestored(t *testing.T) {
+	depth.Slow(t)
 	c := newCluster(t, newFolder(t), 1)
 	c.encrypt()
 	noise := func(n int) string {

@@ -69,6 +69,7 @@ func eachKindOfFile(t *testing.T, test func(*testing.T, *cluster, File)) {
 }
 
 func TestEachChangedByteAndEachTruncationIsDamage(t *testing.T) {
+	depth.Slow(t)
 	eachKindOfFile(t, func(t *testing.T, c *cluster, f File) {
 		whole := c.read(f)
 		defer c.write(f.Name, whole)

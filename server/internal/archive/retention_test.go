@@ -12,6 +12,7 @@ import (
 // A series grows with repeated uploads, idle minutes, holds and damaged files. Passes merge and delete its files, and
 // some deletions fail. No pass may lose a position that is held or recent, and few files may remain.
 func TestMergingAndExpiryKeepEveryPromisedPosition(t *testing.T) {
+	depth.Slow(t)
 	const window = 90 // minutes
 	keep := must(ParseKeep("90m,4h"))
 	for seed := range uint64(depth.Pick(5, 200)) {

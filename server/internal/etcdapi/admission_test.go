@@ -17,11 +17,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
 // This test also fails if a new version of grpc-go lacks the methods of transportStream.
 func TestOnlyLargeRequestsWaitForMemory(t *testing.T) {
+	depth.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		intake := budget.NewIntake(8<<20, math.MaxInt64)
 		kv := pb.NewKVClient(newRig(t, func(c *Config) { c.Intake = intake }).conn(t))

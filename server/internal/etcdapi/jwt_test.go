@@ -20,6 +20,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -76,6 +77,7 @@ func mustParse(t *testing.T, spec string) *JWT {
 }
 
 func TestJWT(t *testing.T) {
+	depth.Slow(t)
 	ann := kv.Caller{Name: "ann", Revision: 7}
 	for _, method := range []string{"RS256", "PS512", "ES256", "EdDSA", "HS256"} {
 		t.Run(method, func(t *testing.T) {

@@ -8,11 +8,14 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // TestTenThousandWatches opens ten thousand watches in a hundred streams. Each gets
 // the events of its own keys only.
 func TestTenThousandWatches(t *testing.T) {
+	depth.Slow(t)
 	r := newRig(t)
 	const streams, each = 100, 100
 	c := pb.NewWatchClient(r.conn(t))

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -71,6 +72,7 @@ func must(t *testing.T) func(proto.Message, error) {
 var renewal = &pb.PutRequest{Key: []byte("/registry/leases/node")}
 
 func TestFloodDoesNotDelayOtherFlows(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		slowCluster(c, 0)
 		followers := c.Followers()
@@ -95,6 +97,7 @@ func TestFloodDoesNotDelayOtherFlows(t *testing.T) {
 
 // A time that doesn't depend on the load is no overload. The smallest window would allow only 13 puts in that time.
 func TestWindowGrowsAgainWhenMembersBecomeSlow(t *testing.T) {
+	depth.Slow(t)
 	t.Run("sync", func(t *testing.T) { testSlowMembers(t, (*servertest.Host).SetSyncDelay) })
 	t.Run("apply", func(t *testing.T) { testSlowMembers(t, (*servertest.Host).SetApplyDelay) })
 }
@@ -120,6 +123,7 @@ func testSlowMembers(t *testing.T, slowDown func(*servertest.Host, time.Duration
 
 // A put that keeps its value is small, but the store writes the value again.
 func TestPutCostsTheValueThatItKeeps(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		slowCluster(c, 0)
 		kv := pb.NewKVClient(c.Leader().Conn())
@@ -210,6 +214,7 @@ func TestBurstAboveTheMemoryWaitsAndLetsOthersPass(t *testing.T) {
 
 // The link allows each put to finish in half its timeout, if none is left behind.
 func TestNoPutStarvesOnASlowLink(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Log = io.Discard
 		h := c.Found(1, func(h *servertest.Host) { h.Config.Node.MaxPendingBytes = 24 << 20 })[0]
@@ -223,6 +228,7 @@ func TestNoPutStarvesOnASlowLink(t *testing.T) {
 
 // Without turns, one batch would hold all puts of the client, and each would take up to three syncs.
 func TestLoneClientKeepsItsThroughputOnASlowDisk(t *testing.T) {
+	depth.Slow(t)
 	const sync, inFlight, rounds = 100 * time.Millisecond, 2000, 4
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Log = io.Discard
@@ -272,6 +278,7 @@ func TestSteadyClientRecoversFromASlowDisk(t *testing.T) {
 }
 
 func TestWhyOnAnyMemberNamesTheFlowToRoot(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		slowCluster(c, 0)
 		ctx, flooded, asked := t.Context(), c.Followers()[0], c.Followers()[1]

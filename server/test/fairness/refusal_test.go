@@ -57,6 +57,7 @@ func TestFirstBurstOnASlowDiskIsNotRefused(t *testing.T) {
 
 // Large puts wait for memory in order. Unless some are refused early, each would start just before its deadline.
 func TestLastingOverloadOfLargePutsKeepsTheThroughput(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Log = io.Discard
 		h := c.Found(1, func(h *servertest.Host) { h.Config.Node.MaxPendingBytes = 2 << 20 })[0]

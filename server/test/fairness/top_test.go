@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service/top"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -93,6 +94,7 @@ var offenses = []struct {
 }
 
 func TestTopNamesEachKindOfMisbehavingClient(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Log = io.Discard
 		hosts := c.Found(3, func(h *servertest.Host) { h.Config.Limits.RequestBytes = 10_000 })

@@ -123,6 +123,7 @@ func (r *regions) checkPause(elections uint64, roundTrips float64) {
 }
 
 func TestClientsSeeOnlyOneShortPauseInAMove(t *testing.T) {
+	depth.Slow(t)
 	for i, c := range []struct {
 		roundTrip time.Duration
 		witnesses []string
@@ -179,6 +180,7 @@ func TestManyWritersAreNotThrottledByAMove(t *testing.T) {
 
 // Raft accepts no writes during a transfer, and a member campaigns only after it has applied its own promotion.
 func TestMoveWaitsForSlowStateMachines(t *testing.T) {
+	depth.Slow(t)
 	// After one vote, the leader notices the slowness too late to hold back the second vote.
 	for moved := range 2 {
 		t.Run(fmt.Sprintf("slow after %d votes", moved), func(t *testing.T) {

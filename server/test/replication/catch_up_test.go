@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -60,6 +61,7 @@ func checkCompacted(t *testing.T, leader *servertest.Host) {
 }
 
 func TestJoinersCatchUpWhileTheLogIsCompacted(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		leader := c.Found(1, smallLog)[0]
 		putMany(t, leader, "data", 8, storeBytes/8)
@@ -74,6 +76,7 @@ func TestJoinersCatchUpWhileTheLogIsCompacted(t *testing.T) {
 }
 
 func TestLaggingVoterCatchesUpWhileTheLogIsCompacted(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Found(3, smallLog)
 		leader, voter := c.Leader(), c.Followers()[0]
@@ -88,6 +91,7 @@ func TestLaggingVoterCatchesUpWhileTheLogIsCompacted(t *testing.T) {
 }
 
 func TestVanishedJoinerDoesNotHoldTheLog(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		leader := c.Found(1, smallLog)[0]
 		putMany(t, leader, "data", 8, storeBytes/8)
@@ -117,6 +121,7 @@ func deleteStore(t *testing.T, h *servertest.Host) {
 }
 
 func TestRepairedMemberNeedsNoSecondSnapshot(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		leader, joiner := c.Found(1, smallLog)[0], c.Add() // a founder would rebuild its store from its log
 		start(t, joiner)

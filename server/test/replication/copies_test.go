@@ -97,6 +97,7 @@ func TestRootLowersMinCopiesWhileReadsWait(t *testing.T) {
 }
 
 func TestEitherMemberLeadsAfterAShutdownWithBackupsAndLeases(t *testing.T) {
+	depth.Slow(t)
 	orders := [][]int{{0, 1, 2}, {1, 0, 2}, {0, 2, 1}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}}
 	for _, order := range orders[:max(2, depth.Share(len(orders)))] {
 		for _, gap := range []time.Duration{0, 50 * time.Millisecond, 330 * time.Second} {
@@ -173,11 +174,9 @@ func TestLeaseExpiresUnderANewLeaderWithTheWitness(t *testing.T) {
 }
 
 func TestSecondCopyCatchesUpBehindASlowLink(t *testing.T) {
+	depth.Slow(t)
 	for name, logBytes := range map[string]int64{"from the log": 0, "from a snapshot": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
-			if logBytes > 0 {
-				depth.Slow(t)
-			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) { catchUpSlowly(t, c, logBytes) })
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -61,6 +62,7 @@ func TestInitialRetentionOutlastsTheFounder(t *testing.T) {
 
 // A new default in a package or a chart must not delete the history of an existing cluster.
 func TestInitialRetentionSparesAnOlderCluster(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		founder := c.Found(1, nil)[0]
 		initialRetention(founder)

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -47,6 +48,7 @@ func restoredKeys(t *testing.T, h *servertest.Host, location string) (keys, file
 }
 
 func TestCleanStopShipsEveryWriteInAnyOrder(t *testing.T) {
+	depth.Slow(t)
 	for _, to := range []string{sharedBackups, "/virtual/own"} {
 		for _, order := range [][3]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {2, 1, 0}} {
 			t.Run(fmt.Sprint(to, order), func(t *testing.T) {
@@ -75,6 +77,7 @@ func TestCleanStopShipsEveryWriteInAnyOrder(t *testing.T) {
 }
 
 func TestBackupsGoOnWhileMinCopiesRefusesWrites(t *testing.T) {
+	depth.Slow(t)
 	for _, maxLoss := range []time.Duration{time.Minute, -1} {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 			leader, uploader := foundWithBackups(t, c, maxLoss)
@@ -138,6 +141,7 @@ func TestSurvivorOfALostMajorityShipsItsChanges(t *testing.T) {
 
 // The member may have missed a change of the settings, too.
 func TestMemberThatIsBehindTheTargetSavesNothing(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := foundThreeWithBackups(t, c, sharedBackups)
 		cutOff(c, hosts[2])

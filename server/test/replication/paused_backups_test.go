@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -46,6 +47,7 @@ func TestRequestedBackupDoesntPause(t *testing.T) {
 
 // With only full backups, no changes are pending although the target lacks some.
 func TestFullBackupsDontPauseWhileTheTargetLacksAWrite(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		leader, uploader := foundWithBackups(t, c, -1)
 		putMany(t, leader, "key", 1, 10)

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -99,6 +100,7 @@ func (r *eastAndWest) timeRequests(disturb func(*eastAndWest)) map[string]time.D
 }
 
 func TestRemoteMembersDelayNoRequest(t *testing.T) {
+	depth.Slow(t)
 	var alone map[string]time.Duration
 	leave := func(*eastAndWest) {}
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) { alone = foundEastAndWest(t, c, 0, asIs).timeRequests(leave) })
@@ -134,6 +136,7 @@ func TestWritersDontWaitForARemoteMemberWhileTheWitnessVotes(t *testing.T) {
 }
 
 func TestRemoteMemberKeepsUpWithAThousandWritesASecond(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		remote := foundEastAndWest(t, c, 1, asIs).west[0].Server().Node()
 		leader, kv := c.Leader().Server().Node(), pb.NewKVClient(c.Leader().Conn())
@@ -176,6 +179,7 @@ func TestRemoteMemberGetsTheLogOnceAfterACut(t *testing.T) {
 }
 
 func TestRemoteMemberDoesNotHoldTheLog(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		r := foundEastAndWest(t, c, 1, smallLog)
 		time.Sleep(3 * time.Second) // the leader keeps its log longer for a member that has just got a snapshot
@@ -240,6 +244,7 @@ func checkEndpoints(t *testing.T, h *servertest.Host, want []*servertest.Host) {
 }
 
 func TestEndpointsAndBackupsFollowTheVotes(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		r := foundEastAndWest(t, c, 3, func(h *servertest.Host) {
 			h.Config.Node.Policy.AllVote = true // as with --etcd-flags

@@ -81,6 +81,7 @@ type rollback struct {
 const lostPuts = 50
 
 func TestLostWritesHaltTheCluster(t *testing.T) {
+	depth.Slow(t)
 	for name, r := range map[string]rollback{
 		"shorter log":         {members: 3},
 		"longer log":          {members: 3, written: 2 * lostPuts},
@@ -91,9 +92,6 @@ func TestLostWritesHaltTheCluster(t *testing.T) {
 		"holder was replaced": {members: 3, written: 5, removeThem: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name != "shorter log" {
-				depth.Slow(t)
-			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				holders := r.create(t, c)
 				keep := checkHalted(t, c, holders)
@@ -136,6 +134,7 @@ func TestOnlyMemberIsPutBackToBeforeOthersJoined(t *testing.T) {
 
 // A repair must not replace the last copy by the snapshot of a member that has lost writes.
 func TestDamagedHolderKeepsItsLog(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		holder := rollback{members: 3, logBytes: 1000, written: 3 * lostPuts, joined: true}.create(t, c)[0]
 		deleteStore(t, holder)

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -165,6 +166,7 @@ func TestUsersLogInWhileWritesAreRefused(t *testing.T) {
 }
 
 func TestWitnessDoesNotGrowWithTheData(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		syncs := 0
 		leader, _, w := foundWithWitness(c, func(h *servertest.Host) {

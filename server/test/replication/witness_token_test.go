@@ -131,6 +131,7 @@ func TestWitnessTokenBringsNoSecret(t *testing.T) {
 }
 
 func TestWitnessTokenWorksForOneDataDirectory(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		s := newSite(t, c)
 		w, before := s.witness, s.members()

@@ -115,6 +115,7 @@ func (r *bucketRun) wantShipped(want bool) {
 }
 
 func TestCleanStopShipsToASlowBucket(t *testing.T) {
+	depth.Slow(t)
 	for _, order := range [][3]int{{0, 1, 2}, {1, 2, 0}, {2, 0, 1}} {
 		withBucket(t, 3, func(r *bucketRun) {
 			r.delayRequests(700 * time.Millisecond)
@@ -154,6 +155,7 @@ func TestStopShipsABacklogOrWarns(t *testing.T) {
 
 // The replicated state lists at most 16 damaged files. A member must read the catalog on the target to find the rest.
 func TestStopReplacesAFullBackupThatOnlyTheCatalogShowsAsDamaged(t *testing.T) {
+	depth.Slow(t)
 	withBucket(t, 1, func(r *bucketRun) {
 		for range 17 {
 			r.put(0, 1)

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server"
@@ -120,6 +121,7 @@ func TestSettingsChangeWhileTheTargetIsDown(t *testing.T) {
 }
 
 func TestPendingChangesAreBounded(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)
@@ -160,6 +162,7 @@ func incompressible(n int) string {
 }
 
 func TestDamageIsNoticed(t *testing.T) {
+	depth.Slow(t)
 	flip := func(c *cluster, path string) {
 		info, err := os.Stat(path)
 		c.check(err)
@@ -273,6 +276,7 @@ func TestLongVerificationLeavesNoBackupOverdue(t *testing.T) {
 
 // A recent temporary file may belong to changes that are being shipped beside the full backup.
 func TestFullBackupDeletesOnlyOldTemporaryFiles(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		client := backups.Client{Admin: c.Found(1, nil)[0].Admin()}

@@ -115,6 +115,7 @@ func clockCases() (cases []clockCase) {
 }
 
 func TestOneWrongClockDoesNotMoveRestorePoints(t *testing.T) {
+	depth.Slow(t)
 	for _, tt := range clockCases() {
 		t.Run(fmt.Sprintf("%d of %d %v %s", tt.wrong, tt.members, tt.offset, tt.how), func(t *testing.T) {
 			t.Parallel()
@@ -184,6 +185,7 @@ func TestBackupsBecomeOverdueAfterAClockWasAhead(t *testing.T) {
 
 // The names of the files stay in order if the clock is corrected while nobody writes.
 func TestACorrectionOfAnIdleMembersClockIsRemembered(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	for _, offset := range []time.Duration{15 * time.Second, -15 * time.Second} {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
@@ -208,6 +210,7 @@ func TestACorrectionOfAnIdleMembersClockIsRemembered(t *testing.T) {
 
 // Members that share a host or a time server confirm each other's wrong clocks.
 func TestACorrectionOfAllClocksPutsEarlierTimesInDoubt(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		r := clockRun{t, c.Found(3, func(h *servertest.Host) { h.SetClockOffset(-5 * time.Second) })}

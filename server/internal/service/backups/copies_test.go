@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
@@ -50,6 +51,7 @@ func TestACopyThatStartsFirstLeavesTheSeriesToTheOriginal(t *testing.T) {
 }
 
 func TestMembersThatMoveOneByOneKeepTheirSeries(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 3, nil)

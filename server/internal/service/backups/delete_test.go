@@ -142,6 +142,7 @@ func TestAHoldThatNoCatalogHasOutlivesANewNameOfTheTarget(t *testing.T) {
 }
 
 func TestVerifyFailsWhileAHoldCannotBeRestored(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/archive"
@@ -24,6 +25,7 @@ import (
 )
 
 func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
+	depth.Slow(t)
 	for _, how := range []string{
 		"backups", "earlier backups", "native", "converted", "twice", "re-formed", "re-formed and moved",
 	} {

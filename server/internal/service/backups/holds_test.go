@@ -12,11 +12,13 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
 // Each file arrives in a maintenance pass of its own, and has expired long before the hold is complete.
 func TestAHoldOutlivesASlowCopyToANewTarget(t *testing.T) {
+	depth.Slow(t)
 	for _, backward := range []bool{false, true} {
 		t.Run(fmt.Sprint("backward=", backward), func(t *testing.T) {
 			t.Parallel()
@@ -87,6 +89,7 @@ func TestALostHoldIsReported(t *testing.T) {
 }
 
 func TestASeriesIsNotBegunAgainBelowAnEmptyMountPoint(t *testing.T) {
+	depth.Slow(t)
 	for name, meanwhile := range map[string]func(*cluster){
 		"off": func(c *cluster) {
 			_, err := c.client().Off(c.context())

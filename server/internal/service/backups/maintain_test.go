@@ -180,6 +180,7 @@ func TestExpiredFilesStayForTheGracePeriodOfRunningTime(t *testing.T) {
 }
 
 func TestAClockThatWasAYearAheadDeletesNothing(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		h := c.Found(1, nil)[0]
@@ -211,6 +212,7 @@ func TestAClockThatWasAYearAheadDeletesNothing(t *testing.T) {
 }
 
 func TestAHoldOutlivesRetentionAndAChangeOfTheTarget(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 3, nil)
@@ -279,6 +281,7 @@ func TestSmallFilesAreMergedAndThenDeleted(t *testing.T) {
 }
 
 func TestOneFileStopsNothingElse(t *testing.T) {
+	depth.Slow(t)
 	for name, tt := range map[string]struct {
 		kind     string
 		err      error

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
@@ -59,6 +60,7 @@ func intercepted(intercept func(operation, name string) error) func(*cluster, *s
 }
 
 func TestJobsEndIfTheTargetHangs(t *testing.T) {
+	depth.Slow(t)
 	for _, tc := range []struct {
 		members int
 		hangs   string // the operation; empty: all

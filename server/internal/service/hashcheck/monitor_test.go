@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/kvshared/pauses"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -175,6 +176,7 @@ func TestReturningMemberShowsWhichDiffers(t *testing.T) {
 
 // The cost depends neither on the size of the store nor on the number of members.
 func TestMonitorCost(t *testing.T) {
+	depth.Slow(t)
 	for _, hashTime := range []time.Duration{100 * time.Millisecond, 3 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			m := startMonitors(t, slices.Repeat([]condition{{hashTime: hashTime}}, 5)...)[4]

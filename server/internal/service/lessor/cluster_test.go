@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server/internal/service"
@@ -164,6 +165,7 @@ func within(t *testing.T, what string, got, from, to time.Duration) {
 // TestExpiry: a lease expires after its TTL, its keys are deleted in one revision, and
 // renewals through any member extend it.
 func TestExpiry(t *testing.T) {
+	depth.Slow(t)
 	story(t, func(w *world) {
 		w.grant(1, 10)
 		w.grant(2, 10)
@@ -231,6 +233,7 @@ func TestLeaderDies(t *testing.T) {
 // TestManyLeaders: because of checkpoints, a lease expires even if leaders change
 // often. A renewal resets the checkpoint.
 func TestManyLeaders(t *testing.T) {
+	depth.Slow(t)
 	story(t, func(w *world) {
 		w.grant(1, 120)
 		w.grant(2, 120)
@@ -254,6 +257,7 @@ func TestManyLeaders(t *testing.T) {
 // TestNoteAndRenewal: after a renewal, a lease with a checkpoint has its whole TTL,
 // also with the next leader.
 func TestNoteAndRenewal(t *testing.T) {
+	depth.Slow(t)
 	story(t, func(w *world) {
 		w.grant(1, 60)
 		time.Sleep(45 * time.Second)
@@ -275,6 +279,7 @@ func TestNoteAndRenewal(t *testing.T) {
 // TestCutOffLeader: a leader without a quorum neither renews nor expires leases, and
 // its earlier commands are refused later.
 func TestCutOffLeader(t *testing.T) {
+	depth.Slow(t)
 	story(t, func(w *world) {
 		w.grant(1, 15)
 		time.Sleep(13 * time.Second)
@@ -355,6 +360,7 @@ func TestBackAgain(t *testing.T) {
 
 // TestRate: leases that end together are revoked at a steady pace, of more than 20,000 a second.
 func TestRate(t *testing.T) {
+	depth.Slow(t)
 	story(t, func(w *world) {
 		const all = 3000
 		var group sync.WaitGroup
