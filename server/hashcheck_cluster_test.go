@@ -152,10 +152,9 @@ func TestLibraryComparesMembers(t *testing.T) {
 	})
 }
 
-func (s scene) inServer(t *testing.T, c *servertest.Cluster, monitor bool, checkEvery time.Duration) map[string]byte {
+func (s scene) inServer(t *testing.T, c *servertest.Cluster, monitor bool) map[string]byte {
 	prepare := func(h *servertest.Host) {
 		h.Config.Node.Policy.TargetVoters, h.Config.NoDataComparison = s.voters, !monitor
-		h.Config.CorruptCheck.Every = checkEvery
 	}
 	first := c.Found(s.voters, prepare)[0]
 	for range len(s.members) - s.voters {
@@ -201,7 +200,7 @@ func TestServerComparesMembers(t *testing.T) {
 	depth.Slow(t)
 	forEachScene(t, func(t *testing.T, s scene) {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-			data := s.inServer(t, c, true, 0)
+			data := s.inServer(t, c, true)
 			for _, h := range c.Running() {
 				err := saveSnapshot(t.Context(), h)
 				s.check(t, data[h.Name], h.Server().Status(), h.Server().Why(), event.CodeDataDiffers, err)
@@ -210,26 +209,12 @@ func TestServerComparesMembers(t *testing.T) {
 	})
 }
 
-func TestCorruptCheckReplacesAWrongLeader(t *testing.T) {
-	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-		s := scene{"baa", 3, true}
-		data := s.inServer(t, c, false, time.Minute) // only the wrong leader has time for a check
-		for _, h := range c.Running() {
-			why := h.Server().Why()
-			s.check(t, data[h.Name], h.Server().Status(), why, event.CodeDataDiffers, saveSnapshot(t.Context(), h))
-			if !slices.Contains(mustertest.Reasons(why), event.CodeAlarmCorrupt) {
-				t.Errorf("%s reports no alarm: %v", h.Name, why)
-			}
-		}
-	})
-}
-
 // The background comparison is off here, so only the backup's own comparison can find the difference.
 func TestBackupComparesMembers(t *testing.T) {
 	depth.Slow(t)
 	forEachScene(t, func(t *testing.T, s scene) {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-			data := s.inServer(t, c, false, 0)
+			data := s.inServer(t, c, false)
 			client := backups.Client{Admin: c.Leader().Admin()}
 			settings := backups.Settings{Config: target.Config{Location: servertest.SharedDir + "/backups"}}
 			if _, err := client.Set(t.Context(), settings); err != nil {
@@ -267,7 +252,7 @@ func TestWrongLeaderSendsNoSnapshot(t *testing.T) {
 		check(t, c.Member("n1").Why, c.Member("n4").Status)
 	})
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-		s.inServer(t, c, true, 0)
+		s.inServer(t, c, true)
 		h := c.Add()
 		if err := h.Start(); err != nil {
 			t.Fatal(err)

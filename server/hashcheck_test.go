@@ -34,8 +34,7 @@ func TestCorruptCheck(t *testing.T) {
 		if a := r.store.Alarms(); len(a) != 1 || a[0].Alarm != pb.AlarmType_CORRUPT || a[0].MemberID != 3 {
 			t.Errorf("alarms: %v", a)
 		}
-		if why := r.Why(); len(why) != 2 || why[0].Code != "data_differs" ||
-			why[1].Code != "alarm_corrupt" || why[1].Peer != 3 || !strings.Contains(why[1].Text, "n3") {
+		if why := r.Why(); len(why) != 1 || why[0].Code != "alarm_corrupt" || why[0].Peer != 3 || !strings.Contains(why[0].Text, "n3") {
 			t.Errorf("why: %+v", why)
 		}
 

@@ -164,11 +164,7 @@ func (m *Monitor) compareAndReport(ctx context.Context, p patience) {
 		m.Log.Debug("the members' data could not be compared", "err", err)
 		return
 	}
-	m.broadcast(ctx, r)
-}
 
-// broadcast sends the result of a comparison to the other members.
-func (m *Monitor) broadcast(ctx context.Context, r report) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	var group sync.WaitGroup

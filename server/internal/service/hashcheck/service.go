@@ -72,9 +72,4 @@ func checkForAlarm(ctx context.Context, m *service.Member, x *Monitor, monitored
 			alarm.Raise(ctx, m, pb.AlarmType_CORRUPT, cmp.Or(wrong.Alias, id))
 		}
 	}
-	// This check can take minutes, so its finding that all members agree must not replace a newer one of the Monitor.
-	if err == nil && (len(verdict.Wrong) > 0 || !monitored) {
-		x.broadcast(ctx, report{Keys: verdict})
-		x.record(report{Keys: verdict}, 0) // comes last, because a wrong leader now steps down, which ends ctx
-	}
 }
