@@ -109,9 +109,10 @@ func addToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, e
 		if warning := originWarning(t.Origin); t.ID == info.ID && warning != "" {
 			done += "; " + warning
 		}
-	}
-	for _, t := range a.Trust().Tokens {
-		if t.Revoked && !slices.ContainsFunc(before, func(b pki.TokenInfo) bool { return b.ID == t.ID && b.Revoked }) {
+		w := t.Witness
+		sameWitness := w != pki.Witness{} && (w.Name == info.Witness.Name || w.Addr == info.Witness.Addr)
+		wasRevoked := slices.ContainsFunc(before, func(b pki.TokenInfo) bool { return b.ID == t.ID && b.Revoked })
+		if sameWitness && t.Revoked && !wasRevoked {
 			done += "; the earlier token " + t.ID + " is now revoked"
 		}
 	}
