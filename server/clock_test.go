@@ -33,7 +33,7 @@ func TestMembersCompareTheClocksOfTheirContexts(t *testing.T) {
 	})
 }
 
-func TestCertificatesAreCheckedByTheClockOfTheContext(t *testing.T) {
+func TestCertificatesAreCheckedByTheClockOfTheConfig(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts, token := c.AddFounders(2), muster.NewToken(0)
 		hosts[1].SetClockOffset(365 * 24 * time.Hour)
@@ -49,7 +49,7 @@ func TestCertificatesAreCheckedByTheClockOfTheContext(t *testing.T) {
 	})
 }
 
-func TestBackupsAndAuditRecordsHaveTheTimeOfTheContext(t *testing.T) {
+func TestBackupsAndAuditRecordsHaveTheTimeOfTheConfig(t *testing.T) {
 	const log, ahead = servertest.DataDir + "/audit.log", 5 * 365 * 24 * time.Hour
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		h := c.Found(1, func(h *servertest.Host) {

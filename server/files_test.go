@@ -48,7 +48,7 @@ func wantRestored(t *testing.T, c *servertest.Cluster, h *servertest.Host, value
 	}
 }
 
-func TestBackupsAreOnTheFileSystemOfTheContext(t *testing.T) {
+func TestBackupsAreOnTheFileSystemOfTheConfig(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		h, where := c.Found(3, nil)[0], target.Config{Location: servertest.SharedDir + "/backups"}
 		client := backups.Client{Admin: h.Admin()}
@@ -101,7 +101,7 @@ func TestSnapshotsAreOnTheFileSystemOfTheContext(t *testing.T) {
 	})
 }
 
-func TestAuditLogAndCertificateAreOnTheFileSystemOfTheContext(t *testing.T) {
+func TestAuditLogAndCertificateAreOnTheFileSystemOfTheConfig(t *testing.T) {
 	const log = servertest.DataDir + "/audit.log"
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		h := c.Found(1, func(h *servertest.Host) { h.Config.Audit.File, h.Config.TLS.Auto = log, true })[0]

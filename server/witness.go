@@ -51,7 +51,7 @@ type dataNode struct{ member }
 // Status implements service.Node.
 func (n dataNode) Status() *cluster.Status { return n.member.Status().WithoutWitnesses() }
 
-// checkRequester keeps keys away from members that store no data, by refusing all their requests except status queries.
+// checkRequester keeps keys away from members that store no data, by allowing them only a few administrative queries.
 func (s *Server) checkRequester(from cluster.NodeID, request []byte) error {
 	m, _ := s.node.Status().Member(from)
 	if !m.NodeRole.StoresData() && (len(request) == 0 || request[0] != service.AdminRequest) {

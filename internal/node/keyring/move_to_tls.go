@@ -85,7 +85,7 @@ func (t *TLSMove) allHaveTLS() bool {
 	if _, err := t.Cluster.ReadIndex(ctx); err != nil {
 		return false
 	}
-	// A member refuses plain text only after it has seen every member use TLS. So if any member already refuses it,
+	// Plain text is refused only after some member has seen all use TLS. So if any member already refuses it,
 	// there is no need to wait for members that are down.
 	v := t.Live.View()
 	ended := slices.ContainsFunc(v.Membership.Members, func(m cluster.Member) bool { return t.Move.RefusesPlain(m.PeerAddr) })

@@ -181,7 +181,7 @@ func (m *Member) Gauges(gauge Gauge) {
 	}
 }
 
-// CheckData calls each service's CheckData function, and returns the first error.
+// CheckData calls each service's CheckData function until one fails, and returns that error.
 func (m *Member) CheckData() (err error) {
 	for _, s := range m.Services {
 		if s.CheckData != nil && err == nil {
