@@ -112,7 +112,7 @@ func TestMixedVersions(t *testing.T) {
 	full(t, c, "b", 20)
 }
 
-// The members of a cluster of a release are replaced one at a time by
+// The members of a cluster of each release are replaced one at a time by
 // today's build, while clients write, and one of them goes back to that
 // release in between. No acknowledged write is lost, and each member serves
 // beside members of the other release. A node of either release joins a cluster
@@ -120,7 +120,7 @@ func TestMixedVersions(t *testing.T) {
 // holds the same as the others after writes of every kind.
 func TestRollingUpgrade(t *testing.T) {
 	depth.Slow(t)
-	for _, release := range testproc.SampleReleases() {
+	for _, release := range testproc.Releases {
 		t.Run(string(release), func(t *testing.T) { rollingUpgrade(t, release) })
 	}
 }

@@ -39,7 +39,7 @@ func TestReleasedCommands(t *testing.T) {
 
 	// The tests mostly wait, so all releases run at once. t.Parallel would allow only one for each core.
 	var releases sync.WaitGroup
-	for _, release := range testproc.SampleReleases() {
+	for _, release := range depth.Pick([]testproc.Release{testproc.V01, testproc.LastRelease}, testproc.Releases) {
 		releases.Go(func() {
 			t.Run(string(release), func(t *testing.T) {
 				skipped := readLines(t, "skipped.txt")
@@ -64,10 +64,14 @@ func unchangedCommandTests(t *testing.T, release testproc.Release) (names []stri
 	source := t.TempDir()
 	release.Files(t, source, dir)
 	for _, name := range testFiles(filepath.Join(source, dir)) {
-		today, err := os.ReadFile(filepath.Join("../..", dir, name))
-		// The tests of serve send signals, so they check more with a process than today's do without one.
-		if err == nil && name != "serve_test.go" {
-			names = append(names, unchangedTests(t, readText(t, filepath.Join(source, dir, name)), string(today))...)
+		today, _ := os.ReadFile(filepath.Join("../..", dir, name)) // a missing file has no unchanged tests
+		same := unchangedTests(t, readText(t, filepath.Join(source, dir, name)), string(today))
+		// These two files have the helpers that all tests use. Their own tests always run: some send signals, and so
+		// check more with a process than today's do without one.
+		if name != "main_test.go" && name != "serve_test.go" {
+			names = append(names, same...)
+		} else if len(same) == 0 {
+			return nil
 		}
 	}
 	return names

@@ -14,8 +14,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-
-	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // Release is the commit of a release that today's build must stay compatible with.
@@ -34,10 +32,6 @@ const LastRelease = V04
 
 // Releases lists all releases, oldest first.
 var Releases = []Release{V01, V02, V03, V04}
-
-// SampleReleases returns the releases with which to repeat an expensive test: the first and the last, or all at full
-// depth.
-func SampleReleases() []Release { return depth.Pick([]Release{V01, LastRelease}, Releases) }
 
 // ReleasesWithoutFeatures lists the releases that know nothing of required features, and so refuse
 // every data directory and every cluster that requires one.
