@@ -52,7 +52,11 @@ test: ## run all tests
 # or they only start other programs. TestExplore has goroutines of its own.
 NO_RACES := internal/core/|server/internal/testkit/sim$$|/simcmd$$|muster/test/
 # The quick run skips the slow tests, an example with much data, and the tests that repeat one case with many faults or reasons.
-RACE_SKIP := $(call depth,TenThousandSubmissions|Advice|Screens|Crash|PowerLoss|Every|BitFlips|Model|Metamorphic,)
+RACE_REPEATING := TenThousandSubmissions|Advice|Screens|Crash|PowerLoss|Every|BitFlips|Model|Metamorphic|RemainsAreNeverWrong
+# It also skips these tests, which process much data in a single goroutine.
+RACE_LARGE := PreviousValuesOfManyKeys|PagingIsLinear|ManyRevokes|TheKeysAgain|NotReadAgain|OnlyReturnedValues
+RACE_LARGE := $(RACE_LARGE)|OfALargeStore|BatchesWithinALimit|ChunkCacheIsBounded|^TestShrunk
+RACE_SKIP := $(call depth,$(RACE_REPEATING)|$(RACE_LARGE),)
 # The quick run includes only the scenarios and the tests of processes that do many things at once.
 RACE_SCENARIOS := $(call depth,Outcomes|Close|Growth|Lead|Transfer|Restarts|Compacted|NotSent|PeerTLS|Overloaded|Ask,.)
 RACE_PROCESSES := $(call depth,Load|Linearizable|Outlive,Load|Linearizable|Outlive|Restarts|Snapshot|Disk)
