@@ -101,7 +101,7 @@ func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
 // Renewed returns a copy of m with the name, addresses and zone that the member has reported. A read replica may also
 // report that it is now a data node.
 //
-// Deprecated: Renewed is useful only to muster itself, for applying a change from the Raft log.
+// Deprecated: Only muster itself needs it, to apply a change from the Raft log.
 func (m Member) Renewed(reported Member) Member {
 	m.Name, m.PeerAddr, m.Zone = reported.Name, reported.PeerAddr, reported.Zone
 	m.ClientAddr, m.ClientMore = reported.ClientAddr, reported.ClientMore
