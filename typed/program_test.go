@@ -2,7 +2,6 @@ package typed
 
 import (
 	"bytes"
-	"reflect"
 	"testing"
 
 	"github.com/musterhq/muster/statemachine"
@@ -10,13 +9,7 @@ import (
 
 // The compiler needs about a second for each combination of types with which a test instantiates a Replica or a
 // machine. The helpers in this file instantiate at most a program, which is much cheaper. Prefer them for a type that
-// a test only checks, saves, decodes or hashes.
-
-// coderError returns the reason why New refuses T as a state, a command or a result.
-func coderError[T any]() error {
-	_, err := newCoder(reflect.TypeFor[T](), nil)
-	return err
-}
+// a test only saves, decodes or hashes.
 
 func programOf[S, C any](t testing.TB, opt Options) *program[S, C, int] {
 	t.Helper()

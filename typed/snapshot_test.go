@@ -280,7 +280,7 @@ func TestUnusableMigrationsAreRefused(t *testing.T) {
 	wantError(t, err, muster.ErrConfig, "less than 1")
 	_, err = New(unchanged[int], &Options{AppVersion: 2, Migration: Migrate(1, toPools)})
 	wantError(t, err, muster.ErrConfig, "converts to typed.poolsV2")
-	wantError(t, coderError[struct{ Old Dropped }](), nil, "omitzero")
+	wantError(t, newError[struct{ Old Dropped }](), muster.ErrConfig, "omitzero")
 }
 
 func TestCommandWithAFieldThatDecodesItselfIsCheckedForUTF8(t *testing.T) {

@@ -59,22 +59,19 @@ func TestTypesThatWouldLoseDataAreRefused(t *testing.T) {
 		M map[int]int `json:",omitempty"`
 	}
 	_ = hidden{}.a
-	for text, err := range map[string]error{
-		"M[].a is not exported": coderError[struct{ M map[string]*hidden }](),
-		"V[] is an interface":   coderError[struct{ V []any }](),
-		"JSON can't encode":     coderError[struct{ F func() }](),
-		"pointers as keys":      coderError[map[*inner]int](),
-		"same JSON name":        coderError[twice](),
-	} {
-		wantError(t, err, nil, text)
-	}
-	_, types := New(func(*badClone, hidden, Info) (any, error) { return 0, nil }, nil)
+	_, command := New(func(*int, hidden, Info) (int, error) { return 0, nil }, nil)
+	_, result := New(func(*int, int, Info) (any, error) { return 0, nil }, nil)
 	_, option := New(unchanged[int], &Options{MaxKeys: -1})
 	_, version := Start(t.Context(), muster.Config{AppVersion: 1}, unchanged[int], &Options{AppVersion: 2})
 	for text, err := range map[string]error{
-		"Clone() *typed.badClone":  types,
-		"hidden.a is not exported": types,
-		"{} is an interface":       types,
+		"M[].a is not exported":    newError[struct{ M map[string]*hidden }](),
+		"V[] is an interface":      newError[struct{ V []any }](),
+		"JSON can't encode":        newError[struct{ F func() }](),
+		"pointers as keys":         newError[map[*inner]int](),
+		"same JSON name":           newError[twice](),
+		"Clone() *typed.badClone":  newError[badClone](),
+		"hidden.a is not exported": command,
+		"{} is an interface":       result,
 		"must not be negative":     option,
 		"Config.AppVersion is 1":   version,
 	} {
@@ -95,7 +92,7 @@ func TestTypesThatWouldLoseDataAreRefused(t *testing.T) {
 		Stamped stamped
 		Omitted []omitted
 	}
-	if err := errors.Join(newError[fine](), newError[int](), coderError[opaque](), coderError[map[string][]byte]()); err != nil {
+	if err := errors.Join(newError[fine](), newError[opaque](), newError[int](), newError[map[string][]byte]()); err != nil {
 		t.Error(err)
 	}
 }
