@@ -6,7 +6,6 @@ package controlplane
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -21,37 +20,11 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// musterPath is the path of the program muster.
-var musterPath = os.Getenv(programVariable)
-
-func TestMain(m *testing.M) {
-	if err := buildAndRun(m); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-}
-
-// buildAndRun builds muster, unless the parent process has, and runs the tests.
-func buildAndRun(m *testing.M) error {
-	if musterPath == "" {
-		dir, err := os.MkdirTemp("", "controlplane")
-		if err != nil {
-			return err
-		}
-		defer os.RemoveAll(dir)
-		musterPath = filepath.Join(dir, "muster")
-		if err := testproc.Build(context.Background(), "../../..", musterPath, "./cmd/muster"); err != nil {
-			return err
-		}
-	}
-	m.Run() // its result becomes the exit code when TestMain returns
-	return nil
-}
-
 // cluster is a control plane and its store.
 type cluster struct {
 	*testkube.ControlPlane
 	t       *testing.T
+	program string // the path of muster
 	members []*testproc.Member
 	store   []string // the client URLs of the members
 }
@@ -59,7 +32,8 @@ type cluster struct {
 // startCluster starts the members and the control plane. If the third member gets flags, the API server doesn't use it.
 func startCluster(t *testing.T, third ...string) *cluster {
 	dir, addrs := t.TempDir(), loopback.Addrs(t, 7)
-	c := &cluster{t: t}
+	c := &cluster{t: t, program: filepath.Join(dir, "muster")}
+	check(t, testproc.Build(t.Context(), "../../..", c.program, "./cmd/muster"))
 	c.members = testproc.Members(dir, addrs[:6], "n1", "n2", "n3")
 	for i, m := range c.members {
 		args := m.MusterArgs(c.members)
@@ -68,7 +42,7 @@ func startCluster(t *testing.T, third ...string) *cluster {
 		} else {
 			c.store = append(c.store, "http://"+m.Client)
 		}
-		c.start(m, musterPath, args...)
+		c.start(m, c.program, args...)
 	}
 	_, port, _ := strings.Cut(addrs[6], ":")
 	c.startControlPlane(port, false)
@@ -121,7 +95,7 @@ func (c *cluster) await(what string, f func(ctx context.Context) error) {
 
 // muster runs a command of muster against the first member.
 func (c *cluster) muster(ctx context.Context, args ...string) error {
-	cmd := exec.CommandContext(ctx, musterPath, append(args, "--endpoint="+c.store[0])...)
+	cmd := exec.CommandContext(ctx, c.program, append(args, "--endpoint="+c.store[0])...)
 	cmd.Env, cmd.Stderr = testproc.CleanEnv(os.Environ()), c.t.Output()
 	return cmd.Run()
 }

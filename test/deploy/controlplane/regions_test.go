@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -45,9 +46,12 @@ type regions struct {
 
 // inRegions runs the calling test again in a new network namespace, and calls test there. No member runs yet.
 func inRegions(t *testing.T, test func(r *regions)) {
-	if os.Getenv(programVariable) == "" {
+	dir, program := t.TempDir(), os.Getenv(programVariable)
+	if program == "" {
+		program = filepath.Join(dir, "muster")
+		check(t, testproc.Build(t.Context(), "../../..", program, "./cmd/muster"))
 		cmd := inNewNamespace(t, os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", "-stage="+stageTime.String())
-		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), programVariable+"="+musterPath), t.Output(), t.Output()
+		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), programVariable+"="+program), t.Output(), t.Output()
 		if err := cmd.Start(); err != nil {
 			t.Fatalf("this test creates network namespaces, so it must run as root: %v", err)
 		}
@@ -55,7 +59,7 @@ func inRegions(t *testing.T, test func(r *regions)) {
 		return
 	}
 
-	r := &regions{cluster: &cluster{t: t}}
+	r := &regions{cluster: &cluster{t: t, program: program}}
 	r.connect()
 	var addrs []string
 	for _, ip := range []string{eastIP, westIP} {
@@ -63,7 +67,7 @@ func inRegions(t *testing.T, test func(r *regions)) {
 			addrs = append(addrs, net.JoinHostPort(ip, strconv.Itoa(2379+i)))
 		}
 	}
-	r.members = testproc.Members(t.TempDir(), addrs, "e1", "e2", "e3", "w1", "w2", "w3")
+	r.members = testproc.Members(dir, addrs, "e1", "e2", "e3", "w1", "w2", "w3")
 	r.east, r.west = r.members[:3], r.members[3:]
 	t.Cleanup(func() {
 		for _, m := range r.members {
@@ -111,7 +115,7 @@ func (r *regions) connect() {
 // startEast founds the cluster, and keeps the votes in the east.
 func (r *regions) startEast(flags ...string) {
 	for _, m := range r.east {
-		r.start(m, musterPath, append(append(m.MusterArgs(r.east), "--zone=east"), flags...)...)
+		r.start(m, r.program, append(append(m.MusterArgs(r.east), "--zone=east"), flags...)...)
 		r.store = append(r.store, "http://"+m.Client)
 	}
 	r.awaitReady(r.east)
@@ -121,7 +125,7 @@ func (r *regions) startEast(flags ...string) {
 // startWest adds the western members, and waits until they have caught up.
 func (r *regions) startWest(flags ...string) {
 	for _, m := range r.west {
-		args := append([]string{"--net=" + r.westNet, musterPath}, m.MusterArgs(r.east)...)
+		args := append([]string{"--net=" + r.westNet, r.program}, m.MusterArgs(r.east)...)
 		r.start(m, "nsenter", append(append(args, "--zone=west", "--join-only"), flags...)...)
 	}
 	r.awaitReady(r.west)
