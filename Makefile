@@ -367,18 +367,20 @@ bench-lib: ## compare the library with hashicorp/raft and dragonboat
 measure-large = ./etcd -only large -duration 1m -timeout 4h $(BENCH)
 measure-snapshots = ./etcd -only snapshots -timeout 4h $(BENCH)
 measure-controlplane = ./etcd -only controlplane -rounds 1 $(BENCH)
-measure-rates = ./etcd -only rates -duration 30s $(BENCH)
+measure-rates = ./etcd -only rates -rates 200 -duration 10m $(BENCH)
+measure-highrate = ./etcd -only rates -rates 500 -duration 2m $(BENCH)
 measure-delays = ./etcd -only delays -rates 200 -duration 15s $(BENCH)
-measure-idle = ./etcd -only idle -warmup 5s -duration 10s $(BENCH)
+measure-idle = ./etcd -only idle -warmup 5s -duration 1m $(BENCH)
 measure-fill = ./etcd -only fill $(BENCH)
 measure-expiry = ./etcd -only expiry $(BENCH)
 measure-floods = ./etcd -only floods -rounds 1 $(BENCH)
-measure-requests = ./etcd -only puts,reads,txn,watch,lease -to all -clients 1,100 -warmup 300ms -duration 1s $(BENCH)
+measure-puts = ./etcd -only puts -to all -clients 1,100 -duration 45s $(BENCH)
+measure-requests = ./etcd -only reads,txn,watch,lease -to all -clients 1,100 -warmup 300ms -duration 1s $(BENCH)
 measure-costs = ./etcd -only costs -sizes 200000 $(BENCH)
 measure-limits = ./etcd -only memory,lists,failover -warmup 500ms $(BENCH)
 measure-library = ./lib -duration 1500ms
 # The first three are the likeliest to fail: they need a large disk, and the programs of .ci/install.
-RESULTS = large snapshots controlplane rates delays idle fill expiry floods requests costs limits library
+RESULTS = large snapshots controlplane rates highrate delays idle fill expiry floods puts requests costs limits library
 # New results wait here until all are complete, so that all runs see an unchanged tree.
 MEASURED = bin/bench-results/$(shell git rev-parse --short=8 HEAD)
 
@@ -391,7 +393,7 @@ bench-result-%:
 	mv $$file.part $$file; echo "measured $$file in $$SECONDS s"
 
 .PHONY: bench-results
-bench-results: ## measure the published figures again (two to three hours on an idle machine; repeat it to resume)
+bench-results: ## measure the published figures again (about four hours on an idle machine; repeat it to resume)
 	$(MAKE) -j1 $(RESULTS:%=bench-result-%)
 	cp $(MEASURED)/*.json bench/results
 	$(MAKE) figures

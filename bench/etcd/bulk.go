@@ -45,7 +45,7 @@ func (s settings) bulk() suite {
 		if err != nil {
 			return err
 		}
-		return r.record(ctx, srv, sample, func() (measure.Window, error) { return u.runWithCompactions(ctx) })
+		return r.recordUntilIdle(ctx, srv, sample, func() (measure.Window, error) { return u.runWithCompactions(ctx) })
 	}
 	updates := fmt.Sprintf("%d updates a second to %d MB, a compaction every %v",
 		compactedRate, s.fillMB, compactionInterval)

@@ -125,7 +125,7 @@ func (l largeStore) update(ctx context.Context, sample *measure.Sample) error {
 	if err != nil {
 		return err
 	}
-	return l.record(ctx, l.srv, sample, func() (measure.Window, error) { return u.run(ctx, largeRate, l.duration) })
+	return l.recordUntilIdle(ctx, l.srv, sample, func() (measure.Window, error) { return u.run(ctx, largeRate, l.duration) })
 }
 
 // onFollower returns a benchmark step that runs f on one follower while the other members receive updates. It picks the

@@ -43,7 +43,7 @@ func (s settings) updatesAt(rate int) load {
 		if _, err := u.run(ctx, rate, r.warmUp); err != nil {
 			return err
 		}
-		return r.record(ctx, srv, sample, func() (measure.Window, error) { return u.run(ctx, rate, r.duration) })
+		return r.recordUntilIdle(ctx, srv, sample, func() (measure.Window, error) { return u.run(ctx, rate, r.duration) })
 	}
 	return scenario(fmt.Sprintf("%d updates a second", rate), "updates", 5*time.Second+s.warmUp+s.duration, run)
 }

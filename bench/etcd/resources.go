@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -9,13 +10,26 @@ import (
 )
 
 // record calls f, and stores its measurements in sample, with the resources that the members used during the call. It
-// profiles the members if -profile is set. If f restarts a member, only the new process is counted.
+// profiles the members if -profile is set. f must not restart a member.
 func (r *rig) record(ctx context.Context, srv *servers, sample *measure.Sample, f func() (measure.Window, error)) error {
 	return withProfile(ctx, srv, r.profileFile(srv, r.load, sample.Round), func() (err error) {
 		srv.actualDelays() // discards those of the preparation
+		meanRSS := measure.SampleRSS(srv.usage)
 		sample.Window, err = srv.withResources(f)
-		sample.Note = srv.actualDelays()
-		return err
+		rss, rssErr := meanRSS()
+		sample.RSS, sample.Note = rss, srv.actualDelays()
+		return cmp.Or(err, rssErr)
+	})
+}
+
+// recordUntilIdle is like record, but also counts the background work that the members do after f has returned.
+func (r *rig) recordUntilIdle(ctx context.Context, srv *servers, sample *measure.Sample, f func() (measure.Window, error)) error {
+	return r.record(ctx, srv, sample, func() (measure.Window, error) {
+		w, err := f()
+		if err != nil {
+			return w, err
+		}
+		return w, measure.WaitIdle(ctx, quietAfterBulk, srv.usage)
 	})
 }
 
@@ -43,6 +57,7 @@ func (s *servers) counters() (map[int]counters, error) {
 }
 
 // withResources calls f, and returns its measurements together with the resources that the members used meanwhile.
+// If f restarts a member, only the new process is counted.
 func (s *servers) withResources(f func() (measure.Window, error)) (w measure.Window, err error) {
 	deviceBefore, deviceErr := measure.DeviceBytes(s.dir)
 	ownBefore, ownErr := measure.Self()

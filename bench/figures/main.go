@@ -4,9 +4,12 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"log"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/bench/internal/measure"
@@ -54,16 +57,24 @@ func generate() (map[string]string, error) {
 	return map[string]string{"README.md": page, "../docs/figures.svg": picture(r.groups(), r.requests[0].About)}, nil
 }
 
+// optional lists the results that may be missing.
+var optional = []string{"highrate", "puts"}
+
 // readResults reads the results, and returns an error unless they are complete and from one commit and one CPU.
 func readResults() (results, error) {
 	var r results
+	var highRate, puts []*measure.Report
 	origins := map[string]string{}
 	for name, reports := range map[string]*[]*measure.Report{
 		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
 		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
 		"large": &r.large, "controlplane": &r.controlPlane, "floods": &r.floods, "snapshots": &r.snapshots,
+		"highrate": &highRate, "puts": &puts,
 	} {
 		text, err := os.ReadFile("results/" + name + ".json")
+		if errors.Is(err, fs.ErrNotExist) && slices.Contains(optional, name) {
+			continue
+		}
 		if err != nil {
 			return r, fmt.Errorf("%w; run make bench-results", err)
 		}
@@ -85,5 +96,6 @@ func readResults() (results, error) {
 	if len(origins) != 1 {
 		return r, fmt.Errorf("the results are not from one commit and one CPU: %v", origins)
 	}
+	r.rates, r.requests = append(r.rates, highRate...), append(puts, r.requests...)
 	return r, nil
 }

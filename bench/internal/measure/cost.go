@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -110,5 +112,30 @@ func WaitIdle(ctx context.Context, quiet time.Duration, usage func() (Usage, err
 		if err := wait.Sleep(ctx, quiet/steps); err != nil {
 			return fmt.Errorf("wait until the servers are idle: %w", err)
 		}
+	}
+}
+
+// SampleRSS reads the servers' resident memory once a second, until mean is called. mean takes a last reading, and
+// returns the mean of all. A single reading would depend on the time of the last garbage collection or flush.
+func SampleRSS(usage func() (Usage, error)) (mean func() (int64, error)) {
+	var (
+		sum, readings int64
+		g             errgroup.Group
+	)
+	ctx, stop := context.WithCancel(context.Background())
+	g.Go(func() error {
+		for {
+			stopped := wait.Sleep(ctx, time.Second) != nil
+			u, err := usage()
+			sum, readings = sum+u.RSS, readings+1
+			if stopped || err != nil {
+				return err
+			}
+		}
+	})
+	return func() (int64, error) {
+		stop()
+		err := g.Wait()
+		return sum / readings, err
 	}
 }

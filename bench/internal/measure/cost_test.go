@@ -101,3 +101,19 @@ func TestSummaries(t *testing.T) {
 		}
 	}
 }
+
+func TestSampledMemoryIsTheMeanOverTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		begin := time.Now()
+		mean := SampleRSS(func() (Usage, error) {
+			if time.Since(begin) > 9*time.Second {
+				return Usage{RSS: 100}, nil
+			}
+			return Usage{RSS: 1000}, nil
+		})
+		time.Sleep(9500 * time.Millisecond)
+		if got, err := mean(); got != 910 || err != nil {
+			t.Errorf("got %d, %v; want 910", got, err)
+		}
+	})
+}

@@ -15,7 +15,7 @@ type Window struct {
 	Max        float64 `json:"max_ms"`
 	CPUPerOp   float64 `json:"cpu_us_per_op"`            // of the serving processes, all together
 	OwnCPU     float64 `json:"own_cpu_us_per_op"`        // of the process that made the load
-	RSS        int64   `json:"rss_bytes"`                // of the serving processes, all together, when the window closed
+	RSS        int64   `json:"rss_bytes"`                // of the serving processes, all together: at the end, or from SampleRSS
 	PeakRSS    int64   `json:"peak_rss_bytes,omitempty"` // the highest RSS during the window; 0: not measured
 	Allocs     float64 `json:"allocs_per_op,omitempty"`  // heap allocations of the serving processes; 0: not measured
 	Snapshots  []int   `json:"snapshots,omitempty"`      // how many snapshots each member took during the window
