@@ -41,7 +41,12 @@ func Main() {
 }
 
 // run executes a command line of muster.
-func run(p *process.Process, args []string) exit.Code { return execute(p, rootCommand, args) }
+func run(p *process.Process, args []string) exit.Code {
+	if len(args) > 0 && args[0] == "serve" {
+		return execute(p, serveRoot, args)
+	}
+	return execute(p, rootCommand, args)
+}
 
 // execute builds a root command with newRoot and runs it with args.
 func execute(p *process.Process, newRoot func(*process.Process) *cobra.Command, args []string) exit.Code {

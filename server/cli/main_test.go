@@ -96,6 +96,15 @@ func nobody(t testing.TB) string {
 	return bubble.FreeAddr(t)
 }
 
+// A member keeps the commands that it has built in memory for as long as it runs.
+func TestServeBuildsNoOtherCommands(t *testing.T) {
+	all := testing.AllocsPerRun(1, func() { rootCommand(new(process.Process)) })
+	serve := testing.AllocsPerRun(1, func() { runMuster(nil, "serve", "extra") })
+	if serve > all/2 {
+		t.Errorf("parsing `muster serve` takes %v allocations, want at most half of the %v for all commands", serve, all)
+	}
+}
+
 func TestDamagedEndpointVariable(t *testing.T) {
 	if code, _, stderr := runMuster([]string{"MUSTER_ENDPOINT=10.0.0.1:2379\""}, "get", "k"); code != exit.Usage || !strings.Contains(stderr, "MUSTER_ENDPOINT") {
 		t.Errorf("exit %d, %s", code, stderr)

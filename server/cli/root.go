@@ -28,7 +28,8 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/trustcmd"
 )
 
-func rootCommand(p *process.Process) *cobra.Command {
+// emptyRoot returns the command `muster` without subcommands.
+func emptyRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "muster",
 		Short: "A replicated key-value store that manages its own members",
@@ -45,15 +46,28 @@ find each other, form a cluster, and replace members that fail.
 	}
 	root.SetFlagErrorFunc(suggestFlag)
 	root.SetUsageFunc(printUsage)
-	serve, restore := servecmd.Serve(p), restorecmd.Restore(p)
+	return root
+}
+
+// serveRoot returns the command `muster` with only the subcommands that run a member. The other subcommands and
+// their flags would take a fifth of an idle member's heap.
+func serveRoot(p *process.Process) *cobra.Command {
+	root := emptyRoot()
+	root.AddCommand(servecmd.Serve(p), servecmd.ServeEtcd(p))
+	return root
+}
+
+// rootCommand returns the command `muster` with all subcommands.
+func rootCommand(p *process.Process) *cobra.Command {
+	root, restore := emptyRoot(), restorecmd.Restore(p)
 	if container.Inside(p.Env) {
-		servecmd.AdaptToImage(p, serve, restore)
+		_ = restore.Flag("data-dir").Value.Set(container.DataDir) // every string is valid
 	}
 	for _, group := range []struct {
 		title    string
 		commands []*cobra.Command
 	}{
-		{"Run members:", []*cobra.Command{servecmd.Demo(p, runInDemo), serve, servecmd.ServeEtcd(p)}},
+		{"Run members:", []*cobra.Command{servecmd.Demo(p, runInDemo), servecmd.Serve(p), servecmd.ServeEtcd(p)}},
 		{"Read and write keys:", []*cobra.Command{
 			keycmd.Del(p), keycmd.Get(p), keycmd.History(p), keycmd.Lease(p), keycmd.Lock(p), keycmd.Put(p),
 			keycmd.Txn(p), keycmd.Watch(p),

@@ -16,12 +16,14 @@ import (
 	"github.com/musterhq/muster/server/internal/config"
 )
 
-// AdaptToImage gives `serve` and `restore` defaults that suit the container image. The usual defaults depend on the
-// host name, which changes with each new container.
-func AdaptToImage(p *process.Process, serve, restore *cobra.Command) {
+// adaptToImage gives `serve` defaults that suit the container image, if p runs in that image. The usual defaults
+// depend on the host name, which changes with each new container.
+func adaptToImage(p *process.Process, serve *cobra.Command) {
+	if !container.Inside(p.Env) {
+		return
+	}
 	name, dir := serve.Flag("name").Value, serve.Flag("data-dir").Value
 	_ = dir.Set(container.DataDir) // every string is valid
-	_ = restore.Flag("data-dir").Value.Set(container.DataDir)
 	run := serve.RunE
 	serve.RunE = func(cmd *cobra.Command, args []string) error {
 		if names := container.EtcdVariables(p.Env); len(names) > 0 {

@@ -64,6 +64,7 @@ A flag overrides a variable, and a variable overrides the file.`,
 		}
 		return serve(cmd.Context(), p, flags, warnings)
 	}
+	adaptToImage(p, cmd)
 	return cmd
 }
 
