@@ -54,3 +54,17 @@ func TestOnlyBackupsLinkTheirClients(t *testing.T) {
 		}
 	}
 }
+
+// If a program can execute a template, the linker keeps all exported methods, which adds several MB to the
+// program and to a member's memory. cobra executes only the templates that a program sets.
+func TestOnlyCobraImportsTemplates(t *testing.T) {
+	t.Chdir(root)
+	const format = `{{range .Imports}}{{if eq . "text/template" "html/template"}}{{$.ImportPath}} {{end}}{{end}}`
+	out, err := exec.Command("go", "list", "-tags=grpcnotrace", "-deps", "-f", format, "./cmd/muster").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := strings.Fields(string(out)), []string{"github.com/spf13/cobra"}; !slices.Equal(got, want) {
+		t.Errorf("templates are imported by %q, want only %q", got, want)
+	}
+}

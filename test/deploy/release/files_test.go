@@ -3,6 +3,7 @@
 package release_test
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -51,6 +52,20 @@ func TestArchive(t *testing.T) {
 	contains(t, run(t, "zcat", dir+"/man/muster-serve.1.gz"), `\-\-seeds`)
 	contains(t, run(t, "bash", "-ec", `. "$0"; complete -p muster`, dir+"/completions/muster.bash"), "muster")
 	run(t, "grep", "-q", "cockroachdb/pebble", dir+"/licenses.txt")
+}
+
+// One reachable call of reflect's Method, or of MethodByName with a variable, makes the linker keep all exported
+// methods. That costs a member several MB of memory. With -ldflags=-dumpdep, the caller is marked <ReflectMethod>.
+func TestLinkerRemovesUnusedMethods(t *testing.T) {
+	program, err := os.ReadFile(unpack(t) + "/muster")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const unused = "regexp.(*Regexp).FindReaderSubmatchIndex"
+	want := os.Getenv("QUICK") != "" // a quick build has gRPC's trace pages, whose templates make such a call
+	if got := bytes.Contains(program, []byte(unused)); got != want {
+		t.Errorf("the program contains the unused method %s: %v, want %v", unused, got, want)
+	}
 }
 
 // The pages link to each other, so a release needs the subfolders of docs too.
