@@ -36,6 +36,7 @@ type applier struct {
 	recent      recent.Cache
 	putKeys     prefetched // of the puts of the current Apply call
 	txnKeys     prefetched // of the current transaction
+	expanded    expansions // of the current Apply call
 	cached      *cachedState
 	hub         *watch.Hub
 	counters    *opCounters
@@ -143,6 +144,7 @@ func (a *applier) start() error {
 // commands' bytes, which the caller of Apply may then reuse.
 func (a *applier) finish() error {
 	a.pending.Reset()
+	a.expanded.reset()
 	a.putKeys.reset()
 	a.txnKeys.reset()
 	a.unversioned.reset()
@@ -193,7 +195,7 @@ func refuses(err error) bool {
 // allow it. Like etcd, it checks the alarms first. The response is undefined if no caller
 // on this member waits for it.
 func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
-	c, err := decodeCommand(e)
+	c, err := decodeCommand(e, a.expanded.alloc)
 	if err != nil {
 		return nil, err
 	}
@@ -272,7 +274,6 @@ func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 			return m.Change(), m.Version > 0, nil
 		}
 	}
-	a.database.NoteSearches(1)
 	return a.disk.Find(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest}, mvcc.KeysOnly)
 }
 

@@ -285,7 +285,7 @@ func TestEveryCommandHasPermissionRule(t *testing.T) {
 	must(t, err)
 	free := []byte{opCompaction, opLeaseGrant, opLeaseCheckpoint, opAlarm}
 	check := func(cmd []byte) error {
-		c, err := decodeCommand(statemachine.Entry{Command: cmd})
+		c, err := decodeCommand(statemachine.Entry{Command: cmd}, nil)
 		must(t, err)
 		return a.checkPermission(&c)
 	}
@@ -312,7 +312,7 @@ func TestEveryCommandHasPermissionRule(t *testing.T) {
 		t.Errorf("lease expiry by the leader: %v", err)
 	}
 	for _, unknown := range [][]byte{{200}, {0}, {opAuth, 200}, {opAuth, 0}} {
-		if _, err := decodeCommand(statemachine.Entry{Command: unknown}); err == nil || refuses(err) {
+		if _, err := decodeCommand(statemachine.Entry{Command: unknown}, nil); err == nil || refuses(err) {
 			t.Errorf("unknown command %v: %v", unknown, err)
 		}
 	}

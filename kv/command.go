@@ -42,6 +42,7 @@ const (
 	opQuota           = 14 // followed by a prefixquota.Record with the new limits
 	opQuotaCount      = 15 // followed by a prefixquota.Record; see addQuotaCount
 	opBump            = 16 // header: the number to add to the revision (8, BE); no request
+	opCompressed      = 17 // see compress.go
 )
 
 // requestTypes lists the type of request for each op.
@@ -237,12 +238,18 @@ type command struct {
 }
 
 // decodeCommand decodes the command of a log entry. It returns [ErrBadCommand] if the
-// command is damaged, and another error if a newer version has written it.
-func decodeCommand(e statemachine.Entry) (c command, err error) {
+// command is damaged, and another error if a newer version has written it. alloc provides the
+// memory for a compressed command, to which the result then refers.
+func decodeCommand(e statemachine.Entry, alloc func(n int) []byte) (c command, err error) {
 	stamp, b := splitStamp(e.Command)
 	caller, b, ok := splitCaller(b)
 	if !ok || len(b) == 0 || b[0] == opStamp {
 		return c, ErrBadCommand
+	}
+	if b[0] == opCompressed {
+		if b, ok = decompress(b, alloc); !ok {
+			return c, ErrBadCommand
+		}
 	}
 	c.stamp, c.caller, c.op, b = stamp, caller, b[0], b[1:]
 	if c.op == opPut {

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/musterhq/muster/internal/kvshared/pauses"
+	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -30,7 +31,7 @@ type KeysHash struct {
 // [ErrFutureRev], [ErrClosed], or a context or disk error on failure.
 func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 	var out KeysHash
-	err := s.hash(ctx, func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
+	err := s.hash(ctx, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		out = KeysHash{Revision: rev, Compacted: st.Compacted, Current: st.Current}
 		switch {
 		case rev <= 0:
@@ -53,7 +54,7 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 // and roles. Members that have applied the same commands return the same checksum.
 // Hash reads the whole store.
 func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
-	err = s.hash(ctx, func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
+	err = s.hash(ctx, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		rev = st.Current
 		h := newHash()
 		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
@@ -71,7 +72,7 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 // HashContent is like [Store.Hash], but covers only what clients have written: keys, the IDs and TTLs of
 // leases, users and roles. So restarts, elections and backups don't change the checksum.
 func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err error) {
-	err = s.hash(ctx, func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
+	err = s.hash(ctx, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		rev = st.Current
 		h := newHash()
 		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
@@ -111,7 +112,7 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 // hash calls f with a consistent view of the database. Calls run one at a time, because each reads the whole store.
 // Background calls that are deliberately slowed down (see [pauses.Allow]) queue separately, so that they don't delay a
 // hash for a client or a backup.
-func (s *Store) hash(ctx context.Context, f func(*engine.Database, *pebble.Snapshot, *engine.State) error) error {
+func (s *Store) hash(ctx context.Context, f func(*engine.Database, pebble.Reader, *engine.State) error) error {
 	running := s.hashing
 	if pauses.Allowed(ctx) > 0 {
 		running = s.hashingSlowly
@@ -129,7 +130,31 @@ func (s *Store) hash(ctx context.Context, f func(*engine.Database, *pebble.Snaps
 		return err
 	}
 	defer h.Release()
-	return s.withSnapshot(f)
+	if liveBytes(h.Metrics()) > max(s.opt.CacheBytes/16, 4<<20) { // the scan would fill much of the cache
+		return s.withCheckpoint(f)
+	}
+	return s.withSnapshot(func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error { return f(d, sn, st) })
+}
+
+// withCheckpoint is like withSnapshot, but reading the view leaves the store's cache as it is. Pebble has no iterators
+// that bypass the cache, so the view is a checkpoint of the database. A checkpoint needs a flush; if the disk has no
+// room for that, f reads the live database.
+func (s *Store) withCheckpoint(f func(*engine.Database, pebble.Reader, *engine.State) error) error {
+	dir, opened := s.engine.Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1))), false
+	err := s.engine.Use(func(d *engine.Database) error {
+		return s.engine.WithCheckpoint(d, dir, func(db pebble.Reader) error {
+			opened = true
+			st, err := engine.ReadState(db, nil)
+			if err != nil {
+				return err
+			}
+			return f(d, db, st)
+		})
+	})
+	if opened || !diskio.IsFull(err) {
+		return err
+	}
+	return s.withSnapshot(func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error { return f(d, sn, st) })
 }
 
 // readSnapshot calls f with a view of the database that later writes and purges don't

@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/journal"
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -23,26 +22,11 @@ func (j storeJournal) View(ctx context.Context, read func(context.Context, journ
 	})
 }
 
-// ViewForScan implements [journal.Store]. Pebble has no iterators that bypass the cache, so the view reads a
-// checkpoint of the database. A checkpoint needs a flush; if the disk has no room for that, the view reads the live
-// database.
+// ViewForScan implements [journal.Store].
 func (j storeJournal) ViewForScan(ctx context.Context, read func(context.Context, journal.View) error) error {
-	s, opened := j.s, false
-	dir := s.engine.Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1)))
-	err := s.engine.Use(func(d *engine.Database) error {
-		return s.engine.WithCheckpoint(d, dir, func(db pebble.Reader) error {
-			opened = true
-			st, err := engine.ReadState(db, nil)
-			if err != nil {
-				return err
-			}
-			return (&journalView{database: d, snapshot: db, state: st}).use(ctx, read)
-		})
+	return j.s.withCheckpoint(func(d *engine.Database, db pebble.Reader, st *engine.State) error {
+		return (&journalView{database: d, snapshot: db, state: st}).use(ctx, read)
 	})
-	if !opened && diskio.IsFull(err) {
-		return j.View(ctx, read)
-	}
-	return err
 }
 
 // use loads the backup journal's state into v, and passes v to the read callback.

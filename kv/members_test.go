@@ -184,7 +184,7 @@ func (c *commander) command() []byte {
 
 // isKnown reports whether a command, which may be damaged, is of a known kind.
 func isKnown(cmd []byte) bool {
-	_, err := decodeCommand(statemachine.Entry{Command: cmd})
+	_, err := decodeCommand(statemachine.Entry{Command: cmd}, nil)
 	return err == nil || errors.Is(err, ErrBadCommand)
 }
 

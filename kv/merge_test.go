@@ -12,7 +12,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
@@ -25,47 +24,19 @@ func (d *driver) flushPuts(n int, key, value string) {
 	}
 }
 
-func TestMergesArePostponedWithinLimits(t *testing.T) {
-	if descriptors.Process.Tables() < 256 {
-		t.Skip("with so few file descriptors, merges are never postponed")
-	}
-	for name, end := range map[string]func(*driver, *vfs.MemFS){
-		"writes stop": func(*driver, *vfs.MemFS) { time.Sleep(time.Second) },
-		"many tables": func(d *driver, _ *vfs.MemFS) { d.flushPuts(22, "a", "") },
-		"reclaim":     func(d *driver, _ *vfs.MemFS) { must(d, d.Reclaim(d.Context())) },
-		"purge":       func(d *driver, _ *vfs.MemFS) { d.do(&pb.CompactionRequest{Revision: 5}) },
-		"little space": func(d *driver, disk *vfs.MemFS) {
-			disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 30, TotalBytes: 1 << 40})
+// Work that is saved up makes reads slower meanwhile, and delays requests when it is done at last.
+func TestMergesKeepUpWithWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfs.NewMem()
+		disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 40, TotalBytes: 1 << 40})
+		d := openDriver(t, Options{FS: disk})
+		for range 20 {
 			d.flushPuts(1, "a", "")
-		},
-		"many lists": func(d *driver, _ *vfs.MemFS) {
-			for range 1000 {
-				d.get(all())
+			if _, settled := d.ImageBytes(); !settled || d.Stats().ReadAmp > 5 {
+				t.Fatalf("%d tables overlap, settled: %v", d.Stats().ReadAmp, settled)
 			}
-			d.flushPuts(1, "a", "")
-		},
-		"a long time": func(d *driver, _ *vfs.MemFS) {
-			for range 1250 {
-				d.put("a", "")
-				time.Sleep(time.Second / 4)
-			}
-		},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			disk := vfs.NewMem()
-			disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 40, TotalBytes: 1 << 40})
-			d := openDriver(t, Options{FS: disk})
-			d.flushPuts(10, "a", "")
-			if _, settled := d.ImageBytes(); settled || d.Stats().ReadAmp != 10 {
-				t.Fatalf("%d of 10 tables are left, settled: %v", d.Stats().ReadAmp, settled)
-			}
-			end(d, disk)
-			synctest.Wait()
-			if n := d.Stats().ReadAmp; n > 2 {
-				t.Errorf("%s: %d tables overlap", name, n)
-			}
-		})
-	}
+		}
+	})
 }
 
 // A client may cancel a defragmentation after Pebble has picked its merge, and before the scheduler starts it.
@@ -77,7 +48,6 @@ func TestMergesGoOnAfterACanceledOne(t *testing.T) {
 		d.flushPuts(2, "a", "")
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		// Unlike Reclaim, this call leaves merges postponed, so the cancellation comes first.
 		if err := d.engine.Live().DB.Compact(ctx, []byte{0}, []byte{0xff}, true); !errors.Is(err, context.Canceled) {
 			must(t, err)
 		}

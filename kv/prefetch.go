@@ -56,7 +56,6 @@ func (a *applier) prefetch(p *prefetched) error {
 		_, cached := a.recent.Get(key)
 		return cached
 	})
-	a.database.NoteSearches(len(p.keys))
 	slices.SortFunc(p.keys, bytes.Compare)
 	for _, key := range p.keys {
 		c, _, err := a.disk.Find(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest}, mvcc.KeysOnly)

@@ -112,7 +112,7 @@ func decodeForPreview(e statemachine.Entry) *command {
 	case opMigration: // a step can be large, so only its users are kept
 		return &command{op: opMigration, step: &migrationstate.Step{Auth: migrationstate.DecodeAuth(b[1:])}}
 	case opLeaseGrant, opLeaseRevoke, opLeaseCheckpoint, opAuth, opAlarm:
-		if c, err := decodeCommand(e); err == nil { // Apply handles the error
+		if c, err := decodeCommand(e, nil); err == nil { // Apply handles the error
 			return &c
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
-// Files describes the files of a store.
+// Files describes the files of a store. Blob files count as tables.
 type Files struct {
 	Count     int64 // of the tables in use
 	Bytes     int64 // size of the tables in use
@@ -43,8 +43,8 @@ func (s *Store) Files() (out Files) {
 const reclaimStep = 128 << 20
 
 // Reclaim frees the disk space used by compacted history. It waits until that history has been deleted, then rewrites
-// the SSTables. This reads and writes the whole store, so call it only when space is short or on an operator's request.
-// Normally the engine's own compactions are more efficient.
+// the SSTables, and the blob files that hold some of it. This may read and write the whole store, so call it only when
+// space is short or on an operator's request. Normally the engine's own compactions are more efficient.
 func (s *Store) Reclaim(ctx context.Context) error {
 	for {
 		if err := s.reclaimLive(ctx); !errors.Is(err, context.Canceled) || ctx.Err() != nil {
@@ -73,6 +73,9 @@ func (s *Store) reclaimLive(ctx context.Context) error {
 		bounds, err := reclaimBounds(d.DB)
 		for i := 1; i < len(bounds) && err == nil; i++ {
 			err = d.DB.Compact(ctx, bounds[i-1], bounds[i], true)
+		}
+		if err == nil {
+			err = s.engine.RewriteBlobs(ctx, d)
 		}
 		if err != nil {
 			return fmt.Errorf("kv: reclaim space: %w", err)

@@ -15,7 +15,7 @@ type Stats struct {
 	Revision      int64  // current revision
 	Compacted     int64  // revision below which history is compacted; 0: there was no compaction
 	DiskBytes     int64  // disk space, including files that wait for deletion
-	LiveBytes     int64  // size of the tables in use
+	LiveBytes     int64  // size of the tables and blob files in use
 	MemTableBytes int64  // size of the memtables, which are not flushed yet
 	CacheBytes    int64  // size of the block cache
 	ReadAmp       int    // number of tables that a read may have to search
@@ -77,10 +77,10 @@ func (c *opCounters) addTxn(b branch) {
 	}
 }
 
-// Used returns the size of the store's content in bytes: tables in use, and data that is not flushed yet. Quotas are
-// based on it. Unlike the disk space, it does not include files that wait for deletion. After a compaction it falls as
-// the engine rewrites its tables; [Store.Reclaim] makes that happen at once. Used returns 0 while the store is not
-// open.
+// Used returns the size of the store's content in bytes: tables in use, their share of the blob files, and data that
+// is not flushed yet. Quotas are based on it. Unlike the disk space, it does not include files that wait for deletion.
+// After a compaction it falls as the engine rewrites its tables; [Store.Reclaim] makes that happen at once. Used
+// returns 0 while the store is not open.
 //
 // Compacted history that is kept only for backups is not included either, once the server has measured it.
 func (s *Store) Used() int64 {
@@ -120,7 +120,7 @@ func (s *Store) Size() (total, used int64) {
 func (s *Store) sizes() (total, used, held int64) {
 	s.measure(func(d *engine.Database, m *pebble.Metrics) {
 		pending := d.Unflushed.Load()
-		total, used, held = int64(m.DiskSpaceUsage())+pending, liveBytes(m)+pending, 0
+		total, used, held = int64(m.DiskSpaceUsage())+pending, liveBytes(m)-engine.Garbage(m)+pending, 0
 		if content := d.ContentBound(m); content < used {
 			if st := d.State.Load(); st.Journal.Holds(st.Compacted) {
 				held = used - content

@@ -33,14 +33,15 @@ type File struct {
 }
 
 const (
-	magic      = "MUSTBAK1"
-	headLen    = len(magic) + 8
-	version    = 1
-	blockLen   = 512
-	maxHeader  = 64 << 20
-	maxTotal   = 1 << 50 // bytes in all files together
-	crcLen     = 4
-	bufferSize = 256 << 10
+	magic       = "MUSTBAK1"
+	headLen     = len(magic) + 8
+	version     = 1
+	blobVersion = 2 // of a file with Pebble's blob files, which need a cluster with store format 2
+	blockLen    = 512
+	maxHeader   = 64 << 20
+	maxTotal    = 1 << 50 // bytes in all files together
+	crcLen      = 4
+	bufferSize  = 256 << 10
 )
 
 // Size returns the length of the snapshot file in bytes, without the SHA-256 at its end.
@@ -106,8 +107,9 @@ func readHeader(r io.Reader) (h Header, err error) {
 }
 
 func (h *Header) check() error {
-	if h.Version != version {
-		return fmt.Errorf("the snapshot has format %d, this version reads %d: use the release that wrote it", h.Version, version)
+	if h.Version != version && h.Version != blobVersion {
+		return fmt.Errorf("the snapshot has format %d, this version reads up to %d: use the release that wrote it",
+			h.Version, blobVersion)
 	}
 	var total int64
 	seen := map[string]bool{}

@@ -14,6 +14,8 @@ import (
 // This file verifies each block's checksum before Pebble does, because Pebble is very slow to report a mismatch. To
 // name the bad bit, it flips each of the block's first 327,680 bits and rehashes the block every time. That takes 20 s
 // per megabyte, and can't be turned off.
+//
+// In a blob file, Pebble must find no damage at all, because version 2.1 panics when it reports it.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -23,7 +25,7 @@ func checksum(b []byte) uint32 {
 	return (c>>15 | c<<17) + 0xa282ead8
 }
 
-// checkBlock verifies the trailing checksum of the SSTable block b. The offset is used only in the error message.
+// checkBlock verifies the trailing checksum of the block b. The offset is used only in the error message.
 func checkBlock(b []byte, off int64) error {
 	if n := len(b) - crc32.Size; checksum(b[:n]) != binary.LittleEndian.Uint32(b[n:]) {
 		return fmt.Errorf("the block of %d bytes at byte %d has a checksum mismatch", len(b), off)
@@ -31,71 +33,101 @@ func checkBlock(b []byte, off int64) error {
 	return nil
 }
 
-// isFullChunk reports whether b begins with a valid single-chunk manifest record. See Pebble's record package for the
-// format.
-func isFullChunk(b []byte) bool {
-	const lengthOffset, typeOffset, fullChunk = 4, 6, 1
-	if len(b) <= typeOffset || b[typeOffset] != fullChunk {
-		return false
+// fullChunk returns the content of the valid single-chunk manifest record with which b begins, if any. See Pebble's
+// record package for the format.
+func fullChunk(b []byte) (content []byte, ok bool) {
+	const lengthOffset, typeOffset, fullType = 4, 6, 1
+	if len(b) <= typeOffset || b[typeOffset] != fullType {
+		return nil, false
 	}
 	end := typeOffset + 1 + int(binary.LittleEndian.Uint16(b[lengthOffset:]))
-	return end <= len(b) && checksum(b[typeOffset:end]) == binary.LittleEndian.Uint32(b)
+	if end > len(b) || checksum(b[typeOffset:end]) != binary.LittleEndian.Uint32(b) {
+		return nil, false
+	}
+	return b[typeOffset+1 : end], true
 }
 
-// openChecked opens a file for reading. Reads of SSTables are checked for damage, which stops e if it is non-nil.
+// openChecked opens a file for reading. Reads of SSTables and blob files are checked for damage, which stops e if it
+// is non-nil.
 func openChecked(disk vfs.FS, name string, e *Engine, opts ...vfs.OpenOption) (vfs.File, error) {
-	if !isTable(name) {
+	if !hasBlocks(name) {
 		return disk.Open(name, opts...)
 	}
-	var f vfs.File
-	err := e.readTable(func() (err error) {
-		f, err = disk.Open(name, opts...)
-		return err
-	})
-	if err != nil {
+	f := checkedFile{name: name, engine: e}
+	if err := e.readBlocks(name, func() error { return f.open(disk, opts) }); err != nil {
 		return nil, err
 	}
-	return tableFile{File: f, name: name, engine: e}, nil
+	return f, nil
 }
 
-// tableFile is a table that is open for reading. It verifies the checksums of blocks. It also reports a
-// truncated file and an unreadable block as damage, which Pebble doesn't.
-type tableFile struct {
+// checkedFile is a table or a blob file that is open for reading. It verifies the checksums of blocks. It also reports
+// a truncated file and an unreadable block as damage, which Pebble doesn't.
+type checkedFile struct {
 	vfs.File
-	name   string
-	engine *Engine // may be nil
+	name     string
+	engine   *Engine // may be nil
+	blobSize int64   // the size of a blob file; 0 for a table
 }
 
-// maxUnchecked is the size in bytes of the largest read that tableFile doesn't verify. The limit exempts the SSTable
-// footer, the only thing Pebble reads that is not a whole block ending in a checksum. Small blocks are exempt too, but
-// Pebble still verifies them itself.
+func (f *checkedFile) open(disk vfs.FS, opts []vfs.OpenOption) (err error) {
+	f.File, err = disk.Open(f.name, opts...)
+	switch {
+	case !isBlobFile(f.name):
+		return err
+	case diskio.IsLost(err):
+		return f.damaged(err)
+	case err != nil:
+		return err
+	}
+	info, err := f.Stat()
+	if err == nil {
+		if f.blobSize = info.Size(); f.blobSize >= blobFooterLen {
+			return nil
+		}
+		err = f.damaged(fmt.Errorf("it has only %d bytes", f.blobSize))
+	}
+	closeQuietly(f)
+	return err
+}
+
+// maxUnchecked is the size in bytes of the largest read from an SSTable that checkedFile doesn't verify. The limit
+// exempts the footer, the only thing Pebble reads that is not a whole block ending in a checksum. Small blocks are
+// exempt too, but Pebble still verifies them itself.
 const maxUnchecked = 256
 
 // ReadAt implements vfs.File.
-func (f tableFile) ReadAt(b []byte, off int64) (n int, err error) {
-	err = f.engine.readTable(func() error {
+func (f checkedFile) ReadAt(b []byte, off int64) (n int, err error) {
+	err = f.engine.readBlocks(f.name, func() error {
 		n, err = f.readChecked(b, off)
 		return err
 	})
 	return n, err
 }
 
-// readChecked reads from the table, and stops the engine if it meets damage.
-func (f tableFile) readChecked(b []byte, off int64) (int, error) {
+// readChecked reads from the file, and stops the engine if it meets damage.
+func (f checkedFile) readChecked(b []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(b, off)
 	var cause error
 	switch {
 	case n < len(b) && (err == io.EOF || diskio.IsLost(err)):
 		cause = fmt.Errorf("read at byte %d: %w", off+int64(n), err)
-	case n == len(b) && n > maxUnchecked:
+	case n < len(b):
+	case f.blobSize > 0 && off+int64(n) == f.blobSize:
+		cause = checkBlobFooter(b)
+	case f.blobSize > 0 || n > maxUnchecked:
 		cause = checkBlock(b, off)
 	}
 	if cause == nil {
 		return n, err
 	}
-	err = damageIn(f.name, cause)
+	return n, f.damaged(cause)
+}
+
+// damaged stops the engine, if there is one, and returns the error for the reader.
+func (f checkedFile) damaged(cause error) error {
+	err := damageIn(f.name, cause)
 	if f.engine != nil {
 		f.engine.Fail(err)
 	}
-	return n, err
+	return err
 }

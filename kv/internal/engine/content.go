@@ -19,8 +19,10 @@ type contentSize struct {
 	flushed   int64 // flushedBytes when the measurement began
 }
 
-// flushedBytes returns the size of all tables that were flushed since the database was opened.
-func flushedBytes(m *pebble.Metrics) int64 { return int64(m.Levels[0].TableBytesFlushed) }
+// flushedBytes returns the size of all tables and blob files that were flushed since the database was opened.
+func flushedBytes(m *pebble.Metrics) int64 {
+	return int64(m.Levels[0].TableBytesFlushed + m.Levels[0].BlobBytesFlushed)
+}
 
 // ContentBound estimates an upper bound on the data size, excluding compacted history. It adds all later writes to the
 // last result of [Engine.MeasureContent], and returns math.MaxInt64 if there is none. m holds d's current metrics.

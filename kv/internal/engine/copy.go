@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"runtime"
 	"slices"
 
@@ -28,10 +27,13 @@ import (
 // A table of key versions is hard-linked if nothing in it must be left out. Otherwise it is filtered: its remaining
 // versions are written to a new table on the same level. All other records, such as leases and users, are read through
 // Pebble and written to new tables.
+//
+// A blob file is hard-linked with the tables that refer to it. A filtered table gets its values in place of the
+// references.
 func (e *Engine) CleanCopy(
 	ctx context.Context, d *Database, dir string, keepCompacted bool, progress func(percent int),
 ) (st *State, err error) {
-	c := &copier{e: e, ctx: ctx, options: e.TableOptions(d), compacted: -1, next: 1}
+	c := &copier{e: e, ctx: ctx, options: e.TableOptions(d), compacted: -1, next: 1, copied: newManifest()}
 	c.from, c.to = e.FS.PathJoin(dir, "source"), e.FS.PathJoin(dir, SnapshotDB)
 	if err := e.FS.MkdirAll(c.to, 0o700); err != nil {
 		return nil, err
@@ -54,10 +56,11 @@ func (e *Engine) CleanCopy(
 		if err := c.plan(); err != nil {
 			return err
 		}
+		c.planBlobFiles()
 		return c.copyTables(progress)
 	})
 	if err == nil {
-		err = writeManifest(e.FS, c.to, c.tables, c.next)
+		err = c.copied.write(e.FS, c.to, c.next)
 	}
 	if err != nil {
 		return nil, err
@@ -75,25 +78,26 @@ type copier struct {
 	options   sstable.WriterOptions
 	compacted int64 // the history before this revision is left out
 	tables    []*copiedTable
-	next      uint64 // the first unused file number
+	original  Manifest // of db
+	copied    Manifest // of the copy
+	next      uint64   // the first unused file number
 }
 
 // copiedTable describes an SSTable that [Engine.CleanCopy] copies. If the table is rewritten to leave out records, the
-// size and bounds become those of the new table. Size is then 0 if no record was left.
+// size and bounds become those of the new table. The size is then 0 if no record was left.
 type copiedTable struct {
-	pebble.SSTableInfo
-	level   int
-	number  uint64
+	TableInfo
+	deletes bool // the table may have tombstones or range deletions
 	filter  bool // the table may have records that must be left out
 	covered bool // a range deletion overlaps the table's versions
 }
 
 func (c *copier) source(t *copiedTable) string {
-	return c.e.FS.PathJoin(c.from, t.BackingSSTNum.String()+tableSuffix)
+	return c.e.FS.PathJoin(c.from, t.Name())
 }
 
 func (c *copier) target(t *copiedTable) string {
-	return c.e.FS.PathJoin(c.to, fmt.Sprintf("%06d%s", t.number, tableSuffix))
+	return c.e.FS.PathJoin(c.to, fileName(t.number, tableSuffix))
 }
 
 // isVersioned reports whether a Pebble key holds a version of a client's key, or its entry in the keys-only index.
@@ -112,16 +116,18 @@ func (c *copier) plan() error {
 	if err != nil {
 		return err
 	}
-	for level, tables := range levels {
-		for _, info := range tables {
-			t := &copiedTable{SSTableInfo: info, level: level, number: uint64(info.FileNum)}
-			first, last := t.Smallest.UserKey, t.Largest.UserKey
-			t.filter = t.Virtual || t.Properties.NumRangeDeletions > 0 || !c.isVersioned(first) || first[0] != last[0]
-			c.tables, c.next = append(c.tables, t), max(c.next, t.number+1)
-		}
+	if c.original, err = c.e.ReadManifest(c.from); err != nil {
+		return err
+	}
+	for _, info := range slices.Concat(levels...) {
+		t := &copiedTable{TableInfo: c.original.tables[uint64(info.FileNum)]}
+		first, last := info.Smallest.UserKey, info.Largest.UserKey
+		t.deletes = info.Virtual || info.Properties.NumDeletions > 0
+		t.filter = info.Virtual || info.Properties.NumRangeDeletions > 0 || !c.isVersioned(first) || first[0] != last[0]
+		c.tables, c.next = append(c.tables, t), max(c.next, t.number+1)
 	}
 	for _, t := range c.tables {
-		if t.Virtual || t.Properties.NumDeletions > 0 {
+		if t.deletes {
 			if err := c.markDeleted(t); err != nil {
 				return err
 			}
@@ -135,6 +141,33 @@ func (c *copier) plan() error {
 		markVersion(mvcc.ToVersionKey(key))
 		markEntry(mvcc.ToIndexKey(key))
 	})
+}
+
+// planBlobFiles lists the blob files to link. If history is left out, a blob file qualifies only if each of its values
+// belongs to a linked table. The tables that refer to any other blob file are marked for rewriting.
+func (c *copier) planBlobFiles() {
+	linked := map[uint64]uint64{} // bytes of values, by the ID of their blob file
+	hasOthers := func(r blobReference) bool { return linked[r.id] != c.original.blobs[r.id].valueBytes }
+	for again := true; again; {
+		clear(linked)
+		for _, t := range c.tables {
+			if !t.filter {
+				for _, r := range t.references {
+					linked[r.id] += r.valueBytes
+				}
+			}
+		}
+		again = false
+		for _, t := range c.tables {
+			if c.compacted > 0 && !t.filter && slices.ContainsFunc(t.references, hasOthers) {
+				t.filter, again = true, true
+			}
+		}
+	}
+	for id := range linked {
+		b := c.original.blobs[id]
+		c.copied.blobs[id], c.next = b, max(c.next, b.file+1)
+	}
 }
 
 // marker returns a function that takes a Pebble key and flags every SSTable that may contain it as needing a rewrite.
@@ -202,6 +235,7 @@ func isSet(key pebble.InternalKey) bool {
 }
 
 // scan visits the key versions and keys-only index entries in the SSTable t, including Pebble's tombstones for them.
+// visit must not read a value that is in a blob file.
 func (c *copier) scan(t *copiedTable, visit func(pebble.InternalKey, pebble.LazyValue) error) (err error) {
 	file, err := c.e.OpenTable(c.source(t))
 	if err != nil {
@@ -210,7 +244,7 @@ func (c *copier) scan(t *copiedTable, visit func(pebble.InternalKey, pebble.Lazy
 	defer closeQuietly(file)
 	var buffers block.BufferPool // without it, Pebble allocates memory for each block
 	opt := sstable.IterOptions{ReaderProvider: sstable.MakeTrivialReaderProvider(file.Reader)}
-	opt.Env.Block.BufferPool, opt.BlobContext = &buffers, sstable.AssertNoBlobHandles
+	opt.Env.Block.BufferPool, opt.BlobContext = &buffers, c.e.NewBlobReader(c.from, c.original).For(t.TableInfo)
 	defer buffers.Release()
 	if t.SmallestSeqNum == t.LargestSeqNum { // only the manifest has the sequence number of an ingested table
 		opt.Transforms.SyntheticSeqNum = sstable.SyntheticSeqNum(t.LargestSeqNum)
@@ -235,12 +269,12 @@ func (c *copier) scan(t *copiedTable, visit func(pebble.InternalKey, pebble.Lazy
 	return nil
 }
 
-// copyTables hard-links or rewrites all SSTables into the target directory, and lists the results in c.tables.
+// copyTables hard-links or rewrites all files into the target directory, and lists the tables in c.copied.
 func (c *copier) copyTables(progress func(percent int)) error {
 	var need int64
 	for _, t := range c.tables {
 		if t.filter {
-			need += 2 * int64(t.Size) // the member must keep room for its own writes
+			need += 2 * c.original.sizeWithValues(t.TableInfo) // the member must keep room for its own writes
 		}
 	}
 	fs, _ := storefs.Files(c.e.FS)
@@ -255,21 +289,38 @@ func (c *copier) copyTables(progress func(percent int)) error {
 		others, err = c.writeOthers()
 		return err
 	})
-	for i, t := range c.tables {
-		progress(100 * i / len(c.tables))
+	done, files := 0, len(c.tables)+len(c.copied.blobs)
+	for _, t := range c.tables {
+		progress(100 * done / files)
+		done++
 		g.Go(func() error {
 			if t.filter {
 				return c.filter(t)
 			}
-			if err := c.e.verifyTable(c.source(t), func(int) error { return ctx.Err() }); err != nil {
-				return err
-			}
-			return vfs.LinkOrCopy(c.e.FS, c.source(t), c.target(t))
+			return c.link(t.Name())
 		})
 	}
+	for _, b := range c.copied.blobs {
+		progress(100 * done / files)
+		done++
+		g.Go(func() error { return c.link(b.name()) })
+	}
 	err := g.Wait()
-	c.tables = slices.DeleteFunc(append(c.tables, others...), func(t *copiedTable) bool { return t.Size == 0 })
+	for _, t := range append(c.tables, others...) {
+		if t.size > 0 {
+			c.copied.tables[t.number] = t.TableInfo
+		}
+	}
 	return err
+}
+
+// link verifies a table or a blob file, and adds it to the copy unchanged.
+func (c *copier) link(name string) error {
+	from := c.e.FS.PathJoin(c.from, name)
+	if err := c.e.verifyFile(from, func(int) error { return c.ctx.Err() }); err != nil {
+		return err
+	}
+	return vfs.LinkOrCopy(c.e.FS, from, c.e.FS.PathJoin(c.to, name))
 }
 
 // filter rewrites the SSTable t without the records that [Engine.CleanCopy] omits. Dropping a tombstone is safe,
@@ -278,6 +329,10 @@ func (c *copier) filter(t *copiedTable) (err error) {
 	view, err := c.db.NewIter(nil)
 	if err != nil {
 		return err
+	}
+	values, err := c.db.NewIter(nil) // unlike a BlobReader, it has a cache
+	if err != nil {
+		return errors.Join(err, view.Close())
 	}
 	out := tableCopy{c: c, table: t}
 	var buf []byte
@@ -292,13 +347,19 @@ func (c *copier) filter(t *copiedTable) (err error) {
 		if err := view.Error(); err != nil || !keep {
 			return err
 		}
+		if lazy.Fetcher != nil && lazy.Fetcher.BlobFileID != 0 {
+			if !values.SeekGE(key.UserKey) || !bytes.Equal(values.Key(), key.UserKey) {
+				return values.Error() // a newer table deletes the version
+			}
+			lazy = values.LazyValue()
+		}
 		value, _, err := lazy.Value(nil)
 		if err != nil {
 			return err
 		}
 		return out.add(key, value)
 	})
-	return cmp.Or(err, view.Close(), out.finish())
+	return cmp.Or(err, view.Close(), values.Close(), out.finish())
 }
 
 // writeOthers copies leases, users and the other records that are neither key versions nor index entries to new
@@ -313,7 +374,7 @@ func (c *copier) writeOthers() (tables []*copiedTable, err error) {
 			if err := cmp.Or(out.finish(), c.ctx.Err()); err != nil {
 				return err
 			}
-			out = tableCopy{c: c, table: &copiedTable{level: lastLevel, number: c.next}}
+			out = tableCopy{c: c, table: &copiedTable{TableInfo: TableInfo{level: lastLevel, number: c.next}}}
 			tables, space, size = append(tables, out.table), key[0], 0
 			c.next++
 		}
@@ -345,7 +406,7 @@ func (t *tableCopy) add(key pebble.InternalKey, value []byte) error {
 // finish closes the file, and sets the size and the bounds of t.table.
 func (t *tableCopy) finish() error {
 	w := t.w
-	if t.w, t.table.Size = nil, 0; w == nil {
+	if t.w, t.table.size, t.table.references = nil, 0, nil; w == nil {
 		return nil
 	}
 	if err := w.Close(); err != nil {
@@ -353,7 +414,7 @@ func (t *tableCopy) finish() error {
 	}
 	m, err := w.Metadata()
 	if err == nil {
-		t.table.Size, t.table.Smallest, t.table.Largest = m.Size, m.SmallestPoint.Clone(), m.LargestPoint.Clone()
+		t.table.size, t.table.Smallest, t.table.Largest = m.Size, m.SmallestPoint.Clone(), m.LargestPoint.Clone()
 	}
 	return err
 }

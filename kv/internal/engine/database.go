@@ -38,6 +38,8 @@ type Database struct {
 	current   context.Context // canceled by retire
 	retire    context.CancelFunc
 
+	blobs                  blobState
+	overlapUntil           atomic.Int64 // a number of flushes; see Engine.spanPolicy
 	load                   load
 	scheduler              *scheduler
 	flushPacer, mergePacer pacer
@@ -76,11 +78,13 @@ func (d *Database) apply(b *pebble.Batch) error {
 func (e *Engine) openDatabase(name string) (*Database, error) {
 	d := &Database{name: name, writing: make(chan struct{}, 1), epoch: &sync.WaitGroup{}}
 	d.measuring = make(chan struct{}, 1)
-	d.load.opened, d.load.memTableBytes, d.scheduler = time.Now(), e.MemTableBytes, newScheduler(e, d)
+	d.load.opened, d.load.memTableBytes, d.scheduler = time.Now(), e.MemTableBytes, newScheduler(d)
 	d.current, d.retire = context.WithCancel(context.Background())
-	if err := e.verifyBeforeOpen(e.Path(name)); err != nil {
+	manifest, err := e.verifyBeforeOpen(e.Path(name))
+	if err != nil {
 		return nil, err
 	}
+	d.blobs.existed = len(manifest.blobs) > 0
 	db, err := openPebble(e.Path(name), e.pebbleOptions(d), openTables(name))
 	if err != nil {
 		return nil, fmt.Errorf("open database %s: %w", name, engineError(e.Path(name), err))
@@ -147,7 +151,7 @@ func closeQuietly(c io.Closer) { _ = c.Close() }
 func (d *Database) Measure(f func(*Database, *pebble.Metrics)) {
 	for {
 		flushes := d.load.flushes.Load()
-		f(d, d.DB.Metrics())
+		f(d, d.Metrics())
 		if d.load.flushes.Load() == flushes {
 			return
 		}
@@ -177,8 +181,8 @@ func Get(db pebble.Reader, key []byte) (value []byte, ok bool, err error) {
 	if err != nil {
 		return nil, false, fmt.Errorf("read record %q: %w", key, err)
 	}
-	defer closeQuietly(closer)
-	return bytes.Clone(v), true, nil
+	value = bytes.Clone(v)
+	return value, true, closer.Close() // only Close reports a failure to read a blob file
 }
 
 // Scan visits the records stored in db with keys in [lower, upper), in order,

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"io"
 	"runtime"
 
@@ -19,8 +20,12 @@ func openPebble(dir string, o *pebble.Options, tables int) (*pebble.DB, error) {
 	return pebble.Open(dir, o)
 }
 
-// openReadOnly opens the database in dir without changing the directory.
+// openReadOnly checks the metadata of the database in dir, and opens it without changing the directory.
 func (e *Engine) openReadOnly(dir string) (*pebble.DB, error) {
+	m, err := e.ReadManifest(dir)
+	if err = cmp.Or(err, e.checkBlobSizes(dir, m)); err != nil {
+		return nil, err
+	}
 	return openPebble(dir, e.readOnlyOptions(), descriptors.Process.CopyTables())
 }
 

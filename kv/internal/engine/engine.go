@@ -31,6 +31,8 @@ type Engine struct {
 	Room  *diskio.Room  // makes writers wait while the disk is full
 	cache *pebble.Cache // set by Open
 
+	Separate atomic.Bool // large values may be written to blob files
+
 	mu      sync.RWMutex
 	live    *Database      // the current database; nil while the engine is not open
 	final   *State         // the state at the time of Close; nil before

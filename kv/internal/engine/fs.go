@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -44,7 +45,7 @@ func (fs engineFS) retry(name string, change func() error) error {
 	if !strings.HasPrefix(name, fs.dir) {
 		return change()
 	}
-	if base := fs.PathBase(name); strings.HasPrefix(base, "MANIFEST-") || strings.HasPrefix(base, "marker.manifest.") {
+	if base := fs.PathBase(name); strings.HasPrefix(base, manifestPrefix) || strings.HasPrefix(base, "marker.manifest.") {
 		return fs.e.Room.RetryPastClose(change) // an error here would end the process; see Options.Fatal
 	}
 	return fs.e.Room.Retry(change)
@@ -52,28 +53,46 @@ func (fs engineFS) retry(name string, change func() error) error {
 
 // Create implements vfs.FS.
 func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	compaction := c == "pebble-compaction" || c == "pebble-blob-file-rewrite"
-	flush := c == "pebble-memtable-flush"
+	flush, rewrite := c == "pebble-memtable-flush", c == "pebble-blob-file-rewrite"
+	compaction := c == "pebble-compaction" || rewrite
 	if flush || compaction {
 		fs.e.waitToCreate(flush)
 	}
-	f := engineFile{fs: fs, name: name, failWhenFull: compaction}
+	if err := fs.e.Failure(); compaction && err != nil {
+		return nil, err
+	}
+	f := &engineFile{fs: fs, name: name, failWhenFull: compaction}
 	if compaction && fs.PathBase(fs.dir) != SnapshotDB { // a restore need not leave room for a log
 		f.unchecked = new(0)
+	}
+	if err := f.leaveRoom(1); err != nil { // the only write of a small blob file must not fail
+		return nil, err
+	}
+	if rewrite {
+		if err := fs.e.checkRewrite(fs.d); err != nil {
+			return nil, err
+		}
 	}
 	err := f.retry(func() (err error) {
 		f.File, err = fs.FS.Create(name, c)
 		return err
 	})
+	var w vfs.File
 	switch {
 	case err != nil:
 		return nil, err
 	case flush:
-		return newTableWriter(f, fs.d.paceFlush), nil
+		w = newTableWriter(f, fs.d.paceFlush)
 	case compaction:
-		return newTableWriter(f, fs.d.paceMerge), nil
+		w = newTableWriter(f, fs.d.paceMerge)
+	default:
+		return f, nil
 	}
-	return f, nil
+	if isBlobFile(name) {
+		fs.d.blobs.outputOpen.CompareAndSwap(false, rewrite)
+		w = &blobWriter{File: w, file: f, rewrite: rewrite}
+	}
+	return w, nil
 }
 
 // OpenDir implements vfs.FS.
@@ -105,7 +124,7 @@ var errNoRoomToCompact = fmt.Errorf("%w for a compaction", syscall.ENOSPC)
 // leaveRoom returns an error if n more bytes of compaction output would nearly fill the disk. The remaining space is
 // needed for the log and for flushes, and the compaction might not fit in it anyway.
 func (f engineFile) leaveRoom(n int) error {
-	if f.unchecked == nil {
+	if f.unchecked == nil || !f.failWhenFull {
 		return nil
 	}
 	if *f.unchecked -= n; *f.unchecked >= 0 {
@@ -138,7 +157,7 @@ func (f engineFile) retry(change func() error) error {
 
 // Write implements vfs.File.
 func (f engineFile) Write(b []byte) (n int, err error) {
-	if err := f.leaveRoom(len(b)); err != nil {
+	if err := cmp.Or(f.fs.d.blobs.checkWrite(f.name), f.leaveRoom(len(b))); err != nil {
 		return 0, err
 	}
 	err = f.retry(func() error {
@@ -159,7 +178,9 @@ func (f engineFile) WriteAt(b []byte, off int64) (n int, err error) {
 }
 
 // Sync implements vfs.File.
-func (f engineFile) Sync() error { return f.checkSync(f.File.Sync()) }
+func (f engineFile) Sync() error {
+	return cmp.Or(f.fs.d.blobs.checkWrite(f.name), f.checkSync(f.File.Sync()))
+}
 
 // SyncData implements vfs.File. It retries after EINTR, which is safe because disk
 // failures have other error numbers.

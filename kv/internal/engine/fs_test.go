@@ -51,10 +51,10 @@ func TestFailedReadPausesAfterFailedJob(t *testing.T) {
 		e := New(Options{Logger: slog.New(slog.DiscardHandler)})
 		e.backgroundError(syscall.EMFILE)
 		began := time.Now()
-		if err := e.readTable(func() error { return nil }); err != nil || time.Since(began) != 0 {
+		if err := e.readBlocks("1.sst", func() error { return nil }); err != nil || time.Since(began) != 0 {
 			t.Errorf("a read returns %v after %v", err, time.Since(began))
 		}
-		if err := e.readTable(func() error { return syscall.EMFILE }); err == nil || time.Since(began) != shortRetryDelay {
+		if err := e.readBlocks("1.sst", func() error { return syscall.EMFILE }); err == nil || time.Since(began) != shortRetryDelay {
 			t.Errorf("a read without descriptors returns %v after %v", err, time.Since(began))
 		}
 	})

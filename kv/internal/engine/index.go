@@ -47,24 +47,29 @@ func (x *Index) Complete() bool { return x.Phase.Load() == IndexComplete }
 // version of a key does the same to its index entry.
 func (x *Index) Maintained() bool { return x.Complete() || x.Phase.Load() == indexBuilding }
 
-// spanPolicy implements [pebble.SpanPolicyFunc]. It splits SSTables at the end of the keys-only index, so that no index
-// block contains a large value.
+// HasLargeValue reports whether the database is known to have had a value of at least LargeValue bytes.
+func (x *Index) HasLargeValue() bool { return x.Phase.Load() == indexNeeded || x.Maintained() }
+
+// spanPolicy says how Pebble stores the records from the given key up to end. It gives the key versions tables of their
+// own, and keeps all other records out of blob files. So no block of the keys-only index contains a large value, and no
+// blob file contains a password; see [Engine.CleanCopy].
 //
-// It also splits them between the key versions and the stored [State], which is part of every flush. A table with both
-// would overlap all others, and be rewritten repeatedly even if keys are written in ascending order. This split is
-// skipped just after compacted history was deleted: the overlap then makes Pebble compact the tables sooner, which
-// frees the space.
-func (d *Database) spanPolicy(start []byte) (policy pebble.SpanPolicy, end []byte, err error) {
-	if !d.Index.Maintained() {
-		return pebble.SpanPolicy{}, nil, nil
+// The stored [State] is part of every flush. A table with both versions and the state would overlap all others, and be
+// rewritten repeatedly even if keys are written in ascending order. A store without blob files uses that just after
+// compacted history was deleted: the overlap makes Pebble merge the tables sooner, which frees the space.
+func (e *Engine) spanPolicy(d *Database, start []byte) (policy pebble.SpanPolicy, end []byte) {
+	inTables := pebble.SpanPolicy{ValueStoragePolicy: pebble.ValueStorageLowReadLatency}
+	separate := e.separates(d)
+	switch lower, upper := mvcc.VersionBounds(); {
+	case !separate && !d.Index.Maintained(), bytes.Compare(start, upper) >= 0:
+		return inTables, nil
+	case bytes.Compare(start, lower) < 0:
+		return inTables, lower
+	case !separate && d.load.flushes.Load() < d.overlapUntil.Load():
+		return inTables, nil
+	default:
+		return pebble.SpanPolicy{}, upper
 	}
-	if _, upper := mvcc.IndexBounds(); bytes.Compare(start, upper) < 0 {
-		return pebble.SpanPolicy{ValueStoragePolicy: pebble.ValueStorageLowReadLatency}, upper, nil
-	}
-	if _, upper := mvcc.VersionBounds(); bytes.Compare(start, upper) < 0 && !d.scheduler.expedited() {
-		return pebble.SpanPolicy{}, upper, nil
-	}
-	return pebble.SpanPolicy{}, nil, nil
 }
 
 // load reads the phase of the keys-only index from a database that has just been opened.

@@ -44,6 +44,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		L0CompactionThreshold:       2 * mergeDepth,
 		L0CompactionFileThreshold:   64, // tables that don't overlap must not pile up in level 0
 		L0StopWritesThreshold:       64,
+		MaxManifestFileSize:         256 << 10, // each snapshot copies the manifest, and by default it grows to 128 MiB
 		LBaseMaxBytes:               64 << 20,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, min(4, runtime.GOMAXPROCS(0)/2)) },
 		Logger:                      engineLog{e},
@@ -66,10 +67,19 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		o.Levels[i].FilterType = pebble.TableFilter
 	}
-	// Pebble's value separation stays off, because verifying and salvaging a store don't read blob files.
+	// A flush writes one blob file for each table, so its versions should fit in one table.
+	o.TargetFileSizes[0], o.TargetFileSizes[1] = 8<<20, 4<<20
+	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return e.separation(d) }
+	o.EventListener.BlobFileRewriteBegin = func(i pebble.BlobFileRewriteInfo) {
+		d.blobs.rewriting.Store(new(fileName(uint64(i.Input.DiskFileNum), blobSuffix)))
+	}
+	o.EventListener.BlobFileRewriteEnd = func(i pebble.BlobFileRewriteInfo) { e.rewriteEnded(d, o.FileCache, i.Err) }
 	o.Experimental.L0CompactionConcurrency = 4
 	o.Experimental.CompactionScheduler = d.scheduler
-	o.Experimental.SpanPolicyFunc = d.spanPolicy
+	o.Experimental.SpanPolicyFunc = func(start []byte) (pebble.SpanPolicy, []byte, error) {
+		policy, end := e.spanPolicy(d, start)
+		return policy, end, nil
+	}
 	return o
 }
 

@@ -51,10 +51,9 @@ func (d *Database) NoteWrite(n int64) {
 	}
 }
 
-// Hurry makes all background work run at once and without pauses, until done is called.
+// Hurry makes all background work run without pauses, until done is called.
 func (d *Database) Hurry() (done func()) {
 	d.load.hurried.Add(1)
-	d.scheduler.notify()
 	return func() { d.load.hurried.Add(-1) }
 }
 

@@ -24,7 +24,7 @@ func TestBackgroundWorkPausesOnlyWhileItKeepsUpWithWrites(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d := &Database{load: load{opened: time.Now(), memTableBytes: memTable}}
-			d.scheduler = newScheduler(nil, d)
+			d.scheduler = newScheduler(d)
 			time.Sleep(burstTime)
 			d.NoteWrite(memTable)
 			c.prepare(d)

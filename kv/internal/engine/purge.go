@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
 // purger deletes compacted history from a database in the background: key versions that were superseded at or before
@@ -33,6 +34,9 @@ type purger struct {
 	done        chan struct{} // closed when it has stopped
 	pacer       pacer
 	lastApplied uint64 // applied index at the last pause
+
+	unmerged uint64        // bytes of deletes since the last merge that mergeDeletes has started
+	merging  chan struct{} // has a value during such a merge
 
 	mu         sync.Mutex
 	purgedTo   int64         // the purge up to this compacted revision is complete
@@ -60,6 +64,7 @@ func (e *Engine) startPurge(d *Database) {
 	d.purger = &purger{
 		e: e, database: d, purgedTo: -1, ctx: ctx, cancel: cancel,
 		wake: make(chan struct{}, 1), done: make(chan struct{}), progressed: make(chan struct{}),
+		merging: make(chan struct{}, 1),
 	}
 	d.purger.notify()
 	go d.purger.run()
@@ -83,6 +88,10 @@ func (p *purger) stop() {
 
 func (p *purger) run() {
 	defer close(p.done)
+	defer func() {
+		p.cancel()
+		p.merging <- struct{}{}
+	}()
 	builder := indexBuilder{p: p}
 	for {
 		select {
@@ -91,6 +100,9 @@ func (p *purger) run() {
 		case <-p.wake:
 		}
 		worked, err := p.purgeCompacted()
+		if err == nil {
+			p.mergeDeletes()
+		}
 		if err == nil && !worked {
 			worked, err = builder.step()
 		}
@@ -126,6 +138,29 @@ func (p *purger) purgeCompacted() (worked bool, err error) {
 	return true, nil
 }
 
+// mergeDeletes starts to merge all tables of key versions, if the deletes since the last such merge are large enough
+// to justify it. Only a merge shows Pebble which values in the blob files are garbage, and an idle store would never
+// run one. The tables of a store with blob files are usually small.
+func (p *purger) mergeDeletes() {
+	d := p.database
+	m := d.Metrics()
+	if m.BlobFiles.LiveSize < uint64(p.e.MemTableBytes) || p.unmerged < m.Table.Local.LiveSize/4 || len(p.merging) > 0 {
+		return
+	}
+	p.merging <- struct{}{}
+	p.unmerged = 0
+	go func() { // on a full disk, the merge may have to wait for the next purge
+		defer func() {
+			<-p.merging
+			p.notify()
+		}()
+		if p.e.FlushPaced(d) == nil {
+			lower, upper := mvcc.VersionBounds()
+			_ = d.DB.Compact(p.ctx, lower, upper, true) // backgroundError handles a failure
+		}
+	}()
+}
+
 // pause sleeps between batches of deletes. If commands are being applied, it sleeps for as long as the last batch took;
 // if the store is idle, it sleeps less. It keeps sleeping while Pebble is behind on flushes and compactions.
 func (p *purger) pause(worked time.Duration) error {
@@ -138,7 +173,6 @@ func (p *purger) pause(worked time.Duration) error {
 		if err := p.sleep(wait); err != nil || !p.engineBusy() {
 			return err
 		}
-		p.database.scheduler.expedite()
 		wait = busyPause
 	}
 }

@@ -230,8 +230,10 @@ func (w *purgeWindow) flush() error {
 	if err := w.p.e.Failure(); err != nil {
 		return err
 	}
-	w.p.database.scheduler.expedite() // only a merge frees the space
-	if err := w.p.database.apply(w.batch); err != nil {
+	d := w.p.database
+	d.overlapUntil.Store(d.load.flushes.Load() + mergeDepth + 1) // by then, these deletes are due for a merge
+	w.p.unmerged += uint64(w.batch.Len())
+	if err := d.apply(w.batch); err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
 	closeQuietly(w.batch)

@@ -1,11 +1,8 @@
 package engine
 
 import (
-	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -30,61 +27,11 @@ func (e *Engine) FindDatabase(dir string) string {
 	return stopped.Path(name)
 }
 
-// ListTables returns the tables that the manifest of the database at path lists, whether they exist or not.
-func (e *Engine) ListTables(path string) ([]pebble.SSTableInfo, error) {
-	if err := e.verifyMetadata(path); err != nil {
-		return nil, err
-	}
-	opt := e.readOnlyOptions()
-	tables, err := listTables(path, opt)
-	if err != nil {
-		opt.FS = allTablesFS{opt.FS}
-		tables, err = listTables(path, opt)
-	}
-	return tables, readError(path, err)
-}
-
-func listTables(path string, opt *pebble.Options) ([]pebble.SSTableInfo, error) {
-	opt.DisableConsistencyCheck = true
-	db, err := pebble.Open(path, opt)
-	if err != nil {
-		return nil, err
-	}
-	levels, err := db.SSTables()
-	return slices.Concat(levels...), errors.Join(err, db.Close())
-}
-
-// allTablesFS is a file system that adds all plausible SSTable names to its directory listings. It lets Pebble read the
-// manifest of a database with missing table files, which Pebble would otherwise refuse to open.
-type allTablesFS struct{ vfs.FS }
-
-// List implements vfs.FS.
-func (fs allTablesFS) List(dir string) ([]string, error) {
-	const margin, most = 1000, 1 << 20
-	names, err := fs.FS.List(dir)
-	highest := 0
-	for _, name := range names {
-		if n, err := strconv.Atoi(strings.TrimSuffix(name, tableSuffix)); err == nil {
-			highest = max(highest, n)
-		}
-	}
-	for n := max(1, highest-most); n <= highest+margin; n++ {
-		names = append(names, fmt.Sprintf("%06d%s", n, tableSuffix))
-	}
-	slices.Sort(names)
-	return slices.Compact(names), err
-}
-
-// TableName returns the name of the file of a table.
-func TableName(t pebble.SSTableInfo) string { return t.BackingSSTNum.String() + tableSuffix }
-
 // VerifyStopped checks the files of the closed database at path for damage, and returns its [State].
 func (e *Engine) VerifyStopped(path string, pace func(n int) error) (*State, error) {
-	tables, err := e.ListTables(path)
-	for _, t := range tables {
-		if err == nil {
-			err = e.verifyTable(e.FS.PathJoin(path, TableName(t)), pace)
-		}
+	m, err := e.ReadManifest(path)
+	if err == nil {
+		err = e.verifyFiles(path, m.files(), pace)
 	}
 	if err != nil {
 		return nil, err
@@ -93,7 +40,7 @@ func (e *Engine) VerifyStopped(path string, pace func(n int) error) (*State, err
 }
 
 // CopyStopped creates a store in the empty directory dir. Its database is named [FirstDB], and is a copy of the
-// database at path, or empty if path is "". Tables are hard-linked if possible.
+// database at path, or empty if path is "". Tables and blob files are hard-linked if possible.
 func (e *Engine) CopyStopped(path, dir string) error {
 	target := Engine{Options: e.Options, Dir: dir}
 	db := target.Path(FirstDB)
@@ -108,7 +55,7 @@ func (e *Engine) CopyStopped(path, dir string) error {
 		from, to := e.FS.PathJoin(path, name), e.FS.PathJoin(db, name)
 		switch {
 		case err != nil:
-		case isTable(name):
+		case hasBlocks(name):
 			err = vfs.LinkOrCopy(e.FS, from, to)
 		case name != "LOCK":
 			err = vfs.Copy(e.FS, from, to)

@@ -79,16 +79,17 @@ func (e *Engine) waitToCreate(flush bool) {
 	}
 }
 
-// readTable runs a callback that opens or reads an SSTable. It pauses after a failure, because Pebble retries without a
-// backoff. Successful reads may be serving a client, so they are not delayed. If e is nil, there is no pause.
-func (e *Engine) readTable(read func() error) error {
+// readBlocks runs a callback that opens or reads the named table or blob file. It pauses after a failure, because
+// Pebble retries without a backoff. Successful reads may be serving a client, so they are not delayed. If e is nil,
+// there is no pause.
+func (e *Engine) readBlocks(name string, read func() error) error {
 	if e == nil {
 		return read()
 	}
 	var err error
-	// If a background job found corrupt data, Pebble would retry it in a busy loop, because the read itself succeeds.
+	// If a background job found a corrupt table, Pebble would retry it in a busy loop, because the read itself succeeds.
 	// Force the delay below by failing the read with the engine's fatal error.
-	if last := e.lastJobFailure.Load(); last != nil && !isSystemError(last.err) {
+	if last := e.lastJobFailure.Load(); last != nil && !isSystemError(last.err) && isTable(name) {
 		err = e.Failure()
 	}
 	if err == nil {

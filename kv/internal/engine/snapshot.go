@@ -3,7 +3,6 @@ package engine
 import (
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -46,7 +45,7 @@ func (e *Engine) VerifiedCheckpoint(d *Database, dir string) (st *State, err err
 	if err != nil {
 		return nil, err
 	}
-	if err := e.verifyTables(db, files, func(int) error { return nil }); err != nil {
+	if err := e.verifyFiles(db, files, unlimited); err != nil {
 		return nil, err
 	}
 	return e.snapshotState(db)
@@ -55,7 +54,7 @@ func (e *Engine) VerifiedCheckpoint(d *Database, dir string) (st *State, err err
 // WithCheckpoint passes a read-only copy of d to the read callback. The copy includes everything applied so far, and
 // has its own small cache. It consists of hard links in dir, which WithCheckpoint creates and afterwards removes.
 func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader) error) (err error) {
-	if err := e.Flush(d); err != nil {
+	if err := e.FlushPaced(d); err != nil {
 		return err
 	}
 	defer func() {
@@ -183,7 +182,7 @@ func (e *Engine) createFromSnapshot(name, dir string, through uint64) (*Database
 }
 
 // copySnapshot durably copies the snapshot in dir to the database with the given name.
-// Tables are immutable, so they are hard-linked if possible. empty is true if dir
+// Tables and blob files are hard-linked if possible. empty is true if dir
 // contains no files.
 func (e *Engine) copySnapshot(dir, name string) (empty bool, err error) {
 	disk := e.FS
@@ -201,7 +200,7 @@ func (e *Engine) copySnapshot(dir, name string) (empty bool, err error) {
 	slices.Sort(files)
 	for _, f := range files {
 		src, dst := disk.PathJoin(from, f), e.Path(name, f)
-		if ext := path.Ext(f); ext == ".sst" || ext == ".blob" {
+		if hasBlocks(f) {
 			err = vfs.LinkOrCopy(disk, src, dst)
 		} else {
 			err = vfs.Copy(disk, src, dst)

@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// tableWriter is the SSTable file that a flush or a Pebble compaction writes. It throttles that work, and combines
-// blocks into large writes, where Pebble would make two system calls for each block.
+// tableWriter is an SSTable or a blob file that a flush or a Pebble compaction writes. It throttles that work, and
+// combines blocks into large writes, where Pebble would make two system calls for each block.
 type tableWriter struct {
 	vfs.File
 	pace func() (paused bool)

@@ -2,7 +2,7 @@
 //
 // Pebble aborts a read at the first damaged block, so this package merges the tables itself, block by block. A table's
 // index gives the key range of a lost block. The store's event log and key index then show which key versions were in
-// that range.
+// that range. Damage in a blob file costs only values, whose keys and revisions are in the tables.
 package intact
 
 import (
@@ -49,22 +49,26 @@ type salvager struct {
 	engine *engine.Engine
 	to     *engine.Database
 	batch  *pebble.Batch
+	blobs  *engine.BlobReader
 
-	lost    []span
-	damage  []error
-	missing map[string]mvcc.Revision // the newest lost version of each key
-	history bool                     // a version is lost, or may be
+	lost     []span
+	damage   []error
+	reported map[string]bool          // the texts of the errors in damage
+	missing  map[string]mvcc.Revision // the newest lost version of each key
+	history  bool                     // a version is lost, or may be
 }
 
 // Copy copies the intact records of the database at path, and reports the damage that it finds. The destination must be
 // an empty database opened by e. The applied argument is an index that the source is known to have reached, or 0.
 func Copy(ctx context.Context, e *engine.Engine, path string, applied uint64, to *engine.Database) (Loss, []error, error) {
 	s := &salvager{engine: e, to: to, batch: to.DB.NewBatch(), missing: map[string]mvcc.Revision{}}
+	s.reported = map[string]bool{}
 	defer s.batch.Close()
 	tables, err := s.findTables(path)
 	if err != nil {
 		return Loss{}, nil, err
 	}
+	defer s.blobs.Close()
 	var newest int64 // revision of a version
 	err = s.merge(ctx, tables, func(key, value []byte) error {
 		if _, _, r, ok := mvcc.SplitVersion(key, nil); ok {
@@ -81,7 +85,22 @@ func Copy(ctx context.Context, e *engine.Engine, path string, applied uint64, to
 
 // lose records that damage may have destroyed the Pebble records in a key span.
 func (s *salvager) lose(keys span, cause error) {
-	s.lost, s.damage = append(s.lost, keys), append(s.damage, cause)
+	s.lost = append(s.lost, keys)
+	s.noteDamage(cause)
+}
+
+// noteDamage records an error once, although all values of a damaged blob file have it.
+func (s *salvager) noteDamage(err error) {
+	if text := err.Error(); !s.reported[text] {
+		s.reported[text], s.damage = true, append(s.damage, err)
+	}
+}
+
+// noteMissing records that a version of a key is lost.
+func (s *salvager) noteMissing(user []byte, r mvcc.Revision) {
+	if s.history = true; s.missing[string(user)].Less(r) {
+		s.missing[string(user)] = r
+	}
 }
 
 // lostIn reports whether a Pebble record between lower and upper may be lost to damage. Both bounds are exclusive.
@@ -162,7 +181,7 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 // delete a different set of keys than the original revocation did, and later revisions could differ.
 func (s *salvager) repairAttachments() error {
 	lower, upper := mvcc.AllAttachmentBounds()
-	if !s.lostIn(lower, upper) && !s.lostIn(mvcc.VersionBounds()) {
+	if !s.history && !s.lostIn(lower, upper) && !s.lostIn(mvcc.VersionBounds()) {
 		return nil
 	}
 	if err := s.batch.DeleteRange(lower, upper, nil); err != nil {
@@ -221,9 +240,7 @@ func (s *salvager) check(user []byte, r mvcc.Revision, deleted bool) error {
 	case deleted:
 		return s.set(key, nil)
 	}
-	if s.history = true; s.missing[string(user)].Less(r) {
-		s.missing[string(user)] = r
-	}
+	s.noteMissing(user, r)
 	return nil
 }
 

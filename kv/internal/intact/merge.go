@@ -11,31 +11,38 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// findTables returns a cursor for each table of the database at path, sorted by its lower bound.
+// findTables returns a cursor for each table of the database at path, sorted by its lower bound. If it succeeds,
+// the caller must close s.blobs.
 func (s *salvager) findTables(path string) ([]*cursor, error) {
 	disk := s.engine.FS
 	names, err := disk.List(path)
 	if err != nil {
 		return nil, err
 	}
-	listed, listErr := s.engine.ListTables(path)
+	manifest, listErr := s.engine.ReadManifest(path)
 	if listErr != nil && !engine.IsDamage(listErr) {
 		return nil, listErr
 	}
 	if listErr != nil {
 		s.lose(everything, listErr) // a table may be missing
 	}
+	s.blobs = s.engine.NewBlobReader(path, manifest)
 	var tables []*cursor
 	complete := listErr == nil
-	for _, t := range listed {
-		name := engine.TableName(t)
+	for _, t := range manifest.Tables() {
+		name := t.Name()
+		i := slices.Index(names, name)
+		if i < 0 && listErr != nil {
+			continue // a lost record of the manifest may have removed the table
+		}
 		c := &cursor{path: disk.PathJoin(path, name), bounds: span{t.Smallest.UserKey, t.Largest.UserKey}, lose: s.lose}
+		c.blobs = s.blobs.For(t)
 		if t.SmallestSeqNum == t.LargestSeqNum {
 			c.seq = t.LargestSeqNum
 		}
-		i := slices.Index(names, name)
 		if tables, complete = append(tables, c), complete && i >= 0; i >= 0 {
 			names = slices.Delete(names, i, i+1)
 		}
@@ -44,7 +51,8 @@ func (s *salvager) findTables(path string) ([]*cursor, error) {
 	// obsolete, but if the end of the manifest is lost, they may have replaced listed tables.
 	for _, name := range names {
 		if !complete && strings.HasSuffix(name, ".sst") {
-			tables = append(tables, &cursor{path: disk.PathJoin(path, name), bounds: everything, lose: s.lose})
+			blobs := s.blobs.For(engine.TableInfo{})
+			tables = append(tables, &cursor{path: disk.PathJoin(path, name), bounds: everything, lose: s.lose, blobs: blobs})
 		}
 	}
 	slices.SortFunc(tables, func(a, b *cursor) int { return bytes.Compare(a.bounds.from, b.bounds.from) })
@@ -78,7 +86,7 @@ func (s *salvager) merge(ctx context.Context, waiting []*cursor, visit func(key,
 		} else {
 			if c = open[0]; !bytes.Equal(c.key.UserKey, last) {
 				last = append(last[:0], c.key.UserKey...)
-				if err := cmp.Or(visitRecord(c, deleting, visit), ctx.Err()); err != nil {
+				if err := cmp.Or(s.visitRecord(c, deleting, visit), ctx.Err()); err != nil {
 					return err
 				}
 			}
@@ -96,7 +104,7 @@ func (s *salvager) merge(ctx context.Context, waiting []*cursor, visit func(key,
 }
 
 // visitRecord calls visit with the record at c, unless it is deleted or its value is damaged.
-func visitRecord(c *cursor, deleting []*cursor, visit func(key, value []byte) error) error {
+func (s *salvager) visitRecord(c *cursor, deleting []*cursor, visit func(key, value []byte) error) error {
 	switch c.key.Kind() {
 	case pebble.InternalKeyKindSet, pebble.InternalKeyKindSetWithDelete:
 	case pebble.InternalKeyKindDelete, pebble.InternalKeyKindDeleteSized, pebble.InternalKeyKindSingleDelete:
@@ -107,9 +115,17 @@ func visitRecord(c *cursor, deleting []*cursor, visit func(key, value []byte) er
 	if slices.ContainsFunc(deleting, func(d *cursor) bool { return d.deletes(c.key) }) {
 		return nil
 	}
-	if c.valueErr != nil {
-		key := bytes.Clone(c.key.UserKey)
-		return c.loseIfDamage(span{key, key}, c.valueErr)
+	value, _, err := c.value.Value(nil)
+	if err == nil {
+		return visit(c.key.UserKey, value)
 	}
-	return visit(c.key.UserKey, c.value)
+	versions, _ := mvcc.VersionBounds()
+	user, _, r, ok := mvcc.SplitVersion(c.key.UserKey, nil)
+	if err = engine.ReadError(c.path, err); !ok || !engine.IsDamage(err) || !bytes.HasPrefix(c.key.UserKey, versions) {
+		key := bytes.Clone(c.key.UserKey)
+		return c.loseIfDamage(span{key, key}, err)
+	}
+	s.noteDamage(err)
+	s.noteMissing(user, r)
+	return nil
 }

@@ -37,6 +37,7 @@ type cursor struct {
 	path   string
 	bounds span          // everything, if the manifest doesn't list the table
 	seq    pebble.SeqNum // of all records, if the table was ingested
+	blobs  sstable.TableBlobContext
 	lose   func(span, error)
 
 	table     engine.Table
@@ -44,9 +45,8 @@ type cursor struct {
 	damaged   []span           // the damaged blocks that the cursor has not passed yet
 	deletions []deletion       // sorted; those that the merge has not passed yet
 
-	key      pebble.InternalKey
-	value    []byte
-	valueErr error
+	key   pebble.InternalKey
+	value pebble.LazyValue
 }
 
 // open moves to the first record of the table. It returns false if there is none.
@@ -133,7 +133,7 @@ func (c *cursor) seek(key []byte) (ok bool, err error) {
 		_ = c.iter.Close() // it has failed at a damaged block
 	}
 	transforms := sstable.IterTransforms{SyntheticSeqNum: sstable.SyntheticSeqNum(c.seq)}
-	if c.iter, err = c.table.NewIter(transforms, nil, nil, sstable.AssertNoBlobHandles); err != nil {
+	if c.iter, err = c.table.NewIter(transforms, nil, nil, c.blobs); err != nil {
 		_ = c.table.Close() // it was only read
 		c.iter = nil
 		return false, c.loseIfDamage(span{key, c.bounds.to}, err)
@@ -142,8 +142,7 @@ func (c *cursor) seek(key []byte) (ok bool, err error) {
 	if kv == nil {
 		return c.skipDamage()
 	}
-	c.key = kv.K
-	c.value, _, c.valueErr = kv.Value(nil)
+	c.key, c.value = kv.K, kv.LazyValue()
 	return true, nil
 }
 
@@ -153,8 +152,7 @@ func (c *cursor) next() (ok bool, err error) {
 	if kv == nil {
 		return c.skipDamage()
 	}
-	c.key = kv.K
-	c.value, _, c.valueErr = kv.Value(nil)
+	c.key, c.value = kv.K, kv.LazyValue()
 	return true, nil
 }
 

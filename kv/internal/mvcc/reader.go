@@ -158,7 +158,7 @@ func (r *Reader) Find(key []byte, at Revision, d Detail) (c Change, ok bool, err
 }
 
 // Previous returns a copy of the key-value pair for c.Key at revision c.Main-1, or nil if the key did not exist then.
-func (r *Reader) Previous(c *Change) (*mvccpb.KeyValue, error) {
+func (r *Reader) Previous(c *Change) (_ *mvccpb.KeyValue, err error) {
 	if c.Replaced.Main == 0 || c.Replaced.Main == c.Main {
 		prev, ok, err := r.Get(c.Key, Revision{Main: c.Main - 1, Sub: Newest})
 		if !ok {
@@ -176,7 +176,7 @@ func (r *Reader) Previous(c *Change) (*mvccpb.KeyValue, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read key %q: %w", c.Key, err)
 	}
-	defer func() { _ = closer.Close() }()
+	defer func() { err = cmp.Or(closer.Close(), err) }() // only Close reports a failure to read a blob file
 	prev := Change{Key: c.Key, Revision: c.Replaced}
 	var ok bool
 	if prev.Meta, prev.Value, ok = SplitValue(stored, prev.Main); !ok {

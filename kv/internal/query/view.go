@@ -17,7 +17,6 @@ import (
 // uncommitted changes of the current Apply call. Only one goroutine may use a view.
 type View struct {
 	mvcc.Reader
-	database       *engine.Database
 	uncommitted    *Pending      // uncommitted changes of the applier; nil for readers
 	keys           keyCursor     // the current scan
 	Handle         engine.Handle // keeps the database open for a reader; zero for the applier
@@ -46,7 +45,7 @@ func Open(e *engine.Engine) (*View, error) {
 	*v = View{
 		Reader: mvcc.Reader{DB: h.DB, Summary: h.Summary, Indexed: h.Index.Complete(), Buffers: v.Buffers},
 		Handle: h, Rev: st.Current, Compacted: st.Compacted, ReplyBytesLeft: MaxReplyBytes,
-		Memory: Allowance{Limit: math.MaxInt64}, database: h.Database,
+		Memory: Allowance{Limit: math.MaxInt64},
 	}
 	return v, nil
 }
@@ -55,8 +54,8 @@ func Open(e *engine.Engine) (*View, error) {
 // the changes that are not written to it yet.
 func WithPending(d *engine.Database, p *Pending) View {
 	return View{
-		Reader:   mvcc.Reader{DB: d.DB, Summary: d.Summary},
-		database: d, uncommitted: p, Memory: Allowance{Limit: math.MaxInt64},
+		Reader:      mvcc.Reader{DB: d.DB, Summary: d.Summary},
+		uncommitted: p, Memory: Allowance{Limit: math.MaxInt64},
 	}
 }
 
@@ -77,12 +76,6 @@ func (v *View) Release() error {
 	return err
 }
 
-func (v *View) noteSearches(n int) {
-	if v.database != nil {
-		v.database.NoteSearches(n)
-	}
-}
-
 // Lookup returns the version of key as of revision rev, and whether the key exists
 // then.
 func (v *View) Lookup(key []byte, rev int64, d mvcc.Detail) (mvcc.Change, bool, error) {
@@ -91,7 +84,6 @@ func (v *View) Lookup(key []byte, rev int64, d mvcc.Detail) (mvcc.Change, bool, 
 			return *c, !c.Deleted(), nil
 		}
 	}
-	v.noteSearches(1)
 	return v.Find(key, mvcc.Revision{Main: rev, Sub: mvcc.Newest}, d)
 }
 
@@ -146,7 +138,6 @@ func (v *View) count(ctx context.Context, s keyrange.Span, rev int64) (n int64, 
 	if v.uncommitted != nil && !s.Empty() {
 		n = v.uncommitted.countChange(s, rev)
 	}
-	v.noteSearches(engine.ScanSearches)
 	stored := v.Scan(ctx, s, rev, mvcc.KeysOnly)
 	n += stored.Skip(math.MaxInt64)
 	return n, stored.Err
@@ -167,7 +158,6 @@ type keyCursor struct {
 // cursor returns a cursor before the first key of s, which must not be a single key. It ends the
 // view's previous scan.
 func (v *View) cursor(ctx context.Context, s keyrange.Span, rev int64, d mvcc.Detail) *keyCursor {
-	v.noteSearches(engine.ScanSearches)
 	v.keys = keyCursor{stored: v.Scan(ctx, s, rev, d), uncommitted: v.uncommitted, rev: rev}
 	if v.uncommitted != nil && !s.Empty() {
 		v.keys.changed = v.uncommitted.keysIn(s)

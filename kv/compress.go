@@ -1,0 +1,84 @@
+package kv
+
+import (
+	"encoding/binary"
+
+	"github.com/klauspost/compress/s2"
+)
+
+// A compressed command takes the place of a put or a transaction, after the timestamp and the caller:
+//
+//	+--------------+-------------------------+---------------------------+-------+
+//	| opCompressed | length of block (4, BE) | the command, an S2 block  | zeros |
+//	+--------------+-------------------------+---------------------------+-------+
+const (
+	compressedHead = 1 + 4
+
+	// minCompressed is the size of the smallest command that is compressed. Smaller ones hardly shrink.
+	minCompressed = 1 << 10
+
+	// maxExpansion is the highest ratio of a command's size to its compressed size; the zeros make up for the rest.
+	// The node limits its batches and the log between two snapshots in bytes. Without a bound, a few kilobytes of log
+	// could take gigabytes of memory to apply.
+	maxExpansion = 4
+)
+
+// Compress returns a shorter encoding of a put or a transaction, which may have been passed to [EncodeAs]. It returns
+// the command itself before [Store.EnableFormat2], if the command is of another kind, or if it would not shrink by an
+// eighth.
+func (s *Store) Compress(command []byte) []byte {
+	if len(command) < minCompressed || !s.engine.Separate.Load() {
+		return command
+	}
+	_, inner, ok := splitCaller(command)
+	if !ok || inner[0] != opPut && inner[0] != opTxn {
+		return command
+	}
+	start := len(command) - len(inner)
+	out := make([]byte, start+compressedHead+s2.MaxEncodedLen(len(inner)))
+	copy(out, command[:start])
+	block := s2.Encode(out[start+compressedHead:], inner)
+	out[start] = opCompressed
+	binary.BigEndian.PutUint32(out[start+1:], uint32(len(block)))
+	out = out[:start+compressedHead+max(len(block), len(inner)/maxExpansion)]
+	if len(out) > len(command)-len(command)/8 {
+		return command
+	}
+	clear(out[start+compressedHead+len(block):]) // the encoder may write beyond its result
+	return out
+}
+
+// decompress returns the put or the transaction in b, which begins with opCompressed. It gets the memory for the
+// result from alloc. ok is false if b is malformed.
+func decompress(b []byte, alloc func(n int) []byte) (command []byte, ok bool) {
+	if len(b) < compressedHead || int64(binary.BigEndian.Uint32(b[1:])) > int64(len(b)-compressedHead) {
+		return nil, false
+	}
+	block := b[compressedHead:][:binary.BigEndian.Uint32(b[1:])]
+	n, err := s2.DecodedLen(block)
+	if err != nil || n == 0 || n/maxExpansion > len(b) {
+		return nil, false
+	}
+	command, err = s2.Decode(alloc(n), block)
+	return command, err == nil && (command[0] == opPut || command[0] == opTxn)
+}
+
+// expansions provides the memory for the decompressed commands of one Apply call, and reuses it for the next.
+type expansions struct{ block []byte }
+
+// maxKeptExpansions is the size in bytes of the largest block that is reused.
+const maxKeptExpansions = 2 << 20
+
+func (x *expansions) alloc(n int) []byte {
+	if n > maxKeptExpansions {
+		return make([]byte, n)
+	}
+	if cap(x.block)-len(x.block) < n {
+		x.block = make([]byte, 0, max(n, min(2*cap(x.block), maxKeptExpansions)))
+	}
+	start := len(x.block)
+	x.block = x.block[:start+n]
+	return x.block[start : start+n : start+n]
+}
+
+func (x *expansions) reset() { x.block = x.block[:0] }
