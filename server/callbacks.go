@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/compaction"
+	"github.com/musterhq/muster/server/internal/service/storeformat"
 )
 
 // firstProgramRequest is the lowest request type that the embedding program may use. The type is the first byte of a
@@ -71,11 +72,16 @@ func (c *callbacks) addTo(cfg *muster.Config) {
 	}
 }
 
-// markNewCluster adds an event hook that records the initial history retention when the node founds an empty cluster.
+// markNewCluster adds an event hook that records the defaults of a new cluster when the node founds one: the store
+// format, and for an empty cluster the initial history retention.
 func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
 	next := node.OnEvent
 	node.OnEvent = func(e event.Event) {
-		if f, ok := e.(event.Founded); ok && !f.Restored && c.AutoCompaction.Initial {
+		f, founded := e.(event.Founded)
+		if founded && c.StoreFormat != 1 {
+			_ = storeformat.Mark(fs, node.DataDir, f.Cluster) // the service says so if the cluster keeps format 1
+		}
+		if founded && !f.Restored && c.AutoCompaction.Initial {
 			if err := compaction.Mark(fs, node.DataDir, f.Cluster); err != nil && node.Logger != nil {
 				node.Logger.Warn("can't record the initial retention, so the cluster may keep all history", "err", err)
 			}

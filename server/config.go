@@ -115,6 +115,10 @@ type Config struct {
 
 	// CacheBytes is the size of the store's cache in memory. Default: that of package kv.
 	CacheBytes int64
+	// StoreFormat is 2 to switch the cluster to the format that writes large values fewer times, as soon as all members
+	// support it; see [kv.Store.EnableFormat2]. After that, it can't be downgraded to 0.4.0. With 1, this member never
+	// starts the switch. Default: a new cluster switches at its first large value, and an older one keeps its format.
+	StoreFormat int
 	// SnapshotTempDir is the directory in which snapshots for clients are prepared.
 	// Default: inside the data directory.
 	SnapshotTempDir string
@@ -323,6 +327,8 @@ func (c Config) validate() error {
 	switch limits, keep := c.Limits, c.AutoCompaction; {
 	case c.Metrics != "" && c.Metrics != "basic" && c.Metrics != "extensive":
 		return invalid("metrics %q ({--metrics}): want basic or extensive", c.Metrics)
+	case c.StoreFormat < 0 || c.StoreFormat > 2:
+		return invalid("{--store-format} %d: want 1 or 2", c.StoreFormat)
 	case c.RequestTimeout < 0:
 		return invalid("request timeout %v: want a positive time", c.RequestTimeout)
 	case c.WatchProgressInterval < 0:

@@ -158,7 +158,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc := cfg.Node
 	nc.MaxCommandBytes, nc.MaxPendingBytes = cfg.commandBytes(), cfg.waitingBytes()
 	nc.Features = append(cluster.Features{
-		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, prefixes.Feature,
+		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, prefixes.Feature, kv.FeatureFormat2,
 	}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	if !cfg.storesData() {
@@ -250,7 +250,7 @@ func newServer(
 	auth.MayHashTokens = tokenhash.NewSurvey(dataNode{s.node}).AllAccept
 	s.intake = budget.NewIntake(cfg.waitingBytes(), debug.SetMemoryLimit(-1)/2)
 	api := etcdapi.Config{
-		Node: s.node, Store: reads, Size: store.Size,
+		Node: s.node, Store: reads, Size: store.Size, Compress: store.Compress,
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
 		Auth: auth, Leases: s.leases, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,

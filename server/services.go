@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/migration"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 	"github.com/musterhq/muster/server/internal/service/recovery"
+	"github.com/musterhq/muster/server/internal/service/storeformat"
 	"github.com/musterhq/muster/server/internal/service/storequota"
 	"github.com/musterhq/muster/server/internal/service/tokenhash"
 	"github.com/musterhq/muster/server/internal/service/top"
@@ -32,6 +33,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *storequota.Quota) []
 		space.Service(m),
 		s.reserve.Service(),
 		compaction.Service(m, cfg.AutoCompaction.Period, cfg.AutoCompaction.Revisions, cfg.AutoCompaction.Initial),
+		storeformat.Service(m, cfg.StoreFormat),
 		hashcheck.Service(m, !cfg.NoDataComparison, hashcheck.Schedule(cfg.CorruptCheck)),
 		alarm.Service(m, s.outages.Record),
 		s.outages.Service(),

@@ -91,6 +91,8 @@ var features = map[string]struct{ release, requiredBy string }{
 	"backup":       {"0.3.0", "the first `muster backup set`, or `--backup-to`"},
 	"backup-2":     {"0.4.0", "a hold, a grace period other than 24 hours, or server-side encryption; a restore from encrypted backups"},
 	"prefix-quota": {"0.4.0", "the first `muster quota set`; a restore of data with quotas"},
+	"store-format-2": {"0.5.0",
+		"the first value of 512 bytes or more in a new cluster; `--store-format=2`; a restore of a native snapshot with blob files"},
 	"muster/token": {"0.3.0",
 		"founding or joining with a cluster token; in a running cluster, the leader, once all members have the token"},
 	"muster/certificate-revocation": {"0.4.0", "the first revocation of a client certificate"},

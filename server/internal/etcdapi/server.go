@@ -97,6 +97,8 @@ type Config struct {
 	// Size returns the size of the store on disk, and how much of it is in use, in
 	// bytes.
 	Size func() (total, used int64)
+	// Compress returns a shorter encoding of a command, or the command itself. Optional.
+	Compress func(command []byte) []byte
 	// Quota limits the size of the store. Optional.
 	Quota Quota
 	// Reserve refuses puts before the disk is full. Optional.

@@ -65,14 +65,18 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	return resp, nil
 }
 
-// propose proposes cmd. For a client request, it first records the command's estimated cost, which the node reads
-// through ctx.
+// propose proposes cmd. For a client request, it first compresses the command and records its estimated cost, which
+// the node reads through ctx.
 func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (statemachine.Result, error) {
 	c := callOf(ctx)
 	if c == nil {
 		return s.cfg.Node.Propose(ctx, cmd)
 	}
-	c.Cost = 0
+	size := len(cmd)
+	if s.cfg.Compress != nil {
+		cmd = s.cfg.Compress(cmd)
+	}
+	c.Cost = fair.CostOf(0, size-len(cmd)) // the node counts only the bytes that it gets
 	ops := 0
 	eachOperation(c.req, func(op any) {
 		if ops++; ops > fair.FreeOps {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
@@ -131,6 +132,13 @@ func (j *job) prepare(files string) (index uint64, err error) {
 	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
 	if r.KeyRequired { // a node restored by an earlier release can't found a cluster with this node
 		opt.BackupRecord, j.required = backups.RecordRequiringKey, cluster.Features{backups.Feature, backups.Feature2}
+	}
+	image, err := snapshotv1.Open(fs, files, snapshotv1.Header{})
+	if err != nil {
+		return 0, err
+	}
+	if image.HasBlobFiles() {
+		j.required = append(j.required, kv.FeatureFormat2)
 	}
 	if index, err = kv.PrepareFounding(fs, files, opt); err != nil {
 		return 0, err

@@ -1,0 +1,79 @@
+// Package storeformat switches a cluster to store format 2; see kv.Store.EnableFormat2.
+//
+// The switch prevents a downgrade to 0.4.0. So a cluster of an earlier release switches only when its operator asks for
+// it. A new cluster switches by itself, once it has a value that is large enough to gain from it.
+package storeformat
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// markFile returns the path of the file that says that this member has founded the cluster, with a release that has
+// format 2. The name includes the cluster's ID, because a restore may reuse the directory for another cluster.
+func markFile(dataDir string, id cluster.ClusterID) string {
+	return filepath.Join(dataDir, "founded-"+id.String())
+}
+
+// Mark records in dataDir that this member has founded the cluster.
+func Mark(fs fsys.FS, dataDir string, id cluster.ClusterID) error {
+	return fsys.WriteFile(fs, markFile(dataDir, id), func(fsys.File) error { return nil })
+}
+
+// Service returns the service that enables format 2 in this member's store as soon as the cluster requires it. want is
+// the format that the operator has asked for, or 0.
+func Service(m *service.Member, want int) service.Service {
+	return service.Service{Run: func(ctx context.Context) {
+		if want != 2 && !m.Changes.Await(ctx, service.NoTimeout, m.Store.HasLargeValue) || !awaitFeature(ctx, m, want) {
+			return
+		}
+		m.Store.EnableFormat2()
+		if want == 1 {
+			m.Log.Warn("store format 1 was asked for, but the cluster already has format 2, and can't go back")
+		}
+	}}
+}
+
+// awaitFeature waits until the cluster requires format 2, and brings that about if this member should. It returns false
+// if ctx ends first.
+func awaitFeature(ctx context.Context, m *service.Member, want int) bool {
+	const longestPause = 10 * time.Second
+	advice, warning := rate.Sometimes{First: 1}, rate.Sometimes{Interval: time.Hour}
+	for pause := 100 * time.Millisecond; ; pause = min(2*pause, longestPause) {
+		st := m.Node.Status()
+		if st.Features.Has(kv.FeatureFormat2) {
+			return true
+		}
+		_, unmarked := m.Files().Stat(markFile(m.DataDir, st.ClusterID))
+		switch {
+		case st.Leader == 0 || want == 1:
+		case want == 2 || unmarked == nil:
+			requiring, cancel := context.WithTimeout(ctx, m.RequestTimeout)
+			err := m.Node.Require(requiring, kv.FeatureFormat2)
+			cancel()
+			if err == nil {
+				m.Log.Info("the cluster has switched to store format 2")
+				return true
+			}
+			if pause == longestPause && ctx.Err() == nil {
+				warning.Do(func() { m.Log.Warn("the cluster can't switch to store format 2 yet", "err", err) })
+			}
+		case pause == longestPause:
+			advice.Do(func() {
+				m.Log.Info("the cluster has store format 1; with store-format=2 it writes less, but can't be downgraded to 0.4.0")
+			})
+		}
+		if wait.Sleep(ctx, pause) != nil {
+			return false
+		}
+	}
+}
