@@ -53,7 +53,7 @@ var settings = []names{
 	{"--listen", "server.Config.Listen", "--listen-client-urls"},
 	{"--advertise", "server.Config.Advertise", "--advertise-client-urls"},
 	{"--listen-metrics", "server.Config.ListenMetrics", "--listen-metrics-urls"},
-	{"--store-format", "server.Config.StoreFormat", same},
+	{"--store-format", "server.Config.StoreFormat", variable},
 	{"--metrics", "server.Config.Metrics", same},
 	{"--cors", "server.Config.HTTP.CORS", same},
 	{"--host-whitelist", "server.Config.HTTP.HostWhitelist", same},
