@@ -26,6 +26,7 @@ var formats = []format{
 	{"`state-hashes`", "1", "0.4.0", "2010a73d", "internal/node/statehash", "", "earlier releases ignore it"},
 	{"`state-hashes`", "2", "0.5.0", "e1105812", "internal/node/statehash", "", "0.4.0 finds no hash in it"},
 	{"`lag`", "1", "0.5.0", "3b2e1aa2", "internal/node/member", "", "earlier releases ignore it"},
+	{"`founded-ID`", "1", "0.5.0", "e813f86c", "server/internal/service/storeformat", "", "earlier releases ignore it"},
 	{"`keyring`, trust record, cluster token", "1", "0.3.0", "26c7091", "internal/network/trust", "TokenPrefix",
 		"the trust record is part of the membership"},
 	{"witness token", "1", "0.5.0", "0cf13d1d", "internal/network/trust", "", ""},
@@ -42,14 +43,17 @@ var formats = []format{
 	{"events of `kv`", "1", "0.1.0", "a11814f9", "kv/internal/mvcc", "eventFormat", ""},
 	{"index of `kv`", "1", "0.3.0", "01880de", "kv/internal/engine", "",
 		"earlier releases ignore it, and it is built again after they have written"},
+	{"blob files of `kv`", "1", "0.5.0", "188c06d9", "kv/internal/engine", "", "Pebble's; only with store format 2"},
+	{"compressed commands of `kv`", "1", "0.5.0", "188c06d9", "kv", "", "only with store format 2"},
 	{"journal of `kv`", "1", "0.3.0", "24e8b54", "kv/internal/journaldb", "format", "only after backups were set"},
 	{"journal commands, time stamps of commands", "1", "0.3.0", "24e8b54", "kv", "", ""},
 	{"commands and records of quotas", "1", "0.4.0", "99587708", "kv/internal/prefixquota", "",
 		"also a part of journal entries, and the bucket `musterQuotas` of a snapshot file"},
 	{"snapshot", "1", "0.1.0", "2f86c49", "internal/storage/snapshot", "manifestVersion", ""},
 	{"snapshot file", "1", "0.1.0", "c6d9fb1", "internal/kvshared/snapshotv1", "version", "of `muster snapshot save --format native`"},
+	{"snapshot file", "2", "0.5.0", "188c06d9", "internal/kvshared/snapshotv1", "blobVersion", "as 1, with blob files"},
 	{"snapshot file", "3.6.0", "0.2.0", "248149f", "internal/kvshared/etcdsnap", "storageVersion",
-		"the second format: etcd's, with its storage version"},
+		"the default format: etcd's, with its storage version"},
 	{"file of `Node.Backup`", "1", "0.3.0", "b2ea93a", "internal/storage/snapshot", "savedVersion", ""},
 	{"backups on a target", "1", "0.3.0", "5068ad0", "server/internal/archive", "formatVersion", ""},
 	{"backups on a target", "2", "0.4.0", "99587708", "server/internal/archive", "quotaVersion", "only files with quotas"},
@@ -148,7 +152,8 @@ func TestListOfFeaturesIsGenerated(t *testing.T) {
 	all := constants(t)
 	declared := map[string]bool{all["cluster.appVersionPrefix"].value + "N": true}
 	for name, c := range all {
-		isFeature := c.typeName == "cluster.Feature" || c.typeName == "Feature" && strings.HasPrefix(name, "cluster.")
+		isFeature := c.typeName == "cluster.Feature" || c.typeName == "Feature" && strings.HasPrefix(name, "cluster.") ||
+			strings.HasPrefix(name, "kv.Feature") // untyped, because kv doesn't import package cluster
 		if isFeature && !strings.HasPrefix(name, "examples/") {
 			declared[c.value] = true
 		}
