@@ -126,11 +126,12 @@ func (p *ControlPlane) Stop() (err error) {
 	return err
 }
 
-// writeCredentials writes the API server's certificate and key, and the administrator's token and kubeconfig.
-func (p *ControlPlane) writeCredentials(kubeconfig string) error {
+// WriteCertificate writes a self-signed certificate for Host and 127.0.0.1, and its key. It returns the certificate in
+// PEM. Both servers and clients can use it.
+func WriteCertificate(certFile, keyFile string) (string, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return err
+		return "", err
 	}
 	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: Host},
@@ -142,12 +143,20 @@ func (p *ControlPlane) writeCredentials(kubeconfig string) error {
 	cert, certErr := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	private, err := x509.MarshalPKCS8PrivateKey(key)
 	if err := errors.Join(certErr, err); err != nil {
+		return "", err
+	}
+	encoded := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert})
+	return string(encoded), errors.Join(
+		os.WriteFile(certFile, encoded, 0o600),
+		os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), 0o600))
+}
+
+// writeCredentials writes the API server's certificate and key, and the administrator's token and kubeconfig.
+func (p *ControlPlane) writeCredentials(kubeconfig string) (err error) {
+	if p.Certificate, err = WriteCertificate(p.file("cert"), p.file("key")); err != nil {
 		return err
 	}
-	p.Certificate = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}))
 	return errors.Join(
-		os.WriteFile(p.file("cert"), []byte(p.Certificate), 0o600),
-		os.WriteFile(p.file("key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), 0o600),
 		os.WriteFile(p.file("tokens"), []byte(p.token+",admin,admin,system:masters\n"), 0o600),
 		os.WriteFile(kubeconfig, fmt.Appendf(nil, `apiVersion: v1
 kind: Config

@@ -54,6 +54,11 @@ func Watch[T any](ctx context.Context, p *ControlPlane, path string, f func(obje
 	return fmt.Errorf("watch %s: %w", path, err)
 }
 
+// StatusError is the HTTP status code of a request that has failed.
+type StatusError int
+
+func (e StatusError) Error() string { return fmt.Sprintf("%d %s", int(e), http.StatusText(int(e))) }
+
 // Request returns the body of a successful response, or an error.
 func Request(ctx context.Context, c *http.Client, method, url, body string, header http.Header) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
@@ -68,7 +73,7 @@ func Request(ctx context.Context, c *http.Client, method, url, body string, head
 	if resp.StatusCode >= 300 {
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(resp.Body)
-		return nil, fmt.Errorf("%s %s: %s: %s", method, url, resp.Status, text)
+		return nil, fmt.Errorf("%s %s: %w: %s", method, url, StatusError(resp.StatusCode), text)
 	}
 	return resp.Body, nil
 }
