@@ -3,7 +3,7 @@
 // describes what is measured and how to read the results.
 //
 //   - etcd: one or three member processes of etcd and of muster, driven by the
-//     same etcd client.
+//     same etcd client. It also has the soak test.
 //   - scale: one member process of muster with much data.
 //   - lib: three members in one process, of muster, hashicorp/raft and dragonboat.
 //     Commands are proposed on the leader.

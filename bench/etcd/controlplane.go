@@ -26,7 +26,7 @@ type planeSettings struct {
 }
 
 func (p *planeSettings) addFlags(f *flag.FlagSet) {
-	f.IntVar(&p.nodes, "nodes", 50, "controlplane: number of simulated nodes, and of Deployments")
+	f.IntVar(&p.nodes, "nodes", 50, "controlplane, soak: number of simulated nodes, and of Deployments")
 	f.DurationVar(&p.duration, "roll-time", 10*time.Minute, "controlplane: how long one measurement starts rollouts")
 	f.StringVar(&p.sampleFile, "record-objects", "",
 		"controlplane: write the stored objects to this `file`, as a sample for internal/kubeobjects")
@@ -65,12 +65,12 @@ func runControlPlane(ctx context.Context, r *rig, srv *servers, sample *measure.
 		go timer.serve(l, m.Client)
 		store = append(store, "http://"+l.Addr().String())
 	}
-	plane, err := startControlPlane(ctx, srv, store)
+	plane, err := startControlPlane(ctx, srv, testkube.Config{Store: store})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, plane.Stop()) }()
-	work := kubeload.Start(ctx, plane, r.plane.nodes)
+	work := kubeload.Start(ctx, plane, kubeload.Config{Nodes: r.plane.nodes})
 	defer work.Stop()
 	if err := work.Wait(readyTimeout); err != nil {
 		return fmt.Errorf("prepare the load: %w", err)
@@ -123,8 +123,9 @@ func (r *rig) roll(ctx context.Context, work *kubeload.Load, timer *callTimer) (
 	return w, nil
 }
 
-// startControlPlane starts Kubernetes with its default controllers, and its default compaction every five minutes.
-func startControlPlane(ctx context.Context, srv *servers, store []string) (*testkube.ControlPlane, error) {
+// startControlPlane starts Kubernetes with the store and the flags of c. By default, Kubernetes runs its usual
+// controllers, and compacts the store every five minutes.
+func startControlPlane(ctx context.Context, srv *servers, c testkube.Config) (*testkube.ControlPlane, error) {
 	addrs, err := srv.ports.ReserveAny(1)
 	if err != nil {
 		return nil, err
@@ -132,17 +133,14 @@ func startControlPlane(ctx context.Context, srv *servers, store []string) (*test
 	_, port, _ := strings.Cut(addrs[0], ":")
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	plane, err := testkube.Start(ctx, testkube.Config{
-		Dir:        srv.dir,
-		Kubeconfig: filepath.Join(srv.dir, "kubeconfig"),
-		Port:       port,
-		Store:      store,
-		// Turn off the endpoint reconciler, which rejects loopback addresses. Permit address sharing (SO_REUSEADDR), so
-		// that the API server can bind the port that was reserved for it.
-		APIServer: []string{"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--permit-address-sharing"},
-		// The default of 20 requests a second would delay the rollouts of a larger cluster.
-		ControllerManager: []string{"--kube-api-qps=200", "--kube-api-burst=300"},
-	})
+	c.Dir, c.Kubeconfig, c.Port = srv.dir, filepath.Join(srv.dir, "kubeconfig"), port
+	// Turn off the endpoint reconciler, which rejects loopback addresses. Permit address sharing (SO_REUSEADDR), so
+	// that the API server can bind the port that was reserved for it.
+	c.APIServer = append(c.APIServer,
+		"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--permit-address-sharing")
+	// The default of 20 requests a second would delay the rollouts of a larger cluster.
+	c.ControllerManager = append(c.ControllerManager, "--kube-api-qps=200", "--kube-api-burst=300")
+	plane, err := testkube.Start(ctx, c)
 	if errors.Is(err, exec.ErrNotFound) {
 		err = fmt.Errorf("%w; run .ci/install, and add bin/tools/bin to the PATH", err)
 	}

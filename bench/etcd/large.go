@@ -156,16 +156,9 @@ func (l largeStore) restart(ctx context.Context, m *testproc.Member) error {
 }
 
 // replace wipes the member's disk and rejoins it to the cluster.
-func (l largeStore) replace(ctx context.Context, m *testproc.Member) (err error) {
+func (l largeStore) replace(ctx context.Context, m *testproc.Member) error {
 	m.Kill()
-	if err := os.RemoveAll(m.Dir); err != nil {
-		return err
-	}
-	if l.srv.memberFlags[m], err = l.srv.system.rejoin(ctx, l.conns[l.srv.leader], m); err != nil {
-		return err
-	}
-	// Make a follower catch up first: a joining etcd exits if it contacts a member with an outdated membership.
-	if _, err := revision(ctx, l.conns[(l.srv.leader+1)%len(l.conns)]); err != nil {
+	if err := l.srv.wipe(ctx, m, l.conns[l.srv.leader], l.conns[(l.srv.leader+1)%len(l.conns)]); err != nil {
 		return err
 	}
 	return l.startAndWait(ctx, m)
@@ -224,12 +217,16 @@ func (l largeStore) snapshotFile() string { return filepath.Join(l.srv.dir, "sna
 
 // save writes a snapshot of the member to a file, as etcdctl does.
 func (l largeStore) save(ctx context.Context, m *testproc.Member) error {
-	resp, err := l.conns[slices.Index(l.srv.members, m)].SnapshotWithVersion(ctx)
+	return saveSnapshot(ctx, l.conns[slices.Index(l.srv.members, m)], l.snapshotFile())
+}
+
+func saveSnapshot(ctx context.Context, c *clientv3.Client, file string) error {
+	resp, err := c.SnapshotWithVersion(ctx)
 	if err != nil {
 		return err
 	}
 	defer resp.Snapshot.Close()
-	f, err := os.Create(l.snapshotFile())
+	f, err := os.Create(file)
 	if err != nil {
 		return err
 	}

@@ -56,6 +56,7 @@ type settings struct {
 
 	fillMB, largeMB, largeEtcdMB, snapshotMB int // megabytes of values
 	plane                                    planeSettings
+	soak                                     soakSettings
 }
 
 // The values of the flag -to.
@@ -80,7 +81,7 @@ func parse(args []string) (settings, error) {
 	f.IntVar(&s.keys, "keys", 1_000_000, "number of different keys that the puts choose from")
 	f.DurationVar(&s.warmUp, "warmup", 2*time.Second, "duration of the warm-up before each measurement")
 	f.DurationVar(&s.duration, "duration", 5*time.Second, "duration of one measurement")
-	f.DurationVar(&s.limit, "timeout", 2*time.Hour, "time limit for the whole run")
+	f.DurationVar(&s.limit, "timeout", 2*time.Hour, "time limit for the whole run, in addition to -soak")
 	f.StringVar(&s.dataDir, "data-dir", "", "`directory` on the disk to measure, for temporary files (default: the system's)")
 	f.StringVar(&etcd, "etcd", "", "`program` to run as etcd (default: built from the pinned module)")
 	f.StringVar(&muster, "muster", "", "`program` to run as muster (default: built from this tree, as a release is)")
@@ -101,6 +102,7 @@ func parse(args []string) (settings, error) {
 	f.IntVar(&s.snapshotMB, "snapshot-mb", 1000, "snapshots: `megabytes` of values, with their history")
 	f.StringVar(&etcdutl, "etcdutl", "", "snapshots: `program` to run as etcdutl (default: built from the pinned module)")
 	s.plane.addFlags(f)
+	s.soak.addFlags(f)
 	if err := f.Parse(args); err != nil {
 		return s, err
 	}
@@ -141,6 +143,9 @@ func parse(args []string) (settings, error) {
 	if s.plane.nodes < 1 || s.plane.duration <= 0 {
 		return s, errors.New("-nodes and -roll-time: want more than 0")
 	}
+	if s.soak.duration != 0 && s.soak.duration < time.Minute {
+		return s, errors.New("-soak: want at least 1m")
+	}
 	return s, nil
 }
 
@@ -167,7 +172,7 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.limit)
+	ctx, cancel := context.WithTimeout(ctx, s.limit+s.soak.duration)
 	defer cancel()
 	dir, err := os.MkdirTemp(s.dataDir, "bench-etcd-")
 	if err != nil {
@@ -188,6 +193,9 @@ func run(ctx context.Context, args []string) error {
 	about, err := measure.Describe(dir, "")
 	if err != nil {
 		return err
+	}
+	if s.soak.duration > 0 {
+		return s.runSoak(ctx, about)
 	}
 	var points [][]point
 	var length time.Duration
@@ -222,9 +230,7 @@ func reportsOf(points ...[]point) []*measure.Report {
 // write prints the results. points has the benchmark cases of each suite.
 func (s settings) write(points [][]point) error {
 	if s.json {
-		e := json.NewEncoder(os.Stdout)
-		e.SetIndent("", "  ")
-		return e.Encode(reportsOf(points...))
+		return writeJSON(reportsOf(points...))
 	}
 	var heading string
 	for i, u := range s.suites {
@@ -241,4 +247,10 @@ func (s settings) write(points [][]point) error {
 		}
 	}
 	return nil
+}
+
+func writeJSON(results any) error {
+	e := json.NewEncoder(os.Stdout)
+	e.SetIndent("", "  ")
+	return e.Encode(results)
 }

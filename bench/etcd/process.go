@@ -7,9 +7,12 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/internal/testkit/delay"
@@ -17,7 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// servers are the member processes of one system. Only one system runs at a time,
+// servers are the member processes of one system. A benchmark runs one system at a time,
 // so that its background work can't affect the measurement of the other.
 type servers struct {
 	system  system
@@ -93,6 +96,20 @@ func (s *servers) start(m *testproc.Member) (err error) {
 	return nil
 }
 
+// wipe deletes the data of a member that is not running, and prepares the cluster for the member's next start. leader
+// and follower are clients of the other two members.
+func (s *servers) wipe(ctx context.Context, m *testproc.Member, leader, follower *clientv3.Client) (err error) {
+	if err := os.RemoveAll(m.Dir); err != nil {
+		return err
+	}
+	if s.memberFlags[m], err = s.system.rejoin(ctx, leader, m); err != nil {
+		return err
+	}
+	// Make the follower catch up: a joining etcd exits if it contacts a member with an outdated membership.
+	_, err = revision(ctx, follower)
+	return err
+}
+
 // kill kills all members, waits until they have ended, and releases their ports.
 func (s *servers) kill() {
 	for _, m := range s.members {
@@ -122,30 +139,47 @@ func (s *servers) usage() (measure.Usage, error) {
 // allocations returns how many heap objects the members have allocated together.
 func (s *servers) allocations() (sum float64, err error) {
 	for _, m := range s.members {
-		resp, err := (&http.Client{Timeout: opTimeout}).Get("http://" + m.Client + "/metrics")
-		if err != nil {
+		metrics := map[string]*float64{"go_memstats_mallocs_total": &sum}
+		if err := addMetrics(&http.Client{Timeout: opTimeout}, "http://"+m.Client, metrics); err != nil {
 			return 0, err
 		}
-		text, err := io.ReadAll(resp.Body)
-		_, value, _ := strings.Cut(string(text), "\ngo_memstats_mallocs_total ")
-		var n float64
-		_, scanErr := fmt.Sscan(value, &n)
-		if err := errors.Join(err, scanErr, resp.Body.Close()); err != nil {
-			return 0, fmt.Errorf("read the allocations of %s: %w", m.Name, err)
-		}
-		sum += n
 	}
 	return sum, nil
 }
 
+// addMetrics adds the named metrics of the member at url to their sums. The metrics must exist, and have no labels.
+func addMetrics(c *http.Client, url string, metrics map[string]*float64) error {
+	resp, err := c.Get(url + "/metrics")
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return err
+	}
+	for name, sum := range metrics {
+		var value float64
+		_, rest, _ := strings.Cut(string(text), "\n"+name+" ")
+		if _, err := fmt.Sscan(rest, &value); err != nil {
+			return fmt.Errorf("read the metric %s of %s: %w", name, url, err)
+		}
+		*sum += value
+	}
+	return nil
+}
+
 // waitAlive polls ready until it returns nil. It fails if a server process exits or ctx ends first.
 func (s *servers) waitAlive(ctx context.Context, ready func() error) error {
-	var ps []*testproc.Process
-	for _, m := range s.members {
-		ps = append(ps, &m.Process)
-	}
-	if err := testproc.Await(ctx, ready, ps...); err != nil {
+	if err := testproc.Await(ctx, ready, s.processes()...); err != nil {
 		return fmt.Errorf("%s isn't ready: %w", s.system.name, err)
 	}
 	return nil
+}
+
+func (s *servers) processes() (all []*testproc.Process) {
+	for _, m := range s.members {
+		all = append(all, &m.Process)
+	}
+	return all
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -87,12 +88,13 @@ func etcdRestoreArgs(m *testproc.Member, file string) []string {
 // rejoinEtcd removes the member, and adds it again. It retries, because etcd refuses both changes until the
 // other members have been connected for five seconds.
 func rejoinEtcd(ctx context.Context, leader *clientv3.Client, m *testproc.Member) ([]string, error) {
-	urls := []string{"http://" + m.Peer}
 	return []string{"--initial-cluster-state=existing"}, testproc.Await(ctx, func() error {
 		list, err := leader.MemberList(ctx)
 		if err != nil {
 			return err
 		}
+		scheme, _, _ := strings.Cut(list.Members[0].PeerURLs[0], ":")
+		urls := []string{scheme + "://" + m.Peer}
 		if i := slices.IndexFunc(list.Members, func(o *pb.Member) bool { return slices.Equal(o.PeerURLs, urls) }); i >= 0 {
 			if _, err := leader.MemberRemove(ctx, list.Members[i].ID); err != nil {
 				return err

@@ -224,3 +224,23 @@ func (u *updater) verify(ctx context.Context) error {
 	})
 	return errors.Join(wrong, err)
 }
+
+// verifyStored returns an error unless kvs has all objects, each with the value of its last event. Together with verify,
+// this shows that no acknowledged update was lost.
+func (u *updater) verifyStored(kvs []*mvccpb.KeyValue) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(kvs) != u.keys {
+		return fmt.Errorf("%d keys are stored, want %d", len(kvs), u.keys)
+	}
+	for i, kv := range kvs {
+		want, updated := u.previous[u.key(i)]
+		if !updated {
+			want = checksum([]byte(u.key(i)), []byte(u.value(i, 0)))
+		}
+		if checksum(kv.Key, kv.Value) != want {
+			return fmt.Errorf("%s doesn't have the value of its last update", u.key(i))
+		}
+	}
+	return nil
+}

@@ -39,3 +39,21 @@ func TestUpdaterRejectsWrongEvents(t *testing.T) {
 		})
 	}
 }
+
+func TestUpdaterFindsLostWrites(t *testing.T) {
+	o := pods(2)
+	kv := func(i, version int) *mvccpb.KeyValue {
+		return &mvccpb.KeyValue{Key: []byte(o.key(i)), Value: []byte(o.value(i, version))}
+	}
+	u := &updater{objects: o, previous: map[string]uint32{o.key(1): checksum(kv(1, 2).Key, kv(1, 2).Value)}}
+	for fault, stored := range map[string][]*mvccpb.KeyValue{
+		"none":          {kv(0, 0), kv(1, 2)},
+		"lost update":   {kv(0, 0), kv(1, 1)},
+		"lost key":      {kv(0, 0)},
+		"changed value": {kv(0, 1), kv(1, 2)},
+	} {
+		if err := u.verifyStored(stored); (err == nil) != (fault == "none") {
+			t.Errorf("with the fault %q: got the error %v", fault, err)
+		}
+	}
+}

@@ -18,6 +18,7 @@ const (
 type app struct {
 	name, namespace string
 	replicas        int
+	history         int  // see Config.History
 	helm            bool // installed by Helm, not by kubectl
 	version         int
 	generation      int // of the stored Deployment that has this version
@@ -110,11 +111,15 @@ func (a *app) deployment() object {
 	for range r.IntN(5) {
 		annotations["example.com/"+r.words(2, "-")] = r.setting()
 	}
-	return a.withMetadata(object{"spec": object{
+	deployment := object{
 		"replicas": a.replicas,
 		"selector": object{"matchLabels": a.selector()},
 		"template": object{"metadata": object{"labels": a.labels(), "annotations": annotations}, "spec": spec},
-	}})
+	}
+	if a.history > 0 {
+		deployment["revisionHistoryLimit"] = a.history
+	}
+	return a.withMetadata(object{"spec": deployment})
 }
 
 func newContainer(r random, name, image, port string) object {

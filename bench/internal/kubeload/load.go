@@ -1,5 +1,5 @@
 // Package kubeload gives a real Kubernetes control plane the work of a busy cluster. It simulates the kubelets,
-// and rolls Deployments on a fixed schedule. The load depends only on the number of nodes.
+// and rolls Deployments on a fixed schedule. The load depends only on its [Config].
 //
 // The addresses and images in the objects are only data: no container runs, and nothing connects to a node.
 package kubeload
@@ -8,7 +8,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +24,8 @@ const RolloutPeriod = 200 * time.Second
 // rolloutTimeout is how long a rollout may take. A rollout normally needs a few seconds per pod.
 const rolloutTimeout = time.Minute
 
+const retryPause = 500 * time.Millisecond
+
 // object is a JSON object.
 type object = map[string]any
 
@@ -30,8 +34,16 @@ type metadata struct {
 	Generation                                               int
 }
 
+// Config describes a load.
+type Config struct {
+	Nodes   int
+	History int  // old ReplicaSets that each Deployment keeps; 0: Kubernetes' default of ten
+	Retry   bool // repeat the requests and watches that fail while the store is unavailable
+}
+
 // Load is a set of simulated nodes and of the Deployments that run on them.
 type Load struct {
+	retry bool
 	plane *testkube.ControlPlane
 	ctx   context.Context // ends at the first error, which is its cause
 	fail  context.CancelCauseFunc
@@ -48,18 +60,19 @@ type Load struct {
 
 // Start registers the nodes and creates the Deployments. The nodes work until ctx ends or Stop is called.
 // Wait reports whether the start has succeeded.
-func Start(ctx context.Context, plane *testkube.ControlPlane, nodes int) *Load {
-	l := &Load{plane: plane, nodes: map[string]node{}}
+func Start(ctx context.Context, plane *testkube.ControlPlane, c Config) *Load {
+	l := &Load{retry: c.Retry, plane: plane, nodes: map[string]node{}}
 	l.ctx, l.fail = context.WithCancelCause(ctx)
-	for i := range nodes {
+	for i := range c.Nodes {
 		n := newNode(i)
 		l.nodes[n.name] = n
-		l.startNode(n, float64(i)/float64(nodes))
+		l.startNode(n, float64(i)/float64(c.Nodes))
 	}
 	l.group.Go(func() { l.fail(l.watchPods()) })
-	l.group.Go(func() { l.fail(testkube.Watch(l.ctx, plane, "/apis/apps/v1/deployments", l.noteDeployment)) })
-	for i := range nodes {
+	l.group.Go(func() { l.fail(watch(l, "/apis/apps/v1/deployments", l.noteDeployment)) })
+	for i := range c.Nodes {
 		a := newApp(i)
+		a.history = c.History
 		if i%appsPerNamespace == 0 {
 			l.createNamespace(a.namespace)
 		}
@@ -171,8 +184,37 @@ func (l *Load) noteDeployment(d deployment, _ bool) {
 // call sends a request, and decodes the response into out, unless out is nil. An error ends the load, so that
 // all later calls return at once.
 func (l *Load) call(method, path string, body object, out any) {
-	if err := l.plane.Call(l.ctx, method, path, encode(body), out); err != nil {
+	send := func(method string, body object) error { return l.plane.Call(l.ctx, method, path, encode(body), out) }
+	err := send(method, body)
+	for end := time.Now().Add(rolloutTimeout); l.retry && temporary(err) && time.Now().Before(end) && l.sleep(retryPause); {
+		// An attempt that has failed may have taken effect nevertheless.
+		err = send(method, body)
+		conflict := errors.Is(err, testkube.StatusError(http.StatusConflict))
+		switch {
+		case method == "POST" && conflict, method == "DELETE" && errors.Is(err, testkube.StatusError(http.StatusNotFound)):
+			err = nil
+		case method == "PUT" && conflict:
+			err = send("GET", nil) // the next PUT needs the object's new version
+		}
+	}
+	if err != nil {
 		l.fail(err)
+	}
+}
+
+// temporary reports whether err is a response that the API server gives while its store is unavailable.
+func temporary(err error) bool {
+	status, _ := errors.AsType[testkube.StatusError](err)
+	return status == http.StatusTooManyRequests || status >= http.StatusInternalServerError
+}
+
+// watch calls f for each object at path and for each change. The API server ends its watches if the store has no
+// leader. A load that retries then starts again with all objects.
+func watch[T any](l *Load, path string, f func(object T, deleted bool)) error {
+	for {
+		if err := testkube.Watch(l.ctx, l.plane, path, f); !l.retry || !l.sleep(retryPause) {
+			return err
+		}
 	}
 }
 

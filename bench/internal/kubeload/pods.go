@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"time"
-
-	"github.com/musterhq/muster/internal/testkit/testkube"
 )
 
 type pod struct {
@@ -40,7 +38,7 @@ const (
 // difference to the store, because the API server serves watches from its cache.
 func (l *Load) watchPods() error {
 	terminate := map[string]context.CancelFunc{} // by UID
-	return testkube.Watch(l.ctx, l.plane, "/api/v1/pods", func(p pod, deleted bool) {
+	return watch(l, "/api/v1/pods", func(p pod, deleted bool) {
 		uid := p.Metadata.UID
 		if deleted || p.Spec.NodeName == "" {
 			delete(terminate, uid)
