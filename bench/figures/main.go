@@ -1,5 +1,7 @@
-// Figures writes the README's picture, and the tables of bench/README.md, from the samples in bench/results.
+// Figures writes the pictures in docs, and the tables of bench/README.md, from the samples in bench/results.
 // It must run in the directory bench.
+//
+// With result files of the soak test as arguments, it only prints their picture, even if the test has failed.
 package main
 
 import (
@@ -16,6 +18,14 @@ import (
 )
 
 func main() {
+	if len(os.Args) > 1 {
+		runs, err := readSoak(os.Args[1:]...)
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Print(soakPicture(runs))
+		return
+	}
 	files, err := generate()
 	if err != nil {
 		log.Fatal(err)
@@ -54,7 +64,13 @@ func generate() (map[string]string, error) {
 		}
 		page = before + begin + "\n" + text + "\n" + end + after
 	}
-	return map[string]string{"README.md": page, "../docs/figures.svg": picture(r.groups(), r.requests[0].About)}, nil
+	files := map[string]string{"README.md": page, "../docs/figures.svg": picture(r.groups(), r.requests[0].About)}
+	svg, err := publishedSoak("results/soak.json")
+	if errors.Is(err, fs.ErrNotExist) {
+		return files, nil
+	}
+	files["../docs/soak.svg"] = svg
+	return files, err
 }
 
 // optional lists the results that may be missing.

@@ -70,32 +70,38 @@ func picture(groups []group, about measure.About) string {
 	}
 	length := func(ratio float64) int { return int(ratio / largest * barsWidth) }
 
-	var b strings.Builder
-	text := func(x, y int, attributes, s string) {
-		fmt.Fprintf(&b, `<text x="%d" y="%d" %s>%s</text>`+"\n", x, y, attributes, html.EscapeString(s))
-	}
-	text(12, 24, `font-size="16" font-weight="bold"`, "muster's cost as a multiple of etcd's. Shorter is better.")
+	var c canvas
+	c.text(12, 24, `font-size="16" font-weight="bold"`, "muster's cost as a multiple of etcd's. Shorter is better.")
 	y := barsTop
 	for _, g := range groups {
-		text(12, y+12, `font-weight="bold"`, g.title)
+		c.text(12, y+12, `font-weight="bold"`, g.title)
 		for _, r := range g.rows {
-			colour := "#2b6cb0"
+			colour := blue
 			if r.Ratio > 1 {
-				colour = "#dd6b20"
+				colour = orange
 			}
-			text(barsLeft-8, y+12, `text-anchor="end"`, r.label)
-			fmt.Fprintf(&b, `<rect x="%d" y="%d" width="%d" height="14" fill=%q/>`+"\n", barsLeft, y, length(r.Ratio), colour)
-			text(barsLeft+length(r.Ratio)+5, y+12, "", formatRatio(r.Ratio))
+			c.text(barsLeft-8, y+12, `text-anchor="end"`, r.label)
+			fmt.Fprintf(&c, `<rect x="%d" y="%d" width="%d" height="14" fill=%q/>`+"\n", barsLeft, y, length(r.Ratio), colour)
+			c.text(barsLeft+length(r.Ratio)+5, y+12, "", formatRatio(r.Ratio))
 			y += rowHeight
 		}
 		y += rowHeight / 2
 	}
 	etcd := barsLeft + length(1)
-	fmt.Fprintf(&b, `<path d="M%d %dV%d" stroke="#222" stroke-dasharray="3"/>`+"\n", etcd, barsTop-4, y-rowHeight/2)
-	text(etcd, barsTop-9, `text-anchor="middle"`, "etcd")
-	text(12, y+14, `fill="#555"`, fmt.Sprintf("Selected loads from bench/README.md, mostly short runs. Commit %s, %s, %d cores.",
+	fmt.Fprintf(&c, `<path d="M%d %dV%d" stroke="#222" stroke-dasharray="3"/>`+"\n", etcd, barsTop-4, y-rowHeight/2)
+	c.text(etcd, barsTop-9, `text-anchor="middle"`, "etcd")
+	c.text(12, y+14, `fill="#555"`, fmt.Sprintf("Selected loads from bench/README.md, mostly short runs. Commit %s, %s, %d cores.",
 		about.Commit, about.CPU, about.CPUs))
-	return fmt.Sprintf(frame, width, y+26, b.String())
+	return fmt.Sprintf(frame, width, y+26, c.String())
+}
+
+const blue, orange = "#2b6cb0", "#dd6b20"
+
+// canvas collects the elements of a picture in SVG.
+type canvas struct{ strings.Builder }
+
+func (c *canvas) text(x, y int, attributes, s string) {
+	fmt.Fprintf(c, `<text x="%d" y="%d" %s>%s</text>`+"\n", x, y, attributes, html.EscapeString(s))
 }
 
 const frame = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13">

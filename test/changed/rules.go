@@ -181,7 +181,7 @@ var rules = []rule{
 	{code: "statemachine", files: "hashicorp", run: []check{moduleTargets["hashicorp"]}},
 	{code: "typed", files: "test/containers", run: []check{moduleTargets["test/containers"]}},
 	{files: "bench/go.* bench/etcdserver", run: []check{moduleTargets["bench"]}},
-	{files: "bench/results bench/README.md docs/figures.svg", tests: "bench/figures"},
+	{files: "bench/results bench/README.md docs/*.svg", tests: "bench/figures"},
 	{
 		files: "go.* hashicorp/go.* test/containers/go.*",
 		run:   []check{command("go -C hashicorp mod tidy -diff"), command("go -C test/containers mod tidy -diff")},
