@@ -379,21 +379,33 @@ measure-requests = ./etcd -only reads,txn,watch,lease -to all -clients 1,100 -wa
 measure-costs = ./etcd -only costs -sizes 200000 $(BENCH)
 measure-limits = ./etcd -only memory,lists,failover -warmup 500ms $(BENCH)
 measure-library = ./lib -duration 1500ms
+measure-soak = ./etcd -soak 1h -nodes 20 -data-dir $(CURDIR)/bin $(BENCH)
 # The first three are the likeliest to fail: they need a large disk, and the programs of .ci/install.
-RESULTS = large snapshots controlplane rates highrate delays idle fill expiry floods puts requests costs limits library
+RESULTS = large snapshots controlplane rates highrate delays idle fill expiry floods puts requests costs limits library soak
 # New results wait here until all are complete, so that all runs see an unchanged tree.
 MEASURED = bin/bench-results/$(shell git rev-parse --short=8 HEAD)
 
-# `make bench-result-rates` measures one file, unless this commit has it already.
+# $(call measure,NAME) measures one file, unless this commit has it already.
+define measure
+	file=$(MEASURED)/$(1).json; test ! -e $$file || exit 0; \
+	git diff --quiet HEAD || { echo 'commit your changes first: results name their commit' >&2; exit 1; }; \
+	mkdir -p $(MEASURED); $(GO) -C bench run $(measure-$(1)) -json >$$file.part; \
+	mv $$file.part $$file; echo "measured $$file in $$SECONDS s"
+endef
+
+# For example, `make bench-result-rates`.
 bench-result-%:
 	$(if $(measure-$*),,$(error $* is none of $(RESULTS)))
-	@file=$(MEASURED)/$*.json; test ! -e $$file || exit 0; \
-	git diff --quiet HEAD || { echo 'commit your changes first: results name their commit' >&2; exit 1; }; \
-	mkdir -p $(MEASURED); $(GO) -C bench run $(measure-$*) -json >$$file.part; \
-	mv $$file.part $$file; echo "measured $$file in $$SECONDS s"
+	@$(call measure,$*)
+
+# This target changes the tree, so it is the last of RESULTS.
+.PHONY: bench-result-soak
+bench-result-soak: ## the soak test: an hour of faults under Kubernetes, beside etcd (needs the programs of .ci/install)
+	@$(call measure,soak)
+	cp $(MEASURED)/soak.json bench/results
 
 .PHONY: bench-results
-bench-results: ## measure the published figures again (about four hours on an idle machine; repeat it to resume)
+bench-results: ## measure the published figures again (about five hours on an idle machine; repeat it to resume)
 	$(MAKE) -j1 $(RESULTS:%=bench-result-%)
 	cp $(MEASURED)/*.json bench/results
 	$(MAKE) figures
@@ -407,7 +419,7 @@ bench-others: ## print the figures of bench/README.md that are not generated
 	$(GO) test ./server/internal/audit -run '^$$' -bench Put
 
 .PHONY: figures
-figures: ## generate the README's picture and the tables of bench/README.md from bench/results
+figures: ## generate the pictures in docs and the tables of bench/README.md from bench/results
 	cd bench && $(GO) run ./figures
 
 .PHONY: bench-scale

@@ -1,5 +1,5 @@
 # Runs each night what takes too long for .ci/run: the checks at full depth, all mutants,
-# and the build of all release targets.
+# the build of all release targets, and the soak test.
 name: deep
 
 on:
@@ -43,3 +43,27 @@ jobs:
           sudo apt-get update -qq && sudo apt-get install -y -qq python3-etcd3
           npm ci --prefix test/etcd/comparison/testdata/node --ignore-scripts --no-audit --no-fund
       - run: make ${{ matrix.target }}
+
+  soak:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: soak
+          create-args: -c conda-forge kubernetes-server=1.34.3
+      - run: make bench-result-soak BENCH='-seed ${{ github.run_number }}'
+        timeout-minutes: 90
+      - if: always()
+        run: go -C bench run ./figures "$PWD"/bin/soak-*/*/samples.json >bin/soak.svg
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: soak
+          path: |
+            bin/soak.svg
+            bin/soak-*/*/samples.json
+            bin/soak-*/*/*.log
