@@ -1,14 +1,15 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage"
 
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/wait"
@@ -29,16 +30,13 @@ const (
 
 // blobState is the state of a database's value separation.
 type blobState struct {
-	existed    bool         // the database had blob files when it was opened
-	reclaiming atomic.Int32 // number of running calls of Engine.RewriteBlobs
-
-	// Pebble rewrites one blob file at a time.
+	existed    bool                   // the database had blob files when it was opened
+	reclaiming atomic.Int32           // number of running calls of Engine.RewriteBlobs
 	rewriting  atomic.Pointer[string] // name of the input of the latest rewrite
-	outputOpen atomic.Bool            // Pebble has not closed the output of that rewrite
-	failure    atomic.Pointer[error]  // of the latest rewrite that has failed
+	rewrite    rewriteState
 
-	hidden          atomic.Pointer[error] // see blobWriter
-	hiddenInRewrite atomic.Bool
+	hidden  atomic.Pointer[error] // see blobWriter
+	objects objstorage.Provider   // Pebble's list of files; set before the first merge, which may precede Database.DB
 }
 
 // separates reports whether d writes its large values to blob files.
@@ -53,7 +51,7 @@ func (e *Engine) separation(d *Database) pebble.ValueSeparationPolicy {
 		MinimumSize: SeparatedValue,
 		// A scan takes its values from so many blob files in turn, which must all stay open. Beyond that number, a
 		// merge writes the values again, in the order of their keys.
-		MaxBlobReferenceDepth: max(descriptors.Process.CopyTables()*3/4, 1),
+		MaxBlobReferenceDepth: cmp.Or(e.BlobDepth, descriptors.Process.CopyTables()*3/4),
 		TargetGarbageRatio:    maxGarbage,
 	}
 	if e.compactionLacksSpace() || d.load.hurried.Load() > 0 { // writing the values again needs time and space
@@ -69,7 +67,7 @@ func (e *Engine) separation(d *Database) pebble.ValueSeparationPolicy {
 func (e *Engine) RewriteBlobs(ctx context.Context, d *Database) error {
 	d.blobs.reclaiming.Add(1)
 	defer d.blobs.reclaiming.Add(-1)
-	m, earlier := d.Metrics(), d.blobs.failure.Load()
+	m, earlier := d.Metrics(), d.blobs.rewrite.failure.Load()
 	if Garbage(m) == 0 {
 		return nil
 	}
@@ -78,7 +76,7 @@ func (e *Engine) RewriteBlobs(ctx context.Context, d *Database) error {
 	err := e.Flush(d) // Pebble looks for work after each flush
 	for ; err == nil && Garbage(m) > 0 && m.Compact.BlobFileRewriteCount <= enough; m = d.Metrics() {
 		err = errors.Join(wait.Sleep(ctx, 10*time.Millisecond), e.Failure())
-		if failure := d.blobs.failure.Load(); failure != earlier {
+		if failure := d.blobs.rewrite.failure.Load(); failure != earlier {
 			return *failure
 		}
 	}
@@ -100,28 +98,4 @@ func (d *Database) Metrics() *pebble.Metrics {
 	m := d.DB.Metrics()
 	m.BlobFiles.Local.LiveCount, m.BlobFiles.Local.LiveSize = m.BlobFiles.LiveCount, m.BlobFiles.LiveSize
 	return m
-}
-
-// checkRewrite verifies the blob file that Pebble is about to rewrite. Pebble 2.1 doesn't clean up after a read error
-// in the middle of a rewrite: it leaves both files open, and panics when it deletes the input.
-func (e *Engine) checkRewrite(d *Database) error {
-	err := e.verifyFile(e.Path(d.name, *d.blobs.rewriting.Load()), d.paceReads(unlimited))
-	if IsDamage(err) {
-		e.Fail(err)
-	}
-	return err
-}
-
-// rewriteEnded handles the result of the rewrite of a blob file, which Pebble doesn't report as a background error.
-func (e *Engine) rewriteEnded(d *Database, files *pebble.FileCache, err error) {
-	if err == nil || errors.Is(err, pebble.ErrCancelledCompaction) {
-		return
-	}
-	err = fmt.Errorf("rewrite %s: %w", *d.blobs.rewriting.Load(), err)
-	d.blobs.failure.Store(&err)
-	e.backgroundError(err)
-	if d.blobs.outputOpen.Load() { // a read has failed in spite of checkRewrite
-		e.Fail(err)
-		files.Ref() // closing the cache would panic
-	}
 }

@@ -12,13 +12,12 @@ import (
 // Pebble doesn't delete a blob file that it has failed to write, so Close does.
 //
 // Pebble also panics if the write of the footer, the sync or Close returns an error. These operations therefore wait
-// while the disk is full. Any other error stops the store, and a later step of the same job returns it; see
-// blobState.checkWrite.
+// while the disk is full. Any other error stops the store, and all later syncs of the directory return it. Each job
+// syncs the directory before it adds its files to the manifest, so the manifest never lists an incomplete blob file.
 type blobWriter struct {
 	vfs.File
-	file    *engineFile // the file below the buffer
-	rewrite bool        // the job rewrites another blob file, and writes no table
-	err     error       // the first error
+	file *engineFile // the file below the buffer
+	err  error       // the first error
 }
 
 // Write implements vfs.File.
@@ -65,12 +64,21 @@ func (w *blobWriter) SyncTo(length int64) (full bool, _ error) {
 func (w *blobWriter) Close() error {
 	_ = w.File.Close() // Pebble has synced the file, or doesn't need it
 	if w.err != nil {
-		_ = w.file.fs.Remove(w.file.name) // otherwise the next Open does
+		w.remove()
 	}
-	if w.rewrite {
-		w.file.fs.d.blobs.outputOpen.Store(false)
-	}
+	w.file.fs.d.blobs.rewrite.output.CompareAndSwap(w, nil)
 	return nil
+}
+
+// remove deletes the file; if that fails, the next Open does. It goes through Pebble's list of files, because Pebble
+// skips the sync of the directory unless that list has changed since another job's sync.
+func (w *blobWriter) remove() {
+	objects := w.file.fs.d.blobs.objects
+	for _, o := range objects.List() {
+		if objects.Path(o) == w.file.name {
+			_ = objects.Remove(o.FileType, o.DiskFileNum)
+		}
+	}
 }
 
 // hideError runs an operation whose error must not be returned to Pebble, unless an earlier one has failed.
@@ -84,19 +92,6 @@ func (w *blobWriter) hideError(operation func() error) {
 	if err := operation(); err != nil {
 		w.err = err
 		f.fs.d.blobs.hidden.Store(&err)
-		f.fs.d.blobs.hiddenInRewrite.CompareAndSwap(false, w.rewrite)
 		f.fs.e.Fail(fmt.Errorf("background write failed: %w", err))
 	}
-}
-
-// checkWrite returns the error that a blobWriter has hidden, if the named file or directory must no longer be written
-// or synced. That keeps the incomplete blob file out of the manifest.
-//
-// A flush or a merge finishes its table after its blob file, and fails there. A rewrite fails when it syncs the
-// directory, or else when it writes the manifest, which ends the process.
-func (b *blobState) checkWrite(name string) error {
-	if err := b.hidden.Load(); err != nil && (isTable(name) || b.hiddenInRewrite.Load()) {
-		return *err
-	}
-	return nil
 }

@@ -54,5 +54,9 @@ func (e *Engine) dataCorruption(info pebble.DataCorruptionInfo) {
 
 // Open implements vfs.FS.
 func (fs engineFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	return openChecked(fs.FS, name, fs.e, opts...)
+	f, err := openChecked(fs.FS, name, fs.e, opts...)
+	if err == nil && isBlobFile(name) {
+		f = rewritableFile{f, name, &fs.d.blobs.rewrite}
+	}
+	return f, err
 }

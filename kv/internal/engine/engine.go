@@ -31,7 +31,8 @@ type Engine struct {
 	Room  *diskio.Room  // makes writers wait while the disk is full
 	cache *pebble.Cache // set by Open
 
-	Separate atomic.Bool // large values may be written to blob files
+	Separate  atomic.Bool // large values may be written to blob files
+	BlobDepth int         // if not 0, replaces the limit on overlapping blob files; see Engine.separation
 
 	mu      sync.RWMutex
 	live    *Database      // the current database; nil while the engine is not open

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -69,7 +68,7 @@ func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 		return nil, err
 	}
 	if rewrite {
-		if err := fs.e.checkRewrite(fs.d); err != nil {
+		if err := fs.e.loadRewriteInput(fs.d); err != nil {
 			return nil, err
 		}
 	}
@@ -88,11 +87,22 @@ func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 	default:
 		return f, nil
 	}
-	if isBlobFile(name) {
-		fs.d.blobs.outputOpen.CompareAndSwap(false, rewrite)
-		w = &blobWriter{File: w, file: f, rewrite: rewrite}
+	if !isBlobFile(name) {
+		return w, nil
 	}
-	return w, nil
+	blob := &blobWriter{File: w, file: f}
+	if rewrite {
+		fs.d.blobs.rewrite.output.Store(blob)
+	}
+	return blob, nil
+}
+
+// Remove implements vfs.FS. It ignores errors after a blobWriter has stopped the store; see blobWriter.remove.
+func (fs engineFS) Remove(name string) error {
+	if err := fs.FS.Remove(name); fs.d.blobs.hidden.Load() == nil {
+		return err
+	}
+	return nil
 }
 
 // OpenDir implements vfs.FS.
@@ -157,7 +167,7 @@ func (f engineFile) retry(change func() error) error {
 
 // Write implements vfs.File.
 func (f engineFile) Write(b []byte) (n int, err error) {
-	if err := cmp.Or(f.fs.d.blobs.checkWrite(f.name), f.leaveRoom(len(b))); err != nil {
+	if err := f.leaveRoom(len(b)); err != nil {
 		return 0, err
 	}
 	err = f.retry(func() error {
@@ -179,7 +189,10 @@ func (f engineFile) WriteAt(b []byte, off int64) (n int, err error) {
 
 // Sync implements vfs.File.
 func (f engineFile) Sync() error {
-	return cmp.Or(f.fs.d.blobs.checkWrite(f.name), f.checkSync(f.File.Sync()))
+	if err := f.fs.d.blobs.hidden.Load(); err != nil && f.name == f.fs.dir {
+		return *err // see blobWriter
+	}
+	return f.checkSync(f.File.Sync())
 }
 
 // SyncData implements vfs.File. It retries after EINTR, which is safe because disk

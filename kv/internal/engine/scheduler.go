@@ -91,7 +91,10 @@ func (s *scheduler) offer(db pebble.DBForCompaction) (started bool) {
 }
 
 // Register implements pebble.CompactionScheduler.
-func (s *scheduler) Register(_ int, db pebble.DBForCompaction) { go s.run(db) }
+func (s *scheduler) Register(_ int, db pebble.DBForCompaction) {
+	s.d.blobs.objects = db.(*pebble.DB).ObjProvider()
+	go s.run(db)
+}
 
 // Unregister implements pebble.CompactionScheduler.
 func (s *scheduler) Unregister() {

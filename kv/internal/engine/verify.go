@@ -134,7 +134,13 @@ func readFile(disk vfs.FS, name string) ([]byte, error) {
 		return nil, err
 	}
 	defer closeQuietly(f)
-	return io.ReadAll(f)
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	b := make([]byte, info.Size())
+	_, err = io.ReadFull(f, b)
+	return b, err
 }
 
 // VerifyCheckpoint checks the snapshot in dir; see [statemachine.Verifier].
