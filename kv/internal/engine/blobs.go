@@ -53,6 +53,7 @@ func (e *Engine) separation(d *Database) pebble.ValueSeparationPolicy {
 		// merge writes the values again, in the order of their keys.
 		MaxBlobReferenceDepth: cmp.Or(e.BlobDepth, descriptors.Process.CopyTables()*3/4),
 		TargetGarbageRatio:    maxGarbage,
+		RewriteMinimumAge:     math.MinInt64, // the age is negative if the clock of the file's writer was ahead
 	}
 	if e.compactionLacksSpace() || d.load.hurried.Load() > 0 { // writing the values again needs time and space
 		p.MaxBlobReferenceDepth = math.MaxInt32

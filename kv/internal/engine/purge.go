@@ -100,10 +100,8 @@ func (p *purger) run() {
 		case <-p.wake:
 		}
 		worked, err := p.purgeCompacted()
-		if err == nil {
-			p.mergeDeletes()
-		}
 		if err == nil && !worked {
+			p.mergeDeletes() // the last purge may have ended during an earlier merge
 			worked, err = builder.step()
 		}
 		if errors.Is(err, context.Canceled) {
@@ -130,6 +128,7 @@ func (p *purger) purgeCompacted() (worked bool, err error) {
 	if err := p.purge(compacted); err != nil {
 		return true, fmt.Errorf("purge the history before revision %d: %w", compacted, err)
 	}
+	p.mergeDeletes() // first, so that IsPurged stays false
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.purgedTo = compacted
@@ -238,10 +237,11 @@ func (e *Engine) Purged(ctx context.Context) error {
 	}
 }
 
-// IsPurged reports whether all compacted history is deleted, except what backups still need.
+// IsPurged reports whether all compacted history is deleted, except what backups still need, and the merge that
+// follows a large purge has ended.
 func (d *Database) IsPurged() bool {
 	purgedTo, _ := d.purger.progress()
-	return purgedTo >= d.State.Load().purgeLimit()
+	return purgedTo >= d.State.Load().purgeLimit() && len(d.purger.merging) == 0
 }
 
 // progress returns the revision up to which compacted history has been deleted, and a channel that is closed when that
