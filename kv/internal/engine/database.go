@@ -122,6 +122,9 @@ func (e *Engine) FlushPaced(d *Database) error {
 	if err := e.Failure(); err != nil {
 		return err
 	}
+	if _, full := e.Room.Full(); full != nil { // AsyncFlush blocks once several memtables wait for their flush
+		return fmt.Errorf("flush database %s: %w", d.name, full)
+	}
 	d.LockWrites()
 	done, err := d.DB.AsyncFlush()
 	d.UnlockWrites()

@@ -42,6 +42,7 @@ type Engine struct {
 	Purge          PurgeLimits
 	RetryDelay     time.Duration              // see defaultRetryDelay
 	lastJobFailure atomic.Pointer[jobFailure] // nil if no background job has to wait; see waitToRetry
+	noRetries      atomic.Bool                // set when Close begins; see waitToCreate
 	closing        chan struct{}              // closed by Close
 
 	failOnce sync.Once
@@ -132,11 +133,12 @@ func (e *Engine) resetAfterDamage(err error) error {
 func (e *Engine) Close() error {
 	e.final = e.State() // needs no lock, because State doesn't read the field while a database is open
 	d := e.setLive(nil)
+	e.noRetries.Store(true)
 	e.retired.Wait()
 	d.readers.Wait()
 	d.purger.stop()
 	err := e.Flush(d)
-	if diskio.IsFull(err) {
+	if diskio.IsFull(err) || diskio.IsTemporary(err) {
 		err = nil // nothing is lost: the log still has everything that was not flushed
 	}
 	e.Room.Close()

@@ -73,6 +73,8 @@ func (e *Engine) waitToCreate(flush bool) {
 	case last == nil:
 	case e.Failure() != nil:
 		e.waitToRetry(shortRetryDelay)
+	case e.noRetries.Load() && diskio.IsTemporary(last.err) && time.Since(last.at) < e.RetryDelay:
+		e.Fail(last.err) // Close must not wait for a flush that may fail without end
 	case flush && diskio.IsFull(last.err): // a compaction has failed; the flush waits for space by itself
 	default:
 		e.waitToRetry(e.RetryDelay)
