@@ -39,7 +39,7 @@ func (e *Engine) VerifiedCheckpoint(d *Database, dir string) (st *State, err err
 		return nil, err
 	}
 	if err := d.DB.Checkpoint(db); err != nil {
-		return nil, err
+		return nil, engineError(e.Path(d.name), err)
 	}
 	files, err := e.FS.List(db)
 	if err != nil {
@@ -64,7 +64,7 @@ func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader
 		err = errors.Join(err, e.FS.RemoveAll(dir))
 	}()
 	if err := d.DB.Checkpoint(dir); err != nil {
-		return err
+		return engineError(e.Path(d.name), err)
 	}
 	db, err := e.openReadOnly(dir)
 	if err != nil {
