@@ -33,20 +33,6 @@ func checkBlock(b []byte, off int64) error {
 	return nil
 }
 
-// fullChunk returns the content of the valid single-chunk manifest record with which b begins, if any. See Pebble's
-// record package for the format.
-func fullChunk(b []byte) (content []byte, ok bool) {
-	const lengthOffset, typeOffset, fullType = 4, 6, 1
-	if len(b) <= typeOffset || b[typeOffset] != fullType {
-		return nil, false
-	}
-	end := typeOffset + 1 + int(binary.LittleEndian.Uint16(b[lengthOffset:]))
-	if end > len(b) || checksum(b[typeOffset:end]) != binary.LittleEndian.Uint32(b) {
-		return nil, false
-	}
-	return b[typeOffset+1 : end], true
-}
-
 // openChecked opens a file for reading. Reads of SSTables and blob files are checked for damage, which stops e if it
 // is non-nil.
 func openChecked(disk vfs.FS, name string, e *Engine, opts ...vfs.OpenOption) (vfs.File, error) {

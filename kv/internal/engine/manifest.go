@@ -107,22 +107,49 @@ func (m Manifest) files() (names []string) {
 // Each record is synced before the next is written, so a crash or a concurrent write can affect only the last. Ignoring
 // that record is safe: either the database is in an earlier state, from which the Raft log is replayed, or a file is
 // found missing.
-func parseManifest(b []byte) (m Manifest, err error) {
-	m = newManifest()
+func parseManifest(b []byte) (Manifest, error) {
+	m := newManifest()
+	return m, m.applyAll(b)
+}
+
+var errFirstRecord = errors.New("the first record is invalid")
+
+// applyAll applies the valid records of a manifest to m. Its error is that of parseManifest.
+func (m Manifest) applyAll(b []byte) (err error) {
 	r, end := record.NewReader(bytes.NewReader(b), 0), 0
 	var edit bytes.Buffer
 	for readRecord(r, &edit) {
 		end, err = int(r.Offset()), cmp.Or(err, m.apply(edit.Bytes()))
 	}
 	if end == 0 {
-		err = errors.New("the first record is invalid")
+		err = errFirstRecord
 	}
-	for at := end + 1; at < len(b); at++ {
-		if edit, ok := fullChunk(b[at:]); ok {
+	for at := end + 1; at < len(b); {
+		edit, n := decodeRecord(b[at:])
+		if at += max(n, 1); n > 0 {
 			err = cmp.Or(err, fmt.Errorf("the record at byte %d is invalid", end), m.apply(edit))
 		}
 	}
-	return m, err
+	return err
+}
+
+// decodeRecord returns the content and the encoded size of the valid record with which b begins, or the size 0. Unlike
+// Pebble's reader, it can start anywhere. A record has one or more chunks; see Pebble's record package for the format.
+func decodeRecord(b []byte) (content []byte, size int) {
+	const lengthOffset, typeOffset = 4, 6
+	const full, first, middle, last = 1, 2, 3, 4
+	for len(b) > typeOffset {
+		kind, end := b[typeOffset], typeOffset+1+int(binary.LittleEndian.Uint16(b[lengthOffset:]))
+		expected := size == 0 && (kind == full || kind == first) || size > 0 && (kind == middle || kind == last)
+		if !expected || end > len(b) || checksum(b[typeOffset:end]) != binary.LittleEndian.Uint32(b) {
+			break
+		}
+		content, size, b = append(content, b[typeOffset+1:end]...), size+end, b[end:]
+		if kind == full || kind == last {
+			return content, size
+		}
+	}
+	return nil, 0
 }
 
 // readRecord replaces the content of edit by the next record of a manifest, and reports whether that record is valid.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"slices"
 	"strings"
 
@@ -107,25 +108,36 @@ func (e *Engine) ReadManifest(dir string) (m Manifest, err error) {
 	}
 	path := desc.ManifestFilename
 	if !desc.Exists {
-		path = e.newestManifest(dir)
+		path = e.manifestBefore(dir, math.MaxUint64)
 	}
-	b, manifestErr := readFile(e.FS, path)
-	if manifestErr == nil {
-		m, manifestErr = parseManifest(b)
+	b, readErr := readFile(e.FS, path)
+	m, parseErr := parseManifest(b)
+	if errors.Is(parseErr, errFirstRecord) {
+		// The first record lists all files of its time, and nothing else says which blob files those tables refer to.
+		// But Pebble keeps the previous manifest, whose records add up to the same list.
+		previous, _ := readFile(e.FS, e.manifestBefore(dir, manifestNumber(e.FS.PathBase(path))))
+		m, _ = parseManifest(previous)
+		_ = m.applyAll(b)
 	}
-	return m, cmp.Or(err, readError(path, manifestErr))
+	return m, cmp.Or(err, readError(path, cmp.Or(readErr, parseErr)))
 }
 
-// newestManifest returns the path of the manifest with the highest number in dir. The file may not exist.
-func (e *Engine) newestManifest(dir string) string {
-	var newest, n uint64
-	names, _ := e.FS.List(dir) // the caller reports the missing marker
+// manifestBefore returns the path of the newest manifest in dir with a number below limit. The file may not exist.
+func (e *Engine) manifestBefore(dir string, limit uint64) string {
+	var newest uint64
+	names, _ := e.FS.List(dir) // the caller has damage to report already
 	for _, name := range names {
-		if _, err := fmt.Sscanf(name, manifestPrefix+"%d", &n); err == nil {
+		if n := manifestNumber(name); n < limit {
 			newest = max(newest, n)
 		}
 	}
 	return e.FS.PathJoin(dir, manifestPrefix+fileName(newest, ""))
+}
+
+// manifestNumber returns the number in the name of a manifest, or 0 for another file.
+func manifestNumber(name string) (n uint64) {
+	_, _ = fmt.Sscanf(name, manifestPrefix+"%d", &n)
+	return n
 }
 
 func readFile(disk vfs.FS, name string) ([]byte, error) {
