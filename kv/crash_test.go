@@ -29,7 +29,7 @@ func (s *script) last() uint64 { return s.calls[len(s.calls)-1].through }
 // memtables are flushed in between.
 func newScript(t *testing.T, seed uint64, calls int) *script {
 	t.Helper()
-	c := &commander{requests: requests{Rand: newRand(seed)}, t: t}
+	c := &commander{requests: requests{Rand: newRand(seed), large: seed >= format2Seed}, t: t}
 	d := newDriver(t)
 	s := &script{after: map[uint64]uint32{}}
 	note := func() {
@@ -82,7 +82,7 @@ type crashState struct {
 // older than what Durable has reported, and must be able to continue.
 func TestPowerLoss(t *testing.T) {
 	depth.Slow(t)
-	for seed := range uint64(depth.Pick(1, 2)) {
+	for _, seed := range seedsOfBothFormats(depth.Pick(1, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			log := newScript(t, seed, 120)
@@ -118,8 +118,10 @@ func collectCrashes(t *testing.T, log *script, seed uint64) (found []crashState)
 		}
 		return nil
 	})
+	var used format2Use
 	note := func(s *Store) {
 		t.Helper()
+		used.note(s)
 		d, err := s.Durable()
 		must(t, err)
 		durable.Store(d)
@@ -133,6 +135,10 @@ func collectCrashes(t *testing.T, log *script, seed uint64) (found []crashState)
 		t.Helper()
 		s := New(smallOptions(disk.Pebble()))
 		s.engine.Purge = engine.PurgeLimits{Window: 3000, Batch: 300}
+		if seed >= format2Seed && (dir == "other" || durable.Load() > 0) { // after the first restart
+			s.EnableFormat2()
+			s.engine.BlobDepth = 3
+		}
 		_, err := s.Open(dir)
 		must(t, err)
 		return s
@@ -167,6 +173,9 @@ func collectCrashes(t *testing.T, log *script, seed uint64) (found []crashState)
 			note(s)
 		case 5:
 			must(t, s.Purged(context.Background()))
+			if seed >= format2Seed {
+				must(t, s.Reclaim(t.Context()))
+			}
 			note(s)
 		case 7:
 			b, err := s.Backup()
@@ -179,6 +188,9 @@ func collectCrashes(t *testing.T, log *script, seed uint64) (found []crashState)
 		}
 	}
 	must(t, s.Close())
+	if used.check(t, seed); used.blobFiles && !used.rewrites {
+		t.Error("no blob file was rewritten")
+	}
 	durable.Store(log.last())
 	mu.Lock()
 	defer mu.Unlock()

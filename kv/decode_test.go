@@ -47,7 +47,7 @@ func FuzzDecodePut(f *testing.F) {
 
 // FuzzDecodeTxn checks that decodeTxn accepts the same input as protobuf's decoder, with the same result.
 func FuzzDecodeTxn(f *testing.F) {
-	random := requests{newRand(1), 10}
+	random := requests{Rand: newRand(1), rev: 10}
 	for range 60 {
 		f.Add(encode(f, random.write())[1:])
 	}
@@ -78,7 +78,7 @@ func TestEncodedPutUsesPlainDecoder(t *testing.T) {
 // FuzzApply checks that no damaged command of a known kind panics or stops the
 // member, and that the store can be opened afterwards.
 func FuzzApply(f *testing.F) {
-	t := requests{newRand(1), 10}
+	t := requests{Rand: newRand(1), rev: 10}
 	for range 30 {
 		f.Add(encode(f, t.write()))
 	}

@@ -151,19 +151,13 @@ type journalCluster struct {
 
 func newJournalCluster(t *testing.T, seed uint64) *journalCluster {
 	c := &journalCluster{
-		commander: &commander{requests: requests{Rand: newRand(seed)}, t: t},
+		commander: &commander{requests: requests{Rand: newRand(seed), large: seed >= format2Seed}, t: t},
 		states:    map[uint64]journal.State{}, shipped: map[uint64]savedEntry{}, wanted: map[uint64]string{},
 	}
 	c.reference = openDriver(t, Options{FS: vfs.NewMem()}, func(s *Store) {
 		s.engine.Purge.BeforeBatch = func(quit <-chan struct{}) error { <-quit; return context.Canceled }
 	})
-	for i := range uint64(2) {
-		m := &member{requests: requests{Rand: newRand(seed*2 + i + 100)}, t: t, disk: vfs.NewMem(), dir: "kv"}
-		must(t, m.disk.MkdirAll(m.dir, 0o755))
-		m.open()
-		t.Cleanup(func() { must(t, m.Close()) })
-		c.members = append(c.members, m)
-	}
+	c.members = newMembers(t, seed, 2)
 	return c
 }
 
@@ -276,9 +270,9 @@ func (c *journalCluster) checkRestore(rnd *rand.Rand) {
 // TestBackupsRestoreEachPosition checks that all members have the same journal, and that a full backup
 // with the entries after it restores the state that the cluster had after the last of them.
 func TestBackupsRestoreEachPosition(t *testing.T) {
-	for seed := range depth.Pick[uint64](3, 60) {
+	for _, seed := range seedsOfBothFormats(depth.Pick(3, 60)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			if seed > 0 {
+			if seed%format2Seed > 0 {
 				depth.Slow(t)
 			}
 			t.Parallel()
@@ -303,6 +297,7 @@ func TestBackupsRestoreEachPosition(t *testing.T) {
 			}
 			c.checkMembers()
 			for _, m := range c.members {
+				m.used.check(t, seed)
 				must(t, m.Purged(t.Context()))
 				m.checkInvariants(t)
 			}

@@ -16,7 +16,11 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// Pebble 2.1 doesn't end this goroutine if the rewrite of a blob file can't open its inputs.
+	const blobWriter = "github.com/cockroachdb/pebble/v2/sstable/blob.(*FileWriter).drainWriteQueue"
+	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction(blobWriter))
+}
 
 // driver applies commands to a store, one at a time.
 type driver struct {

@@ -24,11 +24,13 @@ type member struct {
 	disk *vfs.MemFS
 	dir  string
 	dirs int
+	used format2Use
 }
 
 func newMembers(t *testing.T, seed, n uint64) (members []*member) {
 	for i := range n {
 		m := &member{requests: requests{Rand: newRand(seed*n + i + 100)}, t: t, disk: vfs.NewMem(), dir: "kv"}
+		m.large = seed >= format2Seed
 		must(t, m.disk.MkdirAll(m.dir, 0o755))
 		m.open()
 		t.Cleanup(func() { must(t, m.Close()) })
@@ -41,6 +43,9 @@ func (m *member) open() {
 	m.t.Helper()
 	m.Store = New(smallOptions(m.disk))
 	m.engine.Purge = engine.PurgeLimits{Window: 1 + m.IntN(4000), Batch: 1 + m.IntN(400)}
+	if m.large {
+		m.engine.BlobDepth = pick(m.Rand, 0, 2)
+	}
 	_, err := m.Open(m.dir)
 	must(m.t, err)
 }
@@ -56,12 +61,17 @@ func (m *member) apply(entries []statemachine.Entry) []statemachine.Result {
 		for i, e := range entries[:n] {
 			part[i] = statemachine.Entry{Index: e.Index, Command: append([]byte(nil), e.Command...), Wanted: m.IntN(3) > 0}
 		}
+		if m.large && m.IntN(10) == 0 { // members switch at different times
+			m.EnableFormat2()
+		}
 		m.randomBatchLimits(m.Rand)
 		got, err := m.Apply(part[n-1].Index, part)
 		must(m.t, err)
 		for i := range part {
 			clear(part[i].Command) // the store must not use them any more
 		}
+		m.clearExpansions()
+		m.used.note(m.Store)
 		out, entries = append(out, got...), entries[n:]
 	}
 	return out
@@ -109,6 +119,9 @@ func (c *commander) plain() []byte {
 		cmd, err = EncodeAuth(c.authRequest())
 	}
 	must(c.t, err)
+	if c.large {
+		return compressed(cmd)
+	}
 	return cmd
 }
 
@@ -184,7 +197,7 @@ func (c *commander) command() []byte {
 
 // isKnown reports whether a command, which may be damaged, is of a known kind.
 func isKnown(cmd []byte) bool {
-	_, err := decodeCommand(statemachine.Entry{Command: cmd}, nil)
+	_, err := decodeCommand(statemachine.Entry{Command: cmd}, newBytes)
 	return err == nil || errors.Is(err, ErrBadCommand)
 }
 
@@ -194,10 +207,10 @@ func isKnown(cmd []byte) bool {
 // they restore each other's snapshots.
 func TestMembersAgree(t *testing.T) {
 	depth.Slow(t)
-	for seed := range uint64(3) {
+	for _, seed := range seedsOfBothFormats(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			c := &commander{requests: requests{Rand: newRand(seed)}, t: t}
+			c := &commander{requests: requests{Rand: newRand(seed), large: seed >= format2Seed}, t: t}
 			members := newMembers(t, seed, 3)
 			index, replies := uint64(0), map[error]int{}
 			for range 100 {
@@ -236,6 +249,7 @@ func TestMembersAgree(t *testing.T) {
 				t.Errorf("too few different replies: %v", replies)
 			}
 			for _, m := range members {
+				m.used.check(t, seed)
 				must(t, m.Purged(context.Background()))
 				m.checkInvariants(t)
 			}

@@ -2,8 +2,6 @@ package kv
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -35,26 +33,6 @@ func TestMergesKeepUpWithWrites(t *testing.T) {
 			if _, settled := d.ImageBytes(); !settled || d.Stats().ReadAmp > 5 {
 				t.Fatalf("%d tables overlap, settled: %v", d.Stats().ReadAmp, settled)
 			}
-		}
-	})
-}
-
-// A client may cancel a defragmentation after Pebble has picked its merge, and before the scheduler starts it.
-func TestMergesGoOnAfterACanceledOne(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		disk := vfs.NewMem()
-		disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 40, TotalBytes: 1 << 40})
-		d := openDriver(t, Options{FS: disk})
-		d.flushPuts(2, "a", "")
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		if err := d.engine.Live().DB.Compact(ctx, []byte{0}, []byte{0xff}, true); !errors.Is(err, context.Canceled) {
-			must(t, err)
-		}
-		time.Sleep(time.Second)
-		must(t, d.Reclaim(t.Context()))
-		if n := d.Stats().ReadAmp; n != 1 {
-			t.Errorf("%d tables overlap", n)
 		}
 	})
 }

@@ -66,6 +66,10 @@ type world struct {
 	dir          string
 	interrupted  int           // Apply calls that were interrupted by a crash between partial batches
 	purgeBatches chan struct{} // one value for each batch that the purger may write, see store
+
+	format2     bool // write large values, and enable store format 2 at the index format2From
+	format2From uint64
+	used        format2Use
 }
 
 type logged struct {
@@ -77,6 +81,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{
 		t: t, rnd: rand.New(rand.NewPCG(seed, 0)), disk: vfs.NewCrashableMem(),
 		model: newModel(), dir: "kv", purgeBatches: make(chan struct{}, 1<<20),
+		format2: seed >= format2Seed, format2From: (seed + 1) % 2 * 100,
 	}
 	w.mkdir(w.dir)
 	w.open()
@@ -128,7 +133,7 @@ func (w *world) replay(applied uint64) {
 	}
 }
 
-func (w *world) requests() requests { return requests{w.rnd, w.model.rev} }
+func (w *world) requests() requests { return requests{w.rnd, w.model.rev, w.format2} }
 
 // write applies a few random commands in one call and compares the replies with the
 // model.
@@ -137,7 +142,9 @@ func (w *world) write() {
 	var l logged
 	var reqs []proto.Message
 	var want []Reply
-	w.index++
+	if w.index++; w.format2 && w.index >= w.format2From {
+		w.s.EnableFormat2()
+	}
 	for range w.rnd.IntN(8) {
 		if w.rnd.IntN(2) == 0 {
 			w.index++
@@ -148,7 +155,8 @@ func (w *world) write() {
 		}
 		reqs = append(reqs, req)
 		want = append(want, w.model.apply(req))
-		l.entries = append(l.entries, statemachine.Entry{Index: w.index, Command: encode(w.t, req), Wanted: w.rnd.IntN(4) > 0})
+		command := w.s.Compress(encode(w.t, req))
+		l.entries = append(l.entries, statemachine.Entry{Index: w.index, Command: command, Wanted: w.rnd.IntN(4) > 0})
 	}
 	w.index += uint64(w.rnd.IntN(2))
 	l.through = w.index
@@ -157,6 +165,8 @@ func (w *world) write() {
 	if err != nil {
 		w.t.Fatalf("Apply: %v", err)
 	}
+	w.s.clearExpansions()
+	w.used.note(w.s)
 	w.log = append(w.log, l)
 	for i, e := range l.entries {
 		if !e.Wanted {
@@ -255,7 +265,13 @@ func (w *world) restoreSnapshot() {
 // TestMetamorphic compares all replies of the store with the model, across
 // restarts, crashes, restored snapshots and purges in small steps.
 func TestMetamorphic(t *testing.T) {
-	for seed := range uint64(depth.Share(16)) {
+	var rewritten atomic.Bool
+	t.Cleanup(func() {
+		if !rewritten.Load() {
+			t.Error("no blob file was rewritten")
+		}
+	})
+	for _, seed := range seedsOfBothFormats(depth.Share(16)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, seed)
@@ -281,6 +297,11 @@ func TestMetamorphic(t *testing.T) {
 					w.restoreSnapshot()
 				}
 			}
+			if w.format2 {
+				w.reclaim()
+			}
+			w.used.check(t, seed)
+			rewritten.CompareAndSwap(false, w.used.rewrites)
 			for range 300 {
 				w.read()
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/bulk"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // churn overwrites one key and moves a queue forward n times, with values that can't be compressed.
@@ -105,9 +106,39 @@ func TestMarkCompactedRemovesTheHistoryOfASnapshot(t *testing.T) {
 	d.expectImage(vfs.Default, compacted, FoundingOptions{}, 250_000)
 }
 
+// Each step of Prune leaves virtual tables, whose share of a blob file Pebble can only estimate.
+func TestPruneInSmallStepsKeepsTheValuesOfBlobFiles(t *testing.T) {
+	d := openBlobDriver(t, Options{FS: vfs.NewMem()})
+	for range 3 {
+		d.putNumbered(0, 40, 2000)
+		must(t, d.Prepare())
+	}
+	current, _ := d.Revision()
+	must(t, d.Close())
+	before, e := d.blobFiles(), newTemporary(d.opt.FS).engine
+	e.NoMerging = true
+	must(t, e.WithDatabase("kv", engine.FirstDB, func(db *engine.Database) error {
+		return e.Prune(t.Context(), db, current, 10_000)
+	}))
+	if after := d.blobFiles(); len(before) == 0 || len(after) > 0 {
+		t.Errorf("of the blob files %v, %v are left", before, after)
+	}
+	d.reopen(nil)
+	if missing := d.checkNumbered(40, 2000); len(missing) > 0 {
+		t.Errorf("lost keys: %v", missing)
+	}
+}
+
 // The measurement must not depend on how well the history compresses, nor on when it leaves the tables.
 func TestUsedLeavesOutExactlyTheHeldHistory(t *testing.T) {
-	d := newDriver(t)
+	checkHeldHistory(t, newDriver(t))
+	d := openDriver(t, smallOptions(vfs.NewMem()), (*Store).EnableFormat2)
+	if checkHeldHistory(t, d); len(d.blobFiles()) == 0 {
+		t.Error("the store has no blob files")
+	}
+}
+
+func checkHeldHistory(t *testing.T, d *driver) {
 	d.setJournal(journal.Command{On: true})
 	for range 20 {
 		d.do(&pb.PutRequest{Key: []byte("same"), Value: make([]byte, 100_000)})

@@ -41,6 +41,7 @@ func (w *world) store() *Store {
 	s.applier.summaryLimits = mvcc.SummaryLimits{
 		Bytes: 500 + rnd.IntN(5000), Segment: 2 + rnd.IntN(12), Least: 1 + rnd.IntN(3), Listed: 2 + rnd.IntN(8), Sparse: 1,
 	}
+	s.engine.BlobDepth = pick(rnd, 0, 0, 2)
 	return s
 }
 
@@ -52,7 +53,16 @@ func (w *world) purge() {
 	}
 	if w.rnd.IntN(4) == 0 {
 		w.purgeAll()
+	} else if w.format2 && w.rnd.IntN(2) == 0 {
+		w.reclaim()
 	}
+}
+
+func (w *world) reclaim() {
+	w.t.Helper()
+	w.purgeAll()
+	must(w.t, w.s.Reclaim(w.t.Context()))
+	w.used.note(w.s)
 }
 
 func (w *world) purgeAll() {

@@ -1,18 +1,22 @@
 package kv
 
 import (
+	"bytes"
 	"math/rand/v2"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // requests returns random requests that pass Check. They use few keys, so that they
 // often use the same ones.
 type requests struct {
 	*rand.Rand
-	rev int64 // approximately the current revision
+	rev   int64 // approximately the current revision
+	large bool  // half of the values are large enough for store format 2
 }
 
 func pick[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
@@ -36,7 +40,14 @@ func (r requests) end() []byte {
 	return r.key()
 }
 
+func (r requests) largeValue() []byte {
+	return bytes.Repeat(r.key(), engine.SeparatedValue-20+r.IntN(100))
+}
+
 func (r requests) value() []byte {
+	if r.large && r.IntN(2) == 0 {
+		return r.largeValue()
+	}
 	return pick(r.Rand, nil, []byte("x"), []byte("y"), []byte(strings.Repeat("long", 20)))
 }
 

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -59,21 +61,35 @@ func TestVerifyCoversEveryByteOfATable(t *testing.T) {
 	}
 }
 
-// Whatever meets a damaged table gets an error instead of ending the process, and the node is told.
-// The error must be the store's own, because Pebble's takes 20 s for each megabyte of the block.
-func TestEveryReaderReportsDamage(t *testing.T) {
-	apply := func(t *testing.T, s *Store, command []byte) error {
-		_, err := s.Apply(11, []statemachine.Entry{{Index: 11, Command: command}})
-		return err
+func applyNext(t *testing.T, s *Store, request proto.Message) error {
+	index := s.engine.State().Applied + 1
+	_, err := s.Apply(index, []statemachine.Entry{{Index: index, Command: encode(t, request), Wanted: true}})
+	return err
+}
+
+// watchAll watches all keys until the watch fails.
+func watchAll(t *testing.T, s *Store, from int64, prevKV bool) error {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	w := s.NewWatches()
+	defer w.Close()
+	_, err := w.Add(1, WatchSpec{Key: []byte{0}, End: []byte{0}, From: from, PrevKV: prevKV})
+	for err == nil {
+		_, err = w.Next(ctx)
 	}
-	readers := map[string]func(*testing.T, *Store) error{
+	return err
+}
+
+// valueReaders lists operations that read all values of a store.
+func valueReaders() map[string]func(*testing.T, *Store) error {
+	return map[string]func(*testing.T, *Store) error{
 		"range": func(t *testing.T, s *Store) error {
 			_, err := s.Range(t.Context(), all())
 			return err
 		},
 		"apply": func(t *testing.T, s *Store) error {
 			values := &pb.Compare{Key: []byte{0}, RangeEnd: []byte{0}, Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL}
-			return apply(t, s, encode(t, &pb.TxnRequest{Compare: []*pb.Compare{values}}))
+			return applyNext(t, s, &pb.TxnRequest{Compare: []*pb.Compare{values}})
 		},
 		"compaction": func(t *testing.T, s *Store) error {
 			for _, key := range []string{"\x00", "\xff"} { // the next table overlaps all versions
@@ -83,13 +99,8 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 			return s.engine.Live().DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
 		},
 		"watch": func(t *testing.T, s *Store) error {
-			w := s.NewWatches()
-			defer w.Close()
-			_, err := w.Add(1, WatchSpec{Key: []byte{0}, End: []byte{0}, From: 1})
-			for err == nil {
-				_, err = w.Next(t.Context())
-			}
-			return err
+			_, compacted := s.Revision()
+			return watchAll(t, s, compacted+1, false)
 		},
 		"scrub": func(_ *testing.T, s *Store) error {
 			err := s.Verify(fullSpeed)
@@ -109,9 +120,14 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 			return err
 		},
 	}
+}
+
+// Whatever meets a damaged table gets an error instead of ending the process, and the node is told.
+// The error must be the store's own, because Pebble's takes 20 s for each megabyte of the block.
+func TestEveryReaderReportsDamage(t *testing.T) {
 	value := make([]byte, 4<<10)
 	rand.NewChaCha8([32]byte{}).Read(value)
-	for name, read := range readers {
+	for name, read := range valueReaders() {
 		for _, how := range []string{"changed", "truncated"} {
 			t.Run(name+"/"+how, func(t *testing.T) {
 				dir := t.TempDir()

@@ -283,7 +283,7 @@ func TestWatchesMatchModel(t *testing.T) {
 			t.Errorf("%d events, %d canceled watches, %d divided revisions: want some of each", received.Load(), gone.Load(), parts.Load())
 		}
 	})
-	for seed := range uint64(depth.Share(10)) {
+	for _, seed := range seedsOfBothFormats(depth.Share(10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newWatchWorld(t, seed)
@@ -292,6 +292,7 @@ func TestWatchesMatchModel(t *testing.T) {
 				w.step()
 			}
 			w.pollAll()
+			w.used.check(t, seed)
 			received.Add(int64(w.events))
 			gone.Add(int64(w.compacted))
 			parts.Add(int64(w.partialBatches))
