@@ -181,6 +181,7 @@ func TestRewriteThatCannotStartLeavesNoFile(t *testing.T) {
 			})})
 			prepareRewrite(d, 2000)
 			d.reopen(nil)
+			must(t, d.Purged(t.Context())) // a failed read of the purge would stop the store
 			no.Store(uintptr(failure))
 			if err := d.rewriteBlobs(); err == nil || !strings.Contains(err.Error(), failure.Error()) {
 				t.Errorf("%s: got %v, want %v", input, err, failure)
