@@ -51,6 +51,16 @@ func FuzzDecodeTxn(f *testing.F) {
 	for range 60 {
 		f.Add(encode(f, random.write())[1:])
 	}
+	update := encode(f, &pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: []byte("k"), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: 300}}},
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), Lease: 1}}}},
+		Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k")}}}},
+	})[1:]
+	for bit := range 8 * len(update) {
+		changed := bytes.Clone(update)
+		changed[bit/8] ^= 1 << (bit % 8)
+		f.Add(changed)
+	}
 	f.Add([]byte("\x12\x00\x12\x02\x12\x00"))          // an empty operation and an empty put
 	f.Add([]byte("\x12\x07\x12\x03\x0a\x01a\x0a\x00")) // a put that a range replaces
 	f.Add([]byte("\x12\x01\x12"))                      // a put without a length

@@ -165,6 +165,9 @@ func (u *unversioned) encode(b *pebble.Batch) error {
 			return fmt.Errorf("delete records from %q: %w", r.From, err)
 		}
 	}
+	if len(u.values) == 0 {
+		return nil // sorting would allocate memory
+	}
 	for _, k := range slices.Sorted(maps.Keys(u.values)) {
 		var err error
 		if v := u.values[k]; v != nil {
