@@ -61,18 +61,15 @@ const (
 	minPercent       = 20
 	maxPercent       = 100
 
-	moderateRate     = 24 << 20         // allocated bytes per second below which a load is moderate
-	moderateInterval = 15 * time.Second // desired time between two collections at such a load
-	moderateGrowth   = 32 << 20         // the most bytes by which the heap grows to reach that interval
+	idealInterval = 15 * time.Second // desired time between two collections
+	idealGrowth   = 32 << 20         // the most bytes by which the heap grows to reach that interval
 )
 
 // gcPercent computes a GOGC value from the heap statistics of two consecutive garbage collections.
 func gcPercent(previous, now heap) int {
 	bytesPerSecond := (now.allocated - previous.allocated) / max(now.at.Sub(previous.at), time.Millisecond).Seconds()
 	growth := max(growthPerScanned*now.scanned, bytesPerSecond*minInterval.Seconds())
-	// At a moderate load, spend a little more memory to collect less often: each GC delays requests by milliseconds.
-	if bytesPerSecond < moderateRate {
-		growth = max(growth, min(bytesPerSecond*moderateInterval.Seconds(), moderateGrowth))
-	}
+	// Spend a little more memory to collect less often: each collection delays requests by milliseconds.
+	growth = max(growth, min(bytesPerSecond*idealInterval.Seconds(), idealGrowth))
 	return int(min(max(100*growth/max(now.live, 1), minPercent), maxPercent))
 }

@@ -90,7 +90,7 @@ func TestGOGCFollowsTheShareOfPointers(t *testing.T) {
 func TestGOGCRisesWithTheAllocationRate(t *testing.T) {
 	for perSecond, want := range map[float64]int{
 		1e6: minPercent, 2e6: 30, 20e6: 33, // moderate loads
-		50e6: minPercent, 200e6: 60, 1e9: maxPercent,
+		50e6: 33, 200e6: 60, 1e9: maxPercent,
 	} {
 		previous := heap{at: time.Now()}
 		now := heap{at: previous.at.Add(time.Second), live: 100e6, scanned: 3e6, allocated: perSecond}
