@@ -23,10 +23,11 @@ const (
 	// stagger keeps the members from all comparing their data at the same time. When a comparison is due, the first
 	// member in the list starts it after this delay, the second after twice this delay, and so on.
 	stagger = 2 * time.Second
-	// The pause between two comparisons is pauseFactor times as long as hashing the keys
-	// takes, within these limits.
+	// The pause between two comparisons is pauseFactor times as long as hashing the keys takes, within these limits.
+	// Beyond longPause, it grows five times as fast; see pauseAfter.
 	pauseFactor = 200
 	minPause    = 10 * time.Second
+	longPause   = 30 * time.Second
 	maxPause    = time.Hour
 	// hashSpeed is an upper bound on the bytes of the store that a member hashes per second.
 	hashSpeed = 500 << 20
@@ -127,7 +128,14 @@ func (m *Monitor) isDue() bool {
 	if time.Now().Before(next) || m.responding.Load() > 0 {
 		return false
 	}
-	return time.Since(compared) >= min(time.Duration(pauseFactor*m.Size()/hashSpeed)*time.Second, maxPause)
+	return time.Since(compared) >= pauseAfter(time.Duration(1000*m.Size()/hashSpeed)*time.Millisecond)
+}
+
+// pauseAfter returns the time until the next comparison, if hashing the keys takes the given time. A small store is
+// compared often. For a large one, hashing takes little more than 0.1 % of a core.
+func pauseAfter(hashing time.Duration) time.Duration {
+	pause := pauseFactor * hashing
+	return min(pause+4*max(0, pause-longPause), maxPause)
 }
 
 // CompareNow compares the data hashes of all responding members, and returns an error if any are known to differ.
@@ -158,7 +166,7 @@ func (m *Monitor) compareAndReport(ctx context.Context, p patience) {
 	// Use the shorter of the last two hashing times, so that one stall doesn't suspend the comparisons.
 	took := m.hashTime.Load()
 	took = min(took, cmp.Or(previous, took))
-	r.Pause = min(max(pauseFactor*time.Duration(took), minPause), maxPause)
+	r.Pause = max(pauseAfter(time.Duration(took)), minPause)
 	m.record(r, r.Pause)
 	if err != nil {
 		m.Log.Debug("the members' data could not be compared", "err", err)

@@ -174,18 +174,18 @@ func TestReturningMemberShowsWhichDiffers(t *testing.T) {
 	})
 }
 
-// The cost depends neither on the size of the store nor on the number of members.
+// The cost grows neither with the size of the store nor with the number of members.
 func TestMonitorCost(t *testing.T) {
 	depth.Slow(t)
-	for _, hashTime := range []time.Duration{100 * time.Millisecond, 3 * time.Second} {
+	for hashTime, want := range map[time.Duration]float64{100 * time.Millisecond: 0.5, time.Second: 0.11} {
 		synctest.Test(t, func(t *testing.T) {
 			m := startMonitors(t, slices.Repeat([]condition{{hashTime: hashTime}}, 5)...)[4]
-			total := 50 * pauseFactor * hashTime
+			total := 40 * pauseAfter(hashTime)
 			time.Sleep(total)
 			m.lock.Lock()
 			defer m.lock.Unlock()
-			if share := 100 * m.hashing.Seconds() / total.Seconds(); share < 0.3 || share > 0.6 {
-				t.Errorf("a hash takes %v: a member hashes for %.2f %% of the time, want about 0.5 %%", hashTime, share)
+			if share := 100 * m.hashing.Seconds() / total.Seconds(); share < 0.6*want || share > 1.2*want {
+				t.Errorf("a hash takes %v: a member hashes for %.2f %% of the time, want about %v %%", hashTime, share, want)
 			}
 		})
 	}
@@ -199,7 +199,7 @@ func TestStoreThatHasGrownIsComparedLater(t *testing.T) {
 		for _, m := range all {
 			m.set(condition{bytes: hashSpeed, keys: uint32(m.id / 3)})
 		}
-		time.Sleep((pauseFactor - 50) * time.Second)
+		time.Sleep(pauseAfter(time.Second) - 50*time.Second)
 		wantReported(t, all)
 		wantReported(t, all, 3)
 	})
