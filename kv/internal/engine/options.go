@@ -26,9 +26,9 @@ type Options struct {
 	NoMerging                 bool // don't merge tables in the background
 }
 
-// mergeDepth is the number of overlapping tables in level 0 at which a Pebble compaction becomes due. It is twice
-// Pebble's default, because the store's memtables are small and so are flushed more often.
-const mergeDepth = 4
+// mergeDepth is the number of overlapping tables in level 0 at which a Pebble compaction becomes due. It is four
+// times Pebble's default, because the store's memtables are small and so are flushed more often.
+const mergeDepth = 8
 
 // pebbleOptions returns the options for database d. All databases share the cache.
 func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
@@ -67,8 +67,9 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		o.Levels[i].FilterType = pebble.TableFilter
 	}
-	// A flush writes one blob file for each table, so its versions should fit in one table.
-	o.TargetFileSizes[0], o.TargetFileSizes[1] = 8<<20, 4<<20
+	// A flush writes one blob file for each table, so its versions should fit in one table. The sizes include
+	// the values in blob files.
+	copy(o.TargetFileSizes[:], []int64{8 << 20, 8 << 20, 16 << 20, 16 << 20})
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return e.separation(d) }
 	o.EventListener.BlobFileRewriteBegin = func(i pebble.BlobFileRewriteInfo) {
 		d.blobs.rewriting.Store(new(fileName(uint64(i.Input.DiskFileNum), blobSuffix)))
