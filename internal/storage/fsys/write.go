@@ -5,6 +5,10 @@ import (
 	"path/filepath"
 )
 
+// SyncBytes is how much the writer of a large file should write between two syncs. A sync of the Raft log waits for
+// all that the disk is writing, so syncing a gigabyte at once would delay requests by seconds.
+const SyncBytes = 4 << 20
+
 // WriteFile creates a file that only its owner can read, calls write to fill it, and makes the file
 // and its name durable. A crash can leave a part of the file; [ReplaceFile] prevents that.
 func WriteFile(fs FS, path string, write func(File) error) error {

@@ -87,15 +87,17 @@ func (s *Sorter) writeRun() error {
 	}
 	s.sort(s.records, 0)
 	w := bufio.NewWriterSize(s.file, 64<<10)
-	for _, r := range s.records { // Flush returns the errors
+	unsynced := uint32(0)
+	for i, r := range s.records { // Flush returns the errors
 		for _, b := range [...][]byte{s.key(r), s.value(r)} {
 			_, _ = w.Write(binary.AppendUvarint(w.AvailableBuffer(), uint64(len(b))))
 			_, _ = w.Write(b)
 		}
-	}
-	// Sync the temporary file, because gigabytes of dirty pages could delay the syncs of a Raft log on the same disk.
-	if err := errors.Join(w.Flush(), s.file.Sync()); err != nil {
-		return err
+		if unsynced += r.end - r.start; unsynced >= fsys.SyncBytes || i == len(s.records)-1 {
+			if unsynced, err = 0, errors.Join(w.Flush(), s.file.Sync()); err != nil {
+				return err
+			}
+		}
 	}
 	info, err := s.file.Stat()
 	if err != nil {

@@ -12,11 +12,11 @@ import (
 
 const tempPrefix = "muster-snapshot-"
 
-// syncBytes is how much a fileWriter writes between two syncs.
-const syncBytes = 32 << 20
+// minFree is the free space that a file of unknown size must leave on its disk.
+const minFree = 64 << 20
 
 // fileWriter writes a large file without disturbing a member that runs on the same disk. It syncs after every
-// [syncBytes], because gigabytes of dirty pages could delay the syncs of the Raft log. If the file outgrows its
+// [fsys.SyncBytes], because gigabytes of dirty pages could delay the syncs of the Raft log. If the file outgrows its
 // expected size, fileWriter fails before the disk is full.
 type fileWriter struct {
 	fs       fsys.FS
@@ -36,12 +36,12 @@ func (w *fileWriter) expect(size int64) error {
 func (w *fileWriter) Write(b []byte) (int, error) {
 	n, err := w.file.Write(b)
 	w.expected -= int64(n)
-	if w.unsynced += n; err != nil || w.unsynced < syncBytes {
+	if w.unsynced += n; err != nil || w.unsynced < fsys.SyncBytes {
 		return n, err
 	}
 	w.unsynced, err = 0, w.file.Sync()
 	if err == nil && w.expected < 0 {
-		err = fsys.CheckSpace(w.fs, w.dir, 2*syncBytes)
+		err = fsys.CheckSpace(w.fs, w.dir, minFree)
 	}
 	return n, err
 }

@@ -20,10 +20,6 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// syncBytes is how many bytes are written to a file between syncs. It keeps each fsync short, because on many file
-// systems the Raft log's fsync has to wait for it.
-const syncBytes = 4 << 20
-
 var temporaryPattern = regexp.MustCompile(`^\.muster-[A-Z2-7]{26,}\.tmp$`)
 
 func temporaryName() string { return ".muster-" + rand.Text() + ".tmp" }
@@ -186,8 +182,8 @@ func (d *directory) fill(f fsys.File, path string, r io.Reader) error {
 				return err
 			}
 		}
-		n, err := io.CopyBuffer(struct{ io.Writer }{f}, io.LimitReader(r, syncBytes), buf)
-		if err != nil || n < syncBytes {
+		n, err := io.CopyBuffer(struct{ io.Writer }{f}, io.LimitReader(r, fsys.SyncBytes), buf)
+		if err != nil || n < fsys.SyncBytes {
 			return err
 		}
 		if err := f.SyncData(); err != nil {
@@ -204,7 +200,7 @@ func (d *directory) checkReserve() error {
 	if d.unreserved != nil {
 		reserve += u.Free - min(u.Free, uint64(d.unreserved()))
 	}
-	if err != nil || u.Total == 0 || u.Free >= reserve+syncBytes {
+	if err != nil || u.Total == 0 || u.Free >= reserve+fsys.SyncBytes {
 		return nil // there is room, or the free space is unknown
 	}
 	return fmt.Errorf("%w: the directory is on the disk of the data directory, where %d MiB are free "+

@@ -170,7 +170,7 @@ func TestPutSyncsInStepsAndBeforeTheRename(t *testing.T) {
 		}
 		return nil
 	}})
-	check(t, put(t, d, "a/f", make([]byte, 2*syncBytes+1)))
+	check(t, put(t, d, "a/f", make([]byte, 2*fsys.SyncBytes+1)))
 	want := []string{"sync .", "syncdata temporary", "syncdata temporary", "sync temporary", "rename a/f", "sync a"}
 	if !slices.Equal(steps, want) {
 		t.Errorf("got %q, want %q", steps, want)
@@ -185,7 +185,7 @@ func TestDiskErrorLeavesNoFile(t *testing.T) {
 			}
 			return nil
 		}})
-		err := put(t, d, "f", make([]byte, syncBytes+1))
+		err := put(t, d, "f", make([]byte, fsys.SyncBytes+1))
 		if names, _ := os.ReadDir(d.root); !errors.Is(err, syscall.EIO) || len(names) > 0 {
 			t.Errorf("%s fails: got %v, and the files %v", failing, err, names)
 		}
@@ -194,19 +194,19 @@ func TestDiskErrorLeavesNoFile(t *testing.T) {
 
 func TestPutLeavesAReserveOnTheMembersDisk(t *testing.T) {
 	const total, reserve = 1000 << 20, 100 << 20
-	free := uint64(reserve + 2*syncBytes)
+	free := uint64(reserve + 2*fsys.SyncBytes)
 	d := openHooked(t, hookedFS{
 		usage: func() fsys.Usage { return fsys.Usage{Free: free, Total: total} },
 		before: func(operation, _ string) error {
 			if operation == "syncdata" {
-				free -= syncBytes
+				free -= fsys.SyncBytes
 			}
 			return nil
 		},
 	})
 	d.dataDir = t.TempDir()
 	check(t, put(t, d, "small", []byte("x")))
-	err := put(t, d, "large", make([]byte, 4*syncBytes))
+	err := put(t, d, "large", make([]byte, 4*fsys.SyncBytes))
 	if wantError(t, err, "leave 100 MiB"); !errors.Is(err, syscall.ENOSPC) || free < reserve {
 		t.Errorf("got %v with %d MiB free", err, free>>20)
 	}
@@ -215,7 +215,7 @@ func TestPutLeavesAReserveOnTheMembersDisk(t *testing.T) {
 	wantError(t, put(t, d, "other", []byte("x")), "leave 300 MiB")
 	if runtime.GOOS == "linux" {
 		d.dataDir = "/proc" // another file system
-		check(t, put(t, d, "large", make([]byte, syncBytes)))
+		check(t, put(t, d, "large", make([]byte, fsys.SyncBytes)))
 	}
 }
 
