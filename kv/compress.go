@@ -2,6 +2,7 @@ package kv
 
 import (
 	"encoding/binary"
+	"sync"
 
 	"github.com/klauspost/compress/s2"
 )
@@ -34,19 +35,19 @@ func (s *Store) Compress(command []byte) []byte {
 	if !ok || inner[0] != opPut && inner[0] != opTxn {
 		return command
 	}
-	start := len(command) - len(inner)
-	out := make([]byte, start+compressedHead+s2.MaxEncodedLen(len(inner)))
-	copy(out, command[:start])
-	block := s2.Encode(out[start+compressedHead:], inner)
-	out[start] = opCompressed
-	binary.BigEndian.PutUint32(out[start+1:], uint32(len(block)))
-	out = out[:start+compressedHead+max(len(block), len(inner)/maxExpansion)]
-	if len(out) > len(command)-len(command)/8 {
+	buf := blockBuffers.Get().(*[]byte)
+	defer blockBuffers.Put(buf)
+	*buf = s2.Encode((*buf)[:cap(*buf)], inner)
+	block, start := *buf, len(command)-len(inner)
+	size := start + compressedHead + max(len(block), len(inner)/maxExpansion)
+	if size > len(command)-len(command)/8 {
 		return command
 	}
-	clear(out[start+compressedHead+len(block):]) // the encoder may write beyond its result
-	return out
+	out := append(append(make([]byte, 0, size), command[:start]...), opCompressed)
+	return append(binary.BigEndian.AppendUint32(out, uint32(len(block))), block...)[:size]
 }
+
+var blockBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // decompress returns the put or the transaction in b, which begins with opCompressed. It gets the memory for the
 // result from alloc. ok is false if b is malformed.

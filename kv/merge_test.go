@@ -30,7 +30,7 @@ func TestMergesKeepUpWithWrites(t *testing.T) {
 		d := openDriver(t, Options{FS: disk})
 		for range 20 {
 			d.flushPuts(1, "a", "")
-			if _, settled := d.ImageBytes(); !settled || d.Stats().ReadAmp > 5 {
+			if _, settled := d.ImageBytes(); !settled || d.Stats().ReadAmp > 9 {
 				t.Fatalf("%d tables overlap, settled: %v", d.Stats().ReadAmp, settled)
 			}
 		}

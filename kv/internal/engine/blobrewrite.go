@@ -42,7 +42,7 @@ func (e *Engine) loadRewriteInput(d *Database) error {
 }
 
 // rewriteEnded handles the result of the rewrite of a blob file, which Pebble doesn't report as a background error.
-func (e *Engine) rewriteEnded(d *Database, _ *pebble.FileCache, err error) {
+func (e *Engine) rewriteEnded(d *Database, err error) {
 	d.blobs.rewrite.input.Store(nil)
 	if err == nil || errors.Is(err, pebble.ErrCancelledCompaction) {
 		return

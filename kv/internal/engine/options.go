@@ -74,7 +74,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	o.EventListener.BlobFileRewriteBegin = func(i pebble.BlobFileRewriteInfo) {
 		d.blobs.rewriting.Store(new(fileName(uint64(i.Input.DiskFileNum), blobSuffix)))
 	}
-	o.EventListener.BlobFileRewriteEnd = func(i pebble.BlobFileRewriteInfo) { e.rewriteEnded(d, o.FileCache, i.Err) }
+	o.EventListener.BlobFileRewriteEnd = func(i pebble.BlobFileRewriteInfo) { e.rewriteEnded(d, i.Err) }
 	o.Experimental.L0CompactionConcurrency = 4
 	o.Experimental.CompactionScheduler = d.scheduler
 	o.Experimental.SpanPolicyFunc = func(start []byte) (pebble.SpanPolicy, []byte, error) {
