@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/raftlog"
@@ -16,6 +17,7 @@ import (
 // node has founded or joined its cluster.
 func (m *Member) becomeMember() error {
 	restored := m.state.Restored != nil
+	restoredAlone := restored && m.state.Begun // see loadRestored
 	if m.state.DropsBackup() {
 		// This node was restored from a backup, but now discards that data. Treat the state machine as empty: it keeps
 		// the backup's data only until the leader's snapshot replaces it.
@@ -39,6 +41,9 @@ func (m *Member) becomeMember() error {
 	}
 	if err := m.startReplica(); err != nil {
 		return err
+	}
+	if restoredAlone { // package formation reports every other founding
+		m.emit(event.Founded{Cluster: m.state.ClusterID, Founders: []string{m.cfg.Self.Name}, Restored: true})
 	}
 	if restored {
 		m.rep.CampaignAsFounder()
