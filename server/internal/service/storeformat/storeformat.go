@@ -47,6 +47,7 @@ func Service(m *service.Member, want int) service.Service {
 // if ctx ends first.
 func awaitFeature(ctx context.Context, m *service.Member, want int) bool {
 	const longestPause = 10 * time.Second
+	_ = m.Node.Ready(ctx) // only so that the pause doesn't grow while the cluster is founded
 	advice, warning := rate.Sometimes{First: 1}, rate.Sometimes{Interval: time.Hour}
 	for pause := 100 * time.Millisecond; ; pause = min(2*pause, longestPause) {
 		st := m.Node.Status()
