@@ -134,3 +134,8 @@ func Files(disk *crashfs.FS, dir string) (files []string) {
 	}
 	return files
 }
+
+// HasBlobFile reports whether the host's store has a blob file.
+func (h *Host) HasBlobFile() bool {
+	return slices.ContainsFunc(Files(h.Disk(), DataDir+"/machine"), func(name string) bool { return path.Ext(name) == ".blob" })
+}
