@@ -23,7 +23,7 @@ const (
 	randomValues = 20
 )
 
-// putRandomValues writes values that don't compress, and that fill several blocks of a table.
+// putRandomValues writes values that don't compress, and that fill several blocks of a file.
 func putRandomValues(t *testing.T, m *member) {
 	c, random, value := dial(t, m), rand.NewChaCha8([32]byte{}), make([]byte, 16<<10)
 	for i := range randomValues {
@@ -50,10 +50,14 @@ func scanRandomValues(t *testing.T, ms ...*member) {
 	}
 }
 
-// overwrite overwrites 8 bytes in the middle of the largest file that matches.
-func (m *member) overwrite(pattern string) {
+// overwrite overwrites 8 bytes in the middle of the largest file that matches one of the patterns.
+func (m *member) overwrite(patterns ...string) {
 	m.t.Helper()
-	files, _ := filepath.Glob(filepath.Join(m.dir, pattern))
+	var files []string
+	for _, pattern := range patterns {
+		found, _ := filepath.Glob(filepath.Join(m.dir, pattern))
+		files = append(files, found...)
+	}
 	largest, size := "", 0
 	for _, file := range files {
 		b, _ := os.ReadFile(file)
@@ -63,7 +67,7 @@ func (m *member) overwrite(pattern string) {
 	}
 	f, err := os.OpenFile(largest, os.O_WRONLY, 0)
 	if err != nil {
-		m.t.Fatalf("%s: %v", pattern, err)
+		m.t.Fatalf("%s: %v", patterns, err)
 	}
 	defer f.Close()
 	if _, err := f.WriteAt([]byte("damaged!"), int64(size/2)); err != nil {
@@ -89,7 +93,7 @@ func (m *member) repaired(n int) {
 	})
 }
 
-// withTables starts the members and gives each a table, which a stop writes.
+// withTables starts the members and gives each a table and, with store format 2, a blob file, which a stop writes.
 func withTables(t *testing.T, ms []*member, flags ...string) {
 	for _, m := range ms {
 		m.start(flags...)
@@ -108,10 +112,10 @@ func TestDamagedLeaderAndReplacedMember(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
-	withTables(t, ms, noScrub)
+	withTables(t, ms, noScrub, format2)
 	damaged := leader(t, ms)
 	replaced := follower(ms, damaged)
-	damaged.overwrite("machine/db-*/*.sst")
+	damaged.overwrite("machine/db-*/*.blob")
 	replaced.Kill()
 	replaced.wipe()
 	replaced.start()
@@ -213,18 +217,30 @@ func TestTruncatedLogAfterKill(t *testing.T) {
 
 func TestDiskThatKeepsFailing(t *testing.T) {
 	t.Parallel()
-	m := newMember(t, "n1", "--single")
-	m.start()
+	t.Run("table", func(t *testing.T) { keepDamaging(t, "--store-format=1", ".sst") })
+	t.Run("blob file", func(t *testing.T) { keepDamaging(t, format2, ".blob") })
+}
+
+// keepDamaging damages the file with the values, which at first has the given suffix. A repair may write them to a table.
+func keepDamaging(t *testing.T, format, suffix string) {
+	t.Parallel()
+	m := newMember(t, "n1", "--single", format)
+	if m.start(); format == format2 {
+		m.awaitFormat2()
+	}
 	putRandomValues(t, m)
 	restartDamaged := func(flags ...string) {
 		m.term()
-		m.overwrite("machine/db-*/*.sst")
+		m.overwrite("machine/db-*/*.sst", "machine/db-*/*.blob")
 		m.start(flags...)
 	}
 	for n := 1; n <= 5; n++ {
 		restartDamaged(noScrub)
 		scanRandomValues(t, m) // this read finds the damage
 		m.repaired(n)
+	}
+	if !strings.Contains(m.Output(), suffix+": ") {
+		t.Errorf("the member has found no damaged %s file", suffix)
 	}
 	restartDamaged() // the scrub finds it
 	if code := m.exit(); code != exitData {

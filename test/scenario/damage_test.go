@@ -30,13 +30,15 @@ var damageSeeds = flag.Int("damage-seeds", 1, "number of seeds for each kind of 
 const (
 	liveTables     = "machine/db-*/*.sst"
 	snapshotTables = "snapshot/image-*/data/db/*.sst"
+	liveBlobs      = "machine/db-*/*.blob"
+	snapshotBlobs  = "snapshot/image-*/data/db/*.blob"
 	logSegments    = "log/*.log"
 )
 
 var fileKinds = []string{
 	liveTables, "machine/db-*/MANIFEST-*", "machine/db-*/OPTIONS-*", "machine/db-*/marker.*", "machine/CURRENT",
 	snapshotTables, "snapshot/image-*/data/db/[MOm]*", "snapshot/image-*/MANIFEST",
-	logSegments, "identity", "state", "peers", "repairs",
+	logSegments, "identity", "state", "peers", "repairs", liveBlobs, snapshotBlobs,
 }
 
 // stores is a cluster of key-value stores whose files a test damages.
@@ -49,7 +51,7 @@ type stores struct {
 
 const scrubInterval = time.Second / 2
 
-// startStores starts a cluster in which each member has tables and a snapshot.
+// startStores starts a cluster in which each member has tables, blob files and a snapshot.
 func startStores(t *testing.T, size int, seed uint64, scrub time.Duration) *stores {
 	c := &stores{t: t, rand: rand.New(rand.NewPCG(seed, 0))}
 	c.Cluster = startCluster(t, mustertest.Options{
@@ -66,10 +68,13 @@ func subtestInVirtualTime(t *testing.T, name string, f func(*testing.T)) {
 }
 
 func newStore(string) statemachine.Machine {
-	return kv.New(kv.Options{CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	s := kv.New(kv.Options{CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	s.EnableFormat2()
+	return s
 }
 
-func storedValue(key int) string { return strings.Repeat(fmt.Sprint(key%10), 1000) }
+// storedValue returns the value of a key. Every second value is large enough for a blob file.
+func storedValue(key int) string { return strings.Repeat(fmt.Sprint(key%10), 950+key%2*100) }
 
 // write adds n keys, and waits until all members have them and have had time for a snapshot.
 func (c *stores) write(n int) {
@@ -267,21 +272,23 @@ func (c *stores) checkHeals(victim, kind, how string, stopped bool) {
 
 // Without the scrub, a leader first meets its damage when a new member needs a snapshot.
 func TestDamageIsNotSent(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
-		c := startStores(t, 3, 1, -1)
-		leader := c.Leader(t.Context()).Name
-		// Otherwise the store might merge the table from its cache, and the damage would vanish.
-		if err := c.Member(leader).Machine.(*kv.Store).Reclaim(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		c.harm(slices.Max(c.files(leader, liveTables)), "flip") // older tables may wait for their deletion
-		c.Start("n4")
-		c.heal()
-		c.wantWhy(leader, "damage_repaired", ".sst")
-		if found, _ := c.Member("n4").Repairs(); found != 0 {
-			t.Error("the new member has received the damage")
-		}
-	})
+	for _, kind := range []string{liveTables, liveBlobs} {
+		subtestInVirtualTime(t, filepath.Base(kind), func(t *testing.T) {
+			c := startStores(t, 3, 1, -1)
+			leader := c.Leader(t.Context()).Name
+			// Otherwise the store might merge the table from its cache, and the damage would vanish.
+			if err := c.Member(leader).Machine.(*kv.Store).Reclaim(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			c.harm(slices.Max(c.files(leader, kind)), "flip") // older files may wait for their deletion
+			c.Start("n4")
+			c.heal()
+			c.wantWhy(leader, "damage_repaired", filepath.Ext(kind))
+			if found, _ := c.Member("n4").Repairs(); found != 0 {
+				t.Error("the new member has received the damage")
+			}
+		})
+	}
 }
 
 // Two of three members keep their votes, so the cluster needs no operator although only one copy
@@ -417,7 +424,7 @@ func TestDamagedMemberAsksForApproval(t *testing.T) {
 }
 
 func TestOnlyMemberKeepsTheLastCopy(t *testing.T) {
-	for _, kind := range []string{snapshotTables, logSegments} {
+	for _, kind := range []string{snapshotTables, snapshotBlobs, logSegments} {
 		subtestInVirtualTime(t, filepath.Base(kind), func(t *testing.T) {
 			c := startStores(t, 1, 1, scrubInterval)
 			c.dropOldLog()

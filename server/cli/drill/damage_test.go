@@ -28,7 +28,10 @@ func used(content []byte) int { return len(bytes.TrimRight(content, "\x00")) }
 // damageFile stops a member, and deletes, truncates or changes one of its files.
 func damageFile(e *episode, d dice) bool {
 	m, how := e.anyTarget(d), drawEnding(d)
-	part := pick(d, "/log/", "/log/", ".sst", ".sst", "MANIFEST", "/snapshot/", "/machine/", "/identity", "/state", "/")
+	part := pick(d, "/log/", "/log/", ".sst", ".sst", ".blob", ".blob", "MANIFEST", "/snapshot/", "/machine/", "/identity", "/state", "/")
+	if part == ".blob" && !e.fillLarge(largePrefix, 4) { // more than a memtable holds
+		return false
+	}
 	defer m.hold()()
 	e.end(m, how)
 	disk := m.Disk().Crash(crashfs.All, 0)
@@ -63,14 +66,20 @@ func damageFile(e *episode, d dice) bool {
 		disk.WriteFile(name, content)
 	}
 	e.say("on %s, %s %s at %d of %d", m.Name, kind, strings.TrimPrefix(name, servertest.DataDir+"/"), at, used(content))
+	if path.Ext(name) == ".blob" {
+		e.reach(damagedBlobFile)
+	}
 	m.replaceDisk(disk.Crash(crashfs.All, 0))
 	e.scrubWithin.Store(int64(3 * time.Second)) // the scrub runs after each start
 	return true
 }
 
-// damageTableInUse flips a bit in the largest table of a running member's store, and lists all keys there. The
+func damageTableInUse(e *episode, d dice) bool    { return damageFileInUse(e, d, ".sst") }
+func damageBlobFileInUse(e *episode, d dice) bool { return damageFileInUse(e, d, ".blob") }
+
+// damageFileInUse flips a bit in the largest file of one kind in a running member's store, and lists all keys there. The
 // clientHistory checks that no wrong value is returned. A member that has met the damage must not say that it is ready.
-func damageTableInUse(e *episode, d dice) bool {
+func damageFileInUse(e *episode, d dice, suffix string) bool {
 	m := e.target(d)
 	if !e.fillLarge(largePrefix, 14) { // more than the block cache holds
 		return false
@@ -79,7 +88,7 @@ func damageTableInUse(e *episode, d dice) bool {
 	var name string
 	var content []byte
 	for _, file := range servertest.Files(disk, servertest.DataDir+"/machine") {
-		if b, _ := disk.ReadFile(file); strings.HasSuffix(file, ".sst") && len(b) > len(content) {
+		if b, _ := disk.ReadFile(file); strings.HasSuffix(file, suffix) && len(b) > len(content) {
 			name, content = file, b
 		}
 	}

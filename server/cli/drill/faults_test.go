@@ -30,6 +30,7 @@ var faults = []action{
 
 	{"damage", 8, destructive, damageFile},
 	{"damaged-table", 2, destructive, damageTableInUse},
+	{"damaged-blob-file", 2, destructive, damageBlobFileInUse},
 	{"damaged-tail", 3, destructive, damageTailAfterPowerLoss},
 	{"old-log-entry", 2, alone, damageOldEntry},
 	{"wipe", 3, destructive, wipeDisk},

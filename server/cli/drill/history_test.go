@@ -49,7 +49,8 @@ type write struct {
 	refusal error         // the server has said that the write did not happen
 	disks   []string      // the hosts that have synced it to their logs
 
-	minCopies int // the number of disks that it needs before a client may see it
+	minCopies    int  // the number of disks that it needs before a client may see it
+	compressible bool // the label may not be visible in a log, so disks may be incomplete
 }
 
 // response is the response to a request, with only labels as its values.
@@ -119,6 +120,10 @@ func (r *clientHistory) newWrite(size int, build func(value []byte) proto.Messag
 	defer r.mu.Unlock()
 	w := &write{label: fmt.Sprintf("%s%07d>", labelPrefix, len(r.writes)), minCopies: r.minCopies}
 	w.padding = noise()[rand.N(len(noise())-size):][:size]
+	if size >= 1<<10 && len(r.writes)%8 == 0 {
+		w.padding = slices.Concat(w.padding[size/3:], make([]byte, size/3))
+		w.compressible, w.minCopies = true, 0
+	}
 	w.request = build([]byte(w.label))
 	r.writes[w.label] = w
 	return w, build(append([]byte(w.label), w.padding...))

@@ -33,7 +33,8 @@ func (c *caller) write(ctx context.Context, m *member, size int, build func(valu
 	switch {
 	case err == nil:
 		r.history.responded(m.Name, w.request, w, resp, newest)
-		if disks := r.history.disks(w); len(disks) < 2 && e.voters >= 3 && !e.reformed.Load() && !r.degraded.since(began) {
+		disks := r.history.disks(w)
+		if len(disks) < 2 && !w.compressible && e.voters >= 3 && !e.reformed.Load() && !r.degraded.since(began) {
 			r.fail("%s has acknowledged %s, which is only on the disks %v", m.Name, w.label, disks)
 		}
 	case didNotHappen(err):

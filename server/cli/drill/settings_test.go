@@ -82,6 +82,7 @@ var settings = []struct {
 	{"quota-and-retention", 12, setQuotaAndRetention},
 	{"small-queues", 60, func(_ *run, o *options, _ dice) { o.queueBytes = 1 << 20 }},
 	{"witness", 30, func(_ *run, o *options, d dice) { o.witness, o.witnessToken = true, o.token != "" && d.percent(85) }},
+	{"store-format-1", 20, func(_ *run, o *options, _ dice) { o.add("--store-format=1") }},
 }
 
 // drawOptions draws the settings of the run.

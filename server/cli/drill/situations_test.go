@@ -19,6 +19,7 @@ const (
 	redHealth        = "red health"
 	crashDuringStart = "a crash during a start"
 	readDamage       = "a read that meets damage"
+	damagedBlobFile  = "a start with a damaged blob file"
 	restored         = "a restore"
 	outgrewQuota     = "more history for the backups than the quota"
 	backupsExpired   = "the deletion of expired backups"
@@ -39,7 +40,7 @@ const (
 var required = []string{
 	unknownOutcome, watchCompacted, leaseExpired, redHealth, crashDuringStart, readDamage, restored,
 	lostWrites, operatorRejoins, operatorReforms, outgrewQuota, backupsExpired, holdRestored, quotaRefusal,
-	memoryWait, floodOvertaken,
+	memoryWait, floodOvertaken, damagedBlobFile,
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
 	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,

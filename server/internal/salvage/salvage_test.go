@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/recovery"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/restore"
 	"github.com/musterhq/muster/server/internal/salvage"
@@ -30,6 +31,9 @@ import (
 )
 
 const savedFile = "/virtual/saved.db"
+
+// Patterns of the store's files. Values of 1 KiB or more are in blob files.
+const tables, blobFiles = "machine/*/*.sst", "machine/*/*.blob"
 
 // member is a host whose files a test damages.
 type member struct {
@@ -58,6 +62,7 @@ func (m *member) must(err error) {
 func found(t *testing.T, c *servertest.Cluster, size int, snapshots bool) *member {
 	c.Log = io.Discard
 	hosts := c.Found(size, func(h *servertest.Host) {
+		h.Config.StoreFormat = 2
 		if snapshots {
 			h.Config.Node.SnapshotLogBytes = 40 << 10
 		}
@@ -69,6 +74,7 @@ func found(t *testing.T, c *servertest.Cluster, size int, snapshots bool) *membe
 	m.lease = lease.ID
 	_, err = pb.NewAuthClient(m.Conn()).RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "reader"})
 	m.must(err)
+	eventually.True(t, "the cluster has store format 2", func() bool { return m.Server().Status().Features.Has(kv.FeatureFormat2) })
 	// A change of the roles flushes the store in the background. That flush must not include the test's writes.
 	synctest.Wait()
 	return m
@@ -264,7 +270,11 @@ func TestAnyDamageOfAnOnlyMember(t *testing.T) {
 			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				m := found(t, c, 1, snapshots)
+				m.put(10, 2000)
 				m.fill(1000)
+				if len(m.files(blobFiles)) == 0 {
+					t.Fatal("the store has no blob file")
+				}
 				if killed {
 					m.Kill()
 				}
@@ -279,8 +289,9 @@ func TestAnyDamageOfAnOnlyMember(t *testing.T) {
 					for k, file := range files {
 						m.ReplaceDisk(image.Kill())
 						what := m.harm(file, kindsOfDamage[(i+k+round)%len(kindsOfDamage)])
-						// Every file has a second copy, except for a table that the store shares with the snapshot.
-						if started, _ := m.check(what); !started && !killed && !(snapshots && path.Ext(file) == ".sst") {
+						// Every file has a second copy, except for those that the store shares with the snapshot.
+						shared := snapshots && (path.Ext(file) == ".sst" || path.Ext(file) == ".blob")
+						if started, _ := m.check(what); !started && !killed && !shared {
 							t.Fatalf("%s: the member doesn't start", what)
 						}
 					}
@@ -365,14 +376,14 @@ func TestLostEntryIsNamed(t *testing.T) {
 }
 
 func TestDamagedValueCostsOnlyItsBlock(t *testing.T) {
-	for _, size := range []int{50, 20_000} {
+	for size, files := range map[int]string{50: tables, 2000: blobFiles, 20_000: blobFiles} {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 			m := found(t, c, 1, true)
 			m.fill(size)
 			m.put(5, 20_000)
 			m.Stop()
 			key := m.oldestKey()
-			m.harmValue(key, "machine/*/*.sst")
+			m.harmValue(key, files)
 			m.harm(slices.Min(m.files("snapshot/*/data/db/MANIFEST-*")), "delete")
 			started, r := m.check("a value")
 			named := slices.ContainsFunc(r.Store.Keys, func(k kv.LostKey) bool { return string(k.Key) == key })
@@ -405,7 +416,7 @@ func TestReportNamesWritesThatAQuotaMayHaveRefused(t *testing.T) {
 			written[key] = write{[]byte("new"), resp.Header.Revision}
 		}
 		m.Kill()
-		m.harmValue(damaged, "machine/*/*.sst")
+		m.harmValue(damaged, blobFiles)
 		m.must(m.Disk().RemoveAll(path.Join(servertest.DataDir, "snapshot")))
 		maps.Copy(m.written, written)
 		if r := m.save("a value", salvage.Options{}); !strings.Contains(strings.Join(r.Missing(), "; "), "with a quota") {
@@ -414,20 +425,38 @@ func TestReportNamesWritesThatAQuotaMayHaveRefused(t *testing.T) {
 	})
 }
 
-// The manifest says which keys a missing table had.
-func TestDeletedTableCostsOnlyItsKeys(t *testing.T) {
+// The manifest says which keys a missing table had, and the tables say which values a missing blob file had.
+func TestDeletedFileCostsOnlyItsKeys(t *testing.T) {
+	for size, files := range map[int]string{1000: tables, 2000: blobFiles} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			m := found(t, c, 1, true)
+			m.fill(size)
+			m.Stop()
+			for _, file := range slices.Concat(m.files(files), m.files("snapshot/*/data/db/"+path.Base(files))) {
+				if b, _ := m.Disk().ReadFile(file); bytes.Contains(b, m.written[m.oldestKey()].value[8:40]) {
+					m.harm(file, "delete")
+				}
+			}
+			started, r := m.check(files)
+			if started || len(r.Store.Keys) == 0 || slices.ContainsFunc(r.Store.Ranges, func(k kv.KeyRange) bool { return k.First == nil }) {
+				t.Errorf("started: %t, damage: %q, missing: %q", started, r.Damage, r.Missing())
+			}
+		})
+	}
+}
+
+// Only the manifest says which blob files a table refers to. Without it, no value may be taken from a wrong file.
+func TestLostManifestCostsTheValuesInBlobFiles(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		m := found(t, c, 1, true)
-		m.fill(1000)
+		m.fill(2000)
 		m.Stop()
-		for _, file := range slices.Concat(m.files("machine/*/*.sst"), m.files("snapshot/*/data/db/*.sst")) {
-			if b, _ := m.Disk().ReadFile(file); bytes.Contains(b, m.written[m.oldestKey()].value[8:40]) {
-				m.harm(file, "delete")
-			}
+		for _, file := range slices.Concat(m.files("machine/*/MANIFEST-*"), m.files("snapshot/*/data/db/MANIFEST-*")) {
+			m.harm(file, "delete")
 		}
-		started, r := m.check("a table")
-		if started || len(r.Store.Keys) == 0 || slices.ContainsFunc(r.Store.Ranges, func(k kv.KeyRange) bool { return k.First == nil }) {
-			t.Errorf("started: %t, damage: %q, missing: %q", started, r.Damage, r.Missing())
+		started, r := m.check("the manifests")
+		if started || !slices.ContainsFunc(r.Store.Keys, func(k kv.LostKey) bool { return string(k.Key) == m.oldestKey() }) {
+			t.Errorf("started: %t, missing: %q", started, r.Missing())
 		}
 	})
 }
@@ -478,8 +507,8 @@ func TestMemberThatCannotStartIsUnfit(t *testing.T) {
 	}{
 		{"an entry that only the log has", true, "log/*.log", true},
 		{"an entry that the store has", false, "log/*.log", false},
-		{"the log and the store", false, "log/*.log machine/*/*.sst", true},
-		{"only the store", false, "machine/*/*.sst", false},
+		{"the log and the store", false, "log/*.log " + tables, true},
+		{"only the store", false, tables, false},
 	} {
 		servertest.Run(t, func(t *testing.T, cluster *servertest.Cluster) {
 			m := found(t, cluster, 2, false)

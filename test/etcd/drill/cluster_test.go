@@ -28,6 +28,7 @@ type drill struct {
 	writers  *writers
 
 	muster, released, etcdctl string // paths of programs
+	storeFormat               int    // for the next start of muster
 }
 
 type member struct {
@@ -37,7 +38,7 @@ type member struct {
 }
 
 func newDrill(t *testing.T, seed uint64) *drill {
-	d := &drill{t: t, random: rand.New(rand.NewPCG(seed, 0)), released: testproc.LastRelease.Muster(t)}
+	d := &drill{t: t, random: rand.New(rand.NewPCG(seed, 0)), released: testproc.LastRelease.Muster(t), storeFormat: 1}
 	var err error
 	d.muster, err = system.Muster.Build()
 	d.must(err)
@@ -73,12 +74,17 @@ func (d *drill) must(err error) {
 	}
 }
 
-// start starts a member, always with the same flags. The log is compacted often, so that
-// the members have tables and snapshots.
+// start starts a member. The log is compacted often, so that the members have tables and snapshots.
 func (d *drill) start(m *member, program string) {
 	seeds := strings.Join([]string{d.members[0].front, d.members[1].front, d.members[2].front}, ",")
-	d.must(m.Start(program, "serve", "--name", m.Name, "--data-dir", m.Dir, "--listen", m.Client,
-		"--peer-listen", m.Peer, "--peer-advertise", m.front, "--seeds", seeds, "--snapshot-log-bytes", "262144"))
+	args := []string{
+		"serve", "--name", m.Name, "--data-dir", m.Dir, "--listen", m.Client,
+		"--peer-listen", m.Peer, "--peer-advertise", m.front, "--seeds", seeds, "--snapshot-log-bytes", "262144",
+	}
+	if program == d.muster {
+		args = append(args, fmt.Sprint("--store-format=", d.storeFormat))
+	}
+	d.must(m.Start(program, args...))
 }
 
 // others returns all members but m.

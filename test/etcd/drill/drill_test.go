@@ -23,11 +23,20 @@ var (
 	duration = flag.Duration("for", 0, "repeat the faults for this long")
 )
 
-// faults lists what the drill does to a member. Each function leaves the member running.
-var faults = []struct {
+// fault is something that the drill does to a member. It leaves the member running.
+type fault struct {
 	name string
 	do   func(*drill, *member)
-}{
+}
+
+// Each of these faults needs one of the store formats.
+var (
+	format1Fault = fault{"run the previous release", (*drill).downgrade}
+	format2Fault = fault{"damage a blob file", func(d *drill, m *member) { d.damage(m, "machine/db-*/*.blob") }}
+)
+
+// faults lists the faults for both store formats.
+var faults = []fault{
 	{"replace with etcdctl", (*drill).replace},
 	{"block connections to it", func(d *drill, m *member) {
 		d.partition(m, func(_, to string) bool { return to == m.Name })
@@ -36,12 +45,11 @@ var faults = []struct {
 		d.partition(m, func(from, _ string) bool { return from == m.Name })
 	}},
 	{"block one link", (*drill).blockLink},
-	{"damage a table", func(d *drill, m *member) { d.damage(m, "machine/*/*.sst") }},
+	{"damage a table", func(d *drill, m *member) { d.damage(m, "machine/db-*/*.sst") }},
 	{"damage the log", func(d *drill, m *member) { d.damage(m, "log/*") }},
 	{"damage any file", func(d *drill, m *member) {
 		d.damage(m, "*", "machine/*", "machine/*/*", "snapshot/*/*", "snapshot/*/*/*")
 	}},
-	{"run the previous release", (*drill).downgrade},
 }
 
 func TestMain(m *testing.M) {
@@ -53,7 +61,7 @@ func TestDrill(t *testing.T) {
 	d := newDrill(t, *seed)
 	d.awaitWrites(600) // enough for a snapshot
 	start, count := time.Now(), 0
-	for count == 0 || time.Since(start) < *duration {
+	play := func(faults ...fault) {
 		for _, i := range d.random.Perm(len(faults)) {
 			m := d.members[d.random.IntN(len(d.members))]
 			t.Logf("%v: %s: %s", time.Since(start).Round(time.Second), m.Name, faults[i].name)
@@ -63,6 +71,14 @@ func TestDrill(t *testing.T) {
 			d.awaitWrites(20)
 			count++
 		}
+	}
+	play(format1Fault)
+	for time.Since(start) < *duration/3 {
+		play(append(faults, format1Fault)...)
+	}
+	play(fault{"switch to store format 2", (*drill).switchFormat})
+	for again := true; again; again = time.Since(start) < *duration {
+		play(append(faults, format2Fault)...)
 	}
 	d.writers.stop()
 	d.checkEqual()
@@ -140,6 +156,13 @@ func (d *drill) downgrade(m *member) {
 	d.awaitWrites(200)
 	d.checkKeys(m)
 	d.must(m.Stop(system.Patience))
+	d.start(m, d.muster)
+}
+
+// switchFormat restarts a member with store format 2, to which the cluster then switches.
+func (d *drill) switchFormat(m *member) {
+	d.storeFormat = 2
+	m.Kill()
 	d.start(m, d.muster)
 }
 

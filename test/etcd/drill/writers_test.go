@@ -68,8 +68,10 @@ func (w *writers) write(ctx context.Context, kv pb.KVClient, prefix string) {
 	}
 }
 
+// valueOf returns the value of a key. A third of the values is large enough for a blob file.
 func valueOf(key string) string {
-	return strings.Repeat(fmt.Sprintf("%x", sha256.Sum256([]byte(key))), 8)
+	sum := sha256.Sum256([]byte(key))
+	return strings.Repeat(fmt.Sprintf("%x", sum), 6+6*int(sum[0]%3))
 }
 
 // count returns the number of acknowledged writes.
