@@ -177,7 +177,7 @@ func TestWatchEndsWithItsPermission(t *testing.T) {
 					}
 					change(lt, pb.NewAuthClient(leader))
 					for range puts {
-						lt.must(pb.NewKVClient(leader).Put(lt.root, &pb.PutRequest{Key: []byte("a/1"), Value: make([]byte, 8<<10)}))
+						lt.must(pb.NewKVClient(leader).Put(lt.root, &pb.PutRequest{Key: []byte("a/1"), Value: randomValue(8 << 10)}))
 						time.Sleep(renewalInterval)
 					}
 					lt.Net.Heal()

@@ -393,7 +393,7 @@ func TestRenewalsBesideOtherRequestsDuringStall(t *testing.T) {
 		"more commands than raft passes to the applier": func(lt *leaseTest, _, working *grpc.ClientConn) {
 			for range 13 {
 				// The transaction is refused after it is committed, so it fills no store.
-				compare := []*pb.Compare{{Key: make([]byte, 1400<<10)}}
+				compare := []*pb.Compare{{Key: randomValue(1400 << 10)}}
 				put := &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}
 				pb.NewKVClient(working).Txn(lt.t.Context(), &pb.TxnRequest{Compare: compare, Success: []*pb.RequestOp{{Request: put}}})
 			}
@@ -401,7 +401,7 @@ func TestRenewalsBesideOtherRequestsDuringStall(t *testing.T) {
 		"puts that wait": func(lt *leaseTest, stalled, _ *grpc.ClientConn) {
 			for size := 1 << 20; size > 0; size /= 2 {
 				for range 3 {
-					go pb.NewKVClient(stalled).Put(lt.root, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)})
+					go pb.NewKVClient(stalled).Put(lt.root, &pb.PutRequest{Key: []byte("k"), Value: randomValue(size)})
 				}
 				time.Sleep(time.Millisecond)
 			}
@@ -487,7 +487,7 @@ func TestUncommittedChangeOfUsersDoesNotCount(t *testing.T) {
 				lt.Net.Partition([]string{old.Name})
 				eventually.True(lt.t, "another member leads", func() bool { return lt.Leader() != nil && lt.Leader() != old })
 				for client := pb.NewKVClient(lt.Leader().Conn()); puts > 0; puts-- {
-					lt.must(client.Put(lt.root, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 8<<10)}))
+					lt.must(client.Put(lt.root, &pb.PutRequest{Key: []byte("k"), Value: randomValue(8 << 10)}))
 					time.Sleep(renewalInterval)
 				}
 				old.SetApplyDelay(time.Hour)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	mathrand "math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -39,13 +40,18 @@ func etcdClientOf(t *testing.T, c *servertest.Cluster, hosts ...*servertest.Host
 	return client
 }
 
+// randomValue returns a value that takes its full size in the log and in the store.
+func randomValue(size int) []byte {
+	value := make([]byte, size)
+	rand.Read(value)
+	return value
+}
+
 // putRandom puts a value that can't be compressed.
 func putRandom(ctx context.Context, client *clientv3.Client, key string, size int) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	value := make([]byte, size)
-	rand.Read(value)
-	_, err := client.Put(ctx, key, string(value))
+	_, err := client.Put(ctx, key, string(randomValue(size)))
 	return err
 }
 
@@ -134,6 +140,35 @@ func restartHost(t *testing.T, c *servertest.Cluster, h *servertest.Host) {
 	c.WaitReady(h)
 }
 
+// Under random overwrites, every blob file keeps some live values. Its compacted ones must not cause a refusal.
+func TestCompactedValuesInBlobFilesCauseNoAlarm(t *testing.T) {
+	depth.Slow(t)
+	const keys, size = 300, 16 << 10
+	for name, limit := range map[string]func(*servertest.Host){
+		"disk":  func(h *servertest.Host) { h.SetCapacity(24<<20, 0) },
+		"quota": func(h *servertest.Host) { h.Config.Limits.QuotaBytes = 2 * keys * size },
+	} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			h := c.Found(1, limit)[0]
+			client, random := etcdClientOf(t, c, h), mathrand.New(mathrand.NewPCG(1, 2))
+			for i := range 6 * keys {
+				value := append(randomValue(size), make([]byte, size)...) // the command is compressed
+				resp, err := client.Put(t.Context(), fmt.Sprint(random.IntN(keys)), string(value))
+				if err == nil && i%30 == 0 {
+					_, err = client.Compact(t.Context(), resp.Header.Revision)
+				}
+				if err != nil {
+					t.Fatalf("%s: write %d: %v", name, i, err)
+				}
+				time.Sleep(20 * time.Millisecond)
+			}
+			if !h.HasBlobFile() {
+				t.Errorf("%s: the store has no blob file", name)
+			}
+		})
+	}
+}
+
 func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 	depth.Slow(t)
 	const size = 24 << 20
@@ -166,6 +201,9 @@ func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 					t.Logf("%d bytes were accepted", accepted)
 					if tc.inodes == 0 && round == 0 && accepted < size/5 {
 						t.Errorf("only %d bytes were accepted on a disk of %d", accepted, size)
+					}
+					if !hosts[0].HasBlobFile() {
+						t.Error("the store has no blob file")
 					}
 					// Repeat until no put succeeds. The alarm NOSPACE is cleared if snapshots free enough space on a
 					// quorum. The pause also lets each member find out that the other disks are full.

@@ -81,7 +81,7 @@ func TestPutIsSentAwayAsSoonAsTheDiskIsAboutToFill(t *testing.T) {
 		full.SetCapacity(int64(u.Total-u.Free)+3<<20, 0)
 		for range 100 {
 			_, health := full.Get(t.Context(), "/health")
-			_, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("key"), Value: make([]byte, 50_000)})
+			_, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("key"), Value: randomValue(50_000)})
 			if health == nil && err == nil {
 				continue
 			}

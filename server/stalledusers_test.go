@@ -45,7 +45,7 @@ func TestRenewalsWhileSnapshotIsNotInstalled(t *testing.T) {
 					lt.must(pb.NewAuthClient(leader).UserDelete(lt.root, &pb.AuthUserDeleteRequest{Name: "bob"}))
 				}
 				for range 30 {
-					lt.must(pb.NewKVClient(leader).Put(lt.root, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 8<<10)}))
+					lt.must(pb.NewKVClient(leader).Put(lt.root, &pb.PutRequest{Key: []byte("k"), Value: randomValue(8 << 10)}))
 					time.Sleep(renewalInterval)
 				}
 				lt.Net.Heal()

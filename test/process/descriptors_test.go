@@ -46,7 +46,7 @@ func TestIdleConnectionsDontStopAMember(t *testing.T) {
 	holdConnections(t, "tcp", m.peer, "", 300)
 	eventually(t, "why names the limit", func() bool { return strings.Contains(m.why(), "256 file descriptors") })
 	for i := range 10 {
-		put(t, c, fmt.Sprint(i), strings.Repeat("v", 50_000))
+		put(t, c, fmt.Sprint(i), randomText(50_000))
 	}
 	joiner := newMember(t, "n2", "--join-only", "--seeds", m.peer)
 	joiner.start()
@@ -75,7 +75,7 @@ func TestMemberWaitsForADescriptor(t *testing.T) {
 	go func() {
 		defer close(written)
 		for i := range 5 { // the snapshot needs files, so some of these wait
-			c.Put(t.Context(), fmt.Sprint(i), strings.Repeat("v", 50_000))
+			c.Put(t.Context(), fmt.Sprint(i), randomText(50_000))
 		}
 	}()
 	eventually(t, "why says that no descriptor is left", func() bool { return strings.Contains(m.why(), "none left") })

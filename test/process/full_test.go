@@ -75,6 +75,7 @@ func TestDiskFullDuringSnapshotInstall(t *testing.T) {
 	room()
 	ready(t, n2)
 	same(t, n1, n2)
+	n2.expectBlobFiles(true)
 
 	// It is behind, its log is compacted away, and there is room for little.
 	if code := n2.term(); code != 0 {
@@ -129,7 +130,7 @@ func TestDiskFull(t *testing.T) {
 		n++
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := c.Put(ctx, fmt.Sprint("big/", n), strings.Repeat("x", 256<<10))
+		_, err := c.Put(ctx, fmt.Sprint("big/", n), randomText(256<<10))
 		return err != nil && strings.Contains(err.Error(), "database space exceeded")
 	})
 	says(t, "disk_reserve", m)

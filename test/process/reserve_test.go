@@ -103,6 +103,7 @@ func TestRunbookOnAFullVolume(t *testing.T) {
 				}
 				group.Wait()
 				t.Logf("%d MB were accepted, and %d MiB are free", accepted.Load()/1e6, freeMiB(t, disk))
+				ms[0].expectBlobFiles(true)
 				if round == 1 {
 					ms[0].Kill()
 					ms[0].start(tc.flags...)

@@ -273,7 +273,7 @@ func TestLogCompactedNeedsSnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	value := strings.Repeat("x", 64<<10)
+	value := randomText(64 << 10)
 	i := 0
 	var others []*member
 	for _, m := range ms {
