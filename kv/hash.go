@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/musterhq/muster/internal/kvshared/pauses"
+	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -240,6 +241,7 @@ func scanVersionsBetween(
 		return true, err
 	}
 	for next != nil {
+		processors.UseAll()
 		lower, next, left = next, nil, iteratorBytes
 		if err := mvcc.VisitEntries(db, lower, upper, step); err != nil {
 			return err

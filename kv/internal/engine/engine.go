@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/statemachine"
@@ -96,6 +97,7 @@ func (e *Engine) Open(dir string, attach func(*Database) error) (err error) {
 	if err != nil {
 		return fmt.Errorf("kv: open store %s: %w", dir, err)
 	}
+	processors.UseAll() // Pebble divides its cache by GOMAXPROCS
 	e.cache = pebble.NewCache(e.CacheBytes)
 	d, err := e.openDatabase(name)
 	if err == nil {

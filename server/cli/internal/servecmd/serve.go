@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/logging"
@@ -101,6 +102,9 @@ func serve(ctx context.Context, p *process.Process, flags *serveflags.Flags, war
 	defer cancel()
 	if p.Env["GOGC"] == "" {
 		memory.TuneGC(ctx)
+	}
+	if p.OwnsRuntime && p.Env["GOMAXPROCS"] == "" {
+		go processors.Adapt(ctx)
 	}
 	cfg.Fatal = func(err error) {
 		log.Error("the store failed", "err", err)
