@@ -162,6 +162,9 @@ const (
 	CodeClientHeavy      = "client_heavy"
 	CodeClientRefused    = "client_refused"
 
+	// Upgrades.
+	CodeStoreFormatPending = "store_format_pending"
+
 	// File descriptors.
 	CodeDescriptorLimit = "descriptor_limit"
 

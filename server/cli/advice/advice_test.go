@@ -238,6 +238,7 @@ var followedElsewhere = map[string]string{
 	"server/internal/service/backups TestConfigurationIsAppliedOnce":   "BackupNotSet",
 	"server/test/fairness TestWhyOnAnyMemberNamesTheFlowToRoot":        "RequestsQueued",
 	"server/test/fairness TestTopNamesEachKindOfMisbehavingClient":     "ClientHeavy ClientRefused",
+	"server/test/replication TestWhyExplainsADelayedFormatSwitch":      "StoreFormatPending",
 	"server TestWhyNamesASlowWrite":                                    "WriteSlow",
 	"server TestAuditLogRecovers":                                      "AuditFailing",
 	"server TestManyLoginsAllSucceed":                                  "PasswordsWaiting",

@@ -2,6 +2,8 @@ package replication
 
 import (
 	"bytes"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/restore"
@@ -90,6 +93,26 @@ func TestMemberThatIsDownDelaysTheFormatSwitch(t *testing.T) {
 		expectFormat(t, 1, leader, follower)
 		start(t, witness)
 		expectFormat(t, 2, leader, follower)
+	})
+}
+
+func TestWhyExplainsADelayedFormatSwitch(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, func(h *servertest.Host) { h.Config.StoreFormat = 1 })
+		explains := func() bool {
+			return slices.ContainsFunc(hosts[0].Server().Why(), func(r event.Reason) bool {
+				return r.Code == event.CodeStoreFormatPending && strings.Contains(r.Text, "member "+hosts[2].Name)
+			})
+		}
+		hosts[2].Kill()
+		restartWithFormat(t, c, 2, hosts[0])
+		if expectFormat(t, 1, hosts[0]); !explains() {
+			t.Errorf("while a member is down: %v", hosts[0].Server().Why())
+		}
+		start(t, hosts[2])
+		if expectFormat(t, 2, hosts...); explains() {
+			t.Error("the reason remains after the switch")
+		}
 	})
 }
 

@@ -6,12 +6,18 @@ package storeformat
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
@@ -32,21 +38,44 @@ func Mark(fs fsys.FS, dataDir string, id cluster.ClusterID) error {
 // Service returns the service that enables format 2 in this member's store as soon as the cluster requires it. want is
 // the format that the operator has asked for, or 0.
 func Service(m *service.Member, want int) service.Service {
-	return service.Service{Run: func(ctx context.Context) {
-		if want != 2 && !m.Changes.Await(ctx, service.NoTimeout, m.Store.HasLargeValue) || !awaitFeature(ctx, m, want) {
-			return
-		}
-		m.Store.EnableFormat2()
-		if want == 1 {
-			m.Log.Warn("store format 1 was asked for, but the cluster already has format 2, and can't go back")
-		}
-	}}
+	s := &switcher{m: m, want: want}
+	return service.Service{Run: s.run, Why: s.why}
 }
+
+// switcher is the state of the service.
+type switcher struct {
+	m       *service.Member
+	want    int
+	refusal atomic.Pointer[muster.RefusedError] // of the last attempt to switch; nil after the switch
+}
+
+func (s *switcher) run(ctx context.Context) {
+	if s.want != 2 && !s.m.Changes.Await(ctx, service.NoTimeout, s.m.Store.HasLargeValue) || !s.awaitFeature(ctx) {
+		return
+	}
+	s.refusal.Store(nil)
+	s.m.Store.EnableFormat2()
+	if s.want == 1 {
+		s.m.Log.Warn("store format 1 was asked for, but the cluster already has format 2, and can't go back")
+	}
+}
+
+// why names the members that delay a switch for which the operator has asked.
+func (s *switcher) why() []event.Reason {
+	if r := s.refusal.Load(); r != nil && s.want == 2 {
+		return []event.Reason{diagnose.StoreFormatPending(oneLine(r.Reason))}
+	}
+	return nil
+}
+
+// oneLine joins the lines of an error, which has one for each member.
+func oneLine(text string) string { return strings.ReplaceAll(text, "\n", "; ") }
 
 // awaitFeature waits until the cluster requires format 2, and brings that about if this member should. It returns false
 // if ctx ends first.
-func awaitFeature(ctx context.Context, m *service.Member, want int) bool {
+func (s *switcher) awaitFeature(ctx context.Context) bool {
 	const longestPause = 10 * time.Second
+	m, want := s.m, s.want
 	_ = m.Node.Ready(ctx) // only so that the pause doesn't grow while the cluster is founded
 	advice, warning := rate.Sometimes{First: 1}, rate.Sometimes{Interval: time.Hour}
 	for pause := 100 * time.Millisecond; ; pause = min(2*pause, longestPause) {
@@ -65,8 +94,10 @@ func awaitFeature(ctx context.Context, m *service.Member, want int) bool {
 				m.Log.Info("the cluster has switched to store format 2")
 				return true
 			}
+			refusal, _ := errors.AsType[*muster.RefusedError](err)
+			s.refusal.Store(refusal)
 			if pause == longestPause && ctx.Err() == nil {
-				warning.Do(func() { m.Log.Warn("the cluster can't switch to store format 2 yet", "err", err) })
+				warning.Do(func() { m.Log.Warn("the cluster can't switch to store format 2 yet", "err", oneLine(err.Error())) })
 			}
 		case pause == longestPause:
 			advice.Do(func() {
