@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/server/internal/snapshot"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -106,7 +107,7 @@ func (e *episode) putUntilRefused(d dice, most int) {
 		e.sleep(50 * time.Millisecond)
 	}
 	e.say("puts are refused")
-	if !saveSnapshot(e, d) {
+	if !saveSnapshot(e, d) && !e.saveAs(pick(d, e.all()...), snapshot.Etcd) { // the native format needs free space
 		e.fail("no snapshot can be saved on a full disk")
 	}
 }

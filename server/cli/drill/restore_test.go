@@ -26,8 +26,10 @@ import (
 
 // saveSnapshot saves a snapshot file, which the last check restores.
 func saveSnapshot(e *episode, d dice) bool {
-	m := pick(d, e.all()...)
-	format := pick(d, snapshot.Etcd, snapshot.Native, snapshot.NativeWithCompacted)
+	return e.saveAs(pick(d, e.all()...), pick(d, snapshot.Etcd, snapshot.Native, snapshot.NativeWithCompacted))
+}
+
+func (e *episode) saveAs(m *member, format snapshot.Format) bool {
 	var file bytes.Buffer
 	saved := e.try("snapshot save at "+m.Name, func(ctx context.Context) error {
 		download := snapshot.Download{Conn: e.root.conn(m), Format: format}
