@@ -18,7 +18,7 @@ const (
 	// minCompressed is the size of the smallest command that is compressed. Smaller ones hardly shrink.
 	minCompressed = 1 << 10
 
-	// maxExpansion is the highest ratio of a command's size to its compressed size; the zeros make up for the rest.
+	// maxExpansion is the highest ratio of a command's size to its compressed size; a shorter block is padded.
 	// The node limits its batches and the log between two snapshots in bytes. Without a bound, a few kilobytes of log
 	// could take gigabytes of memory to apply.
 	maxExpansion = 4

@@ -116,7 +116,7 @@ func (s *Store) writeExport(
 		prepared(w.Size(), revision)
 		return w.Write(out, versions.Records(ctx, mvcc.WithValues))
 	}
-	err := s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
+	err := s.readSnapshot(func(sn pebble.Reader, st *engine.State) error {
 		revision = st.Current
 		exported, err := exportState(sn, st)
 		if err != nil {

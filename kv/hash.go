@@ -97,7 +97,7 @@ func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err err
 //
 // Deprecated: Only muster itself needs it, to compare servers of different releases. Use [Store.Hash].
 func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err error) {
-	err = s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
+	err = s.readSnapshot(func(sn pebble.Reader, st *engine.State) error {
 		if st.Unfinished {
 			return nil
 		}
@@ -134,7 +134,7 @@ func (s *Store) hash(ctx context.Context, f func(*engine.Database, pebble.Reader
 	if liveBytes(h.Metrics()) > max(s.opt.CacheBytes/16, 4<<20) { // the scan would fill much of the cache
 		return s.withCheckpoint(f)
 	}
-	return s.withSnapshot(func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error { return f(d, sn, st) })
+	return s.withSnapshot(f)
 }
 
 // withCheckpoint is like withSnapshot, but reading the view leaves the store's cache as it is. Pebble has no iterators
@@ -155,17 +155,17 @@ func (s *Store) withCheckpoint(f func(*engine.Database, pebble.Reader, *engine.S
 	if opened || !diskio.IsFull(err) {
 		return err
 	}
-	return s.withSnapshot(func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error { return f(d, sn, st) })
+	return s.withSnapshot(f)
 }
 
 // readSnapshot calls f with a view of the database that later writes and purges don't
 // change.
-func (s *Store) readSnapshot(f func(*pebble.Snapshot, *engine.State) error) error {
-	return s.withSnapshot(func(_ *engine.Database, sn *pebble.Snapshot, st *engine.State) error { return f(sn, st) })
+func (s *Store) readSnapshot(f func(pebble.Reader, *engine.State) error) error {
+	return s.withSnapshot(func(_ *engine.Database, sn pebble.Reader, st *engine.State) error { return f(sn, st) })
 }
 
 // withSnapshot is like readSnapshot, and also passes the database to f.
-func (s *Store) withSnapshot(f func(*engine.Database, *pebble.Snapshot, *engine.State) error) (err error) {
+func (s *Store) withSnapshot(f func(*engine.Database, pebble.Reader, *engine.State) error) (err error) {
 	h, err := s.engine.Acquire()
 	if err != nil {
 		return err

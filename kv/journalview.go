@@ -17,7 +17,7 @@ import (
 
 // View implements [journal.Store].
 func (j storeJournal) View(ctx context.Context, read func(context.Context, journal.View) error) error {
-	return j.s.withSnapshot(func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
+	return j.s.withSnapshot(func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		return (&journalView{database: d, snapshot: sn, state: st}).use(ctx, read)
 	})
 }

@@ -68,7 +68,7 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 //
 // Deprecated: Only muster itself can use it: visit takes an internal type.
 func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit func([]etcdsnap.Change) error) error {
-	return s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
+	return s.readSnapshot(func(sn pebble.Reader, st *engine.State) error {
 		if first < st.Compacted {
 			return ErrCompacted
 		}

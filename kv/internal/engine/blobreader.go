@@ -94,7 +94,7 @@ func (r *BlobReader) For(t TableInfo) sstable.TableBlobContext {
 // Close closes the blob files that are open.
 func (r *BlobReader) Close() error { return r.fetcher.Close() }
 
-// blobLookup leads from a table's reference to an open blob file. The type parameters stand for Pebble's types of IDs
+// blobLookup finds and opens the blob files that a table refers to. The type parameters stand for Pebble's types of IDs
 // and file numbers, which its exported interfaces use, but which are internal.
 type blobLookup[ID, Number ~uint64] struct {
 	*BlobReader

@@ -15,6 +15,7 @@ import (
 
 // rewriteState describes the current rewrite of a blob file. Pebble runs one at a time.
 type rewriteState struct {
+	name    atomic.Pointer[string]       // of the latest input
 	input   atomic.Pointer[rewriteInput] // nil between two rewrites
 	output  atomic.Pointer[blobWriter]   // nil unless the new file is open
 	failure atomic.Pointer[error]        // of the latest rewrite that has failed
@@ -28,7 +29,7 @@ type rewriteInput struct {
 
 // loadRewriteInput reads and verifies the blob file that Pebble is about to rewrite.
 func (e *Engine) loadRewriteInput(d *Database) error {
-	path := e.Path(d.name, *d.blobs.rewriting.Load())
+	path := e.Path(d.name, *d.blobs.rewrite.name.Load())
 	content, err := readFile(e.FS, path)
 	if err != nil {
 		return readError(path, err)
@@ -51,7 +52,7 @@ func (e *Engine) rewriteEnded(d *Database, err error) {
 		w.err = err
 		closeQuietly(w)
 	}
-	err = fmt.Errorf("rewrite %s: %w", *d.blobs.rewriting.Load(), err)
+	err = fmt.Errorf("rewrite %s: %w", *d.blobs.rewrite.name.Load(), err)
 	e.backgroundError(err)
 	d.blobs.rewrite.failure.Store(&err)
 }

@@ -30,9 +30,8 @@ const (
 
 // blobState is the state of a database's value separation.
 type blobState struct {
-	existed    bool                   // the database had blob files when it was opened
-	reclaiming atomic.Int32           // number of running calls of Engine.RewriteBlobs
-	rewriting  atomic.Pointer[string] // name of the input of the latest rewrite
+	existed    bool         // the database had blob files when it was opened
+	reclaiming atomic.Int32 // number of running calls of Engine.RewriteBlobs
 	rewrite    rewriteState
 
 	hidden  atomic.Pointer[error] // see blobWriter
@@ -49,8 +48,8 @@ func (e *Engine) separation(d *Database) pebble.ValueSeparationPolicy {
 	p := pebble.ValueSeparationPolicy{
 		Enabled:     e.separates(d),
 		MinimumSize: SeparatedValue,
-		// A scan takes its values from so many blob files in turn, which must all stay open. Beyond that number, a
-		// merge writes the values again, in the order of their keys.
+		// The depth is the number of overlapping blob files that a scan must keep open. A merge that would exceed the
+		// limit writes the values again, in the order of their keys.
 		MaxBlobReferenceDepth: cmp.Or(e.BlobDepth, descriptors.Process.CopyTables()*3/4),
 		TargetGarbageRatio:    maxGarbage,
 		RewriteMinimumAge:     math.MinInt64, // the age is negative if the clock of the file's writer was ahead

@@ -97,7 +97,7 @@ func (e *Engine) Open(dir string, attach func(*Database) error) (err error) {
 	if err != nil {
 		return fmt.Errorf("kv: open store %s: %w", dir, err)
 	}
-	processors.UseAll() // Pebble divides its cache by GOMAXPROCS
+	processors.UseAll() // Pebble derives the number of cache shards from GOMAXPROCS
 	e.cache = pebble.NewCache(e.CacheBytes)
 	d, err := e.openDatabase(name)
 	if err == nil {

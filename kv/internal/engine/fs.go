@@ -64,7 +64,7 @@ func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 	if compaction && fs.PathBase(fs.dir) != SnapshotDB { // a restore need not leave room for a log
 		f.unchecked = new(0)
 	}
-	if err := f.leaveRoom(1); err != nil { // the only write of a small blob file must not fail
+	if err := f.leaveRoom(1); err != nil { // check now, because a small blob file can't fail later; see blobWriter
 		return nil, err
 	}
 	if rewrite {

@@ -72,7 +72,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	copy(o.TargetFileSizes[:], []int64{8 << 20, 8 << 20, 16 << 20, 16 << 20})
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return e.separation(d) }
 	o.EventListener.BlobFileRewriteBegin = func(i pebble.BlobFileRewriteInfo) {
-		d.blobs.rewriting.Store(new(fileName(uint64(i.Input.DiskFileNum), blobSuffix)))
+		d.blobs.rewrite.name.Store(new(fileName(uint64(i.Input.DiskFileNum), blobSuffix)))
 	}
 	o.EventListener.BlobFileRewriteEnd = func(i pebble.BlobFileRewriteInfo) { e.rewriteEnded(d, i.Err) }
 	o.Experimental.L0CompactionConcurrency = 4

@@ -23,7 +23,7 @@ func isTable(name string) bool { return strings.HasSuffix(name, tableSuffix) }
 // checksums.
 func hasBlocks(name string) bool { return isTable(name) || isBlobFile(name) }
 
-// unlimited is the pace of a verification that runs at full speed.
+// unlimited is a rate limiter that never waits.
 func unlimited(int) error { return nil }
 
 // Verify checks the files of the current database. It reads from the files, not from the

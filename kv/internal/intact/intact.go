@@ -89,7 +89,7 @@ func (s *salvager) lose(keys span, cause error) {
 	s.noteDamage(cause)
 }
 
-// noteDamage records an error once, although all values of a damaged blob file have it.
+// noteDamage records an error, unless it is a duplicate. All values of a damaged blob file fail with the same error.
 func (s *salvager) noteDamage(err error) {
 	if text := err.Error(); !s.reported[text] {
 		s.reported[text], s.damage = true, append(s.damage, err)

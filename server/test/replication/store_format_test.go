@@ -133,7 +133,7 @@ func TestMemberWithoutTheFeatureDelaysTheFormatSwitch(t *testing.T) {
 	})
 }
 
-// The switch and a join both change the membership.
+// Requiring store format 2 and adding a member both change the membership, and neither may block the other.
 func TestNodesJoinDuringTheFormatSwitch(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		founder, voter, replica := c.Found(1, nil)[0], c.Add(), c.Add()
