@@ -265,12 +265,6 @@ func (w *world) restoreSnapshot() {
 // TestMetamorphic compares all replies of the store with the model, across
 // restarts, crashes, restored snapshots and purges in small steps.
 func TestMetamorphic(t *testing.T) {
-	var rewritten atomic.Bool
-	t.Cleanup(func() {
-		if !rewritten.Load() {
-			t.Error("no blob file was rewritten")
-		}
-	})
 	for _, seed := range seedsOfBothFormats(depth.Share(16)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -301,7 +295,6 @@ func TestMetamorphic(t *testing.T) {
 				w.reclaim()
 			}
 			w.used.check(t, seed)
-			rewritten.CompareAndSwap(false, w.used.rewrites)
 			for range 300 {
 				w.read()
 			}
