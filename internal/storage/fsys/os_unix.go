@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -48,4 +49,10 @@ func usageOf(s *unix.Statfs_t) Usage {
 		Free: free * blockSize(s), Total: uint64(s.Blocks) * blockSize(s),
 		FreeInodes: uint64(max(s.Ffree, 0)), Inodes: uint64(s.Files),
 	}
+}
+
+// hasName reports whether any directory may still link to a file.
+func hasName(info os.FileInfo) bool {
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	return !ok || stat.Nlink > 0
 }

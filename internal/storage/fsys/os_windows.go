@@ -73,3 +73,6 @@ func (osFS) Usage(name string) (Usage, error) {
 	}
 	return u, nil
 }
+
+// hasName reports whether any directory may still link to a file. On Windows, a FileInfo doesn't say.
+func hasName(os.FileInfo) bool { return true }

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -47,7 +48,10 @@ func (l *Log) Append(bs []Batch) error {
 		reset := slices.ContainsFunc(bs, func(b Batch) bool { return b.Reset != nil })
 		// Delete the old segments only after the Batch.Reset is synced. Until then, crash recovery still needs them.
 		if reset && l.w.synced == l.w.off {
-			_ = l.removeBefore(l.x.firstNeeded(l.w.seg.number)) // the next Open removes what is left
+			// The next Open removes any files that are left.
+			if err := l.removeBefore(l.x.firstNeeded(l.w.seg.number)); errors.Is(err, ErrFailed) {
+				return err
+			}
 		}
 	}
 	// The summary file holds a second copy of the term and vote. Update it after syncing the log, so that it never

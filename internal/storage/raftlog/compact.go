@@ -1,8 +1,11 @@
 package raftlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Compact removes the entries with index <= through. The term of the last removed entry
@@ -66,11 +69,34 @@ func (l *Log) removeBefore(needed uint32) error {
 		if err := l.removeFile(segmentName(s.number)); err != nil {
 			errs = append(errs, fmt.Errorf("remove raft log segment: %w", err))
 		}
-		if l.opt.CloseInBackground {
-			l.closing.Go(s.release)
-		} else {
+	}
+	return errors.Join(append(errs, l.releaseRemoved(unneeded))...)
+}
+
+// releaseRemoved releases segments whose files have been removed. A failed sync puts the log in the failed state.
+func (l *Log) releaseRemoved(segments []*segment) (err error) {
+	if !l.opt.CloseInBackground || len(segments) == 0 {
+		for _, s := range segments {
 			s.release()
 		}
+		return nil
 	}
-	return errors.Join(errs...)
+	// Make the removal durable before truncating. If a truncated segment reappeared after a crash, Open would report
+	// it as damaged.
+	durable := false
+	if dir, openErr := l.opt.FS.OpenDir(l.dir); openErr == nil {
+		if err = cmp.Or(dir.Sync(), dir.Close()); err != nil {
+			err = l.fail(err)
+		}
+		durable = err == nil
+	}
+	l.closing.Go(func() {
+		for _, s := range segments {
+			if durable && s.refs.Load() == 1 { // no read is in progress, and no new one can find s
+				fsys.ShrinkRemoved(s.file)
+			}
+			s.release()
+		}
+	})
+	return err
 }

@@ -62,8 +62,8 @@ type Options struct {
 	// record. Append then takes effect only in memory, and Compact must not be called.
 	ReadOnly bool
 
-	// CloseInBackground makes another goroutine close the segments that the log has deleted. Closing such a file frees
-	// its blocks and cached pages, which would delay the next Append by tens of milliseconds.
+	// CloseInBackground makes another goroutine free the space of deleted segments gradually, and close them. Freeing
+	// all blocks and cached pages of a segment at once would delay the next Append by tens of milliseconds.
 	CloseInBackground bool
 
 	// OnSync, if not nil, is called with the duration of each sync. It runs on the appending goroutine.

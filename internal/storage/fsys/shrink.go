@@ -1,0 +1,33 @@
+package fsys
+
+import "time"
+
+// These constants throttle [ShrinkRemoved].
+const (
+	shrinkBytes      = 1 << 20 // freed in one step
+	shrinkPauseRatio = 8       // a pause is this many times as long as the step before it
+	maxShrinkPause   = 20 * time.Millisecond
+)
+
+// ShrinkRemoved frees the space of a removed file in small steps, with pauses. Closing the file would free all its
+// blocks at once, and delay the syncs of other files until the disk has discarded them.
+//
+// The removal must be durable, or a crash could bring back a truncated file. ShrinkRemoved does nothing if f has another
+// hard link, is open only for reading, or is not a file of the operating system.
+func ShrinkRemoved(f File) {
+	file, ok := f.(osFile)
+	if !ok {
+		return
+	}
+	info, err := file.Stat()
+	if err != nil || hasName(info) {
+		return
+	}
+	for size := info.Size() - shrinkBytes; size > 0; size -= shrinkBytes {
+		start := time.Now()
+		if file.Truncate(size) != nil {
+			return // Close frees the rest
+		}
+		time.Sleep(min(shrinkPauseRatio*time.Since(start), maxShrinkPause))
+	}
+}
