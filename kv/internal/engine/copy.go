@@ -336,6 +336,7 @@ func (c *copier) filter(t *copiedTable) (err error) {
 	}
 	out := tableCopy{c: c, table: t}
 	var buf []byte
+	var reader mvcc.Reader
 	err = c.scan(t, func(key pebble.InternalKey, lazy pebble.LazyValue) error {
 		keep := !mvcc.IsBefore(key.UserKey, c.compacted)
 		if isSet(key) && (!keep || t.covered) {
@@ -347,13 +348,16 @@ func (c *copier) filter(t *copiedTable) (err error) {
 		if err := view.Error(); err != nil || !keep {
 			return err
 		}
-		if lazy.Fetcher != nil && lazy.Fetcher.BlobFileID != 0 {
-			if !values.SeekGE(key.UserKey) || !bytes.Equal(values.Key(), key.UserKey) {
-				return values.Error() // a newer table deletes the version
-			}
-			lazy = values.LazyValue()
+		var value []byte
+		var err error
+		switch {
+		case lazy.Fetcher == nil || lazy.Fetcher.BlobFileID == 0:
+			value, _, err = lazy.Value(nil)
+		case values.SeekGE(key.UserKey) && bytes.Equal(values.Key(), key.UserKey):
+			value, err = reader.Value(values)
+		default:
+			return values.Error() // a newer table deletes the version
 		}
-		value, _, err := lazy.Value(nil)
 		if err != nil {
 			return err
 		}

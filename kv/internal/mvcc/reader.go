@@ -84,6 +84,8 @@ type Reader struct {
 	point  *pebble.Iterator // used by Get; opened on first use
 	cursor Cursor
 	work   int // of all scans since the last yield; see WorkPerYield
+
+	blobFile uint64 // ID of the blob file that held the last large value; 0 if there was none
 }
 
 // Buffers holds scratch space for keys, which a [Reader] reuses between calls.
@@ -112,7 +114,7 @@ func (r *Reader) Close() (err error) {
 			err = cmp.Or(it.Close(), err)
 		}
 	}
-	r.point, r.cursor = nil, Cursor{}
+	r.point, r.cursor, r.blobFile = nil, Cursor{}, 0
 	return err
 }
 
@@ -211,7 +213,7 @@ func (r *Reader) Decode(it *pebble.Iterator) (c Change, err error) {
 	if c.Key, r.user, c.Revision, ok = SplitVersion(key, r.user); !ok {
 		return Change{}, errNoVersion(key)
 	}
-	stored, err := it.ValueAndErr()
+	stored, err := r.Value(it)
 	if err != nil {
 		return Change{}, err
 	}

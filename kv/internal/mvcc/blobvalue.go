@@ -1,0 +1,40 @@
+package mvcc
+
+import (
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable/blob"
+)
+
+// Value returns the stored value at the iterator's position.
+//
+// Neighbouring keys often have their values in different blob files, so a scan returns to each block several times. In
+// Pebble 2.1, an iterator holds the blocks of only five files, and a full cache evicts a new block at the next insertion
+// unless the block has had a hit. The scan would then read and decompress each block twice. So if Value has had to read a
+// block of another file than before, it fetches the value again, which is such a hit.
+func (r *Reader) Value(it *pebble.Iterator) ([]byte, error) {
+	lazy := it.LazyValue().Fetcher
+	if lazy == nil {
+		return it.ValueAndErr()
+	}
+	fetcher, isBlob := lazy.Fetcher.(*blob.ValueFetcher)
+	previous := r.blobFile
+	if r.blobFile = uint64(lazy.BlobFileID); !isBlob || previous == 0 || previous == r.blobFile {
+		return it.ValueAndErr()
+	}
+	before := missedBytes(it)
+	if value, err := it.ValueAndErr(); err != nil || missedBytes(it) == before {
+		return value, err
+	}
+	// Close releases the blocks that the fetcher holds. Despite its documentation, it leaves the fetcher as it was before
+	// its first use.
+	if err := fetcher.Close(); err != nil {
+		return nil, err
+	}
+	return it.ValueAndErr()
+}
+
+// missedBytes returns the size of the blocks that an iterator has not found in the cache.
+func missedBytes(it *pebble.Iterator) uint64 {
+	stats := it.Stats().InternalStats
+	return stats.BlockBytes - stats.BlockBytesInCache
+}
