@@ -47,7 +47,7 @@ func (w *tableWriter) Write(b []byte) (int, error) {
 	if w.buf == nil {
 		return 0, w.err
 	}
-	if w.size+len(b) > smallJob && w.pace() {
+	if w.pace() {
 		if err := w.startWriteback(); err != nil {
 			return 0, err
 		}
