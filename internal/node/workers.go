@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -19,6 +20,7 @@ func (n *Node) appender() {
 		if jobs == nil {
 			return
 		}
+		processors.BeforeBlocking() // a leader sends its entries first, so that the followers sync at the same time
 		for len(jobs) > 0 {
 			n.writing.start()
 			start := time.Now()

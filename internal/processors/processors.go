@@ -54,6 +54,14 @@ func Adapt(ctx context.Context) {
 // many milliseconds, so that other requests don't wait for it. It does nothing unless [Adapt] is running.
 func UseAll() { process.busy() }
 
+// BeforeBlocking lets other goroutines run first while the process uses one processor. Call it before a system call that
+// waits for the disk. Such a call keeps its processor until the runtime notices the wait, which can take milliseconds.
+func BeforeBlocking() {
+	if process.all.Load() != 0 {
+		runtime.Gosched()
+	}
+}
+
 // Count returns the number of processors that the process uses when it is busy.
 func Count() int {
 	process.mu.Lock()

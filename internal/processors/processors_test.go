@@ -62,3 +62,17 @@ func TestCountIncludesUnusedProcessors(t *testing.T) {
 		t.Errorf("%d processors, of which %d are in use", Count(), runtime.GOMAXPROCS(0))
 	}
 }
+
+func TestOtherGoroutinesRunBeforeABlockingCall(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	process.all.Store(int64(process.useOne()))
+	defer UseAll()
+	var ran atomic.Bool
+	go ran.Store(true)
+	for range 10 { // for fairness, the scheduler sometimes continues the caller first
+		BeforeBlocking()
+	}
+	if !ran.Load() {
+		t.Error("the other goroutine has not run")
+	}
+}
