@@ -63,6 +63,11 @@ const (
 
 	idealInterval = 15 * time.Second // desired time between two collections
 	idealGrowth   = 32 << 20         // the most bytes by which the heap grows to reach that interval
+
+	// Below lightRate bytes of allocations per second, requests don't queue, and collections cause about half of the
+	// slowest 1 %. idealGrowth and maxPercent are then multiplied by lightFactor.
+	lightRate   = 16 << 20
+	lightFactor = 2
 )
 
 // gcPercent computes a GOGC value from the heap statistics of two consecutive garbage collections.
@@ -70,6 +75,10 @@ func gcPercent(previous, now heap) int {
 	bytesPerSecond := (now.allocated - previous.allocated) / max(now.at.Sub(previous.at), time.Millisecond).Seconds()
 	growth := max(growthPerScanned*now.scanned, bytesPerSecond*minInterval.Seconds())
 	// Spend a little more memory to collect less often: each collection delays requests by milliseconds.
-	growth = max(growth, min(bytesPerSecond*idealInterval.Seconds(), idealGrowth))
-	return int(min(max(100*growth/max(now.live, 1), minPercent), maxPercent))
+	ideal, live := bytesPerSecond*idealInterval.Seconds(), max(now.live, 1)
+	limit := min(idealGrowth, live*maxPercent/100)
+	if bytesPerSecond < lightRate {
+		limit *= lightFactor
+	}
+	return int(max(min(100*growth/live, maxPercent), 100*min(ideal, limit)/live, minPercent))
 }

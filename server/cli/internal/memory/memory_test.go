@@ -89,11 +89,21 @@ func TestGOGCFollowsTheShareOfPointers(t *testing.T) {
 // Large values have no pointers, but would cause a collection every few requests.
 func TestGOGCRisesWithTheAllocationRate(t *testing.T) {
 	for perSecond, want := range map[float64]int{
-		1e6: minPercent, 2e6: 30, 20e6: 33, // moderate loads
-		50e6: 33, 200e6: 60, 1e9: maxPercent,
+		1e6: minPercent, 2e6: 30, 10e6: 67, // light loads
+		20e6: 33, 50e6: 33, 200e6: 60, 1e9: maxPercent,
 	} {
 		previous := heap{at: time.Now()}
 		now := heap{at: previous.at.Add(time.Second), live: 100e6, scanned: 3e6, allocated: perSecond}
+		if got := gcPercent(previous, now); got != want {
+			t.Errorf("%g bytes a second: GOGC is %d, want %d", perSecond, got, want)
+		}
+	}
+}
+
+func TestASmallHeapMayTripleOnlyAtALightLoad(t *testing.T) {
+	for perSecond, want := range map[float64]int{1e3: minPercent, 4e6: 200, 50e6: 100} {
+		previous := heap{at: time.Now()}
+		now := heap{at: previous.at.Add(time.Second), live: 20e6, scanned: 1e6, allocated: perSecond}
 		if got := gcPercent(previous, now); got != want {
 			t.Errorf("%g bytes a second: GOGC is %d, want %d", perSecond, got, want)
 		}
