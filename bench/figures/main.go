@@ -65,11 +65,7 @@ func generate() (map[string]string, error) {
 		page = before + begin + "\n" + text + "\n" + end + after
 	}
 	files := map[string]string{"README.md": page, "../docs/figures.svg": picture(r.groups(), r.requests[0].About)}
-	svg, err := publishedSoak("results/soak.json")
-	if errors.Is(err, fs.ErrNotExist) {
-		return files, nil
-	}
-	files["../docs/soak.svg"] = svg
+	files["../docs/soak.svg"], err = publishedSoak("results/soak.json")
 	return files, err
 }
 
