@@ -82,7 +82,7 @@ func (l *Log) releaseRemoved(segments []*segment) (err error) {
 		return nil
 	}
 	// Make the removal durable before truncating. If a truncated segment reappeared after a crash, Open would report
-	// it as damaged.
+	// it as damaged. fsys.SyncDir is not used, because a failure to open the directory must not fail the log.
 	durable := false
 	if dir, openErr := l.opt.FS.OpenDir(l.dir); openErr == nil {
 		if err = cmp.Or(dir.Sync(), dir.Close()); err != nil {

@@ -13,7 +13,7 @@ const (
 	workSlice  = 300 * time.Microsecond
 	pauseRatio = 10                    // a pause is up to this many times as long as the work before it
 	maxPause   = 10 * time.Millisecond // the work may have waited for a core or for the disk
-	smallJob   = 64 << 10              // bytes that a job reads before its first pause
+	smallJob   = 64 << 10              // bytes that a job reads or merges before its first pause
 
 	restTime  = 300 * time.Millisecond // after this time without a write, a database is idle
 	burstTime = time.Second            // writes that fill a memtable faster leave no time for pauses

@@ -9,8 +9,8 @@ import (
 //
 // Neighbouring keys often have their values in different blob files, so a scan returns to each block several times. In
 // Pebble 2.1, an iterator holds the blocks of only five files, and a full cache evicts a new block at the next insertion
-// unless the block has had a hit. The scan would then read and decompress each block twice. So if Value has had to read a
-// block of another file than before, it fetches the value again, which is such a hit.
+// unless the block has had a hit. The scan would then read and decompress each block twice. To prevent that, Value causes a
+// cache hit: if the scan has moved to another blob file and missed the cache, Value fetches the value a second time.
 func (r *Reader) Value(it *pebble.Iterator) ([]byte, error) {
 	lazy := it.LazyValue().Fetcher
 	if lazy == nil {
@@ -25,8 +25,8 @@ func (r *Reader) Value(it *pebble.Iterator) ([]byte, error) {
 	if value, err := it.ValueAndErr(); err != nil || missedBytes(it) == before {
 		return value, err
 	}
-	// Close releases the blocks that the fetcher holds. Despite its documentation, it leaves the fetcher as it was before
-	// its first use.
+	// Close releases the blocks that the fetcher holds. Pebble documents a closed fetcher as unusable, but in 2.1, Close
+	// only resets it.
 	if err := fetcher.Close(); err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// This test also shows whether a new version of Pebble still allows what Reader.Value does.
+// Reader.Value reuses a closed blob.ValueFetcher. This test fails if a new version of Pebble breaks that.
 func TestAScanOfManyBlobFilesReadsEachBlockOnce(t *testing.T) {
 	const files, keys = 10, 8000
 	check := func(err error) {

@@ -13,7 +13,8 @@ import (
 // By default, Go lets the heap grow by its whole size between two collections. But a
 // collection spends time only on memory with pointers, and much of a member's heap has
 // none: log entries, values and, in a build without cgo, Pebble's cache and memtables.
-// TuneGC lets the heap grow less, as long as collections stay cheap and infrequent.
+// TuneGC lets the heap grow less, as long as collections stay cheap and infrequent. At a
+// light load, it lets a small heap grow more.
 func TuneGC(ctx context.Context) {
 	percent, previous := maxPercent, readHeap()
 	var adjust func()
@@ -64,8 +65,8 @@ const (
 	idealInterval = 15 * time.Second // desired time between two collections
 	idealGrowth   = 32 << 20         // the most bytes by which the heap grows to reach that interval
 
-	// Below lightRate bytes of allocations per second, requests don't queue, and collections cause about half of the
-	// slowest 1 %. idealGrowth and maxPercent are then multiplied by lightFactor.
+	// A load is light if it allocates less than lightRate bytes per second. Garbage collections then dominate the tail
+	// latency, so the heap may grow lightFactor times as much as idealGrowth and maxPercent allow.
 	lightRate   = 16 << 20
 	lightFactor = 2
 )
