@@ -86,6 +86,7 @@ type Reader struct {
 	work   int // of all scans since the last yield; see WorkPerYield
 
 	blobFile uint64 // ID of the blob file that held the last large value; 0 if there was none
+	uncached bool   // the cache has not kept a block of a blob file; see Value
 }
 
 // Buffers holds scratch space for keys, which a [Reader] reuses between calls.
@@ -114,7 +115,7 @@ func (r *Reader) Close() (err error) {
 			err = cmp.Or(it.Close(), err)
 		}
 	}
-	r.point, r.cursor, r.blobFile = nil, Cursor{}, 0
+	r.point, r.cursor, r.blobFile, r.uncached = nil, Cursor{}, 0, false
 	return err
 }
 
