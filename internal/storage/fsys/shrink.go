@@ -10,11 +10,13 @@ const (
 )
 
 // ShrinkRemoved frees the space of a removed file in small steps, with pauses. Closing the file would free all its
-// blocks at once, and delay the syncs of other files until the disk has discarded them.
+// blocks at once, and delay the syncs of other files until the disk has discarded them. ShrinkRemoved calls
+// stop before each step, and returns if it reports true.
 //
 // The removal must be durable, or a crash could bring back a truncated file. ShrinkRemoved does nothing if f has another
-// hard link, is open only for reading, or is not a file of the operating system.
-func ShrinkRemoved(f File) {
+// hard link, is open only for reading, or is not a file of the operating system. Another process that has the file open
+// sees it shrink.
+func ShrinkRemoved(f File, stop func() bool) {
 	file, ok := f.(osFile)
 	if !ok {
 		return
@@ -23,7 +25,7 @@ func ShrinkRemoved(f File) {
 	if err != nil || hasName(info) {
 		return
 	}
-	for size := info.Size() - shrinkBytes; size > 0; size -= shrinkBytes {
+	for size := info.Size() - shrinkBytes; size > 0 && !stop(); size -= shrinkBytes {
 		start := time.Now()
 		if file.Truncate(size) != nil {
 			return // Close frees the rest

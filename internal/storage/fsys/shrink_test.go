@@ -23,7 +23,7 @@ func TestShrinkRemovedTruncatesOnlyAFileWithoutLinks(t *testing.T) {
 		want   int64
 	}{{name, size}, {name + ".copy", 1}} {
 		must(t, os.Remove(step.remove))
-		ShrinkRemoved(f)
+		ShrinkRemoved(f, func() bool { return false })
 		info, err := f.Stat()
 		must(t, err)
 		if info.Size() != step.want {

@@ -54,7 +54,7 @@ func (l *Log) Compact(through uint64) error {
 }
 
 // removeBefore deletes the segments with number < needed. The compaction or reset that makes them obsolete must already
-// be synced, so that recovery ignores a deleted file that reappears after a crash.
+// be synced, so that recovery ignores a deleted file that reappears intact after a crash.
 func (l *Log) removeBefore(needed uint32) error {
 	l.mu.Lock()
 	n := 0
@@ -93,10 +93,17 @@ func (l *Log) releaseRemoved(segments []*segment) (err error) {
 	l.closing.Go(func() {
 		for _, s := range segments {
 			if durable && s.refs.Load() == 1 { // no read is in progress, and no new one can find s
-				fsys.ShrinkRemoved(s.file)
+				fsys.ShrinkRemoved(s.file, l.mustFreeAtOnce)
 			}
 			s.release()
 		}
 	})
 	return err
+}
+
+// mustFreeAtOnce reports whether freeing removed segments gradually would delay Close, or withhold disk space that may
+// be needed. The limit is above the largest reserve of a server, so that removed segments don't cause a NOSPACE alarm.
+func (l *Log) mustFreeAtOnce() bool {
+	disk, err := l.opt.FS.Usage(l.dir)
+	return l.failure() != nil || err != nil || disk.Free < 2<<30+disk.Total/32
 }
