@@ -33,7 +33,7 @@ type limiter struct {
 
 	quiet atomic.Int64 // number of intervals since the process was busy
 	mu    sync.Mutex   // held during a switch
-	all   atomic.Int64 // the number of processors while only one is in use, and otherwise 0
+	all   atomic.Int64 // the previous GOMAXPROCS while it is lowered to 1; otherwise 0
 }
 
 var process = limiter{
@@ -50,8 +50,9 @@ func Adapt(ctx context.Context) {
 	}
 }
 
-// UseAll makes all processors available at once, for at least a second. Call it before work that keeps a processor for
-// many milliseconds, so that other requests don't wait for it. It does nothing unless [Adapt] is running.
+// UseAll makes all processors available for at least a second. Call it before work that keeps a processor for many
+// milliseconds, so that other requests don't wait for that work. If UseAll has to change GOMAXPROCS, it waits for a
+// running garbage collection. It does nothing unless [Adapt] is running.
 func UseAll() { process.busy() }
 
 // BeforeBlocking lets other goroutines run first while the process uses one processor. Call it before a system call that
@@ -83,6 +84,9 @@ func (l *limiter) run(ctx context.Context) {
 			l.mu.Lock()
 			l.all.Store(int64(l.useOne()))
 			l.mu.Unlock()
+			if l.quiet.Load() == 0 { // UseAll was called during the switch, and has found nothing to undo
+				l.busy()
+			}
 		}
 	}
 }

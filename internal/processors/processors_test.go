@@ -53,6 +53,23 @@ func TestOnlyAQuietProcessUsesOneProcessor(t *testing.T) {
 	})
 }
 
+func TestUseAllDuringTheSwitchToOneProcessorIsNotLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var inUse atomic.Int64
+		l := limiter{cpuTime: func() time.Duration { return 0 }, useAll: func() { inUse.Store(8) }}
+		l.useOne = func() int {
+			l.busy()
+			inUse.Store(1)
+			return 8
+		}
+		go l.run(t.Context())
+		time.Sleep((quietIntervals + 2) * interval)
+		if got := inUse.Load(); got != 8 {
+			t.Errorf("%d processors, want 8", got)
+		}
+	})
+}
+
 // A pool that is sized while the process is quiet must be large enough for a heavy load.
 func TestCountIncludesUnusedProcessors(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))
