@@ -20,7 +20,8 @@ func (n *Node) appender() {
 		if jobs == nil {
 			return
 		}
-		processors.BeforeBlocking() // a leader sends its entries first, so that the followers sync at the same time
+		// Let a leader's transport send the entries before this sync, so that the followers sync in parallel.
+		processors.BeforeBlocking()
 		for len(jobs) > 0 {
 			n.writing.start()
 			start := time.Now()

@@ -13,10 +13,10 @@ const (
 	workSlice  = 300 * time.Microsecond
 	pauseRatio = 10                    // a pause is up to this many times as long as the work before it
 	maxPause   = 10 * time.Millisecond // the work may have waited for a core or for the disk
-	smallJob   = 64 << 10              // bytes that a job reads or merges before its first pause
+	smallJob   = 64 << 10              // bytes that a job reads or buffers without a pause
 
 	restTime  = 300 * time.Millisecond // after this time without a write, a database is idle
-	burstTime = time.Second            // writes that fill a memtable faster leave no time for pauses
+	burstTime = time.Second            // pauses stop if writes fill a memtable in less than this time
 )
 
 // load tracks the recent writes to a database, and the callers that wait for its background work. Its times are

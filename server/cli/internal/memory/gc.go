@@ -14,7 +14,7 @@ import (
 // collection spends time only on memory with pointers, and much of a member's heap has
 // none: log entries, values and, in a build without cgo, Pebble's cache and memtables.
 // TuneGC lets the heap grow less, as long as collections stay cheap and infrequent. At a
-// light load, it lets a small heap grow more.
+// light load, it lets a small heap grow to three times its size.
 func TuneGC(ctx context.Context) {
 	percent, previous := maxPercent, readHeap()
 	var adjust func()
@@ -66,7 +66,7 @@ const (
 	idealGrowth   = 32 << 20         // the most bytes by which the heap grows to reach that interval
 
 	// A load is light if it allocates less than lightRate bytes per second. Garbage collections then dominate the tail
-	// latency, so the heap may grow lightFactor times as much as idealGrowth and maxPercent allow.
+	// latency, so the limits idealGrowth and maxPercent are multiplied by lightFactor.
 	lightRate   = 16 << 20
 	lightFactor = 2
 )
