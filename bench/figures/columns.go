@@ -66,9 +66,7 @@ func withRatio(r *measure.Report, c measure.Column) string {
 // floodTable returns a table with the throughput of a flooding client and the latencies of a light client beside it.
 func floodTable(reports []*measure.Report) string {
 	kept := measure.Column{Heading: "% of alone", Of: func(w measure.Window) float64 { return 100 * w.Flood / max(w.FloodAlone, 0.1) }}
-	about := reports[0].About
-	return fmt.Sprintf("This table is from commit %s, on %d cores of an %s.\n\n", about.Commit, about.CPUs, about.CPU) +
-		columnTable(reports, medians, measure.P50, measure.P99, measure.Failed, measure.Flood, kept, measure.MemberPeak)
+	return columnTable(reports, medians, measure.P50, measure.P99, measure.Failed, measure.Flood, kept, measure.MemberPeak)
 }
 
 // saveTable returns a table of the times to save and restore a snapshot. Some rows exist only for muster.
@@ -79,9 +77,7 @@ func saveTable(reports []*measure.Report) string {
 		}
 		return withRatio(r, c)
 	}
-	about := reports[0].About
-	return fmt.Sprintf("Both hold %.0f MB of values. This table is from commit %s,\non %d cores of an %s.\n\n",
-		reports[0].Median("muster", measure.Stored.Of), about.Commit, about.CPUs, about.CPU) +
+	return fmt.Sprintf("Both hold %.0f MB of values.\n\n", reports[0].Median("muster", measure.Stored.Of)) +
 		columnTable(reports, cell, measure.Seconds, measure.CPUSeconds, measure.MemberPeak)
 }
 

@@ -6,12 +6,9 @@ package main
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/bench/internal/measure"
@@ -39,9 +36,9 @@ func main() {
 
 // results are the reports of `make bench-results`.
 type results struct {
-	requests, costs, limits, library                       []*measure.Report
+	puts, requests, costs, limits, library                 []*measure.Report
 	rates, delays, idle, fill, expiry, large, controlPlane []*measure.Report
-	floods, snapshots                                      []*measure.Report // their tables name their own commits
+	floods, snapshots                                      []*measure.Report
 }
 
 // generate returns the content of each generated file, by name.
@@ -69,24 +66,18 @@ func generate() (map[string]string, error) {
 	return files, err
 }
 
-// optional lists the results that may be missing.
-var optional = []string{"highrate", "puts"}
-
 // readResults reads the results, and returns an error unless they are complete and from one commit and one CPU.
 func readResults() (results, error) {
 	var r results
-	var highRate, puts []*measure.Report
+	var highRate []*measure.Report
 	origins := map[string]string{}
 	for name, reports := range map[string]*[]*measure.Report{
 		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
 		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
 		"large": &r.large, "controlplane": &r.controlPlane, "floods": &r.floods, "snapshots": &r.snapshots,
-		"highrate": &highRate, "puts": &puts,
+		"highrate": &highRate, "puts": &r.puts,
 	} {
 		text, err := os.ReadFile("results/" + name + ".json")
-		if errors.Is(err, fs.ErrNotExist) && slices.Contains(optional, name) {
-			continue
-		}
 		if err != nil {
 			return r, fmt.Errorf("%w; run make bench-results", err)
 		}
@@ -100,14 +91,12 @@ func readResults() (results, error) {
 			if len(report.Failed) > 0 {
 				return r, fmt.Errorf("%s: measurements have failed: %v", name, report.Failed)
 			}
-			if name != "floods" && name != "snapshots" {
-				origins[report.About.Commit+" on "+report.About.CPU] = name
-			}
+			origins[report.About.Commit+" on "+report.About.CPU] = name
 		}
 	}
 	if len(origins) != 1 {
 		return r, fmt.Errorf("the results are not from one commit and one CPU: %v", origins)
 	}
-	r.rates, r.requests = append(r.rates, highRate...), append(puts, r.requests...)
+	r.rates = append(r.rates, highRate...)
 	return r, nil
 }

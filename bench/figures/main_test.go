@@ -27,7 +27,7 @@ func TestPictureHasTypicalAndLosingRows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	loser := r.requests[len(r.requests)-1]
+	loser := r.costs[0]
 	loser.Title = "a <new> load"
 	for i, s := range loser.Samples {
 		if s.System == "muster" {
@@ -35,9 +35,37 @@ func TestPictureHasTypicalAndLosingRows(t *testing.T) {
 		}
 	}
 	svg := picture(r.groups(), loser.About)
-	for _, label := range append(slices.Clone(typical), "a <new> load, 1 client") {
+	for _, label := range append(slices.Clone(typical), "a <new> load, "+loser.Size) {
 		if !strings.Contains(svg, ">"+html.EscapeString(label)+"<") {
 			t.Errorf("the picture lacks %q", label)
+		}
+	}
+}
+
+// A short run of writes ends before the merges and snapshots that it causes, so it understates their cost.
+func TestPictureLeavesOutShortRunsOfWrites(t *testing.T) {
+	t.Chdir("..")
+	r, err := readResults()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, report := range slices.Concat(r.requests, r.limits) {
+		for i, s := range report.Samples {
+			if s.System == "muster" {
+				report.Samples[i].CPUPerOp *= 100
+				report.Samples[i].RSS *= 100
+			}
+		}
+	}
+	svg := picture(r.groups(), r.requests[0].About)
+	for label, want := range map[string]bool{
+		"serializable reads of ten keys": true,
+		"compare-and-put":                false,
+		"grant a lease":                  false,
+		"under puts":                     false,
+	} {
+		if got := strings.Contains(svg, label); got != want {
+			t.Errorf("the picture shows %q: %t, want %t", label, got, want)
 		}
 	}
 }

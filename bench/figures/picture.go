@@ -18,10 +18,8 @@ type group struct {
 
 // typical lists the workloads that the README's bar chart always shows. Others appear if muster does worse than etcd.
 var typical = []string{
-	"puts, 1 client",
 	"puts, 100 clients",
 	"linearizable reads of one key, 100 clients",
-	"grant a lease and revoke it, 100 clients",
 	"Kubernetes mix, 200000 keys",
 	"list in pages of 500, 200000 keys",
 	"lock and unlock, 100000 deletes",
@@ -30,6 +28,8 @@ var typical = []string{
 }
 
 // groups returns the rows of the bar chart: the typical workloads, and all in which muster does worse than etcd.
+//
+// It leaves out the workloads that write for a few seconds and don't wait for the background work that they cause.
 func (r results) groups() []group {
 	shown := func(rows []row) []row {
 		rows = slices.DeleteFunc(rows, func(r row) bool { return r.Ratio <= 1 && !slices.Contains(typical, r.label) })
@@ -44,10 +44,15 @@ func (r results) groups() []group {
 		{"p99 latency", append(compare(steady, "", measure.P99.Of), shown(compare(others, "", measure.P99.Of))...)},
 		{"CPU time", slices.Concat(
 			compare(slices.Concat(steady, r.idle), "", measure.CPUSeconds.Of),
-			shown(compare(slices.Concat(r.requests, r.costs, others), "", cpuMillis)))},
+			shown(slices.Concat(
+				compare(r.requests, "linearizable reads", cpuMillis),
+				compare(r.requests, "serializable reads", cpuMillis),
+				compare(slices.Concat(r.puts, r.costs, others), "", cpuMillis))))},
 		{"Memory", slices.Concat(
 			compare(slices.Concat(steady, r.idle), "", residentMiB),
-			shown(append(compare(r.limits, "memory", residentMiB), compare(others, "", residentMiB)...)))},
+			shown(slices.Concat(
+				compare(r.limits, "memory: all keys", residentMiB),
+				compare(slices.Concat(r.puts, others), "", residentMiB))))},
 	}
 }
 
@@ -90,7 +95,7 @@ func picture(groups []group, about measure.About) string {
 	etcd := barsLeft + length(1)
 	fmt.Fprintf(&c, `<path d="M%d %dV%d" stroke="#222" stroke-dasharray="3"/>`+"\n", etcd, barsTop-4, y-rowHeight/2)
 	c.text(etcd, barsTop-9, `text-anchor="middle"`, "etcd")
-	c.text(12, y+14, `fill="#555"`, fmt.Sprintf("Selected loads from bench/README.md, mostly short runs. Commit %s, %s, %d cores.",
+	c.text(12, y+14, `fill="#555"`, fmt.Sprintf("Selected loads from bench/README.md. Commit %s, %s, %d cores.",
 		about.Commit, about.CPU, about.CPUs))
 	return fmt.Sprintf(frame, width, y+26, c.String())
 }

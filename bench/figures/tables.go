@@ -16,10 +16,9 @@ import (
 func (r results) tables() map[string]string {
 	about := r.requests[0].About
 	tables := map[string]string{
-		"machine": fmt.Sprintf("Unless a table says otherwise, all figures are from commit %s,\n"+
-			"on %d cores of an %s where a sync takes %v.\n",
+		"machine": fmt.Sprintf("These figures are from commit %s, on %d cores of an %s.\nA sync takes %v.\n",
 			about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond)),
-		"requests":   requestTable(r.requests),
+		"requests":   requestTable(slices.Concat(r.puts, r.requests)),
 		"costs":      costTable("CPU time per operation, in ms", compare(r.costs, "", cpuMillis)),
 		"memory":     costTable("resident memory of three members, in MiB", compare(r.limits, "memory", residentMiB)),
 		"failover":   costTable("median, in ms", compare(r.limits, "pause", medianLatency)),
