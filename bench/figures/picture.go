@@ -29,7 +29,7 @@ var typical = []string{
 
 // groups returns the rows of the bar chart: the typical workloads, and all in which muster does worse than etcd.
 //
-// It leaves out the workloads that write for a few seconds and don't wait for the background work that they cause.
+// The chart omits short write workloads, because their measurement ends before their merges and snapshots.
 func (r results) groups() []group {
 	shown := func(rows []row) []row {
 		rows = slices.DeleteFunc(rows, func(r row) bool { return r.Ratio <= 1 && !slices.Contains(typical, r.label) })
@@ -49,10 +49,10 @@ func (r results) groups() []group {
 				compare(r.requests, "serializable reads", cpuMillis),
 				compare(slices.Concat(r.puts, r.costs, others), "", cpuMillis))))},
 		{"Memory", slices.Concat(
-			compare(slices.Concat(steady, r.idle), "", residentMiB),
+			compare(slices.Concat(steady, r.idle), "", measure.Memory.Of),
 			shown(slices.Concat(
-				compare(r.limits, "memory: all keys", residentMiB),
-				compare(slices.Concat(r.puts, others), "", residentMiB))))},
+				compare(r.limits, "memory: all keys", measure.Memory.Of),
+				compare(slices.Concat(r.puts, others), "", measure.Memory.Of))))},
 	}
 }
 

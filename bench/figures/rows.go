@@ -14,7 +14,6 @@ func cpuMillis(w measure.Window) float64     { return w.CPUPerOp / 1000 }
 func perSecond(w measure.Window) float64     { return w.PerSecond }
 func medianLatency(w measure.Window) float64 { return w.P50 }
 func worstLatency(w measure.Window) float64  { return w.Max }
-func residentMiB(w measure.Window) float64   { return float64(w.RSS) / (1 << 20) }
 
 // row compares muster with etcd under one load.
 type row struct {

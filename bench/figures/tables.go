@@ -20,7 +20,7 @@ func (r results) tables() map[string]string {
 			about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond)),
 		"requests":   requestTable(slices.Concat(r.puts, r.requests)),
 		"costs":      costTable("CPU time per operation, in ms", compare(r.costs, "", cpuMillis)),
-		"memory":     costTable("resident memory of three members, in MiB", compare(r.limits, "memory", residentMiB)),
+		"memory":     costTable("resident memory of three members, in MiB", compare(r.limits, "memory", measure.Memory.Of)),
 		"failover":   costTable("median, in ms", compare(r.limits, "pause", medianLatency)),
 		"lists":      listTable(r.limits),
 		"throughput": throughputTable(r.library[0]),
