@@ -84,7 +84,7 @@ func (l *limiter) run(ctx context.Context) {
 			l.mu.Lock()
 			l.all.Store(int64(l.useOne()))
 			l.mu.Unlock()
-			if l.quiet.Load() == 0 { // UseAll was called during the switch, and has found nothing to undo
+			if l.quiet.Load() == 0 { // UseAll was called during the switch, and may have had no effect
 				l.busy()
 			}
 		}

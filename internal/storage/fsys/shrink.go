@@ -11,7 +11,7 @@ const (
 
 // ShrinkRemoved frees the space of a removed file in small steps, with pauses. Closing the file would free all its
 // blocks at once, and delay the syncs of other files until the disk has discarded them. ShrinkRemoved calls
-// stop before each step, and returns if it reports true.
+// stop before each step, and returns early if stop returns true.
 //
 // The removal must be durable, or a crash could bring back a truncated file. ShrinkRemoved does nothing if f has another
 // hard link, is open only for reading, or is not a file of the operating system. Another process that has the file open

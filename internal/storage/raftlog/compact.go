@@ -102,7 +102,7 @@ func (l *Log) releaseRemoved(segments []*segment) (err error) {
 }
 
 // mustFreeAtOnce reports whether freeing removed segments gradually would delay Close, or withhold disk space that may
-// be needed. The limit is above the largest reserve of a server, so that removed segments don't cause a NOSPACE alarm.
+// be needed. The threshold is above the free space at which a server raises the NOSPACE alarm.
 func (l *Log) mustFreeAtOnce() bool {
 	disk, err := l.opt.FS.Usage(l.dir)
 	return l.failure() != nil || err != nil || disk.Free < 2<<30+disk.Total/32

@@ -11,7 +11,7 @@ import (
 // Pebble 2.1, an iterator holds the blocks of only five files, and a full cache evicts a new block at the next insertion
 // unless the block has had a hit. The scan would then read and decompress each block twice. To prevent that, Value causes a
 // cache hit: if the scan has moved to another blob file and missed the cache, Value fetches the value again.
-// The price is that a scan of more than the cache holds evicts the blocks that other readers use often.
+// As a side effect, a scan that is larger than the cache evicts frequently used blocks.
 func (r *Reader) Value(it *pebble.Iterator) ([]byte, error) {
 	lazy := it.LazyValue().Fetcher
 	if lazy == nil {
@@ -22,7 +22,7 @@ func (r *Reader) Value(it *pebble.Iterator) ([]byte, error) {
 	if r.blobFile = uint64(lazy.BlobFileID); !isBlob || r.uncached || previous == 0 || previous == r.blobFile {
 		return it.ValueAndErr()
 	}
-	// The second fetch can miss too, if the block and its file's index have evicted each other.
+	// Allow a third fetch: the value's block and the blob file's index block can evict each other from the cache.
 	for range 3 {
 		before := missedBytes(it)
 		if value, err := it.ValueAndErr(); err != nil || missedBytes(it) == before {
