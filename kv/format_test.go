@@ -217,6 +217,38 @@ func TestIdleStoreFreesBlobFilesBeforeItsSizeSettles(t *testing.T) {
 	})
 }
 
+// The deletes of a few large values are small compared with the tables, but they free most of the store.
+func TestIdleStoreFreesAFewLargeValuesAmongManySmallOnes(t *testing.T) {
+	const large, size, small = 30, 200_000, 2000
+	for name, discard := range map[string]func(*driver){
+		"deleted": func(d *driver) { d.discardNumbered(0, large) },
+		"deleted after a compaction": func(d *driver) {
+			d.compactAllBut(0)
+			must(d, d.Reclaim(d.Context()))
+			d.discardNumbered(0, large)
+		},
+		"overwritten": func(d *driver) {
+			d.putNumbered(0, large, 1)
+			d.put("b", "")
+			d.compactAllBut(0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := openBlobDriver(t, Options{FS: vfs.NewMem(), MemTableBytes: 2 << 20})
+				d.putNumbered(0, large, size)
+				d.putNumbered(large, large+small, 200)
+				must(t, d.Reclaim(t.Context()))
+				discard(d)
+				time.Sleep(time.Minute)
+				if total, used := d.Size(); total > large*size/4 {
+					t.Errorf("the store takes %d bytes, of which %d are in use; want at most %d", total, used, large*size/4)
+				}
+			})
+		})
+	}
+}
+
 // openLargeStore returns a store that is hashed by way of a checkpoint, and the hash of its keys.
 func openLargeStore(t *testing.T, disk vfs.FS) (*driver, KeysHash) {
 	d := openBlobDriver(t, Options{FS: disk, CacheBytes: 64 << 20})

@@ -36,6 +36,7 @@ type purger struct {
 	lastApplied uint64 // applied index at the last pause
 
 	unmerged uint64        // bytes of deletes since the last merge that mergeDeletes has started
+	garbage  uint64        // bytes of the values in blob files that these deletes have removed
 	merging  chan struct{} // has a value during such a merge
 
 	mu         sync.Mutex
@@ -137,17 +138,19 @@ func (p *purger) purgeCompacted() (worked bool, err error) {
 	return true, nil
 }
 
-// mergeDeletes starts to merge all tables of key versions, if the deletes since the last such merge are large enough
-// to justify it. Only a merge shows Pebble which values in the blob files are garbage, and an idle store would never
-// run one. The tables of a store with blob files are usually small.
+// mergeDeletes starts to merge all tables of key versions, if the deletes since the last such merge have removed enough
+// keys or values to justify it. Only a merge shows Pebble which values in the blob files are garbage, and an idle store
+// would never run one. The tables of a store with blob files are usually small.
 func (p *purger) mergeDeletes() {
 	d := p.database
 	m := d.Metrics()
-	if m.BlobFiles.LiveSize < uint64(p.e.MemTableBytes) || p.unmerged < m.Table.Local.LiveSize/4 || len(p.merging) > 0 {
+	tables := m.Table.Local.LiveSize
+	due := p.unmerged >= tables/4 || p.garbage > max(tables, m.BlobFiles.ValueSize/8)
+	if m.BlobFiles.LiveSize < uint64(p.e.MemTableBytes) || !due || len(p.merging) > 0 {
 		return
 	}
 	p.merging <- struct{}{}
-	p.unmerged = 0
+	p.unmerged, p.garbage = 0, 0
 	go func() { // on a full disk, the merge may have to wait for the next purge
 		defer func() {
 			<-p.merging

@@ -46,7 +46,8 @@ type purgeWindow struct {
 	next      []byte // where the next window starts; nil: this is the last one
 	batch     *pebble.Batch
 	started   time.Time
-	key       []byte // reused buffer
+	key       []byte      // reused buffer
+	reader    mvcc.Reader // used to decode index entries
 }
 
 // purgeKey summarizes the changes of one key in a part of the event log, to decide which
@@ -160,13 +161,11 @@ func (w *purgeWindow) removeRecords() error {
 func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeKey) error {
 	prefix := mvcc.AppendPrefix(w.key[:0], user)
 	w.key = prefix
-	if !k.created {
-		earlier, err := w.findEarlier(it, k.first)
-		if err != nil {
-			return err
-		}
-		k.obsolete = append(earlier, k.obsolete...)
+	earlier, err := w.findEarlier(it, k)
+	if err != nil {
+		return err
 	}
+	k.obsolete = append(earlier, k.obsolete...)
 	if k.deleted && k.newest.Main < w.compacted {
 		k.obsolete = append(k.obsolete, k.newest)
 	}
@@ -179,15 +178,25 @@ func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeK
 	return nil
 }
 
-// findEarlier returns the versions of a key before the given revision that must be deleted, oldest first. w.key must
-// hold the key's prefix. The search may read a block from disk, so the caller skips it if that revision created the
-// key: only a tombstone can precede a creation, and tombstones are deleted separately.
+// findEarlier returns the versions of a key before k.first that must be deleted, oldest first. w.key must hold the
+// key's prefix. There are none if k.first created the key: only a tombstone can precede a creation, and tombstones are
+// deleted separately.
 //
 // There is usually one such version. The keys-only index can list more, if an older release has deleted history without
 // updating the index. Those entries must be deleted too, or one of them would become the key's newest.
-func (w *purgeWindow) findEarlier(it *pebble.Iterator, first mvcc.Revision) (earlier []mvcc.Revision, err error) {
-	w.key = mvcc.AppendSuffix(w.key, first)
-	if w.p.database.Index.Complete() {
+//
+// In a store with blob files, findEarlier also adds the sizes of the large values before k.newest to purger.garbage.
+// The keys-only index has these sizes, and a separate search for them would slow the purge.
+func (w *purgeWindow) findEarlier(it *pebble.Iterator, k *purgeKey) (earlier []mvcc.Revision, err error) {
+	from, indexed := k.first, w.p.database.Index.Complete()
+	countGarbage := indexed && w.p.e.separates(w.p.database)
+	if countGarbage {
+		from = k.newest
+	} else if k.created {
+		return nil, nil // the search might read a block from disk
+	}
+	w.key = mvcc.AppendSuffix(w.key, from)
+	if indexed {
 		mvcc.ToIndexKey(w.key)
 	}
 	for it.SeekPrefixGE(w.key); it.Valid(); it.Next() {
@@ -195,11 +204,20 @@ func (w *purgeWindow) findEarlier(it *pebble.Iterator, first mvcc.Revision) (ear
 		switch {
 		case !ok:
 			return nil, fmt.Errorf("damaged store: %x is not the key of a version", it.Key())
-		case rev == first:
+		case k.created || !rev.Less(k.first):
 		case rev.Main >= w.compacted:
 			return nil, nil
 		default:
 			earlier = append(earlier, rev)
+		}
+		if countGarbage && rev != k.newest {
+			c, err := w.reader.Decode(it)
+			if err != nil {
+				return nil, err
+			}
+			if c.ValueLen() >= SeparatedValue {
+				w.p.garbage += uint64(c.ValueLen())
+			}
 		}
 	}
 	slices.Reverse(earlier)
