@@ -412,7 +412,7 @@ bench-results: ## measure the published figures again (about five hours on an id
 
 .PHONY: bench-others
 bench-others: ## print the figures of bench/README.md that are not generated
-	$(GO) -C bench run ./groups -groups 100,200
+	$(GO) -C bench run ./groups -groups 50,100
 	$(GO) -C bench run ./scale -fast
 	$(GO) test ./test/process -run '^$$' -bench Against -benchtime 12x
 	$(GO) test ./test/process -run '^$$' -bench BackupBySize -benchtime 1x

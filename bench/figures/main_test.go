@@ -63,6 +63,7 @@ func TestPictureLeavesOutShortRunsOfWrites(t *testing.T) {
 		"compare-and-put":                false,
 		"grant a lease":                  false,
 		"under puts":                     false,
+		"puts, 1 client":                 false,
 	} {
 		if got := strings.Contains(svg, label); got != want {
 			t.Errorf("the picture shows %q: %t, want %t", label, got, want)

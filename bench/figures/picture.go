@@ -39,6 +39,10 @@ func (r results) groups() []group {
 	// These loads are typical of production, so the picture always shows them.
 	steady := slices.Concat(r.controlPlane, r.rates)
 	others := slices.Concat(r.delays, r.fill)
+	// One client writes too little in a round to fill the memtables and the cache.
+	putMemory := slices.DeleteFunc(compare(r.puts, "", measure.Memory.Of), func(r row) bool {
+		return r.label == "puts, 1 client"
+	})
 	return []group{
 		{"Failover", shown(compare(r.limits, "pause", medianLatency))},
 		{"p99 latency", append(compare(steady, "", measure.P99.Of), shown(compare(others, "", measure.P99.Of))...)},
@@ -52,7 +56,8 @@ func (r results) groups() []group {
 			compare(slices.Concat(steady, r.idle), "", measure.Memory.Of),
 			shown(slices.Concat(
 				compare(r.limits, "memory: all keys", measure.Memory.Of),
-				compare(slices.Concat(r.puts, others), "", measure.Memory.Of))))},
+				putMemory,
+				compare(others, "", measure.Memory.Of))))},
 	}
 }
 

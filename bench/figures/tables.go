@@ -15,12 +15,13 @@ import (
 // tables returns the generated parts of bench/README.md, by name.
 func (r results) tables() map[string]string {
 	about := r.requests[0].About
+	memory := append(compare(r.limits, "memory", measure.Memory.Of), compare(r.puts, "", measure.Memory.Of)...)
 	tables := map[string]string{
-		"machine": fmt.Sprintf("These figures are from commit %s, on %d cores of an %s.\nA sync takes %v.\n",
+		"machine": fmt.Sprintf("All figures on this page are from commit %s, on %d cores of an\n%s. A sync takes %v.\n",
 			about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond)),
 		"requests":   requestTable(slices.Concat(r.puts, r.requests)),
 		"costs":      costTable("CPU time per operation, in ms", compare(r.costs, "", cpuMillis)),
-		"memory":     costTable("resident memory of three members, in MiB", compare(r.limits, "memory", measure.Memory.Of)),
+		"memory":     costTable("resident memory of three members, in MiB", memory),
 		"failover":   costTable("median, in ms", compare(r.limits, "pause", medianLatency)),
 		"lists":      listTable(r.limits),
 		"throughput": throughputTable(r.library[0]),
