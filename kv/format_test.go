@@ -217,7 +217,7 @@ func TestIdleStoreFreesBlobFilesBeforeItsSizeSettles(t *testing.T) {
 	})
 }
 
-// The deletes of a few large values are small compared with the tables, but they free most of the store.
+// Deleting a few large values writes few tombstones. The store must still free the values' space.
 func TestIdleStoreFreesAFewLargeValuesAmongManySmallOnes(t *testing.T) {
 	const large, size, small = 30, 200_000, 2000
 	for name, discard := range map[string]func(*driver){

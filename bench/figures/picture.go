@@ -29,7 +29,7 @@ var typical = []string{
 
 // groups returns the rows of the bar chart: the typical workloads, and all in which muster does worse than etcd.
 //
-// The chart omits short write workloads, because their measurement ends before their merges and snapshots.
+// The chart omits short write workloads, because those runs end before the background work that they cause.
 func (r results) groups() []group {
 	shown := func(rows []row) []row {
 		rows = slices.DeleteFunc(rows, func(r row) bool { return r.Ratio <= 1 && !slices.Contains(typical, r.label) })
@@ -39,7 +39,7 @@ func (r results) groups() []group {
 	// These loads are typical of production, so the picture always shows them.
 	steady := slices.Concat(r.controlPlane, r.rates)
 	others := slices.Concat(r.delays, r.fill)
-	// One client writes too little in a round to fill the memtables and the cache.
+	// Omit the memory under puts from one client: that run ends before the server's memtables and cache are full.
 	putMemory := slices.DeleteFunc(compare(r.puts, "", measure.Memory.Of), func(r row) bool {
 		return r.label == "puts, 1 client"
 	})

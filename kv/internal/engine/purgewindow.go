@@ -185,15 +185,15 @@ func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeK
 // There is usually one such version. The keys-only index can list more, if an older release has deleted history without
 // updating the index. Those entries must be deleted too, or one of them would become the key's newest.
 //
-// In a store with blob files, findEarlier also adds the sizes of the large values before k.newest to purger.garbage.
-// The keys-only index has these sizes, and a separate search for them would slow the purge.
+// In a store with blob files, findEarlier also counts the garbage in those files, which saves a second seek for each
+// key. For each version older than k.newest whose value is large, it adds the value's size to purger.garbage.
 func (w *purgeWindow) findEarlier(it *pebble.Iterator, k *purgeKey) (earlier []mvcc.Revision, err error) {
 	from, indexed := k.first, w.p.database.Index.Complete()
 	countGarbage := indexed && w.p.e.separates(w.p.database)
 	if countGarbage {
 		from = k.newest
 	} else if k.created {
-		return nil, nil // the search might read a block from disk
+		return nil, nil // skip the seek, which might read a block from disk
 	}
 	w.key = mvcc.AppendSuffix(w.key, from)
 	if indexed {
