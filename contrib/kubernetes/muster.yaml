@@ -209,7 +209,7 @@ metadata:
     app.kubernetes.io/name: muster
     app.kubernetes.io/instance: "muster"
   annotations:
-    checksum/pod-template: "ec63bfb91aa0eae9544b42be4dfb0570f1862284d9c79112c3a68f2ca713a686"
+    checksum/pod-template: "a51d22dcc0109a5f7dd03379fbb337ce934650a6887eb927450bd708c1b04d1a"
 spec:
   replicas: 3
   serviceName: muster-headless
@@ -258,7 +258,7 @@ spec:
               app.kubernetes.io/instance: "muster"
       containers:
         - name: muster
-          image: "ghcr.io/musterhq/muster:0.5.0"
+          image: "ghcr.io/musterhq/muster:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [muster, serve]
           args:
