@@ -61,6 +61,14 @@ type Append struct {
 	self               []*raftpb.Message // messages to raft itself when the job is done
 }
 
+// Bytes returns the size of the data in a's entries.
+func (a *Append) Bytes() (n int) {
+	for _, e := range a.Entries {
+		n += len(e.GetData())
+	}
+	return n
+}
+
 // Apply is a batch of committed entries to be applied to the state machine.
 type Apply struct {
 	Entries []*raftpb.Entry // consecutive, never empty

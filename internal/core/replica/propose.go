@@ -198,8 +198,8 @@ func (r *Replica) flush() {
 		if !r.changes.serveBlocked() {
 			r.changes.proposeNext()
 		}
-		if len(r.proposals.waiting) > 0 && r.mayAppend() && !r.copies.uncertain(r.changes.index > 0) && !r.pace.exceeded() {
-			r.proposals.proposeGroup()
+		if len(r.proposals.waiting) > 0 && r.mayAppend() && !r.copies.uncertain(r.changes.index > 0) {
+			r.proposals.proposeWaiting()
 		}
 	} else {
 		r.proposals.forward()
@@ -207,29 +207,50 @@ func (r *Replica) flush() {
 	r.reads.issue()
 }
 
-// maxAppends limits the log writes in flight. At the limit, new commands wait.
-const maxAppends = 2
+const (
+	// maxAppends limits the log writes in flight; see [Replica.mayAppend].
+	maxAppends = 2
+	// MaxAppendBytes limits the size of the commands in one log write of a leader, and of the entries in flight to each
+	// follower. The last entry may exceed the limit. The event loop copies or reads this much at once.
+	MaxAppendBytes = 16 << 20
+)
 
 // mayAppend reports whether this leader may append an entry now. Commands wait while too many log writes are in
-// flight, so under load many of them share one entry and one sync.
+// flight, so under load many of them share one entry and one sync. If the followers have committed all entries
+// meanwhile, only this member's disk is slow, and commands don't wait for it until MaxAppendBytes are unwritten.
 func (r *Replica) mayAppend() bool {
-	return r.workers.appends < maxAppends && !r.changes.mayLoseVote() && !r.transfers.active()
+	w := &r.workers
+	hasRoom := w.appends < maxAppends || r.basic.GetCommit() == r.last && w.appendBytes < MaxAppendBytes
+	return hasRoom && !r.changes.mayLoseVote() && !r.transfers.active()
 }
 
-// proposeGroup proposes as many waiting commands as fit into one entry. At least one must be waiting.
-func (p *proposals) proposeGroup() {
+// proposeWaiting proposes the waiting commands, up to MaxAppendBytes. Their entries share one log write, so that a slow
+// disk stores more than one entry per sync.
+func (p *proposals) proposeWaiting() {
+	for before := p.bytes; len(p.waiting) > 0 && before-p.bytes < MaxAppendBytes && !p.pace.exceeded(); {
+		if p.proposeGroup() != nil {
+			return // raft has too many uncommitted entries, or takes no proposals now
+		}
+	}
+}
+
+// proposeGroup proposes as many waiting commands as fit into one entry. At least one must be waiting. After an error,
+// the commands still wait.
+func (p *proposals) proposeGroup() error {
 	n, size := p.groupLen(p.waiting)
 	data := append(slices.Grow(p.group[:0], 1+size), byte(wire.EntryCommands))
 	data = appendGroups(data, p.waiting[:n])
 	if p.group = data[:0]; cap(data) > maxKeptGroup {
 		p.group = nil
 	}
-	if p.propose(&raftpb.Entry{Data: data}) == nil {
-		// markInFlight records the commands under the term cached in p.basic. The cached term is still current, because
-		// raft can't win a new election without a call to Effects, which refreshes p.basic.
-		p.markInFlight(n)
-		p.pace.credit -= int64(len(data))
+	if err := p.propose(&raftpb.Entry{Data: data}); err != nil {
+		return err
 	}
+	// markInFlight records the commands under the term cached in p.basic. The cached term is still current, because
+	// raft can't win a new election without a call to Effects, which refreshes p.basic.
+	p.markInFlight(n)
+	p.pace.credit -= int64(len(data))
+	return nil
 }
 
 // maxKeptGroup is the size in bytes above which an entry's encoding buffer is dropped rather than reused.

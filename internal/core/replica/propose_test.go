@@ -98,6 +98,52 @@ func TestGroupCommit(t *testing.T) {
 	}
 }
 
+// A slow disk would otherwise store only one entry for each sync.
+func TestLargeCommandsShareOneLogWrite(t *testing.T) {
+	const size, perWrite = 1 << 20, MaxAppendBytes >> 20
+	w := newWorld(t, 2, 1, 1)
+	l := w.elect(1)
+	for range maxAppends + perWrite + 3 {
+		l.proposeBytes(make([]byte, size))
+	}
+	l.append()
+	if n, _ := l.rep.Waiting(); len(l.appends) != maxAppends || len(l.appends[1].Entries) != perWrite || n != 3 {
+		t.Fatalf("%d appends in flight, the last with %d entries; %d commands wait",
+			len(l.appends), len(l.appends[len(l.appends)-1].Entries), n)
+	}
+}
+
+// The followers commit without the leader's disk. The entries that the leader has not written must fit its memory.
+func TestCommandsDontWaitForTheDiskOfTheLeaderAlone(t *testing.T) {
+	const size, unwritten = 1 << 20, MaxAppendBytes >> 20
+	w := newWorld(t, 2, 3, 3)
+	l := w.elect(1)
+	first := l.rep.last
+	var held []Append
+	for range unwritten + 3 {
+		l.proposeBytes(make([]byte, size))
+		for more := true; more; {
+			held, l.appends = append(held, l.appends...), nil
+			if more = len(w.pool) > 0; more {
+				p := w.pool[0]
+				w.pool = w.pool[1:]
+				w.deliver(p)
+			} else {
+				more = w.finishOne()
+			}
+		}
+	}
+	_, committed := l.rep.Indexes()
+	if n, _ := l.rep.Waiting(); committed != first+unwritten || n != 3 {
+		t.Fatalf("%d entries are committed, and %d commands wait", committed-first, n)
+	}
+	l.appends = held
+	w.settle()
+	if n, _ := l.rep.Waiting(); n != 0 || l.rep.workers.appendBytes != 0 {
+		t.Fatalf("after all writes, %d commands wait, and %d bytes are unwritten", n, l.rep.workers.appendBytes)
+	}
+}
+
 // Entries are made in memory that is used again: raft has copied each, also while
 // several are on their way to the log.
 func TestGroupsAreCopied(t *testing.T) {
@@ -346,20 +392,28 @@ func TestHanded(t *testing.T) {
 	}
 }
 
+// setLogBusy makes commands wait at a leader, or ends that. The node must have no real log writes in flight.
+func (n *node) setLogBusy(busy bool) {
+	w := &n.rep.workers
+	if w.appends, w.appendBytes = 0, 0; busy {
+		w.appends, w.appendBytes = maxAppends, MaxAppendBytes
+	}
+}
+
 // What followers sent and a leader has not proposed goes back to them when it
 // loses the lead; its own commands go on to the next leader.
 func TestLeaderReturnsWhatWaits(t *testing.T) {
 	w := newWorld(t, 7, 3, 3)
 	l := w.elect(1)
 	f := w.nodes[2]
-	l.rep.workers.appends = 2 // the log is busy
+	l.setLogBusy(true)
 	own := l.proposeBytes([]byte("own"))
 	foreign := f.proposeBytes([]byte("foreign"))
 	w.settle()
 	if n, _ := l.rep.Waiting(); n != 2 {
 		t.Fatalf("%d wait", n)
 	}
-	l.rep.workers.appends = 0
+	l.setLogBusy(false)
 	l.rep.raft.TransferLeader(3) // no drain before: nothing is proposed meanwhile
 	w.elect(3)
 	w.settle()
@@ -388,7 +442,7 @@ func TestLeaderTurnsForwardsAway(t *testing.T) {
 	w := newWorld(t, 9, 3, 3)
 	l := w.elect(1)
 	l.rep.cfg.MaxPendingBytes = 10
-	l.rep.workers.appends = 2 // the log is busy
+	l.setLogBusy(true)
 	l.proposeBytes(make([]byte, 11))
 	f := w.nodes[2]
 	id := f.proposeBytes([]byte("x"))
@@ -430,9 +484,9 @@ func TestFencedCommandIsNeverForwarded(t *testing.T) {
 		return id
 	}
 	inTime := propose()
-	l.rep.workers.appends = 2 // the log is busy
+	l.setLogBusy(true)
 	waiting := propose()
-	l.rep.workers.appends = 0
+	l.setLogBusy(false)
 	l.rep.raft.TransferLeader(3)
 	w.elect(3)
 	asFollower := propose()

@@ -147,6 +147,7 @@ func (r *Replica) appendJob(m *raftpb.Message, mustSync bool) Append {
 	a.Sync = mustSync || a.Snapshot != nil
 	if len(a.Entries) > 0 {
 		r.workers.appends++
+		r.workers.appendBytes += a.Bytes()
 	}
 	var out outbox
 	// Hold all responses until the write is durable, even those addressed to this member. Until then, a leader must not

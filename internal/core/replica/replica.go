@@ -168,7 +168,7 @@ func (cfg *Config) raftConfig(s raft.Storage, applied uint64) *raft.Config {
 		MaxCommittedSizePerReady:  16 << 20,
 		MaxUncommittedEntriesSize: 256 << 20,
 		MaxInflightMsgs:           512,
-		MaxInflightBytes:          16 << 20, // the event loop reads this much at once for a member that catches up
+		MaxInflightBytes:          MaxAppendBytes,
 		CheckQuorum:               true,
 		PreVote:                   true,
 		StepDownOnRemoval:         true,

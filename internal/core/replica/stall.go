@@ -134,12 +134,13 @@ func (s *stallWatch) ticks(tick uint64) uint64 {
 type workers struct {
 	*shared
 
-	log      stallWatch // the log writer
-	apply    stallWatch // the applier
-	installs int        // snapshots that are being installed, which may take any time
-	appends  int        // unfinished Appends with entries
-	applies  int        // unfinished Applies
-	votes    votes
+	log         stallWatch // the log writer
+	apply       stallWatch // the applier
+	installs    int        // snapshots that are being installed, which may take any time
+	appends     int        // unfinished Appends with entries
+	appendBytes int        // size of their entries
+	applies     int        // unfinished Applies
+	votes       votes
 }
 
 // start records the start of the jobs in out.Append and out.Apply, for stall detection.
@@ -164,6 +165,7 @@ func (w *workers) appended(a Append) (took uint64) {
 	}
 	if len(a.Entries) > 0 {
 		w.appends--
+		w.appendBytes -= a.Bytes()
 	}
 	if a.Snapshot != nil {
 		w.installs--

@@ -34,18 +34,15 @@ func TestLeaderWithStalledDisk(t *testing.T) {
 		w.ticks(1)
 	}
 	began := old.rep.tick
-	w.until("a write succeeds again", func() bool {
-		id := client.proposeBytes([]byte("x")) // of the earlier ones it is told that they did not happen
+	w.until("a write succeeds under another leader", func() bool {
+		id := client.proposeBytes([]byte("x"))
 		w.settle()
-		return w.truth.requests[id] > 0 && client.rep.applied >= w.truth.requests[id]
+		return w.leader() != old && w.truth.requests[id] > 0 && client.rep.applied >= w.truth.requests[id]
 	})
 	if took := old.rep.tick - began; took > 20 {
-		t.Errorf("writes went on after %d ticks, want at most two seconds' 20", took)
+		t.Errorf("the handover took %d ticks, want at most two seconds' 20", took)
 	}
 	next := w.leader()
-	if next == old {
-		t.Fatal("the member whose disk hangs still leads")
-	}
 
 	// It gets no leadership, whoever asks for it, and disturbs nobody.
 	term := next.rep.basic.GetTerm()
