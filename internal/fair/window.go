@@ -30,9 +30,11 @@ type Target struct {
 	// Growth caps the window at this multiple of the load that was in flight when the speed was measured. Without the
 	// cap, a few fast commands would suggest a high speed, and a large burst of slow ones would be admitted.
 	Growth int
-	// Least and Most are the minimum and the maximum size of the window, in the unit of [CostOf]. They override the
-	// measured speed. If Most is 0, there is no maximum.
-	Least, Most time.Duration
+	// Least is the minimum size of the window while the measured load is too light for Growth to reach it. Under a
+	// heavier load, the measured speed decides. Its unit is that of [CostOf].
+	Least time.Duration
+	// Most is the maximum size of the window, whatever the measured speed. If Most is 0, there is no maximum.
+	Most time.Duration
 }
 
 const (
@@ -44,6 +46,9 @@ const (
 	// maxSlowdown is the largest factor by which commands are assumed to exceed their estimated time; see
 	// [Window.IsSmall].
 	maxSlowdown = 10
+	// largeWrite is the size in bytes above which the duration of a write says little about that of a sync; see
+	// [Window.Synced].
+	largeWrite = 1 << 20
 )
 
 // Window limits the total cost (estimated processing time) of a member's commands that are proposed but not applied. It
@@ -121,8 +126,11 @@ func (w *Window) BaseTime() time.Duration { return max(w.base, w.SyncTime(), w.D
 
 // HasRoom reports whether the window has any capacity left. If so, one more command of any cost may be proposed.
 func (w *Window) HasRoom(t Target) bool {
-	if w.current.load == 0 || w.used < t.Least {
+	if w.current.load == 0 {
 		return w.used < max(CostOf(t.Growth, 0), t.Least)
+	}
+	if w.used < t.Least && max(w.current.load, w.last.load)*time.Duration(t.Growth) < t.Least {
+		return true
 	}
 	// size returns the load that would just meet the latency target, by scaling the load measured in r. The latency of
 	// an idle cluster doesn't grow with the load, so it is subtracted from both the target and the measurement.
@@ -188,8 +196,15 @@ func (w *Window) Release(s Share) {
 func (w *Window) Synced(bytes int, took time.Duration) {
 	// Estimate the sync time as the total time minus the write time. The write time is assumed to be one to four times
 	// CostOf(0, bytes), which gives a range; clamp the previous estimate to that range.
-	cost := CostOf(0, bytes)
-	w.syncs = [2]time.Duration{max(min(w.syncs[0], took-cost), took-4*cost, 0), w.syncs[0]}
+	cost := CostOf(0, min(bytes, largeWrite))
+	least, most := took-4*cost, took-cost
+	// For a large write, that assumption is too inexact. A disk with a high bandwidth would seem to sync in no time,
+	// which would close the window. One with a low bandwidth would seem to sync slowly, which would enlarge the window,
+	// and so the next write.
+	if bytes > largeWrite {
+		least = 0
+	}
+	w.syncs = [2]time.Duration{max(min(w.syncs[0], most), least, 0), w.syncs[0]}
 }
 
 // Measure records the latency of the command for which s was reserved. ofClient says whether a client sent it.

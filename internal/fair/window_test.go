@@ -73,6 +73,40 @@ func TestFirstBurstOnASlowDiskDoesNotShrinkTheWindow(t *testing.T) {
 	}
 }
 
+func TestLargeWritesSayLittleAboutTheSyncTime(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tt := range map[string]struct{ sync, took, least time.Duration }{
+		"a high bandwidth":    {100 * ms, 100 * ms, 80 * ms},
+		"a low bandwidth":     {ms, 2 * time.Second, ms},
+		"a disk that is fast": {100 * ms, 10 * ms, 0},
+	} {
+		var w Window
+		for range 2 {
+			w.Synced(0, tt.sync)
+		}
+		for range 10 {
+			w.Synced(16<<20, tt.took)
+		}
+		if got, most := w.SyncTime(), min(tt.sync, tt.took); got < tt.least || got > most {
+			t.Errorf("%s: the sync time is %v, want %v to %v", name, got, tt.least, most)
+		}
+	}
+}
+
+func TestLeastYieldsToTheSpeedUnderLoad(t *testing.T) {
+	target := Target{Delay: 30 * time.Millisecond, Growth: 32, Least: CostOf(1000, 0)}
+	for measured, want := range map[int]bool{1: true, 100: false} {
+		var w Window
+		var s Share
+		w.Take(&s, CostOf(measured, 0), 0, time.Time{})
+		w.Release(s)
+		w.Measure(s, time.Second, true)
+		if w.Take(&s, target.Least/2, 0, time.Time{}); w.HasRoom(target) != want {
+			t.Errorf("after %d slow commands, the window has room: %t, want %t", measured, !want, want)
+		}
+	}
+}
+
 // A member that overestimates the base time keeps a large window, and its commands delay the clients of all members.
 func TestDelaysAreNotTakenForTheBaseTime(t *testing.T) {
 	t.Run("behind the flood of another member", func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -47,6 +48,9 @@ const (
 	// floodCost is the estimated processing time of pending commands above which a member counts as flooded. It equals
 	// 600 small commands, or 1.2 MB.
 	floodCost = 12 * time.Millisecond
+	// logBytes is the size of the commands in flight that keeps the log busy: those of the current log write, and those
+	// of the next.
+	logBytes = 2 * replica.MaxAppendBytes
 	// modestRatio defines a light user: a client or member whose load is at most 1/modestRatio of the competing load.
 	modestRatio = 4
 	// recently is how long the latency target stays low after a command is refused or a light user sends a request.
@@ -68,14 +72,18 @@ type backlog struct {
 
 	committed map[cluster.NodeID]time.Duration // the cost of each member's commands in the last few ticks; owned by the event loop
 
-	mu        sync.Mutex
-	callers   fair.Queue[*caller]
-	window    fair.Window
-	appliedAt time.Time // a command of this member was applied
-	refusedAt time.Time
-	modestAt  time.Time // see noteModest
+	mu         sync.Mutex
+	callers    fair.Queue[*caller]
+	window     fair.Window
+	admittedAt time.Time     // a command was admitted in turn
+	appliedAt  time.Time     // a command of this member was applied
+	latency    time.Duration // of that command
+	refusedAt  time.Time
+	modestAt   time.Time // see noteModest
 
-	roundTrips map[cluster.NodeID]time.Duration // the shortest to each peer
+	roundTrips   map[cluster.NodeID]time.Duration // the shortest to each peer
+	peers        int                              // the number of other members
+	floodedPeers int                              // those whose cost in committed is above floodCost
 }
 
 const noTimeout = math.MaxInt64
@@ -121,10 +129,18 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 			t.Bases--
 		}
 	}
+	if r == nil {
+		return t
+	}
+	// The flooded members share what the log can carry. More commands would only wait at the leader, where no other
+	// client can overtake them.
+	logCost := fair.CostOf(0, logBytes)
+	t.Most = min(cmp.Or(t.Most, logCost), logCost/time.Duration(1+b.floodedPeers))
 	// Admit at least one disk sync's worth of client commands, unless growth was restricted above. The window grows
-	// only once per sync, so on a slow disk a burst would otherwise time out in the queue.
-	if r != nil && t.Growth > sharedTarget.Growth {
-		t.Least = b.window.SyncTime()
+	// only once per sync, so on a slow disk a burst would otherwise time out in the queue. The burst may reach all
+	// members at once, before any of them counts as flooded.
+	if t.Growth > sharedTarget.Growth {
+		t.Least = min(b.window.SyncTime(), logCost/time.Duration(1+b.peers))
 	}
 	return t
 }
@@ -155,6 +171,7 @@ func (b *backlog) admit(ctx context.Context, r *fair.Request, size int, share *f
 	if b.callers.Len() == 0 && b.window.HasRoom(b.target(r, timeout, since)) {
 		defer b.mu.Unlock()
 		b.window.Take(share, cost, b.unapplied(), since)
+		b.admittedAt = since
 		return nil
 	}
 	b.mu.Unlock()
@@ -260,7 +277,7 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err == nil {
-		b.appliedAt = now
+		b.appliedAt, b.latency = now, took
 	}
 	if err == nil || errors.Is(err, outcome.ErrUnknownOutcome) {
 		b.window.Measure(share, took, r != nil)
@@ -297,6 +314,7 @@ func (b *backlog) admitWaiting(now time.Time) {
 func (b *backlog) admitFirst(now time.Time) {
 	c := b.callers.Serve().Value
 	b.window.Take(&c.share, c.request.CommandCost(c.size), b.unapplied(), now)
+	b.admittedAt = now
 	close(c.admitted)
 }
 
@@ -306,8 +324,12 @@ func (b *backlog) tick(interval time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.window.Distance = b.distance()
+	b.peers, b.floodedPeers = max(len(b.live.View().Membership.Members)-1, 0), 0
 	own := b.committed[b.live.Self]
 	for id, cost := range b.committed {
+		if id != b.live.Self && cost > floodCost {
+			b.floodedPeers++
+		}
 		if modestRatio*cost < own {
 			b.noteModest(now, b.longWait()/4) // a member that has most of the log has short waits
 		}
@@ -316,8 +338,10 @@ func (b *backlog) tick(interval time.Duration) {
 		}
 	}
 	// Admit one more proposal if nothing has been applied lately. The commands in flight may have been lost on their
-	// way to the leader, and only a later command reveals that.
-	if b.callers.Len() > 0 && b.unapplied() == 0 && now.Sub(b.appliedAt) > 2*interval {
+	// way to the leader, and only a later command reveals that. Wait longer than commands usually take, or these
+	// proposals alone could overload a slow disk.
+	quiet := min(now.Sub(b.appliedAt), now.Sub(b.admittedAt))
+	if b.callers.Len() > 0 && b.unapplied() == 0 && quiet > 2*max(interval, min(b.latency, maxBacklog)) {
 		b.admitFirst(now)
 	}
 	b.admitWaiting(now)
@@ -367,9 +391,7 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry) {
 func (b *backlog) synced(jobs []member.AppendJob, took time.Duration) {
 	bytes := 0
 	for _, j := range jobs {
-		for _, e := range j.Append.Entries {
-			bytes += len(e.GetData())
-		}
+		bytes += j.Append.Bytes()
 	}
 	if bytes > 0 {
 		b.mu.Lock()
