@@ -88,7 +88,7 @@ func (m mounts) wrap(name string, f fsys.File) fsys.File {
 	return &segment{File: f, p: m.p}
 }
 
-// segment is a file of the Raft log. It implements [Host.SetSyncDelay] and [Host.OnLogSync].
+// segment is a file of the Raft log. It implements [Host.SetSyncDelay], [Host.SetLogBandwidth] and [Host.OnLogSync].
 type segment struct {
 	fsys.File
 	p       *process
@@ -96,6 +96,9 @@ type segment struct {
 }
 
 func (s *segment) WriteAt(b []byte, offset int64) (int, error) {
+	if rate := s.p.host.logBytesPerSecond.Load(); rate > 0 {
+		s.p.sleep(time.Duration(len(b)) * time.Second / time.Duration(rate))
+	}
 	n, err := s.File.WriteAt(b, offset)
 	// Skip the zeros that preallocate a segment.
 	if s.p.host.OnLogSync != nil && slices.ContainsFunc(b[:min(n, 64)], func(c byte) bool { return c != 0 }) {

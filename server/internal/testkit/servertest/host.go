@@ -31,7 +31,7 @@ type Host struct {
 
 	applyDelay, syncDelay, latency, clockOffset atomic.Int64 // durations
 	descriptorLimit                             atomic.Int64
-	bytesPerSecond                              atomic.Int64
+	bytesPerSecond, logBytesPerSecond           atomic.Int64
 	diskHook                                    atomic.Pointer[func(crashfs.Op) error]
 	commandHook                                 atomic.Pointer[func([]byte) []byte]
 
@@ -207,6 +207,9 @@ func (h *Host) SetApplyDelay(d time.Duration) { h.applyDelay.Store(int64(d)) }
 
 // SetSyncDelay makes each sync of the Raft log take between d/2 and d.
 func (h *Host) SetSyncDelay(d time.Duration) { h.syncDelay.Store(int64(d)) }
+
+// SetLogBandwidth limits the speed at which the Raft log is written. 0 removes the limit.
+func (h *Host) SetLogBandwidth(bytesPerSecond int64) { h.logBytesPerSecond.Store(bytesPerSecond) }
 
 // SetLatency delays all bytes that the host receives by d.
 func (h *Host) SetLatency(d time.Duration) { h.latency.Store(int64(d)) }

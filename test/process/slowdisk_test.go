@@ -1,0 +1,64 @@
+package process
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testkit/delay"
+	"github.com/musterhq/muster/internal/testkit/depth"
+)
+
+// With one entry for each sync, the burst would need 12 s, which is more than the server's timeout. The test is not
+// parallel, because a lack of CPU time would lead to refusals too.
+func TestSlowDiskCarriesABurstOfLargePuts(t *testing.T) {
+	depth.Slow(t)
+	disk := &delay.Delay{Duration: 300 * time.Millisecond}
+	disk.Suspended.Store(true)
+	if err := disk.Syncs(func() (<-chan struct{}, error) { return t.Context().Done(), nil }); err != nil {
+		t.Skipf("this machine can't slow a disk down: %v", err)
+	}
+	ms := founders(t, 3)
+	for _, m := range ms {
+		args := []string{"serve", "--name", m.name, "--data-dir", m.dir, "--listen", m.client, "--peer-listen", m.peer}
+		args = append(args, "--store-format=1") // format 2 would compress the values before they reach the log
+		err := disk.Syncs(func() (<-chan struct{}, error) {
+			err := m.Start(m.binary, append(args, m.args...)...)
+			return m.Done(), err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if m.Kill(); t.Failed() {
+				t.Logf("--- %s\n%s", m.name, m.Output())
+			}
+		})
+	}
+	ready(t, ms...)
+	put := func(c *clientv3.Client, key, value string) {
+		ctx, cancel := context.WithTimeout(t.Context(), attempt)
+		defer cancel()
+		if _, err := c.Put(ctx, key, value); err != nil {
+			t.Errorf("put %s: %v", key, err)
+		}
+	}
+	m := follower(ms, leader(t, ms))
+	large, small := dial(t, m), dial(t, m)
+	put(small, "/small/first", "")
+	disk.Suspended.Store(false)
+
+	value := make([]byte, 600_000)
+	var puts sync.WaitGroup
+	defer puts.Wait()
+	for i := range 40 {
+		puts.Go(func() { put(large, fmt.Sprint("/large/", i), string(value)) })
+	}
+	for i := range 3 {
+		put(small, fmt.Sprint("/small/", i), "")
+	}
+}
