@@ -82,6 +82,7 @@ func (a *applier) writePartialBatch() error {
 		return fmt.Errorf("write a part of revision %d: %w", a.baseRevision+1, err)
 	}
 	a.partialBatches++
+	a.hub.Stage(a.pending.Changes)
 	a.pending.Reset()
 	a.firstChange = 0
 	if step := a.limits.afterBatch; step != nil {
@@ -105,7 +106,11 @@ func (a *applier) commit(st *engine.State) error {
 	a.database.Publish(st)
 	a.cached.leases.publish()
 	// Notify the watches last, so that a client that receives an event can read at the event's revision.
-	a.hub.Publish(a.pending.Changes, a.partialBatches == 0 && !a.spansCalls, st.Current)
+	if a.spansCalls {
+		a.hub.Reset(st.Current)
+	} else {
+		a.hub.Publish(a.pending.Changes, st.Current)
+	}
 	return nil
 }
 

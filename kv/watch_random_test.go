@@ -3,6 +3,7 @@ package kv
 import (
 	"errors"
 	"fmt"
+	"math"
 	"sync/atomic"
 	"testing"
 
@@ -19,6 +20,8 @@ type modelWatch struct {
 	next int64 // all events of lower revisions were received
 	part int   // number of events of revision next that were received
 	id   int64
+	// known is the first revision of which the hub was told the changed keys while the watch existed.
+	known int64
 }
 
 // watchWorld is a world with watches in a few groups.
@@ -49,7 +52,8 @@ func (w *watchWorld) limits() watch.Limits {
 		Inline: pick(w.rnd, 0, 2000), Due: pick(w.rnd, 1, 3, 64),
 		Shared:    pick(w.rnd, 1, 2, 64),
 		Revisions: pick(w.rnd, 1, 3, 1000), Bytes: pick(w.rnd, 1, 300, 1<<20), Events: pick(w.rnd, 1, 7, 20_000),
-		Split: pick(w.rnd, 150, 700, 16<<20)}
+		Split: pick(w.rnd, 150, 700, 16<<20), Versions: pick(w.rnd, 0, 5, 20_000),
+	}
 }
 
 // rewatch adds all watches to the current store, starting where they were.
@@ -72,6 +76,7 @@ func (w *watchWorld) add(group int, c *modelWatch) {
 	if rev != w.model.rev {
 		w.t.Fatalf("watch added at revision %d, want %d", rev, w.model.rev)
 	}
+	c.known = rev + 1
 	if c.next = c.spec.From; c.next <= 0 {
 		c.next = w.model.rev + 1
 	}
@@ -100,6 +105,12 @@ func (w *watchWorld) poll(group, batches int) {
 		}
 		if !more {
 			break
+		}
+	}
+	for id, c := range w.watches[group] {
+		rev := w.groups[group].Delivered(id)
+		if missing := w.expected(c, rev); len(missing) > 0 || rev != 0 && (rev < c.next-1 || rev > w.model.rev) {
+			w.t.Fatalf("watch %+v is said to be delivered up to revision %d, and lacks %v", c, rev, missing)
 		}
 	}
 }
@@ -133,6 +144,10 @@ func (w *watchWorld) checkOne(group int, id int64, b *WatchBatch) {
 	if b.Compacted != 0 {
 		if b.Compacted != w.model.compacted || c.next >= b.Compacted || len(b.Events) > 0 {
 			w.t.Fatalf("%+v for watch %+v; compacted revision %d", b, c, w.model.compacted)
+		}
+		if unfiltered := (&modelWatch{spec: WatchSpec{Key: c.spec.Key, End: c.spec.End}, next: c.known}); c.next >= c.known &&
+			len(w.expected(unfiltered, b.Compacted-1)) == 0 {
+			w.t.Fatalf("watch %+v was canceled, although its keys have not changed before revision %d", c, b.Compacted)
 		}
 		w.compacted++
 		delete(w.watches[group], id)
@@ -262,6 +277,11 @@ func (w *watchWorld) restart(f func()) {
 	before := w.s
 	f()
 	if w.s == before {
+		for _, watches := range w.watches {
+			for _, c := range watches {
+				c.known = math.MaxInt64 // a snapshot doesn't say which keys have changed
+			}
+		}
 		return
 	}
 	if _, _, err := w.groups[0].Poll(); !errors.Is(err, ErrClosed) {

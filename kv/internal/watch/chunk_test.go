@@ -17,7 +17,7 @@ import (
 // No chunk may be kept afterwards.
 func TestWatchesShareHistory(t *testing.T) {
 	d := newTestStore(t)
-	d.Limits.Events, d.Limits.Tail, d.Limits.Queue = 10, 1, 0
+	d.Limits.Events, d.Limits.Tail, d.Limits.Queue, d.Limits.Versions = 10, 1, 0, 0
 	const changes, dirs = 200, 8
 	for i := range changes {
 		d.put(fmt.Sprintf("k/%d/%03d", i%dirs, i), fmt.Sprint(i))
@@ -91,7 +91,7 @@ func TestWatchesShareHistory(t *testing.T) {
 // the number of chunks.
 func TestChunkCacheIsBounded(t *testing.T) {
 	d := newTestStore(t)
-	d.Limits.Events = 4
+	d.Limits.Events, d.Limits.Versions = 4, 0
 	value := make([]byte, chunkCacheBytes/3)
 	for i := range 20 {
 		d.put(fmt.Sprintf("k/%02d", i), string(value))
@@ -168,6 +168,36 @@ func TestChunkReadOnce(t *testing.T) {
 	for main, there := range map[int64]bool{4: false, 5: true, 6: true, 7: false} {
 		if _, mine := cs.find(mvcc.Revision{Main: main}); mine == there {
 			t.Errorf("revision %d: cached %v, want %v", main, !mine, there)
+		}
+	}
+}
+
+// TestSmallRangeIsReadFromItsVersions checks that a watch of a few keys doesn't read the events of all other keys, and
+// that a watch of many keys doesn't read all their versions.
+func TestSmallRangeIsReadFromItsVersions(t *testing.T) {
+	d := newTestStore(t)
+	d.put("few/b", "1")
+	d.put("few/a", "2")
+	for i := range 3000 {
+		d.put(fmt.Sprint("many/", i), "v")
+	}
+	d.write(mvcc.Change{Key: []byte("few/b")})
+	d.put("many/last", "v")
+	g := d.NewGroup()
+	defer g.Close()
+	for id, c := range []struct {
+		spec   Spec
+		events string
+		reads  int
+	}{
+		{Spec{Key: []byte("few/"), End: []byte("few0"), From: 2}, " few/b=1@2 few/a=2@3 few/b=@3004", 0},
+		{Spec{Key: []byte("few/"), End: []byte("few0"), From: 3}, " few/a=2@3 few/b=@3004", 0},
+		{Spec{Key: []byte("many/"), End: []byte("many0"), From: 3004}, " many/last=v@3005", 1},
+	} {
+		_, err := g.Add(int64(id), c.spec)
+		must(t, err)
+		if got := pollAll(t, g); got != c.events || d.history.reads != c.reads {
+			t.Errorf("watch %d received%s, with %d reads of the event log", id, got, d.history.reads)
 		}
 	}
 }

@@ -74,12 +74,14 @@ type watcher struct {
 	set   *watchSet // the set in hub.index that contains it
 	pos   int       // position in set.watchers
 
-	next    int64         // all events below this revision are delivered
-	due     []dueRevision // revisions with undelivered events, ascending, all >= next; at most limits.Due
-	behind  bool          // there may be undelivered events that are not in due
+	next    int64         // all events below this revision are delivered, or are in due
+	due     []dueRevision // revisions with undelivered events, ascending; at most limits.Due
+	behind  bool          // there may be undelivered events from next on that are not in due
 	ready   bool          // in group.ready, and not removed
 	paused  bool          // not served until Group.Resume is called
 	removed bool          // Group.Remove was called
+
+	versionsRead int // by historyReader.readVersions since the watch fell behind; only the group's reader uses it
 }
 
 // dueRevision is a revision with undelivered events for one watch.
@@ -118,17 +120,13 @@ func (g *Group) Add(id int64, spec Spec) (revision int64, err error) {
 	if h.closed || g.closed {
 		return 0, engine.ErrClosed
 	}
-	if len(h.index.all) == 0 { // this is the first watch
-		h.tail.reset(h.queue.restart(true))
-	}
 	if w.next = w.From; w.next <= 0 {
 		w.next = revision + 1
 	}
 	g.byID[id] = w
-	h.index.add(w)
+	h.add(w)
 	if w.next <= h.tail.last {
-		h.setBehind(w, true)
-		h.enqueue(w)
+		h.fallBehind(w, w.next)
 	}
 	return revision, nil
 }
@@ -145,12 +143,8 @@ func (g *Group) Remove(id int64) bool {
 	h := g.hub
 	h.mu.Lock()
 	defer h.unlock()
-	w.removed = true
-	h.setReady(w, false)
-	h.setBehind(w, false)
 	delete(g.byID, id)
-	h.index.remove(w)
-	h.stopIfUnused()
+	h.remove(w)
 	return true
 }
 
@@ -166,11 +160,8 @@ func (g *Group) Close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, w := range g.byID {
-		h.setReady(w, false)
-		h.setBehind(w, false)
-		h.index.remove(w)
+		h.remove(w)
 	}
-	h.stopIfUnused()
 	delete(h.groups, g)
 	g.byID, g.ready, g.closed = nil, nil, true
 }
@@ -324,6 +315,23 @@ func (g *Group) Progress(id int64) (revision int64, ok bool) {
 // Progress would return false for any watch.
 func (g *Group) ProgressAll() (revision int64, ok bool) {
 	return g.hub.progress(slices.Collect(maps.Values(g.byID))...)
+}
+
+// Delivered returns the revision up to which all events of the watch are delivered, even if later ones are pending. A
+// new watch that starts at the next revision continues this one. Delivered returns 0 if the watch does not exist, or
+// has not got past the start of its first revision.
+func (g *Group) Delivered(id int64) (revision int64) {
+	w := g.byID[id]
+	if w == nil {
+		return 0
+	}
+	g.hub.mu.Lock()
+	defer g.hub.unlock()
+	g.hub.dispatch()
+	if revision = g.hub.undelivered(w) - 1; revision < w.From {
+		return 0
+	}
+	return revision
 }
 
 // wants reports whether the watch selects an event of this key, ignoring its

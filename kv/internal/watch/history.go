@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"math"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -24,12 +26,13 @@ type Limits struct {
 	Bytes     int // bytes of a batch; the revision that reaches the limit is the last
 	Events    int // events examined by one call of Poll; the revision that reaches the limit is the last
 	Split     int // bytes of a batch, including previous versions, at which a revision is divided
+	Versions  int // versions of a key range that one call of Poll may read instead of the event log
 }
 
 func defaultLimits() Limits {
 	return Limits{
 		Queue: 16 << 20, Tail: 1 << 20, Inline: 2000, Due: 64, Shared: 64,
-		Revisions: 1000, Bytes: 1 << 20, Events: 20_000, Split: 16 << 20,
+		Revisions: 1000, Bytes: 1 << 20, Events: 20_000, Split: 16 << 20, Versions: 20_000,
 	}
 }
 
@@ -73,14 +76,15 @@ func (h *Hub) readHistory(w *watcher, t task, fits func(bytes int) bool) (result
 		r.addCommits(w, t)
 	} else {
 		d := historyReader{
-			result: r, db: db.DB, chunks: &h.history, fits: fits,
+			result: r, db: db.DB, chunks: &h.history, fits: fits, reader: mvcc.Reader{DB: db.DB, Indexed: db.Index.Complete()},
 			w: w, span: keyrange.Of(w.Key, w.End), from: mvcc.Revision{Main: t.from, Sub: t.fromSub},
 		}
 		err = d.read(db.State.Load())
 		r = d.result
 	}
 	// Check for a compaction after reading, because a concurrent one may have deleted history before it was read.
-	if c := db.State.Load().Compacted; t.from < c {
+	// Events in memory outlast a compaction, but as in etcd, a watch can't start at a compacted revision.
+	if c := db.State.Load().Compacted; t.from < c && (r.fromDisk || t.from == w.From) {
 		return result{compacted: c, through: t.from - 1}, nil
 	}
 	if err != nil {
@@ -127,8 +131,13 @@ func (r *historyReader) read(st *engine.State) (err error) {
 	if r.span.Single {
 		return r.readKey()
 	}
-	r.reader.DB = r.db
 	defer func() { err = cmp.Or(err, r.reader.Close()) }()
+	if c, err := r.readVersions(); err != nil {
+		return err
+	} else if c != nil {
+		_, err = r.addChunk(c, r.from)
+		return err
+	}
 	limits := *r.limits
 	if n := r.w.group.readAhead; n > 0 {
 		limits.Events = min(limits.Events, n)
@@ -182,6 +191,49 @@ func (r *historyReader) readKey() (err error) {
 		}
 	}
 	return it.Error()
+}
+
+// readVersions finds the events of a key range in the versions of its keys, and returns them as a chunk that reaches to
+// the current revision. For a range with few keys, this is much cheaper than scanning the event log, which has the
+// changes of all keys. readVersions returns nil if the range has too many versions.
+func (r *historyReader) readVersions() (*chunk, error) {
+	// Each batch reads the versions again. All batches together may read about as many as the event log has revisions
+	// left, so this at most doubles the work if the log turns out to be cheaper.
+	const alwaysCheap = 1000
+	left := min(int64(r.limits.Versions), alwaysCheap+r.through-r.from.Main-int64(r.w.versionsRead))
+	if left <= 0 {
+		return nil, nil
+	}
+	var events []mvcc.Event
+	var buf []byte
+	lower, upper := r.reader.Bounds(r.span, mvcc.KeysOnly)
+	err := mvcc.VisitEntries(r.db, lower, upper, func(it *pebble.Iterator) (bool, error) {
+		key, newBuf, at, ok := mvcc.SplitVersion(it.Key(), buf)
+		if buf = newBuf; !ok {
+			return false, fmt.Errorf("damaged store: %x is not the key of a version", it.Key())
+		}
+		if at.Less(r.from) {
+			it.NextPrefix() // the key's other versions are older still
+		} else {
+			if value := it.LazyValue(); at.Main <= r.through {
+				events = append(events, mvcc.Event{Revision: at, Deleted: value.Len() == 0, Key: bytes.Clone(key)})
+			}
+			it.Next()
+		}
+		r.w.versionsRead++
+		left--
+		return left >= 0, nil
+	})
+	if err != nil || left < 0 {
+		r.w.versionsRead = math.MaxInt32 // don't try again
+		return nil, err
+	}
+	slices.SortFunc(events, func(a, b mvcc.Event) int { return cmp.Or(cmp.Compare(a.Main, b.Main), cmp.Compare(a.Sub, b.Sub)) })
+	c := &chunk{from: r.from, next: mvcc.Revision{Main: r.through + 1}, events: make([]chunkEvent, len(events))}
+	for i, e := range events {
+		c.events[i].Event = e
+	}
+	return c, nil
 }
 
 // addChunk adds the events of c that the watch selects, starting at the given revision.

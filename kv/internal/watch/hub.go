@@ -19,8 +19,12 @@ import (
 // the hub's goroutine, or Apply itself if that is little work and the lock is free.
 //
 // Each event is delivered exactly once because of watcher.next: only events at or
-// above this revision are delivered, and next then moves past them. So it does not
-// matter whether an event is read from memory or from disk, or is found twice.
+// above this revision are listed or searched for, and next then moves past them. So it
+// does not matter whether an event is read from memory or from disk, or is found twice.
+//
+// A watch needs history only from its first undelivered event on. So a compaction never
+// ends a watch whose keys have not changed, unless the store has not told the hub which
+// keys have; see Reset.
 type Hub struct {
 	Limits  Limits // constant while there are watches
 	engine  *engine.Engine
@@ -37,7 +41,7 @@ type Hub struct {
 
 	mu      sync.Mutex // guards the fields below, and fields of Group and watcher; never held during I/O
 	tail    tail
-	index   index
+	index   index               // changed only while queue.mu is held too, so either lock permits reading it
 	groups  map[*Group]struct{} // groups that are not closed
 	toWake  []*Group
 	ready   int // number of watches with ready set
@@ -56,15 +60,25 @@ func NewHub(e *engine.Engine) *Hub {
 }
 
 // Publish queues the changes of one Apply call for the watches, after readers can see the
-// changes. current is the store's new revision. all == false means that the list is
-// incomplete, and watches must read the event log instead. If there are no watches,
-// Publish only takes one uncontended lock.
-func (h *Hub) Publish(changes []mvcc.Change, all bool, current int64) {
-	if h.queue.put(changes, all, current, h.Limits.Queue) && !h.tryDispatch() {
+// changes. current is the store's new revision. The list leaves out the changes that were
+// passed to Stage. If there are no watches, Publish only takes one uncontended lock.
+func (h *Hub) Publish(changes []mvcc.Change, current int64) {
+	if h.queue.put(changes, current, h.Limits.Queue, &h.index) && !h.tryDispatch() {
 		select {
 		case h.queued <- struct{}{}:
 		default:
 		}
+	}
+}
+
+// Stage takes changes that the store doesn't keep in memory until it calls Publish. Readers can't see them yet. The
+// watches that select them will read them from disk.
+func (h *Hub) Stage(changes []mvcc.Change) {
+	h.queue.mu.Lock()
+	defer h.queue.mu.Unlock()
+	h.queue.unfinished = true
+	if len(h.index.all) > 0 {
+		h.queue.skip(changes, &h.index)
 	}
 }
 
@@ -97,42 +111,53 @@ func (h *Hub) concernsFewWatches() bool {
 	return watches <= h.Limits.Inline
 }
 
-// Reset tells the hub that the database was replaced. current is the new database's
-// revision. Every watch then reads its missed events from disk.
+// Reset tells the hub that any keys may have changed, for example because the database was
+// replaced. current is the store's new revision. Every watch then reads its missed events from disk.
 func (h *Hub) Reset(current int64) {
 	h.mu.Lock()
 	defer h.unlock()
+	h.dispatch()
+	for w := range h.index.all {
+		h.searchFrom(w, h.undelivered(w))
+		h.enqueue(w)
+	}
 	h.queue.mu.Lock()
-	h.queue.commits, h.queue.bytes, h.queue.overflowed, h.queue.revision = nil, 0, false, current
+	h.queue.revision, h.queue.unfinished = current, false
 	h.queue.mu.Unlock()
-	h.tail.reset(current)
-	h.markAllBehind()
+	h.tail.reset(h.queue.restart(len(h.index.all) > 0))
 }
 
-// markAllBehind discards each watch's list of undelivered revisions, and makes the watch
-// search the history instead. It is called when these lists may be incomplete.
-func (h *Hub) markAllBehind() {
-	for g := range h.groups {
-		for _, w := range g.byID {
-			w.due = nil
-			h.setBehind(w, true)
-			h.enqueue(w)
-		}
+// undelivered returns the first revision in which w may have an event that is not delivered.
+func (h *Hub) undelivered(w *watcher) int64 {
+	switch {
+	case len(w.due) > 0:
+		return w.due[0].main
+	case w.behind:
+		return w.next
 	}
+	return max(w.next, h.tail.last+1)
+}
+
+// fallBehind makes w search the history from the given revision on, once it has received the revisions in w.due. A
+// watch that searches already continues where it is.
+func (h *Hub) fallBehind(w *watcher, revision int64) {
+	if !w.behind {
+		w.next = max(w.next, revision)
+		h.setBehind(w, true)
+	}
+	h.enqueue(w)
+}
+
+// searchFrom makes w search the history for all its events from the given revision on, instead of listing them.
+func (h *Hub) searchFrom(w *watcher, revision int64) {
+	w.next, w.due = revision, nil
+	h.setBehind(w, true)
 }
 
 // dispatch moves the queued changes to h.tail, the buffer of recent changes, and tells
 // each matching watch which revisions it has to deliver.
 func (h *Hub) dispatch() {
-	commits, last, overflowed := h.queue.take()
-	if overflowed {
-		from := last
-		if len(commits) > 0 {
-			from = commits[0].first() - 1
-		}
-		h.tail.reset(from)
-		h.markAllBehind()
-	}
+	commits, skipped, through := h.queue.take()
 	for _, c := range commits {
 		for i := range c.events {
 			e := &c.events[i]
@@ -145,7 +170,14 @@ func (h *Hub) dispatch() {
 		c.bytes += int(h.previousBytes.Swap(0))
 		h.tail.add(c, h.tailLimit())
 	}
-	h.tail.last = last
+	for set, first := range skipped {
+		for _, w := range set.watchers {
+			h.fallBehind(w, max(first, h.tail.last+1))
+		}
+	}
+	if through > h.tail.last {
+		h.tail.skipped, h.tail.last = through, through
+	}
 }
 
 // tailLimit returns how many bytes of recent changes to keep in memory. The limit grows with the number of watches that
@@ -167,7 +199,7 @@ func (h *Hub) addDue(w *watcher, e *event, position int32) {
 		w.due[n-1].events++
 		return
 	case n == h.Limits.Due:
-		h.setBehind(w, true)
+		h.fallBehind(w, e.Main)
 	default:
 		w.due = append(w.due, dueRevision{e.Main, position, position, 1})
 	}
@@ -204,8 +236,28 @@ func (h *Hub) unlock() {
 	}
 }
 
-// stopIfUnused stops the queueing of changes if there are no watches.
-func (h *Hub) stopIfUnused() {
+// add starts to match changes against w.
+func (h *Hub) add(w *watcher) {
+	if len(h.index.all) == 0 {
+		h.tail.reset(h.queue.restart(true))
+	}
+	h.dispatch() // changes that were skipped earlier must not count as w's
+	h.queue.mu.Lock()
+	defer h.queue.mu.Unlock()
+	h.index.add(w)
+	if len(w.set.watchers) == 1 && (h.queue.overflowed || h.queue.unfinished) {
+		h.queue.note(w.set, 0) // the skipped changes were not matched against this key range
+	}
+}
+
+// remove reverses add. It stops the queueing of changes if no watch is left.
+func (h *Hub) remove(w *watcher) {
+	w.removed = true
+	h.setReady(w, false)
+	h.setBehind(w, false)
+	h.queue.mu.Lock()
+	h.index.remove(w)
+	h.queue.mu.Unlock()
 	if len(h.index.all) == 0 {
 		h.tail.reset(h.queue.restart(false))
 	}

@@ -7,33 +7,55 @@ import (
 )
 
 // commitQueue holds committed changes that the hub has not dispatched to watches
-// yet.
+// yet. Changes that don't fit are skipped: the queue notes only which watches select
+// them, and these watches read them from the event log. All other watches stay up to date.
 type commitQueue struct {
-	mu         sync.Mutex
-	enabled    bool // there is at least one watch
-	commits    []*commit
-	bytes      int
-	revision   int64 // of the store after the last commit
-	overflowed bool  // commits were dropped because the queue was full
+	mu       sync.Mutex
+	enabled  bool // there is at least one watch
+	commits  []*commit
+	bytes    int
+	revision int64 // of the store after the last commit
+
+	skipped    map[*watchSet]int64 // the first skipped revision with an event in each key range
+	overflowed bool                // changes after those in commits were skipped
+	unfinished bool                // changes were skipped that readers can't see yet
 }
 
 // put queues a copy of the changes of one Apply call, and reports whether there is
-// anything to dispatch. current is the store's new revision. If the list is incomplete
-// (all == false) or the queue exceeds limit bytes, put empties the queue, and watches
-// must read the event log instead.
-func (q *commitQueue) put(changes []mvcc.Change, all bool, current int64, limit int) bool {
+// anything to dispatch. current is the store's new revision. The changes are skipped if
+// the queue would exceed limit bytes, or if earlier ones were skipped.
+func (q *commitQueue) put(changes []mvcc.Change, current int64, limit int, watches *index) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.revision = current
-	if !q.enabled || all && len(changes) == 0 {
+	skip := q.overflowed || q.unfinished
+	q.revision, q.unfinished = current, false
+	if !q.enabled || !skip && len(changes) == 0 {
 		return false
 	}
-	if q.bytes += commitBytes(changes); !all || q.bytes > limit {
-		q.commits, q.bytes, q.overflowed = nil, 0, true
+	if q.bytes += commitBytes(changes); skip || q.bytes > limit {
+		q.overflowed = true
+		q.skip(changes, watches)
 	} else {
 		q.commits = append(q.commits, newCommit(changes))
 	}
 	return true
+}
+
+// skip notes which watches select the changes. q.mu must be held.
+func (q *commitQueue) skip(changes []mvcc.Change, watches *index) {
+	for i := range changes {
+		watches.forKey(changes[i].Key, func(set *watchSet) { q.note(set, changes[i].Main) })
+	}
+}
+
+// note records that the watches in set may have skipped events from the given revision on. q.mu must be held.
+func (q *commitQueue) note(set *watchSet, revision int64) {
+	if q.skipped == nil {
+		q.skipped = map[*watchSet]int64{}
+	}
+	if first, ok := q.skipped[set]; !ok || revision < first {
+		q.skipped[set] = revision
+	}
 }
 
 // only returns the queue's sole element. It returns nil if the length is not 1 or the queue has overflowed.
@@ -46,15 +68,17 @@ func (q *commitQueue) only() *commit {
 	return q.commits[0]
 }
 
-// take empties the queue, and returns the queued changes, one element per Apply call, and
-// the store's revision. The last result reports whether changes were dropped since the
-// previous call.
-func (q *commitQueue) take() (commits []*commit, revision int64, overflowed bool) {
+// take empties the queue, and returns the queued changes, one element per Apply call. If later changes were skipped,
+// it also returns their watches and the last skipped revision; otherwise through is 0.
+func (q *commitQueue) take() (commits []*commit, skipped map[*watchSet]int64, through int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	commits, revision, overflowed = q.commits, q.revision, q.overflowed
-	q.commits, q.bytes, q.overflowed = nil, 0, false
-	return commits, revision, overflowed
+	commits, q.commits, q.bytes = q.commits, nil, 0
+	if q.overflowed && !q.unfinished { // a watch must not look for events before they are visible
+		skipped, through = q.skipped, q.revision
+		q.skipped, q.overflowed = nil, false
+	}
+	return commits, skipped, through
 }
 
 // restart empties the queue and enables or disables it. If it is enabled, it will
@@ -63,6 +87,6 @@ func (q *commitQueue) restart(enabled bool) (revision int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.enabled = enabled
-	q.commits, q.bytes, q.overflowed = nil, 0, false
+	q.commits, q.bytes, q.skipped, q.overflowed = nil, 0, nil, false
 	return q.revision
 }

@@ -47,7 +47,7 @@ func (s *testStore) write(changes ...mvcc.Change) {
 	b := s.db.DB.NewBatch()
 	must(s, cmp.Or(s.writer.Write(b, changes), b.Commit(pebble.NoSync)))
 	s.db.Publish(&engine.State{Current: s.current, Compacted: -1})
-	s.Publish(changes, true, s.current)
+	s.Publish(changes, s.current)
 }
 
 func must(t testing.TB, err error) {

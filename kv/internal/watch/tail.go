@@ -85,15 +85,16 @@ func (e *event) message() *mvccpb.Event {
 }
 
 // tail is an in-memory buffer of the store's newest changes, shared by all watches. It
-// holds every revision r with tail.dropped < r <= tail.last.
+// holds every revision r with tail.dropped < r <= tail.last, except those that the queue has skipped.
 type tail struct {
 	commits       []*commit
 	bytes         int
 	dropped, last int64
+	skipped       int64 // the last revision that the queue has skipped
 }
 
 func (t *tail) reset(last int64) {
-	t.commits, t.bytes, t.dropped, t.last = nil, 0, last, last
+	*t = tail{dropped: last, last: last}
 }
 
 // add buffers c, the changes of one Apply call. It then evicts the oldest changes until the buffer fits in limit bytes,

@@ -10,12 +10,11 @@ import (
 // task says where to find the next events of one watch. It holds either the events
 // themselves, or the revision at which a search must start.
 type task struct {
-	events       []*event  // undelivered events, in memory
-	dueRevisions int       // number of due revisions that events covers
-	from         int64     // if events is nil: first revision to search
-	fromSub      uint32    // skip changes of revision from with a lower sub-revision
-	commits      []*commit // search these commits; nil: search the disk
-	through      int64     // last revision covered by events or commits
+	events  []*event  // undelivered events, in memory
+	from    int64     // if events is nil: first revision to search
+	fromSub uint32    // skip changes of revision from with a lower sub-revision
+	commits []*commit // search these commits; nil: search the disk
+	through int64     // last revision covered by events or commits
 }
 
 // take dequeues the next watch with pending events from g.ready, along with any watches right behind it that get the
@@ -38,9 +37,6 @@ func (h *Hub) take(g *Group, ws []*watcher) ([]*watcher, task, error) {
 		}
 		if ws = append(ws, w); t.events != nil {
 			ws = h.takeSharing(g, ws)
-		}
-		for _, w := range ws {
-			w.due = slices.Delete(w.due, 0, t.dueRevisions)
 		}
 		return ws, t, nil
 	}
@@ -75,8 +71,7 @@ func (h *Hub) task(w *watcher) (task, bool) {
 		if w.due[0].main > h.tail.dropped {
 			return h.dueTask(w), true
 		}
-		w.due = nil // these events are no longer in memory
-		h.setBehind(w, true)
+		h.searchFrom(w, w.due[0].main) // these events are no longer in memory
 	}
 	if w.next > h.tail.last {
 		h.setBehind(w, false)
@@ -85,7 +80,7 @@ func (h *Hub) task(w *watcher) (task, bool) {
 		return task{}, false
 	}
 	t := task{from: w.next}
-	if w.next > h.tail.dropped {
+	if w.next > max(h.tail.dropped, h.tail.skipped) {
 		t.commits, t.through = h.tail.since(w.next, h.Limits.Events)
 	}
 	return t, true
@@ -105,7 +100,6 @@ func (h *Hub) dueTask(w *watcher) task {
 			}
 		}
 		t.through = due.main
-		t.dueRevisions++
 		if bytes >= h.Limits.Bytes {
 			break
 		}
@@ -124,6 +118,7 @@ func (h *Hub) delivered(g *Group, ws []*watcher, through int64) (more bool) {
 			continue
 		}
 		w.next = max(w.next, through+1)
+		w.due = slices.DeleteFunc(w.due, func(d dueRevision) bool { return d.main <= through })
 		if w.next > h.tail.last {
 			h.setBehind(w, false)
 		}
@@ -153,6 +148,7 @@ func (h *Hub) setBehind(w *watcher, behind bool) {
 	case behind && !w.behind:
 		h.lagging++
 	case !behind && w.behind:
+		w.versionsRead = 0
 		if h.lagging--; h.lagging == 0 {
 			h.history.clear()
 		}
@@ -204,9 +200,7 @@ func (r *result) partial() bool {
 func (h *Hub) deliveredPart(w *watcher, through int64) {
 	h.mu.Lock()
 	defer h.unlock()
-	w.next = max(w.next, through+1)
-	w.due = nil
-	h.setBehind(w, true)
+	h.searchFrom(w, through+1)
 }
 
 // refuse truncates a watch's result because r.events[n] doesn't fit in memory. It drops that event's entire revision
