@@ -2,7 +2,9 @@ package metrics
 
 import (
 	"context"
+	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -137,7 +139,7 @@ func (c *Calls) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	if err == nil {
 		m.sent.Inc()
 	}
-	m.end(took, err)
+	m.end(took, err, errors.Is(ctx.Err(), context.Canceled))
 	if t, ok := req.(*pb.TxnRequest); ok && c.isReadonly(t) {
 		c.readonlyTxns.Observe(took, err)
 	} else if m.requests != nil {
@@ -156,15 +158,21 @@ func (c *Calls) stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo
 	}
 	m.started.Inc()
 	start := time.Now()
-	err := next(srv, &countedStream{s, m})
-	m.end(time.Since(start), err)
+	stream := &countedStream{ServerStream: s, m: m}
+	err := next(srv, stream)
+	m.end(time.Since(start), err, s.Context().Err() != nil || stream.disconnected.Load())
 	return err
 }
 
-func (m *method) end(took time.Duration, err error) {
-	code := int(status.Code(err))
-	if code >= len(m.handled) {
-		code = int(codes.Unknown)
+// end counts a call that has ended with err. If the client has ended the call, the handler's error is only a
+// consequence. The call then counts as canceled, which alerts don't take for a failure.
+func (m *method) end(took time.Duration, err error, byClient bool) {
+	code := status.Code(err)
+	switch {
+	case byClient && err != nil && code != codes.ResourceExhausted: // gRPC itself ends a stream at a message that is too large
+		code = codes.Canceled
+	case int(code) >= len(m.handled):
+		code = codes.Unknown
 	}
 	m.handled[code].Inc()
 	if m.seconds != nil {
@@ -174,7 +182,8 @@ func (m *method) end(took time.Duration, err error) {
 
 type countedStream struct {
 	grpc.ServerStream
-	m *method
+	m            *method
+	disconnected atomic.Bool // sending can fail for this reason before the context ends
 }
 
 // SendMsg implements grpc.ServerStream.
@@ -182,6 +191,8 @@ func (s *countedStream) SendMsg(msg any) error {
 	err := s.ServerStream.SendMsg(msg)
 	if err == nil {
 		s.m.sent.Inc()
+	} else if status.Code(err) == codes.Unavailable {
+		s.disconnected.Store(true)
 	}
 	return err
 }
