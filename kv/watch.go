@@ -22,7 +22,7 @@ const WatchEventBytes = watch.EventBytes
 //	Ready() <-chan struct{}                          // receives a value when Poll may have a batch again
 //	Progress(id int64) (revision int64, ok bool)     // if ok, all events up to revision are delivered
 //	ProgressAll() (revision int64, ok bool)          // the same for all watches
-//	Delivered(id int64) (revision int64)             // like Progress, but later events may be pending; 0 if unknown
+//	Delivered(id int64) (revision int64)             // like Progress, but later events may be pending
 //	PollWithin(fits func(bytes int) bool) (batch *WatchBatch, more bool, err error)
 //	Resume(ids []int64)
 //	Close()

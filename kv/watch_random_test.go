@@ -109,7 +109,7 @@ func (w *watchWorld) poll(group, batches int) {
 	}
 	for id, c := range w.watches[group] {
 		rev := w.groups[group].Delivered(id)
-		if missing := w.expected(c, rev); len(missing) > 0 || rev != 0 && (rev < c.next-1 || rev > w.model.rev) {
+		if missing := w.expected(c, rev); len(missing) > 0 || rev < c.next-1 || rev > max(w.model.rev, c.next-1) {
 			w.t.Fatalf("watch %+v is said to be delivered up to revision %d, and lacks %v", c, rev, missing)
 		}
 	}

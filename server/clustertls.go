@@ -90,7 +90,7 @@ func (s *Server) newGate() *gate.Gate {
 	}
 	g := &gate.Gate{
 		Trusts: s.authority.Trusts, Revocations: revocations{s.authority, s.store}, Gateway: s.gateway, Clock: s.services.Clock,
-		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api},
+		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api}, BeforeClosing: s.api.RecheckStreams,
 	}
 	if !s.cfg.storesData() {
 		g.Users, g.UsersAhead = noUsers{}, noUsers{}

@@ -148,7 +148,11 @@ func (m tokenMember) watch(ctx context.Context, cfg *tls.Config) (awaitEnd func(
 	m.must(stream.Recv())
 	return func() {
 		m.t.Helper()
-		if resp, err := stream.Recv(); err == nil || m.ctx.Err() != nil {
+		resp, err := stream.Recv()
+		if err == nil && len(resp.Events) == 0 { // says where to resume
+			resp, err = stream.Recv()
+		}
+		if err == nil || m.ctx.Err() != nil {
 			m.t.Errorf("the stream has not ended: %v, %v", resp, err)
 		}
 	}
@@ -283,6 +287,9 @@ func TestConnectionsEndWithTheirCertificate(t *testing.T) {
 			}
 		}
 		awaitEnd()
+		if progress := socket.hear(); !strings.Contains(progress, `"revision":"4"`) || strings.Contains(progress, "events") {
+			t.Errorf("the WebSocket was not told where to resume: %s", progress)
+		}
 		if _, _, err := socket.Read(m.ctx); err == nil || m.ctx.Err() != nil {
 			t.Errorf("the WebSocket has not ended: %v", err)
 		}

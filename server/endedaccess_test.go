@@ -118,8 +118,14 @@ func (lt *leaseTest) watchKeys(ctx context.Context, conn *grpc.ClientConn) <-cha
 	}
 	out := make(chan error, 100)
 	go func() {
-		for err := error(nil); err == nil; out <- err {
-			_, err = stream.Recv()
+		for {
+			resp, err := stream.Recv()
+			if err != nil || len(resp.Events) > 0 {
+				out <- err
+			}
+			if err != nil {
+				return
+			}
 		}
 	}()
 	return out

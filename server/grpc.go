@@ -58,7 +58,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	if len(s.custom.services) > 0 {
 		counting = append(counting, grpc.ChainUnaryInterceptor(s.countCustomCall))
 	}
-	admission := slices.Concat(s.gate.Options(), s.redirect.options(), s.api.Options())
+	admission := slices.Concat(s.noClusterOptions(), s.gate.Options(), s.redirect.options(), s.api.Options())
 	if !s.cfg.storesData() {
 		admission = slices.Concat(s.optionsWithoutStore(), s.gate.Options())
 	}

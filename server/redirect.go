@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/service"
@@ -207,7 +208,7 @@ func askEarlierRelease(ctx context.Context, m *service.Member, id cluster.NodeID
 }
 
 // decideOutsideCluster decides whether to redirect clients while this node is founding, joining or being repaired. It
-// redirects them only after the cluster has existed for maxLag. Until then, requests wait.
+// redirects them once the cluster has existed for maxLag. Until then, [Server.awaitCluster] limits how long calls wait.
 func (r *redirect) decideOutsideCluster() error {
 	switch {
 	case !r.clusterExists():
@@ -220,6 +221,14 @@ func (r *redirect) decideOutsideCluster() error {
 	return nil
 }
 
+// clusterExists reports whether this node has not joined yet, and knows that its cluster is already founded.
 func (r *redirect) clusterExists() bool {
-	return slices.ContainsFunc(r.s.nodeWhy(), etcdapi.ClusterExists)
+	return slices.ContainsFunc(r.s.nodeWhy(), func(why event.Reason) bool {
+		switch why.Code {
+		case event.CodeJoinPending, event.CodeJoinRefused, event.CodeNotApproved, event.CodeRateLimited, event.CodeRolledBack,
+			event.CodeClusterExists, event.CodeConflictTwoClusters, event.CodeDamageNeedsQuorum, event.CodeDamageNeedsSnapshot:
+			return true
+		}
+		return false
+	})
 }

@@ -180,7 +180,7 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 // It returns immediately for etcd's Go client, which reopens watches automatically. Other clients may not, so awaitMove
 // first gives this member some time to recover.
 func (r *redirect) awaitMove(ctx context.Context) bool {
-	for !isGoClient(ctx) && !r.s.node.Glance().Duplicate {
+	for !etcdapi.IsGoClient(ctx) && !r.s.node.Glance().Duplicate {
 		v := r.verdict.Load()
 		var lasted <-chan time.Time
 		if v.cause != nil {
@@ -197,15 +197,10 @@ func (r *redirect) awaitMove(ctx context.Context) bool {
 	return true
 }
 
-// isGoClient reports whether etcd's Go client has sent the request of ctx.
-func isGoClient(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0
-}
-
 // sendAway returns the error that makes a client retry its request on another member. Use it only if the request has
 // had no effect.
 func sendAway(ctx context.Context, cause error) error {
-	if !isGoClient(ctx) {
+	if !etcdapi.IsGoClient(ctx) {
 		return cannotServe(cause)
 	}
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(whyTrailer, cause.Error())) // it fails if the client has gone

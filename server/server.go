@@ -99,6 +99,7 @@ type Server struct {
 	endServices context.CancelFunc
 	unregister  func() // removes the metrics from Config.Registerer; nil without one
 
+	started   time.Time
 	begun     chan struct{}                // closed when the node is ready for the first time
 	afterStop atomic.Pointer[func() error] // see stopThen
 	leaving   atomic.Bool                  // Stop or Close was called
@@ -220,7 +221,7 @@ func newServer(
 			local: memconn.Listen(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
 		},
 		cfg: cfg, authority: node.Authority(), store: store, callbacks: cb, tracer: tracer,
-		done: make(chan struct{}), begun: make(chan struct{}),
+		started: time.Now(), done: make(chan struct{}), begun: make(chan struct{}),
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.services = &service.Member{
@@ -260,6 +261,7 @@ func newServer(
 		PeerScheme: cfg.peerScheme(), MovingToTLS: node.MovingToTLS,
 		Budget: s.budget, Intake: s.intake, Log: log, RangeWrites: cb.rangeWrites,
 		Relay: s.relay, Exempt: added.hasMethod,
+		Closing: func(ctx context.Context) bool { return s.gate.Closing(ctx) },
 	}
 	if !cfg.storesData() {
 		api.Size = s.logSize

@@ -318,8 +318,7 @@ func (g *Group) ProgressAll() (revision int64, ok bool) {
 }
 
 // Delivered returns the revision up to which all events of the watch are delivered, even if later ones are pending. A
-// new watch that starts at the next revision continues this one. Delivered returns 0 if the watch does not exist, or
-// has not got past the start of its first revision.
+// new watch that starts at the next revision continues this one. Delivered returns 0 if the watch does not exist.
 func (g *Group) Delivered(id int64) (revision int64) {
 	w := g.byID[id]
 	if w == nil {
@@ -328,10 +327,7 @@ func (g *Group) Delivered(id int64) (revision int64) {
 	g.hub.mu.Lock()
 	defer g.hub.unlock()
 	g.hub.dispatch()
-	if revision = g.hub.undelivered(w) - 1; revision < w.From {
-		return 0
-	}
-	return revision
+	return g.hub.undelivered(w) - 1
 }
 
 // wants reports whether the watch selects an event of this key, ignoring its

@@ -124,7 +124,7 @@ func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode fu
 	if refusal = begin(min(size, s.streamWindow())); refusal != nil {
 		return refusal, nil
 	}
-	limited, cancel := s.withHoldDeadline(ctx, "")
+	limited, cancel := s.WithHoldDeadline(ctx, "")
 	defer cancel()
 	began := time.Now()
 	received, err := inbound.Reserve(limited, client.Flow("", nil), copies*size)

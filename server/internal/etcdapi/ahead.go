@@ -76,7 +76,7 @@ func (s *Server) commonCaller(ctx context.Context, o kv.AuthOutlook) (kv.Caller,
 	revision := o.Auth.Revision()
 	o.Auth = o.Common
 	c, err := s.callerIn(ctx, o)
-	if s.cfg.Auth.JWT != nil && c.Name != "" && hasToken(ctx) && o.LogsOut(c.Name) && (c.Revision < revision || !o.Certain) {
+	if s.cfg.Auth.JWT != nil && c.Name != "" && HasToken(ctx) && o.LogsOut(c.Name) && (c.Revision < revision || !o.Certain) {
 		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 	}
 	return c, err
@@ -281,7 +281,7 @@ func (u UsersAhead) SyncUsers(ctx context.Context) error {
 // LoggedIn is like [Server.LoggedIn], but also takes committed commands into account that are not applied yet.
 func (u UsersAhead) LoggedIn(ctx context.Context) (bool, error) {
 	s := u.Server
-	if !hasToken(ctx) {
+	if !HasToken(ctx) {
 		return false, nil
 	}
 	if err := u.AwaitUsers(ctx); err != nil {

@@ -84,18 +84,24 @@ func (s *authService) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (
 }
 
 // Authenticate implements etcd's Auth.Authenticate. It checks the password before proposing the login, because bcrypt
-// is slow, and starts over if users or roles change in between.
+// is slow, and proposes it again if users or roles change in between.
 //
 // It doesn't wait for committed entries to be applied. That would delay lease renewals, because etcd's client logs in
 // for each new stream.
 func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+	var checked *kv.Auth // the users against which the password was checked
 	for {
 		o, err := s.readUsers(ctx)
 		if err != nil {
 			return nil, s.toGRPC(err)
 		}
-		if err := s.checkPassword(ctx, o.Auth, r.GetName(), r.GetPassword()); err != nil {
-			return nil, err
+		if checked == nil || !o.Auth.Enabled() || !samePassword(checked, o.Auth, r.GetName()) {
+			if err := s.checkPassword(ctx, o.Auth, r.GetName(), r.GetPassword()); err != nil {
+				return nil, err
+			}
+			if checked = o.Auth; s.cfg.Store.AuthOutlook(wholeLog).Auth.Revision() != checked.Revision() {
+				continue // the login token would be outdated from the start
+			}
 		}
 		resp, err := s.grantToken(ctx, kv.Caller{Name: r.GetName(), Revision: o.Auth.Revision()})
 		if !errors.Is(err, kv.ErrAuthOldRevision) || ctx.Err() != nil {
@@ -165,7 +171,7 @@ func (s *authService) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*p
 	hashed := &pb.AuthUserAddRequest{Name: r.GetName(), Options: r.GetOptions()}
 	if !r.GetOptions().GetNoPassword() {
 		var err error
-		if hashed.HashedPassword, err = s.hashPassword(ctx, r.GetPassword()); err != nil {
+		if hashed.HashedPassword, err = s.hashPassword(ctx, r.GetName(), r.GetPassword()); err != nil {
 			return nil, err
 		}
 	}
@@ -226,7 +232,7 @@ func (s *authService) UserChangePassword(
 	hashed := &pb.AuthUserChangePasswordRequest{Name: r.GetName(), HashedPassword: r.GetHashedPassword()}
 	if r.GetPassword() != "" {
 		var err error
-		if hashed.HashedPassword, err = s.hashPassword(ctx, r.GetPassword()); err != nil {
+		if hashed.HashedPassword, err = s.hashPassword(ctx, r.GetName(), r.GetPassword()); err != nil {
 			return nil, err
 		}
 	}

@@ -440,7 +440,11 @@ func TestClientReportsAForbiddenWatchAndResumesTheOthers(t *testing.T) {
 	if resp := <-forbidden; len(resp.Events) > 0 || !strings.Contains(fmt.Sprint(resp.Err()), "permission denied") {
 		t.Errorf("the forbidden watch has got %v, %v", resp.Events, resp.Err())
 	}
-	if resp := <-kept; len(resp.Events) != 1 {
+	resp := <-kept
+	if resp.IsProgressNotify() {
+		resp = <-kept
+	}
+	if len(resp.Events) != 1 {
 		t.Errorf("the permitted watch has got %v, %v", resp.Events, resp.Err())
 	}
 }

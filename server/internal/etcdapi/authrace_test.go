@@ -132,7 +132,7 @@ func TestUnrelatedChangeRefusesNoWatch(t *testing.T) {
 			}
 		}
 		s.left.Store(n)
-		if err := r.api.mayWatch(ctx, []byte("a"), nil); err != nil {
+		if err := (&watchStream{Server: r.api}).mayWatch(ctx, []byte("a"), nil); err != nil {
 			t.Errorf("a role was added before call %d: %v", n, err)
 		}
 	}

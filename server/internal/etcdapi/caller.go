@@ -116,16 +116,21 @@ func tokenOf(md metadata.MD) []string {
 	return md.Get(rpctypes.TokenFieldNameSwagger)
 }
 
-// hasToken reports whether the request in ctx carries a login token or a password.
-func hasToken(ctx context.Context) bool {
+// HasToken reports whether the request in ctx carries a login token or a password.
+func HasToken(ctx context.Context) bool {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return len(tokenOf(md)) > 0
+}
+
+// IsGoClient reports whether etcd's Go client has sent the request of ctx.
+func IsGoClient(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0
 }
 
 // hasRootCertificate reports whether a client certificate identifies the caller as root. Such a caller can't lose its
 // permissions, because root always exists while authentication is enabled.
 func (s *Server) hasRootCertificate(ctx context.Context) bool {
-	return s.cfg.Auth.ClientCertAuth && commonName(ctx) == rootName && !hasToken(ctx)
+	return s.cfg.Auth.ClientCertAuth && commonName(ctx) == rootName && !HasToken(ctx)
 }
 
 // callerByToken returns the user of a simple login token.

@@ -35,6 +35,8 @@ func (s startState) replayed(applied uint64) bool {
 	return applied >= s.committed && (applied >= s.last || time.Since(s.at) >= leaderWait)
 }
 
+func (s *Server) isMember() bool { return !s.cfg.Node.Glance().ClusterID.IsZero() }
+
 // SetCaughtUp records that this member has caught up with a leader since it was started.
 // From then on, serializable reads and watches need no quorum.
 func (s *Server) SetCaughtUp() { s.caughtUp.Store(true) }

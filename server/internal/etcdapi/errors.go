@@ -10,9 +10,14 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
+
+// ErrDuplicate means that the member refuses all requests because its cluster is an accidental duplicate, founded by a
+// node that had lost its data.
+var ErrDuplicate error = wording.Error("it is in a second cluster, which a node founded after losing its data; run `muster why` on it")
 
 // toGRPC converts an error of the node or the store to the one that etcd would
 // return. Errors that have a gRPC status already, like those of package kv, keep

@@ -173,3 +173,10 @@ func (j *JWT) caller(text string) (kv.Caller, error) {
 	}
 	return kv.Caller{Name: name, Revision: uint64(revision)}, nil
 }
+
+// issuedWithin reports whether a verified login token is at most d old.
+func (j *JWT) issuedWithin(text string, d time.Duration) bool {
+	var claims jwt.RegisteredClaims
+	_, _, err := jwt.NewParser().ParseUnverified(text, &claims)
+	return err == nil && claims.ExpiresAt != nil && j.Clock.Now().Add(j.ttl).Sub(claims.ExpiresAt.Time).Abs() <= d
+}

@@ -10,6 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
@@ -126,6 +128,9 @@ func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, ba
 	ids := make([]int64, 0, len(batch))
 	for _, r := range batch {
 		if refused = s.toGRPC(s.mayRenew(ctx, users, r.id)); refused != nil {
+			if s.newLoginHelps(ctx, refused) {
+				refused = status.Errorf(codes.Unavailable, "muster: can't renew the lease now: %s", status.Convert(refused).Message())
+			}
 			break // respond to the requests before this one, then end the stream
 		}
 		ids = append(ids, r.id)

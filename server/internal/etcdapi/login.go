@@ -2,8 +2,12 @@ package etcdapi
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/route"
 )
 
@@ -45,7 +49,7 @@ func (s *Server) SyncUsers(ctx context.Context) error {
 // LoggedIn reports whether ctx carries the login token of an existing user. It returns false if there is no token or
 // authentication is disabled. If the token is invalid, it returns etcd's error.
 func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
-	if !hasToken(ctx) {
+	if !HasToken(ctx) {
 		return false, nil
 	}
 	if err := s.AwaitUsers(ctx); err != nil {
@@ -56,6 +60,15 @@ func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	return c.Name != "" && s.HasUser(c.Name), nil // a signed token outlives its user
+}
+
+// newLoginHelps reports whether a stream has met err only because users or roles changed just after its login, and its
+// client would log in again if the stream ended with Unavailable. etcd's Go client logs in for each stream. A client with
+// a fixed JWT would retry for ever, so only a token that was just issued counts.
+func (s *Server) newLoginHelps(ctx context.Context, err error) bool {
+	md, _ := metadata.FromIncomingContext(ctx)
+	return errors.Is(err, kv.ErrAuthOldRevision) && IsGoClient(ctx) && s.cfg.Auth.JWT != nil && len(tokenOf(md)) > 0 &&
+		s.cfg.Auth.JWT.issuedWithin(tokenOf(md)[0], s.cfg.RequestTimeout)
 }
 
 // LoggedInHTTP is like [Server.LoggedIn] for an HTTP request. It also accepts HTTP Basic authentication.

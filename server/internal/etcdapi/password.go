@@ -56,16 +56,25 @@ func (s *Server) checkPassword(ctx context.Context, auth *kv.Auth, name, passwor
 	return nil
 }
 
-// hashPassword returns the hash that is stored for a new password. The caller must be
+// hashPassword returns the hash that is stored for a user's new password. The caller must be
 // allowed to set passwords. Errors are ready to be sent to the client.
-func (s *authService) hashPassword(ctx context.Context, password string) (string, error) {
-	if _, err := s.readAuthAsRoot(ctx); err != nil { // the state machine checks this again
+//
+// If the password and the bcrypt cost are unchanged, so is the hash. A new salt would end the user's
+// streams, and provisioning tools set every password at each run.
+func (s *authService) hashPassword(ctx context.Context, name, password string) (string, error) {
+	auth, err := s.readAuthAsRoot(ctx) // the state machine checks this again
+	if err != nil {
 		return "", err
 	}
+	user, _ := auth.User(name)
+	old, cost := user.GetPassword(), cmp.Or(s.cfg.Auth.BcryptCost, bcrypt.DefaultCost)
 	var hash []byte
 	var invalid error
-	err := s.runHash(ctx, func() {
-		hash, invalid = bcrypt.GenerateFromPassword([]byte(password), cmp.Or(s.cfg.Auth.BcryptCost, bcrypt.DefaultCost))
+	err = s.runHash(ctx, func() {
+		hash, invalid = bcrypt.GenerateFromPassword([]byte(password), cost)
+		if oldCost, _ := bcrypt.Cost(old); oldCost == cost && bcrypt.CompareHashAndPassword(old, []byte(password)) == nil {
+			hash = old
+		}
 	})
 	if err != nil {
 		return "", s.toGRPC(err)

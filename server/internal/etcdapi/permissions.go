@@ -19,7 +19,6 @@ func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 	if s.cfg.Exempt(info.FullMethod) {
 		return next(ctx, req)
 	}
-	s.holdUntilMember(ctx, info.FullMethod)
 	return s.requireLeaderUnary(ctx, info.FullMethod, req, func(ctx context.Context) (any, error) {
 		if err := s.admit(ctx, info.FullMethod, req); err != nil {
 			return nil, err
@@ -44,8 +43,8 @@ func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 		return err
 	}
 	if route.OfRPC(info.FullMethod, nil).Permission == route.Root { // the handlers of other streams check keys
-		rechecked := &recheckedStream{ServerStream: stream, server: s, may: (*kv.Auth).MayAdminister}
-		if err := rechecked.check(); err != nil { // now, because the login token may expire before the first message
+		rechecked := &recheckedStream{stream, permission{server: s, may: (*kv.Auth).MayAdminister}}
+		if err := rechecked.check(stream.Context()); err != nil { // now, because the login token may expire before the first message
 			return err
 		}
 		stream = rechecked

@@ -20,10 +20,10 @@ func TestMayWatch(t *testing.T) {
 	r.guard(t)
 	r.tokens.Grant("a.1", "ann")
 	ann := metadata.NewIncomingContext(testContext(t), metadata.Pairs("token", "a.1"))
-	if got := r.api.mayWatch(ann, []byte("a"), []byte("c")); got != nil {
+	if got := (&watchStream{Server: r.api}).mayWatch(ann, []byte("a"), []byte("c")); got != nil {
 		t.Errorf("refused: %v", got)
 	}
-	if got, want := r.api.mayWatch(ann, []byte("a"), []byte("d")), rpctypes.ErrGRPCPermissionDenied; !errors.Is(got, want) {
+	if got, want := (&watchStream{Server: r.api}).mayWatch(ann, []byte("a"), []byte("d")), rpctypes.ErrGRPCPermissionDenied; !errors.Is(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }

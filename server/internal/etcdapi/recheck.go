@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"bytes"
+	"context"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
@@ -11,13 +12,23 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// recheckedStream is a stream that ends when its caller loses the permission for it. Before each message, it checks
-// the caller again if a command, a migration or a snapshot has changed the users or roles. The store publishes users
-// together with keys, so no key that was written after such a change is sent without a new check.
-//
+// recheckedStream is a stream that ends when its caller loses the permission for it. It checks before each message.
 // Only one goroutine may send at a time.
 type recheckedStream struct {
 	grpc.ServerStream
+	permission
+}
+
+// SendMsg implements grpc.ServerStream.
+func (s *recheckedStream) SendMsg(m any) error {
+	if err := s.check(s.Context()); err != nil {
+		return err
+	}
+	return s.ServerStream.SendMsg(m)
+}
+
+// permission checks the caller of a stream again if a command, a migration or a snapshot has changed the users or roles.
+type permission struct {
 	server *Server
 	may    func(*kv.Auth, kv.Caller) error
 
@@ -25,29 +36,26 @@ type recheckedStream struct {
 	user    string   // the caller at that check. It is kept because a stream outlasts its login token.
 }
 
-// SendMsg implements grpc.ServerStream.
-func (s *recheckedStream) SendMsg(m any) error {
-	if err := s.check(); err != nil {
-		return err
-	}
-	return s.ServerStream.SendMsg(m)
+// caller returns the stream's user as if it had just logged in.
+func (p *permission) caller(now *kv.Auth) kv.Caller {
+	return kv.Caller{Name: p.user, Revision: now.Revision()}
 }
 
 // check returns an error, which ends the stream, if the caller no longer has permission.
-func (s *recheckedStream) check() error {
-	ctx, store := s.Context(), s.server.cfg.Store
+func (p *permission) check(ctx context.Context) error {
+	store := p.server.cfg.Store
 	now := store.Auth()
-	if !now.Enabled() || now == s.checked && s.user != "" {
+	if !now.Enabled() || now == p.checked && p.user != "" {
 		return nil
 	}
-	c, err := kv.Caller{Name: s.user, Revision: now.Revision()}, error(nil)
-	if s.user == "" {
-		c, _ = s.server.commonCaller(ctx, store.AuthOutlook(wholeLog)) // with an invalid token, it is anonymous
-	} else if hasToken(ctx) && !samePassword(s.checked, now, s.user) {
+	c, err := p.caller(now), error(nil)
+	if p.user == "" {
+		c, _ = p.server.commonCaller(ctx, store.AuthOutlook(wholeLog)) // with an invalid token, it is anonymous
+	} else if HasToken(ctx) && !samePassword(p.checked, now, p.user) {
 		err = rpctypes.ErrGRPCInvalidAuthToken
 	}
 	if err == nil {
-		err = s.may(now, c)
+		err = p.may(now, c)
 	}
 	if err != nil {
 		// End the stream with Unavailable, so that etcd's client logs in again and resumes the watches that are still
@@ -55,12 +63,12 @@ func (s *recheckedStream) check() error {
 		// panics if a progress response arrives right after the cancellation.
 		return status.Errorf(codes.Unavailable, "muster: the caller's permissions have changed: %s", status.Convert(err).Message())
 	}
-	s.checked, s.user = now, c.Name
+	p.checked, p.user = now, c.Name
 	return nil
 }
 
 // samePassword reports whether a user has the same password hash in a and b. Hashes are salted, so a user who was
-// deleted and recreated with the same password doesn't match.
+// deleted and recreated with the same password doesn't match. Setting the same password again keeps the hash.
 func samePassword(a, b *kv.Auth, name string) bool {
 	u, _ := a.User(name)
 	v, _ := b.User(name)

@@ -99,11 +99,6 @@ func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *gr
 	if renews {
 		calls, hasLeader = &s.ledRenewals, s.knowsLeader
 	}
-	if !s.isMember() { // this node can't tell whether its cluster has a leader
-		if err := s.await(stream.Context(), s.isMember); err != nil {
-			return s.toGRPC(err)
-		}
-	}
 	s.awaitConnected(stream.Context())
 	if s.awaitLeader(stream.Context(), info.FullMethod, hasLeader); !hasLeader() {
 		return rpctypes.ErrGRPCNoLeader
@@ -137,7 +132,7 @@ func (s *Server) awaitLeader(ctx context.Context, method string, hasLeader func(
 	if hasLeader() || !s.isMember() {
 		return
 	}
-	ctx, cancel := s.withHoldDeadline(ctx, method)
+	ctx, cancel := s.WithHoldDeadline(ctx, method)
 	defer cancel()
 	done := func() bool {
 		lost := s.cfg.Node.Glance().Leaderless

@@ -158,6 +158,10 @@ type Config struct {
 	// credentials. Optional.
 	LeaderAgrees func(context.Context) bool
 
+	// Closing reports whether the server is about to close the connection of a stream. Watch streams ask after each
+	// call of [Server.RecheckStreams]. Optional.
+	Closing func(context.Context) bool
+
 	// Credentials is nil unless the cluster issues certificates.
 	Credentials Credentials
 
@@ -251,7 +255,7 @@ func (s *Server) Options() []grpc.ServerOption {
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.ChainUnaryInterceptor(s.admitUnary),
-		grpc.ChainStreamInterceptor(s.holdStream, s.requireLeaderStream, s.admitStream),
+		grpc.ChainStreamInterceptor(s.requireLeaderStream, s.admitStream),
 	}
 }
 
@@ -280,6 +284,23 @@ func (s *Server) EndStreams() {
 // can try another member.
 func (s *Server) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return s.timeouts.With(ctx)
+}
+
+// maxResponseTime caps the margin that is left before a client's deadline, so that the response arrives in time.
+const maxResponseTime = 250 * time.Millisecond
+
+// WithHoldDeadline returns a context that limits how long a request waits for a cluster, a leader or memory. It expires
+// shortly before the client's deadline, so that the response arrives in time. Without a client deadline, only Status is
+// limited, to the request timeout: it must respond in order to explain why the node has not joined.
+func (s *Server) WithHoldDeadline(ctx context.Context, method string) (context.Context, context.CancelFunc) {
+	deadline, ok := ctx.Deadline()
+	switch {
+	case ok:
+		return context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/4, maxResponseTime)))
+	case method == pb.Maintenance_Status_FullMethodName:
+		return s.withRequestTimeout(ctx)
+	}
+	return context.WithCancel(ctx)
 }
 
 // withClientDeadline returns ctx unchanged if the client has set a deadline, and otherwise adds the server's request

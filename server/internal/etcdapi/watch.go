@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -40,7 +41,7 @@ const (
 // responses are in order.
 func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]) error {
 	ws := &watchStream{
-		Server: s.Server, source: s.cfg.Store.NewWatches(),
+		Server: s.Server, stream: stream, source: s.cfg.Store.NewWatches(),
 		watches: map[int64]*watch{}, compacted: map[int64]bool{}, requests: make(chan *pb.WatchRequest),
 	}
 	defer ws.source.Close()
@@ -49,11 +50,11 @@ func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb
 			ws.forget(id)
 		}
 	}()
-	ws.rechecked = recheckedStream{ServerStream: stream, server: s.Server, may: ws.mayContinue}
-	ws.stream = &grpc.GenericServerStream[pb.WatchRequest, pb.WatchResponse]{ServerStream: &ws.rechecked}
+	ws.permission = permission{server: s.Server, may: ws.mayContinue}
 	sendUncompressed(stream.Context())
 	go ws.receive(stream.Context())
 	err := ws.serve(stream.Context())
+	ws.sendResumePoints()
 	if errors.Is(err, context.Canceled) {
 		return rpctypes.ErrGRPCWatchCanceled
 	}
@@ -65,7 +66,7 @@ func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb
 type watchStream struct {
 	*Server
 	stream     grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
-	rechecked  recheckedStream       // underlies stream
+	permission permission
 	requests   chan *pb.WatchRequest // closed after receiveErr is set
 	receiveErr error
 
@@ -80,6 +81,9 @@ type watchStream struct {
 	tick      <-chan time.Time // for progress notifications; nil while no watch wants them
 	response  encodedResponse
 	memory    batchMemory
+
+	unsent     *kv.WatchBatch // was taken from source, but the caller may no longer get it
+	incomplete bool           // a batch, or a revision of several batches, has been sent only in part
 }
 
 // watch is one watch of a stream.
@@ -88,6 +92,7 @@ type watch struct {
 	key, end []byte     // as in the request
 	prefix   []byte     // of its keys, for the log
 	wanted   int64      // bytes that were last requested for its next revision, or 0
+	reached  int64      // the revision of its last event, or the one before its start
 	held     *top.Holding
 	fragment bool
 	notify   bool // send progress notifications
@@ -139,8 +144,10 @@ func (ws *watchStream) serve(ctx context.Context) error {
 		case held := <-ws.memory.granted:
 			ws.resume(ctx, held)
 		case <-recheck:
-			recheck = *ws.recheck.Load()
-			err = ws.rechecked.check()
+			recheck = *ws.recheck.Load() // sendBatch checks the permission
+			if ws.cfg.Closing != nil && ws.cfg.Closing(ctx) {
+				ws.sendResumePoints()
+			}
 		case <-next:
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -200,11 +207,21 @@ func (ws *watchStream) sendBatch(ctx context.Context) (more bool, err error) {
 		if b, held, more, err = ws.poll(ctx); err != nil {
 			return false, err
 		}
-		if b != nil {
-			err = ws.sendEvents(b, held)
+		// The store publishes users together with keys. So a check after the poll keeps back every event that was
+		// written after the caller lost its permission. Before the first watch, this member may not know the user yet.
+		if len(ws.watches) > 0 {
+			if err := ws.permission.check(ctx); err != nil {
+				held.Release()
+				ws.unsent = b
+				return false, err
+			}
 		}
-		if err != nil {
-			return false, err
+		if b != nil {
+			ws.incomplete = true
+			if err := ws.sendEvents(b, held); err != nil {
+				return false, err
+			}
+			ws.incomplete = b.Partial
 		}
 		partial = b != nil && b.Partial
 		select {
@@ -226,7 +243,10 @@ func (ws *watchStream) sendEvents(b *kv.WatchBatch, held *budget.Reservation) er
 	ws.record(b)
 	h := ws.headerAt(b.Revision)
 	for _, id := range b.IDs {
-		ws.watches[id].idle = false
+		w := ws.watches[id]
+		if w.idle = false; len(b.Events) > 0 {
+			w.reached = b.Events[len(b.Events)-1].GetKv().GetModRevision()
+		}
 	}
 	if held != nil && !isSmall(b.Events) {
 		return ws.sendLarge(&pb.WatchResponse{Header: h, Events: b.Events, Fragment: b.Partial}, b.IDs, held)
@@ -275,6 +295,28 @@ func (ws *watchStream) answerProgress() error {
 		return nil
 	}
 	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(rev), WatchId: allWatches})
+}
+
+// sendResumePoints sends a progress notification to each watch that has got past its last event, before the stream
+// ends. A client resumes a watch after its last response, and for a quiet watch that revision is usually compacted.
+func (ws *watchStream) sendResumePoints() {
+	if ws.incomplete { // a client would take the notification for the last fragment of the revision
+		return
+	}
+	auth := ws.cfg.Store.Auth()
+	for id, w := range ws.watches {
+		rev := ws.source.Delivered(id)
+		if b := ws.unsent; b != nil && len(b.Events) > 0 && slices.Contains(b.IDs, id) {
+			rev = b.Events[0].GetKv().GetModRevision() - 1
+		}
+		// A user who may no longer read the keys can't resume, and must not learn when they have changed.
+		if rev <= w.reached || ws.permission.user != "" && auth.MayRead(ws.permission.caller(auth), w.key, w.end) != nil {
+			continue
+		}
+		if ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(rev), WatchId: id}) != nil {
+			return // the client has gone
+		}
+	}
 }
 
 // scheduleNotify starts the timer for the next progress notifications, unless it is running.

@@ -2,12 +2,15 @@ package etcdapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -18,6 +21,10 @@ import (
 func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) error {
 	spec := watchSpec(r)
 	if err := ws.refusalOf(ctx, r, spec); err != nil {
+		// Clients give a refused watch up for good, but resume their watches after the stream has ended.
+		if status.Code(err) == codes.Unavailable || len(ws.watches) == 0 && ws.newLoginHelps(ctx, err) {
+			return status.Errorf(codes.Unavailable, "muster: can't create a watch now: %s", status.Convert(err).Message())
+		}
 		ws.countWatchError(ctx, spec.Key, spec.End, err)
 		return ws.stream.Send(&pb.WatchResponse{
 			Header: ws.headerAt(0), WatchId: allWatches, Created: true, Canceled: true, CancelReason: err.Error(),
@@ -45,7 +52,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	ws.watches[id] = &watch{
 		held: ws.recorder.Hold(top.Client{User: ws.scan.user, Host: ws.scan.counted.host}, keys, top.Watches),
 		id:   encodeWatchID(id), key: spec.Key, end: spec.End, prefix: prefixOf(spec.Key, spec.End),
-		fragment: r.Fragment, notify: r.ProgressNotify, idle: r.ProgressNotify,
+		fragment: r.Fragment, notify: r.ProgressNotify, idle: r.ProgressNotify, reached: cmp.Or(spec.From, rev+1) - 1,
 	}
 	if r.ProgressNotify {
 		ws.scheduleNotify()
@@ -74,15 +81,27 @@ func (ws *watchStream) refusalOf(ctx context.Context, r *pb.WatchCreateRequest, 
 	return nil
 }
 
-// mayWatch returns an error unless the caller may read the keys.
-func (s *Server) mayWatch(ctx context.Context, key, end []byte) error {
-	ctx, cancel := s.withRequestTimeout(ctx)
+// mayWatch returns an error unless the caller may read the keys. For the first watch, it notes who the caller is.
+func (ws *watchStream) mayWatch(ctx context.Context, key, end []byte) error {
+	ctx, cancel := ws.withRequestTimeout(ctx)
 	defer cancel()
-	auth, c, err := s.access(ctx)
-	if err == nil {
-		err = auth.MayRead(c, key, end)
+	auth, c, err := ws.access(ctx)
+	if err == nil && c.Revision > auth.Revision() && ws.readIndex(ctx) == nil { // the JWT is from a member that is ahead
+		auth, c, err = ws.access(ctx)
 	}
-	return s.toGRPC(err)
+	if err != nil {
+		return err
+	}
+	// A JWT is outdated by any change of users or roles, because its user's password may have changed. A stream that has
+	// had watches before knows whether it has.
+	p := &ws.permission
+	if p.user != "" && p.user == c.Name && samePassword(p.checked, auth, c.Name) {
+		c = p.caller(auth)
+	}
+	if err = auth.MayRead(c, key, end); err == nil && len(ws.watches) == 0 {
+		p.checked, p.user = auth, c.Name
+	}
+	return ws.toGRPC(err)
 }
 
 // mayContinue checks that c still has permission to read all keys watched on this stream.

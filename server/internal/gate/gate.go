@@ -91,6 +91,8 @@ type Gate struct {
 	UsersAhead Users
 	Gateway    *gateway.Gateway
 	Clock      clock.Clock // decides when certificates expire
+	// BeforeClosing, if set, is called when [Gate.Closing] has become true for some connections.
+	BeforeClosing func()
 
 	conns  sync.Map                  // from budget.Conn to *admitted
 	synced atomic.Pointer[time.Time] // when syncIfStale has begun its last successful wait
@@ -101,7 +103,7 @@ type admitted struct {
 	chains [][]*x509.Certificate // none: the client has logged in with a password
 	asUser atomic.Bool           // a request was admitted with the certificate and no password
 	held   atomic.Int32          // the number of requests in flight for which [Gate.holdOpen] was called
-	failed bool                  // the last check has failed; only Run uses it
+	failed atomic.Bool           // the last check has failed
 }
 
 // userOf returns the user for whom a verified certificate was issued.
@@ -248,17 +250,32 @@ const checkInterval = 400 * time.Millisecond
 // clients to reconnect with their current certificate.
 func (g *Gate) Run(ctx context.Context) {
 	for g != nil && wait.Sleep(ctx, checkInterval) == nil {
+		closing := false
 		for conn, value := range g.conns.Range {
 			a := value.(*admitted)
 			valid := g.stillValid(a) || a.held.Load() > 0
 			// A connection is closed only at its second failed check, so that a client that has revoked
-			// its own credentials still gets the response.
-			if !valid && a.failed {
+			// its own credentials still gets the response, and watches learn where to resume.
+			if failedBefore := a.failed.Swap(!valid); !valid && failedBefore {
 				conn.(budget.Conn).Abort()
+			} else if !valid {
+				closing = true
 			}
-			a.failed = !valid
+		}
+		if closing && g.BeforeClosing != nil {
+			g.BeforeClosing()
 		}
 	}
+}
+
+// Closing reports whether [Gate.Run] is about to close the connection of a gRPC call.
+func (g *Gate) Closing(ctx context.Context) bool {
+	if g == nil {
+		return false
+	}
+	conn, _, _ := g.connectionOf(ctx) // after an error, conn is nil
+	a, ok := g.conns.Load(conn)
+	return ok && a.(*admitted).failed.Load()
 }
 
 // Options returns the interceptors that check gRPC calls, including those of the JSON gateway.
@@ -267,13 +284,13 @@ func (g *Gate) Options() []grpc.ServerOption {
 		return nil
 	}
 	unary := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		if err := g.admitCall(ctx, info.FullMethod); err != nil {
+		if err := g.AdmitCall(ctx, info.FullMethod); err != nil {
 			return nil, err
 		}
 		return next(ctx, req)
 	}
 	stream := func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		if err := g.admitCall(stream.Context(), info.FullMethod); err != nil {
+		if err := g.AdmitCall(stream.Context(), info.FullMethod); err != nil {
 			return err
 		}
 		return next(srv, stream)
@@ -281,9 +298,10 @@ func (g *Gate) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
 }
 
-func (g *Gate) admitCall(ctx context.Context, method string) error {
+// AdmitCall returns a gRPC error unless the caller has the credentials that the method needs.
+func (g *Gate) AdmitCall(ctx context.Context, method string) error {
 	rule := route.OfRPC(method, nil)
-	if rule.Permission == route.Public {
+	if g == nil || rule.Permission == route.Public {
 		return nil
 	}
 	var users Users = g.Users

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/net/http2"
 )
@@ -15,6 +16,7 @@ import (
 type conn struct {
 	net.Conn
 	addr, host string // of the client
+	opened     time.Time
 	head       []byte // read already, and to be returned next
 	bytes      *ByteCounts
 	maxWrite   int // bytes written at a time; 0: any number
@@ -53,6 +55,14 @@ func (a localAddr) Remote() string { return a.conn.addr }
 
 // RemoteHost returns the client's address without the port.
 func (a localAddr) RemoteHost() string { return a.conn.host }
+
+// Age returns how long the connection with the given local address has been open, or 0 if it is not from a [Splitter].
+func Age(local net.Addr) time.Duration {
+	if a, ok := local.(localAddr); ok {
+		return time.Since(a.conn.opened)
+	}
+	return 0
+}
 
 func hostOf(addr net.Addr) string {
 	if _, ok := addr.(*net.UnixAddr); ok {

@@ -145,7 +145,7 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *queue, err error) {
 		return nil, nil, err
 	}
 	s.errors.check(c, read)
-	out = &conn{Conn: c, head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite}
+	out = &conn{Conn: c, opened: time.Now(), head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite}
 	out.closed, out.setClosed = context.WithCancel(context.Background())
 	if !isHTTP2 || offersHTTP1(c) {
 		return out, s.HTTP, nil

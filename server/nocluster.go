@@ -1,0 +1,115 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"math"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/gateway"
+	"github.com/musterhq/muster/server/internal/listener"
+	"github.com/musterhq/muster/server/internal/memconn"
+)
+
+// This file handles the gRPC calls to a node that is in no cluster. Such a node can't tell whether it is about to found
+// one, or is cut off from one that serves. Clients that start along with a new cluster expect to wait, and don't retry
+// writes. Clients of a running cluster must move on to their next endpoint. So calls wait, but only briefly.
+
+const (
+	// goClientAttempts is how often etcd's Go client sends a request that was refused with notSent.
+	goClientAttempts = 100
+	// memberPoll is the interval at which a waiting call checks whether this node is a member.
+	memberPoll = 25 * time.Millisecond
+)
+
+// errNoCluster is the error for a caller who may not learn what the node waits for.
+var errNoCluster = status.Error(codes.Unavailable, "muster: this node is in no cluster yet")
+
+// noClusterOptions returns the interceptors that apply [Server.awaitCluster]. They must precede those of the gate,
+// which can't check a password before the node has the cluster's users.
+func (s *Server) noClusterOptions() []grpc.ServerOption {
+	unary := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		if err := s.awaitCluster(ctx, info.FullMethod); err != nil {
+			return nil, err
+		}
+		return next(ctx, req)
+	}
+	stream := func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+		if err := s.awaitCluster(stream.Context(), info.FullMethod); err != nil {
+			return err
+		}
+		return next(srv, stream)
+	}
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
+}
+
+func (s *Server) isMember() bool { return !s.node.Glance().ClusterID.IsZero() }
+
+// awaitCluster returns nil if this node is in a cluster, joins one soon, or needs none for the method. Otherwise it
+// returns the error for the client.
+func (s *Server) awaitCluster(ctx context.Context, method string) error {
+	if s.isMember() || strings.HasPrefix(method, "/grpc.") || s.custom.hasMethod(method) { // health checks and reflection
+		return nil
+	}
+	refused := s.gate.AdmitCall(ctx, method)
+	hasPassword := method == pb.Auth_Authenticate_FullMethodName || etcdapi.HasToken(ctx)
+	if refused != nil && !hasPassword && !errors.Is(refused, muster.ErrNotMember) {
+		return refused
+	}
+	limit, retried := s.clusterWait(ctx, method)
+	held, cancel := s.api.WithHoldDeadline(ctx, method)
+	defer cancel()
+	for began := time.Now(); !s.isMember(); {
+		left := limit - time.Since(began)
+		if left > 0 && !s.redirect.sendsAway() && s.stopping.Err() == nil && wait.Sleep(held, min(left, memberPoll)) == nil {
+			continue
+		}
+		if method == pb.Maintenance_Status_FullMethodName { // its response says what the node waits for
+			return nil
+		}
+		cause := errNoCluster
+		if refused == nil {
+			cause = s.api.NotMember()
+		}
+		if retried {
+			return sendAway(ctx, cause)
+		}
+		return cause
+	}
+	held, cancel = context.WithTimeout(held, 2*s.cfg.electionTimeout())
+	defer cancel()
+	_ = s.hasBegun(held) // for requests that don't wait for the first leader by themselves
+	return nil
+}
+
+// clusterWait returns how long a call may wait for this node to join a cluster, and whether the client should then
+// retry it.
+func (s *Server) clusterWait(ctx context.Context, method string) (limit time.Duration, retried bool) {
+	grace := s.cfg.RequestTimeout
+	p, _ := peer.FromContext(ctx)
+	switch {
+	case p.Addr.String() == memconn.Address && !gateway.IsRelayed(ctx): // the embedding program has no other endpoint
+		return math.MaxInt64, false
+	case !etcdapi.IsGoClient(ctx) || method == pb.Maintenance_Status_FullMethodName:
+		return grace - time.Since(s.started), false
+	case listener.Age(p.LocalAddr) >= grace:
+		return 0, true
+	}
+	// etcd's Go client tries its endpoints in turn. If it has others, it loses only a moment here. If not, its attempts
+	// together last for the whole grace period. The last attempt before its deadline learns what the node waits for.
+	limit = grace / goClientAttempts
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < 3*limit {
+		return 0, false
+	}
+	return limit, true
+}

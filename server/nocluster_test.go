@@ -1,0 +1,146 @@
+package server_test
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
+)
+
+// replaceBehindFirewall gives a follower an empty disk, and starts it while it can't reach the other members.
+func (lt *leaseTest) replaceBehindFirewall() *servertest.Host {
+	h := lt.Followers()[0]
+	h.ReplaceDisk(crashfs.NewTimed())
+	for _, other := range lt.Hosts() {
+		lt.Net.Block(other.Name, h.Name)
+		lt.Net.Block(h.Name, other.Name)
+	}
+	lt.must(nil, h.Start())
+	return h
+}
+
+func TestClientsPassANodeThatCannotJoin(t *testing.T) {
+	for _, secure := range []bool{false, true} {
+		t.Run(fmt.Sprint("token and password: ", secure), func(t *testing.T) {
+			cfg := clientv3.Config{Logger: zap.NewNop()}
+			var prepare func(*servertest.Host)
+			if secure {
+				prepare = withToken()
+				cfg.TLS, cfg.Username, cfg.Password = &tls.Config{InsecureSkipVerify: true}, "ann", "ann"
+			}
+			runLeaseTest(t, prepare, func(lt *leaseTest) {
+				if secure {
+					_, lt.dial = lt.certificate("root")
+					lt.enableAuth()
+				}
+				cfg.DialOptions = []grpc.DialOption{grpc.WithContextDialer(lt.Net.Node(servertest.ClientHost).Dial)}
+				for _, h := range lt.Hosts() {
+					cfg.Endpoints = append(cfg.Endpoints, h.ClientAddr())
+				}
+				lt.replaceBehindFirewall()
+				client, err := clientv3.New(cfg)
+				lt.must(nil, err)
+				defer client.Close()
+				// New connections are slowed down a little, in case this is a new cluster. Older ones are not.
+				for _, limit := range []time.Duration{500 * time.Millisecond, 100 * time.Millisecond} {
+					for i := range 6 {
+						lt.useAllServices(client, fmt.Sprint("a/", limit, i), limit)
+					}
+					time.Sleep(7 * time.Second)
+				}
+			})
+		})
+	}
+}
+
+// useAllServices makes calls of each kind, none of which may fail or take longer than limit.
+func (lt *leaseTest) useAllServices(client *clientv3.Client, key string, limit time.Duration) {
+	ctx, cancel := context.WithCancel(lt.t.Context())
+	defer cancel()
+	last := time.Now()
+	check := func(_ any, err error) {
+		lt.t.Helper()
+		if err != nil || time.Since(last) > limit {
+			lt.t.Fatalf("the call has returned %v after %v", err, time.Since(last))
+		}
+		last = time.Now()
+	}
+	watch := client.Watch(clientv3.WithRequireLeader(ctx), key)
+	check(nil, nil)
+	lease, err := client.Grant(ctx, 60)
+	check(nil, err)
+	check(client.KeepAliveOnce(ctx, lease.ID))
+	check(client.Put(ctx, key, "v"))
+	check(client.Get(ctx, key, clientv3.WithSerializable()))
+	check(client.MemberList(ctx))
+	if resp := <-watch; len(resp.Events) != 1 {
+		lt.t.Fatalf("the watch has got %+v", resp)
+	}
+}
+
+// Other clients don't retry writes, so they wait while a new cluster could still be forming.
+func TestNodeWithoutClusterRefusesOtherClientsAfterAWhile(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		conn := lt.replaceBehindFirewall().Conn()
+		for _, want := range []time.Duration{7 * time.Second, 0} {
+			began := time.Now()
+			_, err := pb.NewKVClient(conn).Put(lt.root, &pb.PutRequest{Key: []byte("a")})
+			took := time.Since(began).Round(time.Second)
+			if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "in no cluster yet: ") || took != want {
+				t.Errorf("a put has returned %v after %v, want %v", err, took, want)
+			}
+		}
+		if resp, err := pb.NewMaintenanceClient(conn).Status(lt.root, &pb.StatusRequest{}); len(resp.GetErrors()) < 2 {
+			t.Errorf("the status doesn't say what the node waits for: %v, %v", resp, err)
+		}
+	})
+}
+
+func TestRequestsWaitForANewCluster(t *testing.T) {
+	for _, age := range []time.Duration{0, time.Minute} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			hosts := c.AddFounders(3)
+			if err := hosts[0].Start(); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(age)
+			client := etcdClientOf(t, c, hosts[0])
+			var requests errgroup.Group
+			requests.Go(func() error { _, err := client.Put(t.Context(), "a", "v"); return err })
+			if age == 0 {
+				requests.Go(func() error {
+					resp, err := c.HTTP(nil).Post("http://"+hosts[0].ClientAddr()+"/v3/kv/put", "", strings.NewReader(`{"key":"Yg=="}`))
+					if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
+						err = fmt.Errorf("a put with JSON: %s", resp.Status)
+					}
+					return err
+				})
+			}
+			early, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			if _, err := client.Put(early, "early", "v"); err == nil || !strings.Contains(err.Error(), "in no cluster yet: ") {
+				t.Errorf("a put whose time has run out: %v", err)
+			}
+			for _, h := range hosts[1:] {
+				h.Launch()
+			}
+			if err := requests.Wait(); err != nil {
+				t.Errorf("on a node that was started %v earlier: %v", age, err)
+			}
+		})
+	}
+}

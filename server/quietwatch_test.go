@@ -1,0 +1,190 @@
+package server_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
+)
+
+// clientOf returns etcd's client for a user whose password is its name. It knows only the endpoint of h.
+func (lt *leaseTest) clientOf(user string, h *servertest.Host, opts ...grpc.DialOption) *clientv3.Client {
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{h.ClientAddr()}, Username: user, Password: user, Logger: zap.NewNop(),
+		DialOptions: append(opts, grpc.WithContextDialer(lt.Net.Node(servertest.ClientHost).Dial)),
+	})
+	lt.must(nil, err)
+	lt.t.Cleanup(func() { client.Close() })
+	return client
+}
+
+// compactOtherKeys writes keys that nobody watches, and compacts all history.
+func (lt *leaseTest) compactOtherKeys() {
+	kv, revision := pb.NewKVClient(lt.dial(lt.Leader())), int64(0)
+	for i := range 5 {
+		resp, err := kv.Put(lt.root, &pb.PutRequest{Key: fmt.Append(nil, "other/", i)})
+		lt.must(nil, err)
+		revision = resp.Header.Revision
+	}
+	lt.must(kv.Compact(lt.root, &pb.CompactionRequest{Revision: revision}))
+	time.Sleep(time.Second)
+}
+
+// wantOnlyEvent waits until the client has resumed the watch. It then writes key, and expects that as the next event.
+func (lt *leaseTest) wantOnlyEvent(watch clientv3.WatchChan, key string) {
+	lt.t.Helper()
+	time.Sleep(10 * time.Second)
+	conn := lt.dial(lt.Leader())
+	if root, err := lt.login(conn, "root"); err == nil {
+		lt.root = root
+	}
+	lt.must(pb.NewKVClient(conn).Put(lt.root, &pb.PutRequest{Key: []byte(key), Value: []byte("last")}))
+	for {
+		select {
+		case resp := <-watch:
+			if len(resp.Events) == 1 && string(resp.Events[0].Kv.Value) == "last" {
+				return
+			}
+			if resp.Header == nil || !resp.IsProgressNotify() {
+				lt.t.Fatalf("the watch has got %v, %v", resp.Events, resp.Err())
+			}
+		case <-time.After(10 * time.Second):
+			lt.t.Fatal("the watch is silent")
+		}
+	}
+}
+
+func TestQuietWatchResumesAfterItsStreamHasEnded(t *testing.T) {
+	auth := func(lt *leaseTest) pb.AuthClient { return pb.NewAuthClient(lt.Leader().Conn()) }
+	for name, c := range map[string]struct {
+		before func(*leaseTest)
+		end    func(*leaseTest, *servertest.Host)
+	}{
+		"another watch is forbidden": {
+			before: func(lt *leaseTest) {
+				lt.enableAuth()
+				lt.must(lt.clientOf("root", lt.Leader()).RoleGrantPermission(lt.t.Context(), "ann", "gone", "", 0))
+			},
+			end: func(lt *leaseTest, _ *servertest.Host) {
+				lt.must(auth(lt).RoleRevokePermission(lt.root, &pb.AuthRoleRevokePermissionRequest{Role: "ann", Key: []byte("gone")}))
+			},
+		},
+		"authentication is enabled": {end: func(lt *leaseTest, _ *servertest.Host) { lt.enableAuth() }},
+		"the member restarts": {end: func(lt *leaseTest, h *servertest.Host) {
+			h.Stop()
+			lt.must(nil, h.Start())
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLeaseTest(t, nil, func(lt *leaseTest) {
+				if c.before != nil {
+					c.before(lt)
+				}
+				h := lt.Followers()[0]
+				ann := lt.clientOf("ann", h)
+				kept := ann.Watch(lt.t.Context(), "a/", clientv3.WithPrefix())
+				ann.Watch(lt.t.Context(), "gone")
+				lt.compactOtherKeys()
+				c.end(lt, h)
+				lt.wantOnlyEvent(kept, "a/1")
+			})
+		})
+	}
+}
+
+// The member takes the event from the store before it notices that the stream must end.
+func TestEventAfterRevocationIsResumed(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		h, root := lt.Followers()[0], lt.clientOf("root", lt.Leader())
+		ann, ctx := lt.clientOf("ann", h), lt.t.Context()
+		lt.must(root.RoleGrantPermission(ctx, "ann", "gone", "", 0))
+		kept, gone := ann.Watch(ctx, "a/1"), ann.Watch(ctx, "gone")
+		lt.compactOtherKeys()
+		lt.must(root.RoleAdd(ctx, "unrelated")) // idle streams are not checked again for a while
+		time.Sleep(10 * time.Millisecond)
+		lt.must(root.RoleRevokePermission(ctx, "ann", "gone", ""))
+		lt.must(root.Txn(ctx).Then(clientv3.OpPut("a/1", "last"), clientv3.OpPut("gone", "secret")).Commit())
+		if resp := <-gone; resp.Err() == nil || !strings.Contains(resp.Err().Error(), "permission denied") {
+			t.Errorf("the forbidden watch has got %+v", resp)
+		}
+		if resp := <-kept; !resp.IsProgressNotify() {
+			t.Errorf("the permitted watch has first got %+v", resp)
+		}
+		if resp := <-kept; len(resp.Events) != 1 {
+			t.Errorf("the permitted watch has got %+v", resp)
+		}
+	})
+}
+
+func TestUnchangedPasswordEndsNoStream(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		ctx, _ := lt.login(lt.Leader().Conn(), "ann")
+		watch := lt.watchKeys(ctx, lt.Followers()[0].Conn())
+		for i, c := range []struct {
+			password string
+			want     codes.Code
+		}{{"ann", codes.OK}, {"ann", codes.OK}, {"new", codes.Unavailable}} {
+			lt.must(pb.NewAuthClient(lt.Leader().Conn()).UserChangePassword(lt.root,
+				&pb.AuthUserChangePasswordRequest{Name: "ann", Password: c.password}))
+			time.Sleep(time.Second)
+			lt.grant(int64(i+1), 60)
+			lt.wantNext(watch, c.want)
+		}
+	})
+}
+
+// With JWT, any change of users or roles outdates all logins. etcd's client doesn't retry a watch that is refused.
+func TestWatchIsCreatedWhileOtherUsersChange(t *testing.T) {
+	key := filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(key, []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	runLeaseTest(t, func(h *servertest.Host) { h.Config.Auth.Token = "jwt,sign-method=HS256,priv-key=" + key }, func(lt *leaseTest) {
+		lt.enableAuth()
+		h, root, ctx := lt.Followers()[0], lt.clientOf("root", lt.Leader()), lt.t.Context()
+		var streams atomic.Int32
+		ann := lt.clientOf("ann", h, grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc,
+			conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
+			if streams.Add(1) == 1 { // the client has just logged in
+				lt.must(root.RoleAdd(lt.t.Context(), "first"))
+				time.Sleep(time.Second)
+			}
+			return open(ctx, desc, conn, method, opts...)
+		}))
+		first := ann.Watch(ctx, "a/1")
+		lt.must(root.RoleAdd(ctx, "second"))
+		time.Sleep(time.Minute)
+		second := ann.Watch(ctx, "a/2")
+		lt.wantOnlyEvent(first, "a/1")
+		lt.wantOnlyEvent(second, "a/2")
+		if streams.Load() != 2 {
+			t.Errorf("the client has opened %d streams, want 2", streams.Load())
+		}
+
+		login, err := root.Authenticate(ctx, "bob", "bob")
+		lt.must(nil, err)
+		lt.must(root.UserChangePassword(ctx, "bob", "new"))
+		time.Sleep(time.Second)
+		fixed := metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, login.Token)
+		if resp := <-etcdClientOf(lt.t, lt.Cluster, h).Watch(fixed, "a/1"); !resp.Canceled {
+			lt.t.Errorf("a watch with an outdated login has got %+v", resp)
+		}
+	})
+}
