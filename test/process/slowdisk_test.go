@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"sync"
 	"testing"
@@ -25,7 +26,6 @@ func TestSlowDiskCarriesABurstOfLargePuts(t *testing.T) {
 	ms := founders(t, 3)
 	for _, m := range ms {
 		args := []string{"serve", "--name", m.name, "--data-dir", m.dir, "--listen", m.client, "--peer-listen", m.peer}
-		args = append(args, "--store-format=1") // format 2 would compress the values before they reach the log
 		err := disk.Syncs(func() (<-chan struct{}, error) {
 			err := m.Start(m.binary, append(args, m.args...)...)
 			return m.Done(), err
@@ -53,6 +53,7 @@ func TestSlowDiskCarriesABurstOfLargePuts(t *testing.T) {
 	disk.Suspended.Store(false)
 
 	value := make([]byte, 600_000)
+	rand.Read(value) // so that it can't be compressed
 	var puts sync.WaitGroup
 	defer puts.Wait()
 	for i := range 40 {

@@ -120,3 +120,32 @@ func TestPacedTableReachesTheDiskInSmallWrites(t *testing.T) {
 		}
 	}
 }
+
+// slowFile is a file on a slow disk whose file system can't start writeback without a sync.
+type slowFile struct {
+	vfs.File
+	syncTime time.Duration
+	syncs    int
+}
+
+func (f *slowFile) SyncTo(int64) (full bool, err error) {
+	time.Sleep(f.syncTime)
+	f.syncs++
+	return true, nil
+}
+
+func TestSlowSyncsDoNotLimitAFlush(t *testing.T) {
+	for syncTime, want := range map[time.Duration]int{time.Millisecond: 10, 100 * time.Millisecond: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			f := &slowFile{syncTime: syncTime}
+			w := newTableWriter(f, nil)
+			for i := range int64(10) {
+				_, err := w.SyncTo(i << 19)
+				must(t, err)
+			}
+			if f.syncs != want {
+				t.Errorf("%d syncs of %v each, want %d", f.syncs, syncTime, want)
+			}
+		})
+	}
+}

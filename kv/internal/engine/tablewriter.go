@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"io/fs"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
@@ -22,7 +23,11 @@ type tableWriter struct {
 
 	writtenBack int  // bytes whose writeback has been started
 	fullSyncs   bool // whether SyncTo syncs the whole file on this file system
+	slowSyncs   bool // whether such a sync has taken longer than slowSync
 }
+
+// slowSync is the duration of a sync above which a table is synced only once more, when it is complete.
+const slowSync = 25 * time.Millisecond
 
 var tableBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 128<<10) }}
 
@@ -73,8 +78,16 @@ func (w *tableWriter) Sync() error { return w.flushAnd(w.File.Sync) }
 func (w *tableWriter) SyncData() error { return w.flushAnd(w.File.SyncData) }
 
 // SyncTo implements vfs.File. It starts writeback but promises no durability, so it need not flush the buffer.
+//
+// Pebble calls SyncTo for each 512 KiB, and except on Linux's ext file systems each call syncs the whole file. On a
+// slow disk, that would limit a flush to 512 KiB for each sync.
 func (w *tableWriter) SyncTo(length int64) (full bool, err error) {
-	_, err = w.File.SyncTo(length)
+	if w.slowSyncs {
+		return false, nil
+	}
+	began := time.Now()
+	full, err = w.File.SyncTo(length)
+	w.slowSyncs = full && time.Since(began) > slowSync
 	return false, err
 }
 
