@@ -116,7 +116,7 @@ var Differences = []Difference{
 	},
 	{
 		Name:   "Watches without a permission",
-		Reason: "In etcd, a watch goes on after its caller has lost the permission, the password or the user, or after authentication was enabled. muster ends the stream with Unavailable. etcd's Go client then resumes the watches that are still permitted. A resumed watch fails if the client of 3.4 has connected before authentication was enabled, or if the users change again after the client has got its new JWT. The tests close such streams first.",
+		Reason: "In etcd, a watch goes on after its caller has lost the permission, the password or the user, or after authentication was enabled. muster ends the stream with Unavailable. etcd's Go client then resumes the watches that are still permitted. A resumed watch fails if the client of 3.4 has connected before authentication was enabled. The tests close such streams first.",
 	},
 	{
 		Name:   "Permission for an empty range",
