@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -39,7 +40,7 @@ const rootUser, rootPassword = "root", "secret"
 // One of the directories was re-formed by the release, and not started since.
 func TestReleasedDataDirectory(t *testing.T) {
 	t.Parallel()
-	for _, release := range releases(t) {
+	for _, release := range releases() {
 		for _, archive := range []string{"n1.tar.gz", "reformed.tar.gz"} {
 			m := newMember(t, "n1")
 			unpack(t, filepath.Join(release, archive), m.dir)
@@ -52,7 +53,7 @@ func TestReleasedDataDirectory(t *testing.T) {
 // A node that a release had removed from its cluster doesn't start again.
 func TestReleasedDirectoryOfRemovedMember(t *testing.T) {
 	t.Parallel()
-	for _, release := range releases(t) {
+	for _, release := range releases() {
 		m := newMember(t, "n2")
 		unpack(t, filepath.Join(release, "n2.tar.gz"), m.dir)
 		m.start()
@@ -65,7 +66,7 @@ func TestReleasedDirectoryOfRemovedMember(t *testing.T) {
 // Today's build restores the snapshot files of each release.
 func TestReleasedSnapshotFile(t *testing.T) {
 	t.Parallel()
-	for _, release := range releases(t) {
+	for _, release := range releases() {
 		m := newMember(t, "n1")
 		if out, code := muster(t, "restore", filepath.Join(release, "store.snapshot"), "--data-dir", m.dir, "--name", m.name); code != 0 {
 			t.Fatalf("exit code %d: %s", code, out)
@@ -73,6 +74,58 @@ func TestReleasedSnapshotFile(t *testing.T) {
 		m.start()
 		sameContent(t, m, release)
 	}
+}
+
+// Today's build restores a release's native snapshot file with blob files, and converts it to etcd's format.
+func TestReleasedNativeSnapshotFile(t *testing.T) {
+	t.Parallel()
+	for _, release := range releasesWith(t, "native.snapshot") {
+		today, native := testproc.Muster(t), filepath.Join(release, "native.snapshot")
+		converted := filepath.Join(t.TempDir(), "converted")
+		runProgram(t, today, "snapshot", "convert", native, converted)
+		sameContent(t, restoreWith(t, today, converted), release)
+		m := restoreWith(t, today, native)
+		sameContent(t, m, release)
+		m.expectBlobFiles(true)
+	}
+}
+
+// compressible is long enough for store format 2 to compress its command.
+var compressible = strings.Repeat("compressible ", 200)
+
+// Today's build applies a compressed command in the log of a release.
+func TestReleasedCompressedCommand(t *testing.T) {
+	t.Parallel()
+	for _, release := range releasesWith(t, "compressed.tar.gz") {
+		m := newMember(t, "n1")
+		m.dir = unpacked(t, release, "compressed.tar.gz")
+		m.start()
+		if got := get(t, dial(t, m), "key"); got != compressible {
+			t.Errorf("%s: the key has the value %q", release, got)
+		}
+	}
+}
+
+// makeCompressedLog writes what TestReleasedCompressedCommand reads.
+func makeCompressedLog(t *testing.T, program, out string) {
+	t.Helper()
+	m := newMember(t, "n1", "--single", format2)
+	m.binary = program
+	m.start()
+	m.awaitFormat2()
+	m.Signal(syscall.SIGSTOP) // so that the store doesn't change while it is copied
+	store, unflushed := filepath.Join(m.dir, "machine"), filepath.Join(filepath.Dir(m.dir), "machine")
+	if err := os.CopyFS(unflushed, os.DirFS(store)); err != nil {
+		t.Fatal(err)
+	}
+	m.Signal(syscall.SIGCONT)
+	put(t, dial(t, m), "key", compressible)
+	m.Kill()
+	// Put the store back, as if the member had crashed before it flushed the value.
+	if err := errors.Join(os.RemoveAll(store), os.Rename(unflushed, store)); err != nil {
+		t.Fatal(err)
+	}
+	pack(t, m.dir, filepath.Join(out, "compressed.tar.gz"))
 }
 
 // A program that embeds the library opens the data directory that the same
@@ -84,7 +137,7 @@ func TestReleasedLibraryDirectory(t *testing.T) {
 	if err := testproc.Build(t.Context(), ".", program, "./"+releasedData+"/library"); err != nil {
 		t.Fatal(err)
 	}
-	for _, release := range releases(t) {
+	for _, release := range releases() {
 		dir := filepath.Join(t.TempDir(), "data")
 		unpack(t, filepath.Join(release, "library.tar.gz"), dir)
 		want, err := os.ReadFile(filepath.Join(release, "library.txt"))
@@ -135,7 +188,7 @@ func TestMakeReleased(t *testing.T) {
 	program := testproc.LastRelease.Muster(t)
 	ms := make([]*member, 3)
 	for i := range ms {
-		ms[i] = newMember(t, fmt.Sprint("n", i+1), "--snapshot-log-bytes", "65536", "--bcrypt-cost", "4")
+		ms[i] = newMember(t, fmt.Sprint("n", i+1), "--snapshot-log-bytes", "65536", "--bcrypt-cost", "4", format2)
 		ms[i].binary = program
 		if i == 0 {
 			ms[i].args = append(ms[i].args, "--single")
@@ -146,6 +199,7 @@ func TestMakeReleased(t *testing.T) {
 		ready(t, ms[i])
 	}
 	voters(t, ms[0], 3)
+	ms[0].awaitFormat2()
 	command := func(args ...string) {
 		t.Helper()
 		args = append(args, "--endpoint", ms[0].client)
@@ -165,19 +219,23 @@ func TestMakeReleased(t *testing.T) {
 	if err := errors.Join(os.RemoveAll(out), os.MkdirAll(out, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	command("snapshot", "save", filepath.Join(out, "store.snapshot"), "--user", rootUser+":"+rootPassword)
 	for name, text := range map[string]string{"content.txt": content(t, ms[0]), "http.txt": interfaces} {
 		if err := os.WriteFile(filepath.Join(out, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	ms[0].Kill() // so that the next start applies a part of the log again
+	ms[0].expectBlobFiles(true)
 	pack(t, ms[0].dir, filepath.Join(out, "n1.tar.gz"))
 	pack(t, ms[1].dir, filepath.Join(out, "n2.tar.gz"))
 	if out, err := exec.CommandContext(t.Context(), program, "recover", "force-new", "--data-dir", ms[0].dir, "--yes").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	pack(t, ms[0].dir, filepath.Join(out, "reformed.tar.gz"))
+	ms[0].start() // a save may take a snapshot, and the logs above must go on after theirs
+	for name, format := range map[string]string{"store.snapshot": "etcd", "native.snapshot": "native"} {
+		ms[0].command("snapshot", "save", filepath.Join(out, name), "--format", format, "--user", rootUser+":"+rootPassword)
+	}
 	makeLibraryDirectory(t, out)
 	makeTypedFiles(t, out)
 	makeTokenDirectory(t, program, out)
@@ -186,6 +244,10 @@ func TestMakeReleased(t *testing.T) {
 	makeWitnessDirectories(t, program, out)
 	makeTypedOutcomes(t, out)
 	makeHashicorpFiles(t, out)
+	makeCompressedLog(t, program, out)
+	makeNewDirectories(t, program, out)
+	makeRegionDirectories(t, program, out)
+	makeTypedTags(t, out)
 }
 
 // writeReleased writes every kind of data to a store, and enough of it to force a snapshot.
@@ -199,7 +261,7 @@ func writeReleased(t *testing.T, c *clientv3.Client) {
 			t.Fatal(err)
 		}
 	}
-	put(t, c, "large", strings.Repeat("large ", 20_000)) // the log is compacted here
+	put(t, c, "large", strings.Repeat("large ", 20_000)) // so that the log is compacted
 	fill(t, c, "old", 50)
 	must(c.Delete(ctx, "old", clientv3.WithPrefix()))
 	for round := range 4 {
@@ -321,17 +383,12 @@ func content(t *testing.T, m *member) string {
 	return out.String()
 }
 
-// releases returns the directories of releasedData.
-func releases(t *testing.T) []string {
-	t.Helper()
-	all, err := filepath.Glob(filepath.Join(releasedData, "*", "content.txt"))
-	if err != nil || len(all) == 0 {
-		t.Fatalf("no releases in %s: %v", releasedData, err)
+// releases returns the directories of releasedData, oldest first.
+func releases() (dirs []string) {
+	for _, release := range testproc.Releases {
+		dirs = append(dirs, filepath.Join(releasedData, string(release)))
 	}
-	for i := range all {
-		all[i] = filepath.Dir(all[i])
-	}
-	return all
+	return dirs
 }
 
 // pack writes a directory to a compressed archive. It first deletes the files that only reserve disk space, in the

@@ -25,7 +25,7 @@ import (
 // releasesWith returns the directories of releasedData that have the named file.
 func releasesWith(t *testing.T, file string) []string {
 	t.Helper()
-	all := slices.DeleteFunc(releases(t), func(release string) bool {
+	all := slices.DeleteFunc(releases(), func(release string) bool {
 		_, err := os.Stat(filepath.Join(release, file))
 		return err != nil
 	})

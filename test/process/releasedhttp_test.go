@@ -32,7 +32,7 @@ func TestReleasedPathsAndMetrics(t *testing.T) {
 	}
 	ready(t, ms...)
 	ms = append(ms, waiting(t, testproc.Muster(t)))
-	for _, release := range releases(t) {
+	for _, release := range releases() {
 		want, err := os.ReadFile(filepath.Join(release, "http.txt"))
 		if err != nil {
 			t.Fatal(err)
@@ -79,6 +79,7 @@ var paths = strings.Fields(`
 	/v1/trust /v1/trust/authorities /v1/trust/certificates /v1/trust/rotate /v1/trust/retire /v1/trust/tokens /v1/trust/tokens/0/revoke
 	/v1/backup/hold /v1/backup/release /v1/backup/ship /v1/du /v1/quotas /v1/quotas/delete /v1/top
 	/v1/trust/renew /v1/trust/certificates/revoke-all /v1/trust/certificates/0/revoke
+	/v1/backup/save /v1/recover /v1/trust/certificates/limited /console/api/leases /console/api/locks
 	/v3/auth/authenticate /v3/auth/disable /v3/auth/enable /v3/auth/status
 	/v3/auth/role/add /v3/auth/role/delete /v3/auth/role/get /v3/auth/role/grant /v3/auth/role/list /v3/auth/role/revoke
 	/v3/auth/user/add /v3/auth/user/changepw /v3/auth/user/delete /v3/auth/user/get /v3/auth/user/grant /v3/auth/user/list /v3/auth/user/revoke

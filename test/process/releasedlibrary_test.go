@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// This file tests what the library has stored since 0.4.0: format 2 of package typed, state hashes, and the
-// commands and snapshots of package hashicorp.
+// This file tests what the library has stored since 0.4.0: format 2 of package typed, state hashes, saved logs, and
+// the commands and snapshots of package hashicorp.
 
 // buildProgram builds a program in releasedData with the module in the directory module, and returns its path.
 func buildProgram(t *testing.T, module, name string) string {
@@ -93,6 +93,41 @@ func makeTypedOutcomes(t *testing.T, out string) {
 	dir := filepath.Join(t.TempDir(), "data")
 	runWithReleasedLibrary(t, "typedoutcomes", "write", dir)
 	pack(t, dir, filepath.Join(out, "typedoutcomes.tar.gz"))
+}
+
+// A program with package typed reads the tagged fields and the other types that the same program has written with a
+// released library. The release's hashes of these fields still hold, in the data directory and in a file of
+// mustertest.Cluster.SaveLog. (See testdata/released/typedtags.)
+func TestReleasedTypedTags(t *testing.T) {
+	depth.Slow(t)
+	t.Parallel()
+	program := buildProgram(t, ".", "typedtags")
+	const archive = "typedtags.tar.gz"
+	const want = "log https://example.com/log 3s secret-log\n" +
+		"snapshot https://example.com/snapshot 8s secret-snapshot\n" +
+		"[snapshot log]\n"
+	for _, release := range releasesWith(t, archive) {
+		if got := runProgram(t, program, "read", unpacked(t, release, archive)); got != want {
+			t.Errorf("%s: the state is\n%swant\n%s", release, got, want)
+		}
+		log := filepath.Join(release, "typedtags.json")
+		runProgram(t, program, "replay", log)
+		for mode, path := range map[string]string{"read": unpacked(t, release, archive), "replay": log} {
+			out, err := exec.CommandContext(t.Context(), program, mode, path, "changed").CombinedOutput()
+			if err == nil || !strings.Contains(string(out), "the hash of state.Jobs[].Password") {
+				t.Errorf("%s: %s doesn't name the field that a changed Apply writes: %v: %s", release, mode, err, out)
+			}
+		}
+	}
+}
+
+// makeTypedTags writes what TestReleasedTypedTags reads.
+func makeTypedTags(t *testing.T, out string) {
+	t.Helper()
+	program, dir := buildProgram(t, releasedSource(t, testproc.LastRelease), "typedtags"), filepath.Join(t.TempDir(), "data")
+	runProgram(t, program, "write", dir)
+	pack(t, dir, filepath.Join(out, "typedtags.tar.gz"))
+	runProgram(t, program, "save", filepath.Join(out, "typedtags.json"))
 }
 
 // buildReleasedFSM builds the program hashicorp with the adapter and the library of the last release.

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -31,7 +32,15 @@ func startWithWitness(t *testing.T, program string, ms []*member) {
 // enforce the quota and continue the series of backups, and each restores what the other has written.
 func TestRollingUpgradeWithWitnessAndQuotas(t *testing.T) {
 	depth.Slow(t)
-	today, released := testproc.Muster(t), testproc.LastRelease.Muster(t)
+	t.Parallel()
+	withWitnesses := testproc.Releases[slices.Index(testproc.Releases, testproc.V04):]
+	for _, release := range depth.Pick([]testproc.Release{testproc.LastRelease}, withWitnesses) {
+		t.Run(string(release), func(t *testing.T) { rollingUpgradeWithWitness(t, release) })
+	}
+}
+
+func rollingUpgradeWithWitness(t *testing.T, release testproc.Release) {
+	today, released := testproc.Muster(t), release.Muster(t)
 	t.Parallel()
 	ms, target := founders(t, 3), t.TempDir()
 	startWithWitness(t, released, ms)
@@ -102,12 +111,6 @@ func expectReleases(t *testing.T, asked *member, ms []*member, today string) {
 func makeWitnessDirectories(t *testing.T, program, out string) {
 	t.Helper()
 	files, ms := t.TempDir(), founders(t, 3)
-	for _, m := range ms {
-		m.dir = filepath.Join(files, m.name)
-		if err := os.WriteFile(m.dir+".addresses", []byte(m.client+" "+m.peer), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
 	startWithWitness(t, program, ms)
 	c := dial(t, ms[0])
 	put(t, c, "/both", "1")
@@ -116,5 +119,20 @@ func makeWitnessDirectories(t *testing.T, program, out string) {
 	put(t, c, "/only-n1", "2")
 	ms[0].Kill()
 	ms[2].Kill()
+	for _, m := range ms {
+		m.moveTo(files)
+	}
 	pack(t, files, filepath.Join(out, "witness.tar.gz"))
+}
+
+// moveTo moves the data directory of a stopped member into the directory files, and returns its new path. The member's
+// addresses are written to a file beside it.
+func (m *member) moveTo(files string) string {
+	m.t.Helper()
+	dir := filepath.Join(files, m.name)
+	err := errors.Join(os.Rename(m.dir, dir), os.WriteFile(dir+".addresses", []byte(m.client+" "+m.peer), 0o600))
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	return dir
 }

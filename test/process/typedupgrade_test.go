@@ -22,7 +22,7 @@ func TestTypedRollingUpgrade(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	current := buildProgram(t, ".", "typedmember")
-	for _, release := range []testproc.Release{testproc.V03, testproc.LastRelease} {
+	for _, release := range depth.Pick([]testproc.Release{testproc.V03, testproc.LastRelease}, testproc.ReleasesWithFeatures) {
 		t.Run(string(release), func(t *testing.T) { typedRollingUpgrade(t, release, current) })
 	}
 }

@@ -48,7 +48,6 @@ func TestReleasedCommands(t *testing.T) {
 				}
 				source, env := editedSource(t, release), isolatedEnv(t, program)
 				runReleasedTests(t, filepath.Join(source, commandsDir(source)), env, "-test.skip="+anyOf(skipped))
-				env = append(env, "TEST_SLOW=1") // since 0.4.0, two of processTests need it
 				runReleasedTests(t, filepath.Join(source, "test/process"), env, "-test.run="+processTests)
 			})
 		})
@@ -127,6 +126,7 @@ func isolatedEnv(t *testing.T, program string) []string {
 		"PATH=" + os.Getenv("PATH"),
 		"HOME=" + t.TempDir(),
 		"TMPDIR=" + os.TempDir(),
+		"TEST_SLOW=1",
 		"TODAYS_PROGRAM=" + program,
 		"REFUSING_A=" + refusing[0],
 		"REFUSING_B=" + refusing[1],

@@ -13,11 +13,12 @@
 //     configuration keys and JSON fields; a test in server/cli looks for them.
 //   - test/process/testdata/released has what a release wrote to disk, its metrics
 //     and its HTTP paths; tests in test/process read them, and upgrade a running
-//     cluster of the release, with and without a token, and with a witness and quotas.
+//     cluster of the release, with and without a token, with a witness and quotas, and
+//     with a witness token, a standby region and store format 2.
 //
 // # If a release's test of a command fails
 //
-//	TEST_DEEP=1 go test ./test/released -run TestReleasedCommands/cba57176
+//	TEST_DEEP=1 go test ./test/released -run TestReleasedCommands/0235ff49
 //
 // A failure means that a user's script may break, so fix the program if you can.
 // Otherwise change the single expectation, in one of the files in testdata/commands.
@@ -45,6 +46,9 @@
 //
 // Then add its commit to the edits in harness.txt that it needs: first those that run
 // today's program, and those that keep tests away from addresses that aren't theirs.
-// The edits of 0.4.0 are the model, because its tests are in server/cli and use virtual
-// time. List the tests that never start the program in skipped.txt.
+// The edits of the previous release are the model. List the tests that never start the
+// program in skipped.txt, and review skippedLibraryTests.
+//
+// A test that needs a release without some feature must name that release, and not
+// LastRelease.
 package released

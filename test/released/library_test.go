@@ -20,15 +20,8 @@ const libraryFolders = "admin cluster discovery event examples hashicorp metrics
 var skippedLibraryTests = []string{
 	// It compares Config with a list in the test, and so fails for every new field.
 	"TestEveryFieldIsConsidered",
-	// It compares cluster.PolicyKeys with a list in the test, and so fails for every new setting. Today's version
-	// lists the new settings too.
+	// It compares cluster.PolicyKeys with a list in the test, and so fails for every new setting.
 	"TestPolicySettings",
-	// It wants package typed to refuse five kinds of plain data that only JSON can't encode, such as struct keys.
-	// Today's version has its other cases.
-	"TestTypesThatWouldLoseDataAreRefused",
-	// It fails in about one of a hundred runs, when a member gets a snapshot instead of the log. Today's version
-	// accepts both.
-	"TestUnreportedCommandsOfALostMemberAreDismissed",
 }
 
 var testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Example|Fuzz)\w*)\(`)

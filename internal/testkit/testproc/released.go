@@ -25,13 +25,14 @@ const (
 	V02 Release = "1e92715"  // 0.2.0
 	V03 Release = "a3e23442" // 0.3.0
 	V04 Release = "cba57176" // 0.4.0
+	V05 Release = "0235ff49" // 0.5.0
 )
 
 // LastRelease is the newest of [Releases].
-const LastRelease = V04
+const LastRelease = V05
 
 // Releases lists all releases, oldest first.
-var Releases = []Release{V01, V02, V03, V04}
+var Releases = []Release{V01, V02, V03, V04, V05}
 
 // ReleasesWithoutFeatures lists the releases that know nothing of required features, and so refuse
 // every data directory and every cluster that requires one.

@@ -28,7 +28,7 @@ type drill struct {
 	writers  *writers
 
 	muster, released, etcdctl string // paths of programs
-	storeFormat               int    // for the next start of muster
+	storeFormat               int    // for the next start of a member
 }
 
 type member struct {
@@ -80,9 +80,7 @@ func (d *drill) start(m *member, program string) {
 	args := []string{
 		"serve", "--name", m.Name, "--data-dir", m.Dir, "--listen", m.Client,
 		"--peer-listen", m.Peer, "--peer-advertise", m.front, "--seeds", seeds, "--snapshot-log-bytes", "262144",
-	}
-	if program == d.muster {
-		args = append(args, fmt.Sprint("--store-format=", d.storeFormat))
+		fmt.Sprint("--store-format=", d.storeFormat),
 	}
 	d.must(m.Start(program, args...))
 }

@@ -29,15 +29,13 @@ type fault struct {
 	do   func(*drill, *member)
 }
 
-// Each of these faults needs one of the store formats.
-var (
-	format1Fault = fault{"run the previous release", (*drill).downgrade}
-	format2Fault = fault{"damage a blob file", func(d *drill, m *member) { d.damage(m, "machine/db-*/*.blob") }}
-)
+// format2Fault needs store format 2.
+var format2Fault = fault{"damage a blob file", func(d *drill, m *member) { d.damage(m, "machine/db-*/*.blob") }}
 
 // faults lists the faults for both store formats.
 var faults = []fault{
 	{"replace with etcdctl", (*drill).replace},
+	{"run the previous release", (*drill).downgrade},
 	{"block connections to it", func(d *drill, m *member) {
 		d.partition(m, func(_, to string) bool { return to == m.Name })
 	}},
@@ -72,9 +70,8 @@ func TestDrill(t *testing.T) {
 			count++
 		}
 	}
-	play(format1Fault)
 	for time.Since(start) < *duration/3 {
-		play(append(faults, format1Fault)...)
+		play(faults...)
 	}
 	play(fault{"switch to store format 2", (*drill).switchFormat})
 	for again := true; again; again = time.Since(start) < *duration {

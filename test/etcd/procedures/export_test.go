@@ -19,8 +19,8 @@ import (
 // TestSwapBack starts etcd on directories that muster has used, by mistake and after `muster export-etcd`.
 func TestSwapBack(t *testing.T) {
 	procedures := []procedure{
-		{name: "imported by the last release", steps: fenceReleasedImport},
-		{name: "etcd has run after the last release", steps: etcdAfterReleasedImport},
+		{name: "imported by 0.4.0", steps: fenceReleasedImport},
+		{name: "etcd has run after 0.4.0", steps: etcdAfterReleasedImport},
 		{name: "after a failed first start", steps: exportAfterFailedStart},
 		{name: "after random requests", steps: exportAfterRandomRequests},
 		{name: "after the quota was reached", steps: exportAfterAlarm},

@@ -24,7 +24,13 @@ var (
 // runTodaysProgram replaces run in the source of a release. It runs today's program as a process, and returns its
 // exit code. The types of env and of the signals differ between releases.
 func runTodaysProgram[S any](args []string, in io.Reader, out, stderr io.Writer, env any, signals chan S) int {
+	return runTodaysProgramAs("muster", args, in, out, stderr, env, signals)
+}
+
+// runTodaysProgramAs is like runTodaysProgram, but starts the program under the given name.
+func runTodaysProgramAs[S any](name string, args []string, in io.Reader, out, stderr io.Writer, env any, signals chan S) int {
 	cmd := exec.Command(os.Getenv("TODAYS_PROGRAM"), args...)
+	cmd.Args[0] = name
 	type writeOnly struct{ io.Writer } // hides ReadFrom, which would bypass a test's Write
 	cmd.Stdout, cmd.Stderr, cmd.Env = writeOnly{out}, writeOnly{stderr}, os.Environ()
 	if len(args) > 0 && args[0] == "serve" && !slices.Contains(args, "--etcd-flags") {
