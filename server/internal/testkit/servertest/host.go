@@ -26,6 +26,9 @@ type Host struct {
 	OnLogSync func(written []byte)
 	// CantDial makes all outgoing connections of the host fail, as a firewall would. Set it before the first start.
 	CantDial bool
+	// SmallBuffers lowers the store's limits on changes in memory. A request that changes a hundred keys then has the
+	// effects of one that changes 60,000: it is written in several batches, and watches fall behind.
+	SmallBuffers bool
 
 	c *Cluster
 
