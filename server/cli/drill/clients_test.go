@@ -18,8 +18,12 @@ const (
 	registerPrefix = "register/" // a few keys that all writers compete for
 	largePrefix    = "large/"    // values that make responses wait for memory
 	leasePrefix    = "lease/"    // one key for each lease
+	bulkPrefix     = "bulk/"     // keys that are written and deleted in large numbers
+	quietPrefix    = "quiet/"    // keys that are watched, and hardly ever change
 	annPrefix      = "ann/"      // the keys of the user ann
 	lentPrefix     = "lent/"     // keys that ann may use from time to time
+
+	lockPrefix = leasePrefix + "lock/" // the keys of etcd's locks, which have no values
 )
 
 // client is a program that uses the cluster during all episodes.
@@ -43,13 +47,15 @@ var clients = []struct {
 	{"impatient", 40, (*client).cancelRequests},
 	{"slow-watcher", 40, (*client).watchSlowly},
 	{"vanishing", 30, (*client).vanish},
-	{"compactor", 40, (*client).compactOften},
+	{"compactor", 100, (*client).compactOften},
 	{"short-leases", 70, (*client).holdShortLeases},
 	{"steady-lease", 50, (*client).holdSteadyLease},
 	{"prober", 60, (*client).probeHealth},
 	{"stranger", 100, (*client).tryWithoutCredentials},
 	{"limited-user", 100, (*client).tryBeyondPermission},
 	{"prefix-quotas", 40, (*client).fillQuotas},
+	{"quiet-watcher", 100, (*client).watchQuietly},
+	{"lock-waiters", 100, (*client).takeTurns},
 }
 
 // startClients draws and starts the clients. The returned function stops them, and may be called repeatedly.
@@ -100,6 +106,12 @@ func opPut(key, value []byte) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}}
 }
 
+// labeledDelete returns a transaction that deletes keys. It also puts a value, by which the record identifies it.
+func labeledDelete(req *pb.DeleteRangeRequest, value []byte) *pb.TxnRequest {
+	remove := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}
+	return &pb.TxnRequest{Success: []*pb.RequestOp{remove, opPut([]byte(registerPrefix+"deleter"), value)}}
+}
+
 // writeRegisters puts, swaps and deletes a few keys.
 func (c *client) writeRegisters() { c.every(400*time.Millisecond, c.writeRegister) }
 
@@ -117,8 +129,7 @@ func (c *client) writeRegister(ctx context.Context, m *member) error {
 			get := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}
 			return &pb.TxnRequest{Compare: []*pb.Compare{unchanged}, Success: []*pb.RequestOp{opPut(key, value)}, Failure: []*pb.RequestOp{get}}
 		}
-		remove := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: other}}}
-		return &pb.TxnRequest{Success: []*pb.RequestOp{remove, opPut([]byte(registerPrefix+"deleter"), value)}}
+		return labeledDelete(&pb.DeleteRangeRequest{Key: other}, value)
 	})
 }
 
@@ -210,9 +221,10 @@ func (c *client) vanish() {
 	}
 }
 
-// compactOften compacts all but the last few revisions.
+// compactOften compacts all but the last revisions. In some runs it keeps enough for watches that start far behind.
 func (c *client) compactOften() {
-	c.every(15*time.Second, func(ctx context.Context, m *member) error { return c.compact(ctx, m, c.dice.Int64N(30)) })
+	keep := pick[int64](c.dice, 30, 30, 300)
+	c.every(15*time.Second, func(ctx context.Context, m *member) error { return c.compact(ctx, m, c.dice.Int64N(keep)) })
 }
 
 // compact compacts the recorded history, except for the given number of newest revisions. It does nothing

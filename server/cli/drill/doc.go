@@ -6,6 +6,10 @@
 // by itself, or when the operator follows `muster why`. The clients check each response, and more checks
 // follow at the end.
 //
+// Each cluster is old: it starts with compacted history, and is compacted all the time. etcd's Go client holds a quiet
+// watch and waits for a lock throughout. A watch of that client may end only for a cause of its own; watchends_test.go
+// defines the causes.
+//
 // Each of these files has a table, and a new feature adds a few lines to one of them:
 //
 //	settings_test.go    flags, and what is done once after the founding

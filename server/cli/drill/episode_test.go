@@ -67,6 +67,7 @@ func (r *run) playEpisode(actions ...action) {
 		e.heal()
 	}
 	e.checkKeptWrites()
+	e.checkQuietWatch()
 	e.checkPromotedMembers(start)
 	if !r.history.abandoned() {
 		r.episode.Store(&episode{run: r, voters: r.voters()})

@@ -11,7 +11,8 @@ import (
 )
 
 // faults lists what can go wrong. Those that destroy data are in damage_test.go, those that exhaust a
-// resource in reserves_test.go and floods_test.go, and those that check a deadline or a cost in promptness_test.go.
+// resource in reserves_test.go and floods_test.go, those that check a deadline or a cost in promptness_test.go, and large
+// changes of keys in age_test.go.
 var faults = []action{
 	{"crash", 6, ordinary, crash},
 	{"power-at-operation", 5, ordinary, losePowerAtOperation},
@@ -27,6 +28,8 @@ var faults = []action{
 	{"idle-connections", 4, ordinary, openIdleConnections},
 	{"long-outage", 1, ordinary, stayDownForLong},
 	{"flood", 3, ordinary, floodMembers},
+	{"bulk-delete", 5, ordinary, deleteInBulk},
+	{"burst", 3, ordinary, writeInBurst},
 
 	{"damage", 8, destructive, damageFile},
 	{"damaged-table", 2, destructive, damageTableInUse},
@@ -45,6 +48,7 @@ var faults = []action{
 	{"site-stop", 2, alone, stopSite},
 	{"step-down", 1, alone, forwardToFormerLeader},
 	{"slow-joiner", 1, alone, joinSlowly},
+	{"stuck-joiner", 3, alone, failToJoin},
 	{"slow-reader", 3, alone, readSlowly},
 	{"history", 1, alone, fillDiskWithHistory},
 	{"no-inodes", 1, alone, takeAllInodes},

@@ -229,8 +229,8 @@ func replaceNamedMember(e *episode, at *member, reason event.Reason) bool {
 }
 
 func (r *run) named(name string) *member {
-	all := r.everyone()
-	return all[slices.IndexFunc(all, func(m *member) bool { return m.Name == name })]
+	m, _ := r.byName.Load(name)
+	return m.(*member)
 }
 
 func reformIfAdvised(e *episode, _ *member, reason event.Reason) bool {

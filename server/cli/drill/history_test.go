@@ -266,6 +266,12 @@ func (r *clientHistory) extend(events []history.KeyValue) error {
 		r.push(state)
 		return nil
 	}
+	if kv := events[0]; strings.HasPrefix(kv.Key, lockPrefix) {
+		state, _ = state.Do(&pb.LeaseGrantRequest{ID: kv.Lease})
+		state, _ = state.Do(&pb.PutRequest{Key: []byte(kv.Key), Lease: kv.Lease})
+		r.push(state)
+		return nil
+	}
 	if i < 0 || r.writes[events[i].Value] == nil {
 		return fmt.Errorf("no client has sent such a request")
 	}
@@ -287,6 +293,19 @@ func (r *clientHistory) deletedAt(key string) (time.Time, bool) {
 	defer r.mu.Unlock()
 	t, ok := r.deleted[key]
 	return t, ok
+}
+
+// changedBetween reports whether a key with a prefix has changed above one revision and below another.
+func (r *clientHistory) changedBetween(prefix string, above, below int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	hasPrefix := func(e history.Event) bool { return strings.HasPrefix(e.KV.Key, prefix) }
+	for revision, state := range r.states {
+		if above < revision && revision < below && slices.ContainsFunc(state.Events(), hasPrefix) {
+			return true
+		}
+	}
+	return false
 }
 
 // compare returns an error unless kvs are all keys that the store had at a revision.

@@ -24,14 +24,16 @@ import (
 // member is a host whose server is started again when it has ended, as systemd would do.
 type member struct {
 	*servertest.Host
-	run     *run
-	leaving atomic.Bool  // the operator wants to remove it
-	watched atomic.Int64 // the highest revision that a watch has got from it
+	run      *run
+	leaving  atomic.Bool  // the operator wants to remove it
+	watched  atomic.Int64 // the highest revision that a watch has got from it
+	timeline timeline
 
 	mu       sync.Mutex
 	holds    int  // number of actions that keep it stopped
 	joinOnly bool // it is started with --join-only
 	alone    bool // it was restored, and is started without seeds
+	stale    bool // its seeds are the addresses of machines that are gone
 	refusal  error
 
 	witnessToken string // the last one that the operator has issued for it
@@ -56,11 +58,8 @@ func (r *run) found(n int) {
 			r.WaitReady(m.Host)
 		}
 	}
-	if r.options.users {
-		if err := r.enableAuth(r.ctx); err != nil {
-			r.t.Fatal(err)
-		}
-		r.root = r.newCaller("root")
+	if err := r.age(); err != nil {
+		r.fail("before the first episode: %v", err)
 	}
 	for _, m := range r.all() {
 		r.tasks.Go(func() { r.recordEvents(m) })
@@ -73,6 +72,7 @@ func (r *run) found(n int) {
 
 func (r *run) addMember(h *servertest.Host, joinOnly bool) *member {
 	m := &member{Host: h, run: r, joinOnly: joinOnly}
+	h.SmallBuffers = r.options.smallBuffers
 	h.SetLatency(r.options.latency)
 	h.SetSyncDelay(r.options.sync)
 	h.SetDescriptorLimit(r.options.descriptors)
@@ -83,6 +83,7 @@ func (r *run) addMember(h *servertest.Host, joinOnly bool) *member {
 	if m.usesWitnessToken() {
 		m.prepareWitness()
 	}
+	r.byName.Store(h.Name, m)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.members = append(r.members, m)
@@ -112,6 +113,7 @@ func (m *member) supervise() {
 		cfg.Node.OnEvent = func(e event.Event) {
 			m.run.degraded.note(m.Name, e)
 			m.run.episode.Load().votes.note(e)
+			m.timeline.note(e)
 		}
 		m.Config = cfg
 		m.Launch()
@@ -195,6 +197,9 @@ func (m *member) config() (server.Config, error) {
 func (m *member) seeds() []*servertest.Host {
 	if m.alone {
 		return []*servertest.Host{m.Host}
+	}
+	if m.stale {
+		return []*servertest.Host{m.Host, {Name: "gone1"}, {Name: "gone2"}}
 	}
 	hosts := m.run.Hosts()
 	if !m.joinOnly {

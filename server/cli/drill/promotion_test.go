@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -239,7 +240,8 @@ func (r *clientHistory) rebase(base *pb.RangeResponse, bump int64) error {
 	var keys []history.KeyValue
 	for _, x := range base.Kvs {
 		got := history.VersionOf(x)
-		if want, _ := old.Get(got.Key); got.Mod <= last && got != want || r.writes[got.Value] == nil {
+		sent := r.writes[got.Value] != nil || strings.HasPrefix(got.Key, lockPrefix)
+		if want, _ := old.Get(got.Key); got.Mod <= last && got != want || !sent {
 			return fmt.Errorf("the promoted region has %v, want %v", got, want)
 		}
 		keys = append(keys, got)

@@ -337,7 +337,7 @@ func (e *episode) keepUsing(m *member, during string) (stop func()) {
 }
 
 func (r *run) isOverQuota(err error) bool {
-	return r.options.quota > 0 && errors.Is(err, rpctypes.ErrGRPCNoSpace)
+	return r.options.quota > 0 && (errors.Is(err, rpctypes.ErrGRPCNoSpace) || errors.Is(err, rpctypes.ErrNoSpace))
 }
 
 // moveUndisturbed moves the votes while nothing fails. That may cost one change of the leader, and no request.

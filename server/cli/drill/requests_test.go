@@ -107,6 +107,7 @@ func (c *caller) watch(ctx context.Context, m *member, next int64, pause time.Du
 			}
 			c.run.history.changed(m.Name, events)
 			m.watched.Store(max(m.watched.Load(), next))
+			m.timeline.delivered(next)
 			next++
 		}
 		if pause > 0 {

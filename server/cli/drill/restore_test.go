@@ -191,7 +191,7 @@ func (r *run) checkRestored(restore func(*servertest.Host) (revision int64, err 
 	defer root.close()
 	return r.retry(func(ctx context.Context) error {
 		resp, err := pb.NewKVClient(anybody.conn(m)).Range(ctx, allKeys(revision))
-		if err == nil && r.options.users && resp.Count > 0 {
+		if err == nil && r.options.users && revision > r.lastOpen {
 			return fmt.Errorf("the restored cluster has %d keys, and no authentication", resp.Count)
 		} else if err != nil && r.options.users {
 			resp, err = pb.NewKVClient(root.conn(m)).Range(ctx, allKeys(revision))

@@ -35,6 +35,7 @@ type run struct {
 	options  options
 	regions  regions
 	founders int
+	lastOpen int64 // the last revision before authentication was enabled
 	history  *clientHistory
 	root     *caller
 	degraded degradations
@@ -45,9 +46,12 @@ type run struct {
 	quietFor atomic.Int64 // the duration for which quiet was set
 
 	snapshotFile  atomic.Pointer[bytes.Buffer] // the last one that the operator has saved
+	quietWatch    atomic.Pointer[cache]        // of the client that holds it
 	watchedEntry  atomic.Pointer[entryWatch]   // nil unless a change of access is being checked
 	clockWasWrong atomic.Bool                  // the times in the backups may be wrong
 	lockedOut     atomic.Bool                  // for some time, no client could connect to any member
+
+	byName sync.Map // has a *member for each name, also after its removal
 
 	mu      sync.Mutex
 	members []*member // without those that were removed

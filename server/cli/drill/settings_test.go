@@ -1,8 +1,6 @@
 package drill
 
 import (
-	"cmp"
-	"context"
 	"crypto/rand"
 	"fmt"
 	"os"
@@ -10,7 +8,6 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -29,6 +26,7 @@ type options struct {
 	retention       bool  // backups expire during the run
 	descriptors     int   // the limit of each process; 0 for none
 	queueBytes      int64 // the memory for waiting requests, which has no flag; 0 for the default
+	smallBuffers    bool  // see servertest.Host.SmallBuffers
 	electionTimeout time.Duration
 	latency, sync   time.Duration // of each host's network and disk
 }
@@ -83,6 +81,7 @@ var settings = []struct {
 	{"small-queues", 60, func(_ *run, o *options, _ dice) { o.queueBytes = 1 << 20 }},
 	{"witness", 30, func(_ *run, o *options, d dice) { o.witness, o.witnessToken = true, o.token != "" && d.percent(85) }},
 	{"store-format-1", 20, func(_ *run, o *options, _ dice) { o.add("--store-format=1") }},
+	{"small-buffers", 70, func(_ *run, o *options, _ dice) { o.smallBuffers = true }},
 }
 
 // drawOptions draws the settings of the run.
@@ -102,21 +101,6 @@ func (r *run) drawOptions() {
 		}
 	}
 	r.say("settings: %v, latency %v, sync %v", names, r.options.latency, r.options.sync)
-}
-
-// enableAuth adds root and the user ann, who may use the keys below annPrefix, and enables authentication.
-// Each password is the user's name.
-func (r *run) enableAuth(ctx context.Context) error {
-	auth := pb.NewAuthClient(r.root.conn(r.leader()))
-	return cmp.Or(
-		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "root"})),
-		errorOf(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})),
-		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "ann", Password: "ann"})),
-		errorOf(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "ann"})),
-		errorOf(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "ann", Role: "ann"})),
-		errorOf(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: "ann", Perm: permission(annPrefix)})),
-		errorOf(auth.AuthEnable(ctx, &pb.AuthEnableRequest{})),
-	)
 }
 
 // permission returns the permission to read and write all keys with a prefix.

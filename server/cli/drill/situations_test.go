@@ -15,6 +15,9 @@ import (
 const (
 	unknownOutcome   = "a write with an unknown outcome"
 	watchCompacted   = "a watch behind a compaction"
+	watchResumed     = "a watch that etcd's client resumes"
+	lockAwaited      = "a lock that is acquired after a wait"
+	certificateUser  = "a user with a certificate"
 	leaseExpired     = "an expired lease"
 	redHealth        = "red health"
 	crashDuringStart = "a crash during a start"
@@ -40,7 +43,7 @@ const (
 var required = []string{
 	unknownOutcome, watchCompacted, leaseExpired, redHealth, crashDuringStart, readDamage, restored,
 	lostWrites, operatorRejoins, operatorReforms, outgrewQuota, backupsExpired, holdRestored, quotaRefusal,
-	memoryWait, floodOvertaken, damagedBlobFile,
+	memoryWait, floodOvertaken, damagedBlobFile, watchResumed, lockAwaited, certificateUser,
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
 	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,

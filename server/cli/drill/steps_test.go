@@ -21,6 +21,9 @@ var steps = []action{
 	{"stop-all", 5, alone, stopInAnyOrder},
 	{"rotate", 3, ordinary, rotateAuthority},
 	{"leave-alone", 2, alone, leaveAlone},
+	{"unrelated-users", 4, ordinary, changeUnrelatedUsers},
+	{"provisioning", 4, alone, provisionUsers},
+	{"revoke-prefix", 3, alone, revokeOnePrefix},
 }
 
 // try carries out a step that may fail, and writes its result to the script.

@@ -16,7 +16,7 @@
 //   - A goroutine that waits for a sync.Mutex does not count as blocked. If the holder sleeps, the clock
 //     stops, and [Run] ends the process with the stacks of all goroutines.
 //   - A watch of etcd's package clientv3 waits for a global channel, and stops the clock too. Use the
-//     generated clients of package etcdserverpb.
+//     generated clients of package etcdserverpb, or remove that channel as the drill's TestMain does.
 //
 // The public package server/servertest uses the same hosts in real time; see [NewReal].
 package servertest
