@@ -1,6 +1,7 @@
 // Package drill runs three voters and a standby through random faults and routine
-// procedures, one at a time, while clients write. No acknowledged write may be lost, the
-// members must end with equal data, and no fault may need an operator.
+// procedures, one at a time, while clients write and compact. No acknowledged write may be
+// lost, a quiet watch at another member must survive each fault, the members must end with
+// equal data, and no fault may need an operator.
 //
 // By default each kind of fault occurs once. A longer run, from the repository's root:
 //

@@ -63,9 +63,11 @@ func TestDrill(t *testing.T) {
 		for _, i := range d.random.Perm(len(faults)) {
 			m := d.members[d.random.IntN(len(d.members))]
 			t.Logf("%v: %s: %s", time.Since(start).Round(time.Second), m.Name, faults[i].name)
+			checkWatch := d.watchQuietly(d.others(m)[count%3])
 			faults[i].do(d, m)
 			d.checkKeys(m)
 			d.awaitHealthy()
+			checkWatch()
 			d.awaitWrites(20)
 			count++
 		}

@@ -51,7 +51,7 @@ func startWriters(t *testing.T, members []*member) *writers {
 	return w
 }
 
-// write puts up to 40 keys a second until ctx ends.
+// write puts up to 40 keys a second until ctx ends. After every hundredth, it compacts the history.
 func (w *writers) write(ctx context.Context, kv pb.KVClient, prefix string) {
 	pace := time.Tick(25 * time.Millisecond)
 	for i := 0; ctx.Err() == nil; i++ {
@@ -59,6 +59,9 @@ func (w *writers) write(ctx context.Context, kv pb.KVClient, prefix string) {
 		key := fmt.Sprint(prefix, "/", i)
 		once, cancel := context.WithTimeout(ctx, 2*time.Second)
 		r, err := kv.Put(once, &pb.PutRequest{Key: []byte(key), Value: []byte(valueOf(key))})
+		if err == nil && i%100 == 99 {
+			kv.Compact(once, &pb.CompactionRequest{Revision: r.Header.Revision - 1}) // another client may have compacted further
+		}
 		cancel()
 		if err == nil {
 			w.mu.Lock()
