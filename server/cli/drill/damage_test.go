@@ -211,6 +211,7 @@ func (e *episode) putBack(m *member, image *crashfs.FS) {
 		e.mustKeep.Store(max(e.mustKeep.Load(), o.watched.Load()))
 	}
 	e.say("the copy of the disk of %s is put back; other members have applied revision %d", m.Name, e.mustKeep.Load())
+	image.SetCapacity(crashfs.Capacity{}) // the disk may have been full when it was copied
 	m.replaceDisk(image)
 }
 
