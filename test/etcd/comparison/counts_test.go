@@ -15,6 +15,8 @@ type counts struct {
 	mu      sync.Mutex
 	values  map[string]int
 	allowed map[string]int // by the beginning of a measure's name
+	// forbidden holds the beginnings of the measures that must be zero, whatever the other servers count.
+	forbidden []string
 }
 
 func (c *counts) add(measure string, n int) {
@@ -48,6 +50,18 @@ func (c *counts) allow(prefix string, n int) {
 		c.allowed = map[string]int{}
 	}
 	c.allowed[prefix] += n
+}
+
+// forbid requires a count of zero from today's build in each measure that begins with prefix. It is for faults that
+// the other servers have too.
+func (c *counts) forbid(prefix string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.forbidden = append(c.forbidden, prefix)
+}
+
+func (c *counts) isForbidden(measure string) bool {
+	return slices.ContainsFunc(c.forbidden, func(prefix string) bool { return strings.HasPrefix(measure, prefix) })
 }
 
 func (c *counts) allowance(measure string) (sum int) {
@@ -95,7 +109,11 @@ func (r results) of(server int, measure string) (values []int) {
 // isWorse reports whether the best round of today's build exceeds the other server's worst round by more than the
 // allowance. A server that has not played has a count of zero. So a further trial can only clear a measure.
 func (r results) isWorse(scenario, measure string, other int) bool {
-	best := slices.Min(r.of(today, measure)) - r[0][today].allowance(measure)
+	best := slices.Min(r.of(today, measure))
+	if r[0][today].isForbidden(measure) {
+		return best > 0
+	}
+	best -= r[0][today].allowance(measure)
 	return best > slices.Max(append(r.of(other, measure), 0)) && !isListed(scenario, measure, other)
 }
 

@@ -25,6 +25,20 @@ var differences = []difference{
 		reason: "A new member that is slow to catch up sends its clients to other members, and the clients repeat their " +
 			"calls there. On etcd, the calls wait. The failed requests of the clients are still compared.",
 	},
+	{
+		scenario: `^(revoked-role|auth-enable)-`,
+		measure:  `^(metrics: failed calls: Watch|server: calls beyond the clients' requests)$`,
+		than:     etcd,
+		reason: "muster ends a stream whose caller has lost a permission, and the client opens another. On etcd, the " +
+			"stream goes on without the permission. The ended watches and waits are still compared.",
+	},
+	{
+		scenario: `^regression-closed-streams$`,
+		measure:  `^server: calls beyond the clients' requests$`,
+		than:     etcd,
+		reason: "The election service reads and writes through an in-process client. muster counts that client's calls " +
+			"in its gRPC metrics, and etcd doesn't. The failed calls among them are still compared.",
+	},
 }
 
 // isListed reports whether today's build may be worse than the other server in a measure of a scenario.

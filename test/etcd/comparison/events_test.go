@@ -13,7 +13,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -74,42 +76,90 @@ var allEvents = []struct {
 	{"follower-pause", func(r *trial) { r.freeze(r.after(r.leader())) }},
 	{"follower-replacement", func(r *trial) { r.replace(r.after(r.leader())) }},
 	{"rolling-restart", (*trial).rollingRestart},
+	{"joiner-unreachable", func(r *trial) { r.replaceAfterMistake(r.startUnreachable) }},
+	{"joiner-stale-seeds", func(r *trial) { r.replaceAfterMistake(r.startWithStaleSeeds) }},
+	{"bulk-delete", (*trial).bulkDelete},
+	{"bulk-revoke", (*trial).bulkRevoke},
+	{"write-burst", (*trial).writeBurst},
 }
 
-// quickScenarios lists the combinations of event and conditions that run by default.
-var quickScenarios = []string{"leader-crash-slow-syncs"}
+// allLogins lists the ways in which clients identify themselves during the events of authEvents. python-etcd3
+// takes no part, because it sends a login token only over TLS. npm's etcd3 doesn't replace a JWT that a change has
+// outdated, and then fails on all servers.
+var allLogins = []struct {
+	name    string
+	login   login
+	clients []string
+}{
+	{"simple-tokens", simpleTokens, []string{goClient, node}},
+	{"jwt", jwt, []string{goClient}},
+	{"certificates", certificates, []string{goClient}},
+}
 
-// scenarios returns the regressions, and each event under each of the conditions.
+// authEvents lists what an administrator does to users and roles.
+var authEvents = []struct {
+	name         string
+	happen       func(*trial)
+	authDisabled bool
+}{
+	{name: "same-password", happen: (*trial).setSamePassword},
+	{name: "revoked-role", happen: (*trial).revokeRole},
+	{name: "other-users", happen: (*trial).changeOtherUsers},
+	{name: "auth-enable", happen: (*trial).enableAuth, authDisabled: true},
+}
+
+// quickScenarios lists the combinations that run by default, each with the clients that it then has. At full depth, a
+// scenario has all clients that can take part.
+var quickScenarios = map[string][]string{
+	"leader-crash-slow-syncs":     {kubernetes, goClient, python, node},
+	"joiner-stale-seeds-fast":     {goClient},
+	"bulk-delete-fast":            {goClient},
+	"same-password-simple-tokens": {goClient},
+	"revoked-role-simple-tokens":  {goClient},
+	"auth-enable-simple-tokens":   {goClient},
+	"other-users-simple-tokens":   {goClient},
+}
+
+// scenarios returns the regressions, each event under each of the conditions, and each change of users with each login.
 func scenarios() []scenario {
 	all := slices.Clone(regressions)
+	add := func(name string, c conditions, happen func(*trial), clients ...string) {
+		few, quick := quickScenarios[name]
+		if !depth.Full() {
+			clients = few
+		}
+		play := func(r *trial) { r.playEvent(happen, clients) }
+		all = append(all, scenario{name: name, members: 3, conditions: c, play: play, deep: !quick})
+	}
 	for _, c := range allConditions {
 		for _, e := range allEvents {
-			name := e.name + "-" + c.name
-			all = append(all, scenario{
-				name:       name,
-				members:    3,
-				conditions: c.conditions,
-				play:       func(r *trial) { r.playEvent(e.happen) },
-				deep:       !slices.Contains(quickScenarios, name),
-			})
+			add(e.name+"-"+c.name, c.conditions, e.happen, kubernetes, goClient, python, node)
+		}
+	}
+	for _, l := range allLogins {
+		for _, e := range authEvents {
+			clients := l.clients
+			if e.authDisabled {
+				clients = []string{goClient} // npm's etcd3 doesn't start with a password until authentication is enabled
+			}
+			add(e.name+"-"+l.name, conditions{login: l.login, authDisabled: e.authDisabled}, e.happen, clients...)
 		}
 	}
 	return all
 }
 
-// playEvent starts the clients, lets the event happen while they work, and then has each client send a burst.
-func (r *trial) playEvent(happen func(*trial)) {
-	admin := r.newGoClient()
-	r.fill(admin, "list", 1, 50, 100)
+// playEvent starts the named clients, lets the event happen while they work, and then has each client send a burst.
+func (r *trial) playEvent(happen func(*trial), clients []string) {
+	r.fill(r.admin, "list", 1, 50, 100)
 	var bursters []burster
 	for _, c := range allClients {
-		if c.find() == nil {
+		if slices.Contains(clients, c.name) && c.find() == nil {
 			bursters = append(bursters, c.start(r))
 		}
 	}
 	r.awaitOthers()
 	r.pause(window)
-	held := r.leasedKeys(admin)
+	held := r.leasedKeys()
 	r.beginCounting()
 
 	happen(r)
@@ -123,7 +173,7 @@ func (r *trial) playEvent(happen func(*trial)) {
 	for _, send := range bursters {
 		send(b)
 	}
-	now := r.leasedKeys(admin)
+	now := r.leasedKeys()
 	for key := range held {
 		if !now[key] {
 			r.add("store: lost keys of leases, locks and elections", 1)
@@ -132,11 +182,11 @@ func (r *trial) playEvent(happen func(*trial)) {
 }
 
 // leasedKeys returns the keys of the clients' leases, locks and elections.
-func (r *trial) leasedKeys(c *clientv3.Client) map[string]bool {
+func (r *trial) leasedKeys() map[string]bool {
 	keys := map[string]bool{}
 	for _, prefix := range []string{"/leases/", "/locks/", "/elections/", "election/"} {
 		r.retry("the keys are listed", func(ctx context.Context) error {
-			resp, err := c.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+			resp, err := r.admin.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 			if err != nil {
 				return err
 			}
@@ -167,8 +217,9 @@ func (r *trial) after(m *system.Member) *system.Member {
 // strike prepares for an event that takes a member away.
 //
 // Chance decides which streams and requests are at that member. On average they are those of a third of the workers,
-// and that is the allowance. What a library can't hide from its application has none: ended watches, and lost leases
-// and locks.
+// and that is the allowance. It includes quiet watches, which can't resume at a compacted revision: those of
+// kube-apiserver's caches, and a worker's waits for a lock and an election. There is none for the end of a busy watch,
+// or for lost leases and locks.
 func (r *trial) strike() {
 	r.scrape()
 	r.beginEvent()
@@ -176,7 +227,9 @@ func (r *trial) strike() {
 		for _, kind := range []string{"request", "renewal", "stream"} {
 			r.allow(c.name+": "+activityKinds[kind].measure, workers/3)
 		}
+		r.allow(c.name+": "+activityKinds["wait"].measure, 2*workers/3)
 	}
+	r.allow(restartedCaches, watchCaches/3)
 	r.allow(failedCalls, workers)
 	r.allow(failedProposals, workers)
 	r.allow(extraCalls, 10*workers)
@@ -214,12 +267,57 @@ func (r *trial) freeze(m *system.Member) {
 
 // replace follows etcd's guide for a member that has lost its disk: remove it, add a new one, and start that.
 func (r *trial) replace(m *system.Member) {
+	r.join(m, r.loseDisk(m))
+}
+
+// replaceAfterMistake replaces a follower, but first starts the new member in a way that keeps it from joining. Its
+// address is among the clients' endpoints. The mistake lasts long enough for a request that hangs to time out.
+func (r *trial) replaceAfterMistake(start func(*system.Member) error) {
+	m := r.after(r.leader())
+	id := r.loseDisk(m)
+	r.must(start(m))
+	r.pause(window)
+	c := r.newGoClient()
+	c.ActiveConnection().Connect()
+	r.pause(time.Second)
+	together(workers, func(i int) {
+		ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
+		defer cancel()
+		watcher := clientv3.NewWatcher(c) // which has a stream of its own
+		defer watcher.Close()
+		if awaitEvent(watcher.Watch(ctx, "/tick")) != nil {
+			r.add("go: new watches without an event", 1)
+		}
+		<-ctx.Done()
+	})
+	m.Kill()
+	r.must(m.Wipe())
+	r.join(m, id)
+}
+
+// startUnreachable starts a member that can connect to the others, while they can't connect to it.
+func (r *trial) startUnreachable(m *system.Member) error {
+	return m.StartUnreachable(loopback.Addrs(r.t, 1)[0])
+}
+
+// startWithStaleSeeds starts a member that has no contact with the others, as behind a firewall.
+func (r *trial) startWithStaleSeeds(m *system.Member) error {
+	return m.StartWithPeers(loopback.Addrs(r.t, len(r.cluster.Members)))
+}
+
+// loseDisk kills a member and wipes its disk. It returns the ID that the member had.
+func (r *trial) loseDisk(m *system.Member) (id uint64) {
 	status, err := memberStatus(m)
 	r.must(err)
-	id := status.Header.MemberId
 	r.strike()
 	m.Kill()
 	r.outage()
+	r.must(m.Wipe())
+	return status.Header.MemberId
+}
+
+// join removes the member with the given ID, adds and starts m in its place, and waits until m votes.
+func (r *trial) join(m *system.Member, id uint64) {
 	c, peer := r.newGoClient(), "http://"+m.Peer
 	c.SetEndpoints(r.after(m).Client)
 	// A change may have happened although its request has failed, so the list of members decides.
@@ -234,7 +332,6 @@ func (r *trial) replace(m *system.Member) {
 	}
 	change("the member is removed", 2, func(ctx context.Context) error { return errorOf(c.MemberRemove(ctx, id)) })
 	change("a member is added", 3, func(ctx context.Context) error { return errorOf(c.MemberAdd(ctx, []string{peer})) })
-	r.must(m.Wipe())
 	r.restart(m)
 	r.retry("the new member votes", func(context.Context) error {
 		status, err := memberStatus(m)

@@ -14,12 +14,37 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// newGoClient returns etcd's Go client with its defaults and all endpoints.
+// newGoClient returns etcd's Go client for the applications' user, with all endpoints.
 func (r *trial) newGoClient(options ...grpc.DialOption) *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{Endpoints: r.endpoints, DialOptions: options, Logger: zap.NewNop()})
+	return r.connect(appUser, r.endpoints, options...)
+}
+
+// connect returns etcd's Go client, which is closed when the trial ends.
+func (r *trial) connect(user string, endpoints []string, options ...grpc.DialOption) *clientv3.Client {
+	config := r.clientConfig(user, endpoints)
+	config.DialOptions = options
+	c, err := clientv3.New(config)
 	r.must(err)
 	r.t.Cleanup(func() { c.Close() })
 	return c
+}
+
+// clientConfig returns the defaults of etcd's Go client, and the user's credentials if the cluster has users.
+func (r *trial) clientConfig(user string, endpoints []string) clientv3.Config {
+	config := clientv3.Config{Endpoints: endpoints, TLS: r.tls[user], Logger: zap.NewNop()}
+	if r.hasPasswords() {
+		config.Username, config.Password = user, password
+	}
+	return config
+}
+
+// newSession returns a session whose lease is renewed until the clients stop.
+func (r *trial) newSession(c *clientv3.Client, ttl int) (s *concurrency.Session) {
+	r.retry("a session begins", func(context.Context) (err error) {
+		s, err = concurrency.NewSession(c, concurrency.WithTTL(ttl), concurrency.WithContext(r.ctx))
+		return err
+	})
+	return s
 }
 
 // goApplication is an application on etcd's Go client.
@@ -31,11 +56,7 @@ func startGo(r *trial) burster {
 	var sessions []*concurrency.Session
 	for i := range workers {
 		c := r.newGoClient()
-		var s *concurrency.Session
-		r.retry("a session begins", func(context.Context) (err error) {
-			s, err = concurrency.NewSession(c, concurrency.WithTTL(leaseTTL), concurrency.WithContext(r.ctx))
-			return err
-		})
+		s := r.newSession(c, leaseTTL)
 		sessions = append(sessions, s)
 		r.retry("a worker has its lock", mutex(s, i).Lock)
 		r.retry("a worker is elected", func(ctx context.Context) error { return election(s, i).Campaign(ctx, "winner") })
@@ -45,8 +66,9 @@ func startGo(r *trial) burster {
 	}
 	for i := range workers {
 		s := sessions[(i+1)%workers]
-		r.clients.Go(func() { g.waitEnded("lock", i, mutex(s, i).Lock(r.ctx)) })
-		r.clients.Go(func() { g.waitEnded("election", i, election(s, i).Campaign(r.ctx, "waiter")) })
+		r.clients.Go(func() { g.wait("lock", i, mutex(s, i).Lock) })
+		campaign := func(ctx context.Context) error { return election(s, i).Campaign(ctx, "waiter") }
+		r.clients.Go(func() { g.wait("election", i, campaign) })
 	}
 	return g.burst
 }
@@ -107,11 +129,14 @@ func (g goApplication) renew(s *concurrency.Session, i int) {
 	g.report("lease", i, cmp.Or(describe(err), "the session has ended"))
 }
 
-// waitEnded reports the end of a wait for a lock or an election that its holder never gives up.
-func (g goApplication) waitEnded(kind string, i int, err error) {
-	if err == nil {
-		g.report(kind, i, "another client has got it")
-	} else {
+// wait waits for a lock or an election that its holder never gives up. It begins again after a failure.
+func (g goApplication) wait(kind string, i int, acquire func(context.Context) error) {
+	for g.pause(pace) {
+		err := acquire(g.ctx)
+		if err == nil {
+			g.report(kind, i, "another client has got it")
+			return
+		}
 		g.trial.report(activity{goClient, fmt.Sprint("wait ", kind, i)}, describe(err))
 	}
 }

@@ -22,6 +22,9 @@ const (
 	configMaps = "/api/v1/namespaces/default/configmaps"
 	secrets    = "/api/v1/namespaces/default/secrets"
 	kubeLeases = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
+
+	watchCaches     = 60 // about as many as kube-apiserver has kinds of objects
+	restartedCaches = "kubernetes: restarted watch caches"
 )
 
 func findKubernetes() error {
@@ -148,7 +151,7 @@ func (k apiServer) totals() map[string]int {
 		case "etcd_requests_total":
 			totals[extraCalls] -= int(n)
 		case "apiserver_watch_cache_initializations_total": // a cache that has lost its watch ends those of its clients
-			totals["kubernetes: restarted watch caches"] += int(n)
+			totals[restartedCaches] += int(n)
 		}
 	}
 	k.must(lines.Err())

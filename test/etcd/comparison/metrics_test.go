@@ -2,6 +2,7 @@ package comparison
 
 import (
 	"bufio"
+	"crypto/tls"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -65,7 +66,7 @@ func (r *trial) scrape() {
 		var now samples
 		eventually.NoError(r.t, m.Name+" serves its metrics", func() (err error) {
 			r.must(m.Alive())
-			now, err = getMetrics("http://" + m.Client + "/metrics")
+			now, err = getMetrics(m.Client, r.tls[rootUser])
 			return err
 		})
 		to := r.monitor[m]
@@ -85,8 +86,14 @@ func (r *trial) scrape() {
 
 var sampleLine = regexp.MustCompile(`^((?:etcd|grpc)_.*) (\S+)$`)
 
-func getMetrics(url string) (samples, error) {
-	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+// getMetrics reads the metrics of a member. It uses plain text if config is nil.
+func getMetrics(addr string, config *tls.Config) (samples, error) {
+	url := "http://" + addr + "/metrics"
+	if config != nil {
+		url = "https://" + addr + "/metrics"
+	}
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: config}
+	client := http.Client{Timeout: 10 * time.Second, Transport: transport}
 	resp, err := client.Get(url)
 	if err != nil {
 		return nil, err
@@ -114,9 +121,10 @@ const (
 	leaderChanges   = "metrics: leader changes"
 )
 
-// isClientCall reports whether a series of gRPC is about the clients' calls. The other services are the test's own.
+// isClientCall reports whether a series of gRPC is about the clients' calls. The other calls are the test's own.
 func isClientCall(id series) bool {
-	return !slices.Contains([]string{"etcdserverpb.Maintenance", "etcdserverpb.Cluster"}, id.label("grpc_service"))
+	return id.label("grpc_service") != "etcdserverpb.Cluster" &&
+		!slices.Contains([]string{"Status", "Compact"}, id.label("grpc_method"))
 }
 
 // countMetrics counts the calls that the members have received, and the counters on which etcd's alerts are based.

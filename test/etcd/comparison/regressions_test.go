@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/testkit/delay"
@@ -18,7 +19,7 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// regressions are the scenarios for faults that 0.4.0 had.
+// regressions are the scenarios for faults that a release had, and that need clients of their own.
 var regressions = []scenario{
 	{name: "regression-watches", members: 3, conditions: conditions{slowSyncs: true}, play: watchesOutliveTheLeader},
 	{name: "regression-ranges", members: 1, conditions: conditions{slowReads: true}, play: uncachedRanges, busy: true},
@@ -26,6 +27,7 @@ var regressions = []scenario{
 	{name: "regression-burst", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLargePuts, busy: true},
 	{name: "regression-lists", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLists, busy: true},
 	{name: "regression-stops", members: 3, conditions: conditions{slowSyncs: true}, play: stopsUnderLoad},
+	{name: "regression-closed-streams", members: 1, play: closedStreams},
 }
 
 // watchesOutliveTheLeader crashes the leader three times, while thirty clients watch with WithRequireLeader. A client
@@ -58,6 +60,9 @@ func watchesOutliveTheLeader(r *trial) {
 		r.restart(leader)
 	}
 	r.allow(extraCalls, 3*len(clients)) // chance decides how many streams the leader had
+	// Chance also decides whether two or three members have led, and so have lost their quiet clients.
+	r.allow("quiet: ended watches", quietWatches)
+	r.allow("quiet: ended waits", quietWaits)
 }
 
 // uncachedRanges has 64 clients read ranges that are not in the cache. With reads of 50 ms that overlap, they need about
@@ -177,6 +182,45 @@ func stopsUnderLoad(r *trial) {
 		r.must(m.Stop())
 		r.restart(m)
 	}
+}
+
+// closedStreams ends each kind of stream as clients do: by canceling it, and by closing the connection. A stream that is
+// counted as failed raises a false alert, so muster must count none, whatever etcd does.
+func closedStreams(r *trial) {
+	r.fill(r.admin, "large", 10, 8, 100_000) // so that snapshots and ranges are closed before their end
+	r.beginCounting()
+	r.forbid(failedCalls)
+	for i := range 10 {
+		ctx, cancel := context.WithTimeout(r.ctx, system.Patience)
+		c := r.newGoClient()
+		conn := c.ActiveConnection()
+		lease, err := c.Grant(ctx, leaseTTL)
+		r.must(err)
+		r.must(errorOf(c.KeepAliveOnce(ctx, lease.ID)))
+		renewals, err := c.KeepAlive(ctx, lease.ID)
+		r.must(err)
+		<-renewals
+		<-c.Watch(ctx, "watched", clientv3.WithCreatedNotify())
+
+		elections, name := v3electionpb.NewElectionClient(conn), fmt.Append(nil, "/elections/", i)
+		r.must(errorOf(elections.Campaign(ctx, &v3electionpb.CampaignRequest{Name: name, Lease: int64(lease.ID)})))
+		leaders, err := elections.Observe(ctx, &v3electionpb.LeaderRequest{Name: name})
+		r.must(err)
+		r.must(errorOf(leaders.Recv()))
+
+		snapshot, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
+		r.must(err)
+		r.must(errorOf(snapshot.Recv()))
+		keys, err := pb.NewKVClient(conn).RangeStream(ctx, &pb.RangeRequest{Key: []byte("/"), RangeEnd: []byte("0")})
+		r.must(err)
+		r.must(errorOf(keys.Recv()))
+		if i%2 == 0 {
+			conn.Close()
+		}
+		cancel()
+		c.Close()
+	}
+	r.pause(time.Second) // a member counts a stream after its handler has returned
 }
 
 // countRequest counts a request, and its failure unless err is nil.

@@ -31,12 +31,16 @@ func startNode(r *trial) burster { return r.startScript(node, "node", "testdata/
 
 // startScript starts an application in another language, and waits until it holds its leases and locks.
 //
-// The script's arguments are the endpoints, the number of workers, the TTL of leases and the timeout of requests. For
-// each outcome it prints a line with the name of the activity, a tab, and the error if there is one. Each line of its
-// input asks for a burst, as "puts size lists". It prints "done" after its start and after each burst.
+// The script's arguments are the endpoints, the number of workers, the TTL of leases and the timeout of requests. A
+// user and a password may follow. For each outcome it prints a line with the name of the activity, a tab, and the error
+// if there is one. Each line of its input asks for a burst, as "puts size lists". It prints "done" after its start and
+// after each burst.
 func (r *trial) startScript(client, program, script string) burster {
 	cmd := exec.CommandContext(r.ctx, program, script, strings.Join(r.endpoints, ","),
 		fmt.Sprint(workers), fmt.Sprint(leaseTTL), fmt.Sprint(requestTimeout.Seconds()))
+	if r.hasPasswords() {
+		cmd.Args = append(cmd.Args, appUser, password)
+	}
 	log, err := os.Create(filepath.Join(r.t.TempDir(), client+".log"))
 	r.must(err)
 	defer log.Close()

@@ -2,6 +2,7 @@ package comparison
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testkit/delay"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -19,13 +21,16 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// conditions describes the machines of a cluster. The zero value is a fast machine with two processors.
+// conditions describes a cluster and its machines. The zero value is a fast machine with two processors, and no users.
 type conditions struct {
 	slowSyncs    bool // each sync takes 20 ms
 	slowReads    bool // each read of a file takes 50 ms; etcd maps its file into memory, and doesn't notice
 	slowLink     bool // each connection of a client carries 2 MB/s, with a round trip of 10 ms
 	oneProcessor bool
 	smallMemory  bool // Go's memory limit is 192 MiB, as muster sets it in a container of 256 MiB
+
+	login        login
+	authDisabled bool // the users exist, but authentication is not enabled yet
 }
 
 // A trial is one scenario on one server.
@@ -33,12 +38,15 @@ type trial struct {
 	*counts
 	t           *testing.T
 	cluster     *system.Cluster
-	endpoints   []string // for the clients, as host:port
+	endpoints   []string               // for the clients, as host:port
+	admin       *clientv3.Client       // of the root user
+	tls         map[string]*tls.Config // by user, if clients have certificates
 	disk        delay.Delay
 	conditions  conditions
 	awaitOthers func() // waits until the trials that run at the same time have called it too
 
 	monitor    monitor
+	quiet      quietClients
 	activities activities
 	totals     []func() map[string]int // each returns what a client has counted itself, by measure
 
@@ -47,9 +55,9 @@ type trial struct {
 	clients sync.WaitGroup
 }
 
-// startTrial starts a cluster under the scenario's conditions.
+// startTrial starts a cluster under the scenario's conditions, and ages it.
 func startTrial(t *testing.T, s scenario, kind system.Kind, seen *counts, awaitOthers func()) *trial {
-	r := &trial{counts: seen, t: t, conditions: s.conditions, awaitOthers: awaitOthers}
+	r := &trial{counts: seen, t: t, conditions: s.conditions, awaitOthers: awaitOthers, monitor: monitor{}}
 	r.activities.succeeded, r.activities.counted = map[activity]time.Time{}, map[[2]string]bool{}
 	r.cluster = system.Start(t, r.configure(kind, s.conditions), s.members)
 	r.endpoints = r.cluster.Endpoints()
@@ -72,6 +80,14 @@ func startTrial(t *testing.T, s scenario, kind system.Kind, seen *counts, awaitO
 			}
 		}
 	})
+	r.admin = r.connect(rootUser, r.endpoints)
+	if s.conditions.login != anonymous {
+		r.addUsers()
+		if !s.conditions.authDisabled {
+			r.enableAuth()
+		}
+	}
+	r.age()
 	r.beginCounting()
 	return r
 }
@@ -129,14 +145,14 @@ func (r *trial) configure(kind system.Kind, c conditions) system.Kind {
 	if c.smallMemory {
 		kind = kind.Env("GOMEMLIMIT=192MiB")
 	}
-	kind = kind.With("--metrics=extensive")
+	kind = r.configureLogins(kind).With("--metrics=extensive")
 	if c.oneProcessor {
 		return kind.Env("GOMAXPROCS=1")
 	}
 	return kind.Env("GOMAXPROCS=2") // so that a larger machine finds the same faults
 }
 
-// finish stops the clients, and counts what the metrics show.
+// finish counts what the metrics show and what has become of the quiet clients. It then stops all clients.
 func (r *trial) finish() {
 	for _, m := range r.cluster.Members {
 		r.must(m.Alive())
@@ -144,6 +160,7 @@ func (r *trial) finish() {
 	r.addTotals(1)
 	r.scrape()
 	r.countMetrics()
+	r.wakeQuietClients()
 	r.cancel()
 	r.clients.Wait()
 }

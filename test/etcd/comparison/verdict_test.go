@@ -41,6 +41,21 @@ func TestOnlyALastingDifferenceIsWorse(t *testing.T) {
 	}
 }
 
+func TestForbiddenCountIsWorseEvenIfTheOthersHaveIt(t *testing.T) {
+	for n, want := range []int{0, 1} {
+		var round [3]*counts
+		for i, count := range [3]int{etcd: 5, release: 5, today: n} {
+			round[i] = new(counts)
+			round[i].add(failedCalls+": Watch", count)
+			round[i].add(failedProposals, count)
+			round[i].forbid(failedCalls)
+		}
+		if got := (results{round}).worse("leader-stop-fast"); len(got) != want {
+			t.Errorf("with a count of %d: worse in %q", n, got)
+		}
+	}
+}
+
 func TestServerIsLeftOutOnlyIfItCannotChangeTheVerdict(t *testing.T) {
 	failed := func(n int) *counts {
 		return &counts{values: map[string]int{failedCalls: n}, allowed: map[string]int{failedCalls: 2}}

@@ -77,8 +77,35 @@ func (c *Cluster) Endpoints() []string {
 }
 
 // Start starts the member's process. A restarted member keeps its data directory.
-func (m *Member) Start() error {
-	args := slices.Concat(m.kind.args(m), m.kind.flags)
+func (m *Member) Start() error { return m.start(m.kind.args(m)) }
+
+// StartUnreachable is like Start, but the member listens for its peers on addr. It still advertises its peer address,
+// so the others can't connect to it.
+func (m *Member) StartUnreachable(addr string) error {
+	flags := []string{"--peer-listen=" + addr, "--peer-advertise=" + m.Peer}
+	if m.kind.Name == Etcd.Name {
+		flags = []string{"--listen-peer-urls=http://" + addr}
+	}
+	return m.start(append(m.kind.args(m), flags...))
+}
+
+// StartWithPeers is like Start, but gives the member other peer addresses for all members of the cluster, including
+// itself. Its client address doesn't change.
+func (m *Member) StartWithPeers(addrs []string) error {
+	changed := *m
+	changed.all = nil
+	for i, old := range m.all {
+		moved := &testproc.Member{Name: old.Name, Dir: old.Dir, Client: old.Client, Peer: addrs[i]}
+		changed.all = append(changed.all, moved)
+		if old == m.Member {
+			changed.Member = moved
+		}
+	}
+	return m.start(m.kind.args(&changed))
+}
+
+func (m *Member) start(args []string) error {
+	args = slices.Concat(args, m.kind.flags)
 	if m.kind.wrap == nil {
 		return m.Member.Start(m.binary, args...)
 	}

@@ -6,7 +6,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Etcd3 } from "etcd3";
 
 const hosts = process.argv[2].split(",");
-const [workers, ttl, timeout] = process.argv.slice(3).map(Number);
+const [workers, ttl, timeout] = process.argv.slice(3, 6).map(Number);
+const [username, password] = process.argv.slice(6);
 
 // The input ends when the test does, even if the test is killed.
 const commands = createInterface({ input: process.stdin }).on("close", () => process.exit(0));
@@ -24,6 +25,7 @@ const attempt = (activity, request) =>
 const connect = (seconds) =>
   new Etcd3({
     hosts,
+    auth: username && { username, password },
     grpcOptions: { "grpc.enable_http_proxy": 0 },
     defaultCallOptions: (call) => (call.isStream ? {} : { deadline: Date.now() + 1000 * seconds }),
   });
