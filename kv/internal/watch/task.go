@@ -58,7 +58,7 @@ func (h *Hub) takeSharing(g *Group, ws []*watcher) []*watcher {
 	w := ws[0]
 	for len(g.ready) > 0 && len(ws) < h.Limits.Shared {
 		v := g.ready[0]
-		if v.set != w.set || v.PrevKV || w.PrevKV || v.NoPut != w.NoPut || v.NoDelete != w.NoDelete || !slices.Equal(v.due, w.due) {
+		if v.set != w.set || v.PrevKV || w.PrevKV || !slices.Equal(v.due, w.due) { // a filter changes the numbers of events
 			break
 		}
 		ws = append(ws, g.next())
