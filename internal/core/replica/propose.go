@@ -199,7 +199,7 @@ func (r *Replica) flush() {
 			r.changes.proposeNext()
 		}
 		if len(r.proposals.waiting) > 0 && r.mayAppend() && !r.copies.uncertain(r.changes.index > 0) {
-			r.proposals.proposeWaiting()
+			r.proposals.proposeWaiting(r.workers.appendLimit())
 		}
 	} else {
 		r.proposals.forward()
@@ -217,17 +217,17 @@ const (
 
 // mayAppend reports whether this leader may append an entry now. Commands wait while too many log writes are in
 // flight, so under load many of them share one entry and one sync. If the followers have committed all entries
-// meanwhile, only this member's disk is slow, and commands don't wait for it until MaxAppendBytes are unwritten.
+// meanwhile, only this member's disk is slow, and commands don't wait for it until a full write is pending.
 func (r *Replica) mayAppend() bool {
 	w := &r.workers
-	hasRoom := w.appends < maxAppends || r.basic.GetCommit() == r.last && w.appendBytes < MaxAppendBytes
+	hasRoom := w.appends < maxAppends || r.basic.GetCommit() == r.last && w.appendBytes < w.appendLimit()
 	return hasRoom && !r.changes.mayLoseVote() && !r.transfers.active()
 }
 
-// proposeWaiting proposes the waiting commands, up to MaxAppendBytes. Their entries share one log write, so that a slow
+// proposeWaiting proposes the waiting commands, up to limit bytes. Their entries share one log write, so that a slow
 // disk stores more than one entry per sync.
-func (p *proposals) proposeWaiting() {
-	for before := p.bytes; len(p.waiting) > 0 && before-p.bytes < MaxAppendBytes && !p.pace.exceeded(); {
+func (p *proposals) proposeWaiting(limit int) {
+	for before := p.bytes; len(p.waiting) > 0 && before-p.bytes < int64(limit) && !p.pace.exceeded(); {
 		if p.proposeGroup() != nil {
 			return // raft has too many uncommitted entries, or takes no proposals now
 		}

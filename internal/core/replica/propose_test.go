@@ -103,6 +103,13 @@ func TestLargeCommandsShareOneLogWrite(t *testing.T) {
 	const size, perWrite = 1 << 20, MaxAppendBytes >> 20
 	w := newWorld(t, 2, 1, 1)
 	l := w.elect(1)
+	for _, n := range []int{1, 2, 4, 8} { // quick writes raise the limit
+		if l.rep.workers.appendLimit() != n*size {
+			t.Fatalf("the limit is %d bytes, want %d MiB", l.rep.workers.appendLimit(), n)
+		}
+		l.proposeBytes(make([]byte, n*size*3/4))
+		w.settle()
+	}
 	for range maxAppends + perWrite + 3 {
 		l.proposeBytes(make([]byte, size))
 	}
@@ -118,6 +125,7 @@ func TestCommandsDontWaitForTheDiskOfTheLeaderAlone(t *testing.T) {
 	const size, unwritten = 1 << 20, MaxAppendBytes >> 20
 	w := newWorld(t, 2, 3, 3)
 	l := w.elect(1)
+	l.rep.workers.doublings = 4 // the disk has been fast so far
 	first := l.rep.last
 	var held []Append
 	for range unwritten + 3 {

@@ -139,6 +139,7 @@ type workers struct {
 	installs    int        // snapshots that are being installed, which may take any time
 	appends     int        // unfinished Appends with entries
 	appendBytes int        // size of their entries
+	doublings   int        // see appendLimit
 	applies     int        // unfinished Applies
 	votes       votes
 }
@@ -166,12 +167,22 @@ func (w *workers) appended(a Append) (took uint64) {
 	if len(a.Entries) > 0 {
 		w.appends--
 		w.appendBytes -= a.Bytes()
+		if limit := w.appendLimit(); took > w.log.limit*3/4 {
+			w.doublings = max(w.doublings-1, 0)
+		} else if took <= w.log.limit/2 && 2*a.Bytes() > limit && limit < MaxAppendBytes {
+			w.doublings++
+		}
 	}
 	if a.Snapshot != nil {
 		w.installs--
 	}
 	return took
 }
+
+// appendLimit returns the size of the commands in a leader's next log write. It starts at 1 MiB, and doubles after each
+// full write that took at most half of the time that counts as a stall. On a disk with a low bandwidth, larger writes
+// would make the member look stalled, and it would stop serving reads.
+func (w *workers) appendLimit() int { return 1 << 20 << w.doublings }
 
 // watch runs at each tick. It detects a stalled log writer or applier, and reports the stall to the leader.
 func (w *workers) watch() {

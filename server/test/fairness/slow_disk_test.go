@@ -136,3 +136,29 @@ func TestOverloadOfASlowDiskSparesSmallPuts(t *testing.T) {
 		})
 	}
 }
+
+// A log write that takes longer than an election timeout makes a member look stalled.
+func TestLowBandwidthFailsNoReads(t *testing.T) {
+	depth.Slow(t)
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		reads, slowed := new(outcomes), false
+		slowDown := func(h *servertest.Host) {
+			if h.SetLogBandwidth(2e6); slowed {
+				return
+			}
+			slowed = true
+			for i := range 80 {
+				kv := pb.NewKVClient(c.Hosts()[i%3].Conn())
+				reads.start(func() error {
+					time.Sleep(time.Duration(i) * 100 * time.Millisecond)
+					_, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("a")})
+					return err
+				})
+			}
+		}
+		largePuts{3, allThree, oneFollower, 1, 80, 600_000}.run(t, c, slowDown, 5*time.Second)
+		if reads.calls.Wait(); reads.count(codes.OK) < 80 {
+			t.Errorf("the reads have ended with %v", reads.byCode)
+		}
+	})
+}
