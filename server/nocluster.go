@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/gateway"
@@ -23,11 +24,14 @@ import (
 
 // This file handles the gRPC calls to a node that is in no cluster. Such a node can't tell whether it is about to found
 // one, or is cut off from one that serves. Clients that start along with a new cluster expect to wait, and don't retry
-// writes. Clients of a running cluster must move on to their next endpoint. So calls wait, but only briefly.
+// writes. Clients of a running cluster must move on to their next endpoint. So calls wait only briefly,
+// unless the node sees the founding under way.
 
 const (
 	// goClientAttempts is how often etcd's Go client sends a request that was refused with notSent.
 	goClientAttempts = 100
+	// goClientPause is the longest time between two of these attempts.
+	goClientPause = 30 * time.Millisecond
 	// memberPoll is the interval at which a waiting call checks whether this node is a member.
 	memberPoll = 25 * time.Millisecond
 )
@@ -58,7 +62,8 @@ func (s *Server) isMember() bool { return !s.node.Glance().ClusterID.IsZero() }
 // awaitCluster returns nil if this node is in a cluster, joins one soon, or needs none for the method. Otherwise it
 // returns the error for the client.
 func (s *Server) awaitCluster(ctx context.Context, method string) error {
-	if s.isMember() || strings.HasPrefix(method, "/grpc.") || s.custom.hasMethod(method) { // health checks and reflection
+	// Health checks, reflection and the embedding program's services need no cluster.
+	if s.isMember() || strings.HasPrefix(method, "/grpc.") || s.custom.hasMethod(method) {
 		return nil
 	}
 	refused := s.gate.AdmitCall(ctx, method)
@@ -70,7 +75,10 @@ func (s *Server) awaitCluster(ctx context.Context, method string) error {
 	held, cancel := s.api.WithHoldDeadline(ctx, method)
 	defer cancel()
 	for began := time.Now(); !s.isMember(); {
-		left := limit - time.Since(began)
+		left, founding := limit-time.Since(began), s.isFounding()
+		if founding { // no other endpoint can serve yet
+			left = memberPoll
+		}
 		if left > 0 && !s.redirect.sendsAway() && s.stopping.Err() == nil && wait.Sleep(held, min(left, memberPoll)) == nil {
 			continue
 		}
@@ -81,7 +89,7 @@ func (s *Server) awaitCluster(ctx context.Context, method string) error {
 		if refused == nil {
 			cause = s.api.NotMember()
 		}
-		if retried {
+		if retried && !founding {
 			return sendAway(ctx, cause)
 		}
 		return cause
@@ -90,6 +98,21 @@ func (s *Server) awaitCluster(ctx context.Context, method string) error {
 	defer cancel()
 	_ = s.hasBegun(held) // for requests that don't wait for the first leader by themselves
 	return nil
+}
+
+// isFounding reports whether most seeds respond, are in no cluster either, and only wait for the others.
+func (s *Server) isFounding() bool {
+	silent := 0
+	for _, why := range s.nodeWhy() {
+		switch why.Code {
+		case event.CodeSeedUnreachable:
+			silent++
+		case event.CodeWaitingForCoordinator, event.CodeWaitingForPromises, event.CodeWaitingForAcceptance:
+		default:
+			return false
+		}
+	}
+	return silent == 0 || s.cfg.Node.Expect == 0 && 2*silent < len(s.cfg.Node.Seeds)
 }
 
 // clusterWait returns how long a call may wait for this node to join a cluster, and whether the client should then
@@ -102,14 +125,17 @@ func (s *Server) clusterWait(ctx context.Context, method string) (limit time.Dur
 		return math.MaxInt64, false
 	case !etcdapi.IsGoClient(ctx) || method == pb.Maintenance_Status_FullMethodName:
 		return grace - time.Since(s.started), false
+	case method == pb.Lease_LeaseKeepAlive_FullMethodName: // the client retries it without a pause, and without a limit
+		return memberPoll, true
 	case listener.Age(p.LocalAddr) >= grace:
 		return 0, true
 	}
 	// etcd's Go client tries its endpoints in turn. If it has others, it loses only a moment here. If not, its attempts
-	// together last for the whole grace period. The last attempt before its deadline learns what the node waits for.
+	// together last for the whole grace period. A call that is close to its deadline doesn't wait, and its last attempt
+	// learns what the node waits for.
 	limit = grace / goClientAttempts
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < 3*limit {
-		return 0, false
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < 4*limit {
+		return 0, time.Until(deadline) > 2*goClientPause
 	}
 	return limit, true
 }

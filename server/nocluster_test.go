@@ -84,7 +84,9 @@ func (lt *leaseTest) useAllServices(client *clientv3.Client, key string, limit t
 	lease, err := client.Grant(ctx, 60)
 	check(nil, err)
 	check(client.KeepAliveOnce(ctx, lease.ID))
-	check(client.Put(ctx, key, "v"))
+	hurried, cancelPut := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancelPut()
+	check(client.Put(hurried, key, "v"))
 	check(client.Get(ctx, key, clientv3.WithSerializable()))
 	check(client.MemberList(ctx))
 	if resp := <-watch; len(resp.Events) != 1 {
@@ -135,9 +137,9 @@ func TestRequestsWaitForANewCluster(t *testing.T) {
 			if _, err := client.Put(early, "early", "v"); err == nil || !strings.Contains(err.Error(), "in no cluster yet: ") {
 				t.Errorf("a put whose time has run out: %v", err)
 			}
-			for _, h := range hosts[1:] {
-				h.Launch()
-			}
+			hosts[1].Launch()
+			time.Sleep(time.Minute) // two of three seeds are in no cluster, so the requests keep waiting
+			hosts[2].Launch()
 			if err := requests.Wait(); err != nil {
 				t.Errorf("on a node that was started %v earlier: %v", age, err)
 			}

@@ -149,6 +149,21 @@ func TestUnchangedPasswordEndsNoStream(t *testing.T) {
 	})
 }
 
+// The change ends the login token with which the client has opened its stream.
+func TestWatchIsCreatedAfterUnchangedPassword(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		ann, root, ctx := lt.clientOf("ann", lt.Followers()[0]), lt.clientOf("root", lt.Leader()), lt.t.Context()
+		ann.Watch(ctx, "a/1")
+		lt.must(root.UserChangePassword(ctx, "ann", "ann"))
+		time.Sleep(time.Second)
+		lt.wantOnlyEvent(ann.Watch(ctx, "a/2"), "a/2")
+		if resp := <-ann.Watch(ctx, "b"); !strings.Contains(fmt.Sprint(resp.Err()), "permission denied") {
+			lt.t.Errorf("a forbidden watch has got %+v", resp)
+		}
+	})
+}
+
 // With JWT, any change of users or roles outdates all logins. etcd's client doesn't retry a watch that is refused.
 func TestWatchIsCreatedWhileOtherUsersChange(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "key")

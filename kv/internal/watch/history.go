@@ -17,7 +17,7 @@ import (
 
 // Limits bound the memory and the work of watches. Tests lower them.
 type Limits struct {
-	Queue     int // bytes of committed changes that wait to be dispatched; if there are more, every watch reads the event log
+	Queue     int // bytes of committed changes that wait to be dispatched; the watches of any further changes read them from disk
 	Tail      int // bytes of dispatched changes kept in memory, not counting the newest commit; see Hub.tailLimit
 	Inline    int // number of affected watches up to which Apply itself dispatches its changes
 	Due       int // due revisions listed for a watch; if there are more, it searches for its events
@@ -225,7 +225,7 @@ func (r *historyReader) readVersions() (*chunk, error) {
 		return left >= 0, nil
 	})
 	if err != nil || left < 0 {
-		r.w.versionsRead = math.MaxInt32 // don't try again
+		r.w.versionsRead = math.MaxInt32 // uses up the allowance of all further batches
 		return nil, err
 	}
 	slices.SortFunc(events, func(a, b mvcc.Event) int { return cmp.Or(cmp.Compare(a.Main, b.Main), cmp.Compare(a.Sub, b.Sub)) })

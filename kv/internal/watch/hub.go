@@ -71,8 +71,8 @@ func (h *Hub) Publish(changes []mvcc.Change, current int64) {
 	}
 }
 
-// Stage takes changes that the store doesn't keep in memory until it calls Publish. Readers can't see them yet. The
-// watches that select them will read them from disk.
+// Stage takes a part of the changes of an Apply call that is too large for memory. Readers can't see them yet. After the
+// next call of Publish, the watches that select them read them from disk.
 func (h *Hub) Stage(changes []mvcc.Change) {
 	h.queue.mu.Lock()
 	defer h.queue.mu.Unlock()
@@ -241,7 +241,7 @@ func (h *Hub) add(w *watcher) {
 	if len(h.index.all) == 0 {
 		h.tail.reset(h.queue.restart(true))
 	}
-	h.dispatch() // changes that were skipped earlier must not count as w's
+	h.dispatch() // otherwise w would fall behind because of changes from before its creation
 	h.queue.mu.Lock()
 	defer h.queue.mu.Unlock()
 	h.index.add(w)

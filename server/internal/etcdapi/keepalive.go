@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
@@ -128,7 +130,7 @@ func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, ba
 	ids := make([]int64, 0, len(batch))
 	for _, r := range batch {
 		if refused = s.toGRPC(s.mayRenew(ctx, users, r.id)); refused != nil {
-			if s.newLoginHelps(ctx, refused) {
+			if s.newLoginHelps(ctx, refused) && wait.Sleep(ctx, undecidedRetry) == nil { // the client retries without a pause
 				refused = status.Errorf(codes.Unavailable, "muster: can't renew the lease now: %s", status.Convert(refused).Message())
 			}
 			break // respond to the requests before this one, then end the stream

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
@@ -67,6 +68,7 @@ type watchStream struct {
 	*Server
 	stream     grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
 	permission permission
+	login      *authpb.User          // the record of the caller at the first watch
 	requests   chan *pb.WatchRequest // closed after receiveErr is set
 	receiveErr error
 
@@ -297,8 +299,8 @@ func (ws *watchStream) answerProgress() error {
 	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(rev), WatchId: allWatches})
 }
 
-// sendResumePoints sends a progress notification to each watch that has got past its last event, before the stream
-// ends. A client resumes a watch after its last response, and for a quiet watch that revision is usually compacted.
+// sendResumePoints sends each watch a progress notification before the stream ends, unless the watch's last event says
+// as much. A client resumes a watch after its last response, and for a quiet watch that revision is usually compacted.
 func (ws *watchStream) sendResumePoints() {
 	if ws.incomplete { // a client would take the notification for the last fragment of the revision
 		return

@@ -21,8 +21,10 @@ import (
 func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) error {
 	spec := watchSpec(r)
 	if err := ws.refusalOf(ctx, r, spec); err != nil {
-		// Clients give a refused watch up for good, but resume their watches after the stream has ended.
-		if status.Code(err) == codes.Unavailable || len(ws.watches) == 0 && ws.newLoginHelps(ctx, err) {
+		// Clients give a refused watch up for good, but may retry after the stream has ended. Only etcd's Go client is
+		// known to resume the stream's other watches too.
+		mayEnd := len(ws.watches) == 0 || IsGoClient(ctx) || ctx.Err() != nil
+		if mayEnd && status.Code(err) == codes.Unavailable || len(ws.watches) == 0 && ws.newLoginHelps(ctx, err) {
 			return status.Errorf(codes.Unavailable, "muster: can't create a watch now: %s", status.Convert(err).Message())
 		}
 		ws.countWatchError(ctx, spec.Key, spec.End, err)
@@ -89,17 +91,21 @@ func (ws *watchStream) mayWatch(ctx context.Context, key, end []byte) error {
 	if err == nil && c.Revision > auth.Revision() && ws.readIndex(ctx) == nil { // the JWT is from a member that is ahead
 		auth, c, err = ws.access(ctx)
 	}
+	// A stream outlasts two events that invalidate its login token although its user's password is the same. Any change of
+	// users or roles outdates a JWT. Setting the same password again ends a simple token, and replaces the user's record.
+	p, now := &ws.permission, ws.cfg.Store.AuthOutlook(wholeLog).Common
+	if user, _ := now.User(p.user); user != nil && samePassword(p.checked, now, p.user) {
+		setAgain := errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) && ws.cfg.Auth.JWT == nil && ws.login != nil && ws.login != user
+		if setAgain || err == nil && c.Name == p.user {
+			auth, c, err = now, p.caller(now), nil
+		}
+	}
 	if err != nil {
 		return err
 	}
-	// A JWT is outdated by any change of users or roles, because its user's password may have changed. A stream that has
-	// had watches before knows whether it has.
-	p := &ws.permission
-	if p.user != "" && p.user == c.Name && samePassword(p.checked, auth, c.Name) {
-		c = p.caller(auth)
-	}
-	if err = auth.MayRead(c, key, end); err == nil && len(ws.watches) == 0 {
+	if err = auth.MayRead(c, key, end); err == nil && len(ws.watches) == 0 && p.user != c.Name {
 		p.checked, p.user = auth, c.Name
+		ws.login, _ = auth.User(c.Name)
 	}
 	return ws.toGRPC(err)
 }
