@@ -62,7 +62,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	if !s.cfg.storesData() {
 		admission = slices.Concat(s.optionsWithoutStore(), s.gate.Options())
 	}
-	admission = slices.Insert(admission, 0, grpc.ChainUnaryInterceptor(etcdapi.Refuse))
+	admission = slices.Insert(admission, 0, grpc.ChainUnaryInterceptor(etcdapi.Refuse), grpc.ChainStreamInterceptor(etcdapi.KeepWatches))
 	checks := slices.Concat(s.audit.Around(admission), s.gate.ConfirmOptions())
 	renewals := []grpc.ServerOption{grpc.ChainStreamInterceptor(refuseAfterFirstRenewal)}
 	calls := slices.Concat(s.api.CountingOptions(s.metrics.Calls.Has), s.metrics.Calls.Options())

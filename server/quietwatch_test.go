@@ -71,8 +71,9 @@ func (lt *leaseTest) wantOnlyEvent(watch clientv3.WatchChan, key string) {
 func TestQuietWatchResumesAfterItsStreamHasEnded(t *testing.T) {
 	auth := func(lt *leaseTest) pb.AuthClient { return pb.NewAuthClient(lt.Leader().Conn()) }
 	for name, c := range map[string]struct {
-		before func(*leaseTest)
-		end    func(*leaseTest, *servertest.Host)
+		before    func(*leaseTest)
+		end       func(*leaseTest, *servertest.Host)
+		anonymous bool
 	}{
 		"another watch is forbidden": {
 			before: func(lt *leaseTest) {
@@ -88,6 +89,16 @@ func TestQuietWatchResumesAfterItsStreamHasEnded(t *testing.T) {
 			h.Stop()
 			lt.must(nil, h.Start())
 		}},
+		"the member restarts without a quorum": {end: func(lt *leaseTest, h *servertest.Host) {
+			h.Stop()
+			lt.startAlone(h)
+			time.Sleep(20 * time.Second)
+			for _, other := range lt.Hosts() {
+				if other != h {
+					lt.must(nil, other.Start())
+				}
+			}
+		}, anonymous: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runLeaseTest(t, nil, func(lt *leaseTest) {
@@ -96,6 +107,9 @@ func TestQuietWatchResumesAfterItsStreamHasEnded(t *testing.T) {
 				}
 				h := lt.Followers()[0]
 				ann := lt.clientOf("ann", h)
+				if c.anonymous {
+					ann = etcdClientOf(lt.t, lt.Cluster, h)
+				}
 				kept := ann.Watch(lt.t.Context(), "a/", clientv3.WithPrefix())
 				ann.Watch(lt.t.Context(), "gone")
 				lt.compactOtherKeys()

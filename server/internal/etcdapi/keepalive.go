@@ -10,8 +10,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/wait"
 )
@@ -131,7 +129,7 @@ func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, ba
 	for _, r := range batch {
 		if refused = s.toGRPC(s.mayRenew(ctx, users, r.id)); refused != nil {
 			if s.newLoginHelps(ctx, refused) && wait.Sleep(ctx, undecidedRetry) == nil { // the client retries without a pause
-				refused = status.Errorf(codes.Unavailable, "muster: can't renew the lease now: %s", status.Convert(refused).Message())
+				refused = reopenError{"can't renew the lease now", refused}
 			}
 			break // respond to the requests before this one, then end the stream
 		}

@@ -6,8 +6,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/kv"
 )
@@ -61,7 +59,7 @@ func (p *permission) check(ctx context.Context) error {
 		// End the stream with Unavailable, so that etcd's client logs in again and resumes the watches that are still
 		// permitted. Don't cancel single watches instead: etcd's Go client closes their channels without an error, and
 		// panics if a progress response arrives right after the cancellation.
-		return status.Errorf(codes.Unavailable, "muster: the caller's permissions have changed: %s", status.Convert(err).Message())
+		return reopenError{"the caller's permissions have changed", err}
 	}
 	p.checked, p.user = now, c.Name
 	return nil

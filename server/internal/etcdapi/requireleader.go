@@ -9,7 +9,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wait"
@@ -114,6 +116,17 @@ func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *gr
 	}
 	if err != nil && lostLeader(ctx) {
 		return rpctypes.ErrGRPCNoLeader
+	}
+	return err
+}
+
+// KeepWatches is an interceptor that rewords the error "no leader" for a watch stream that doesn't require a leader.
+// After etcd's own text, etcd's Go client gives its watches up instead of resuming them.
+func KeepWatches(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	err := next(srv, stream)
+	ctx, isWatch := stream.Context(), info.FullMethod == pb.Watch_Watch_FullMethodName
+	if isWatch && errors.Is(err, rpctypes.ErrGRPCNoLeader) && IsGoClient(ctx) && !requiresLeader(ctx) {
+		return status.Error(codes.Unavailable, "muster: can't create a watch now: this member knows no leader")
 	}
 	return err
 }

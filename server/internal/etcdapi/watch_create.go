@@ -25,7 +25,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		// known to resume the stream's other watches too.
 		mayEnd := len(ws.watches) == 0 || IsGoClient(ctx) || ctx.Err() != nil
 		if mayEnd && status.Code(err) == codes.Unavailable || len(ws.watches) == 0 && ws.newLoginHelps(ctx, err) {
-			return status.Errorf(codes.Unavailable, "muster: can't create a watch now: %s", status.Convert(err).Message())
+			return reopenError{"can't create a watch now", err}
 		}
 		ws.countWatchError(ctx, spec.Key, spec.End, err)
 		return ws.stream.Send(&pb.WatchResponse{

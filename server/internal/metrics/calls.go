@@ -168,6 +168,9 @@ func (c *Calls) stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo
 // consequence. The call then counts as canceled, which alerts don't take for a failure.
 func (m *method) end(took time.Duration, err error, byClient bool) {
 	code := status.Code(err)
+	if e, ok := errors.AsType[countedError](err); ok {
+		code = e.CountedCode()
+	}
 	switch {
 	case byClient && err != nil && code != codes.ResourceExhausted: // gRPC itself ends a stream at a message that is too large
 		code = codes.Canceled
@@ -178,6 +181,12 @@ func (m *method) end(took time.Duration, err error, byClient bool) {
 	if m.seconds != nil {
 		m.seconds.Observe(took.Seconds())
 	}
+}
+
+// countedError is an error that is counted under another code than the one that its client gets.
+type countedError interface {
+	error
+	CountedCode() codes.Code
 }
 
 type countedStream struct {

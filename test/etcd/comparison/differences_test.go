@@ -27,7 +27,7 @@ var differences = []difference{
 	},
 	{
 		scenario: `^(revoked-role|auth-enable)-`,
-		measure:  `^(metrics: failed calls: Watch|server: calls beyond the clients' requests)$`,
+		measure:  `^server: calls beyond the clients' requests$`,
 		than:     etcd,
 		reason: "muster ends a stream whose caller has lost a permission, and the client opens another. On etcd, the " +
 			"stream goes on without the permission. The ended watches and waits are still compared.",

@@ -115,7 +115,7 @@ var quickScenarios = map[string][]string{
 	"joiner-stale-seeds-fast":     {goClient},
 	"bulk-delete-fast":            {goClient},
 	"same-password-simple-tokens": {goClient},
-	"revoked-role-simple-tokens":  {goClient},
+	"revoked-role-jwt":            {goClient},
 	"auth-enable-simple-tokens":   {goClient},
 	"other-users-simple-tokens":   {goClient},
 }
