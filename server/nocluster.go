@@ -24,8 +24,8 @@ import (
 
 // This file handles the gRPC calls to a node that is in no cluster. Such a node can't tell whether it is about to found
 // one, or is cut off from one that serves. Clients that start along with a new cluster expect to wait, and don't retry
-// writes. Clients of a running cluster must move on to their next endpoint. So calls wait only briefly,
-// unless the node sees the founding under way.
+// writes. Clients of a running cluster must move on to their next endpoint. So calls wait only briefly, unless the node
+// sees the founding under way.
 
 const (
 	// goClientAttempts is how often etcd's Go client sends a request that was refused with notSent.

@@ -57,8 +57,7 @@ func commitBytes(changes []mvcc.Change) int {
 	return n
 }
 
-func (c *commit) first() int64 { return c.events[0].Main }
-func (c *commit) last() int64  { return c.events[len(c.events)-1].Main }
+func (c *commit) last() int64 { return c.events[len(c.events)-1].Main }
 
 // from returns the index of the first event at revision rev or later.
 func (c *commit) from(rev int64) int {
