@@ -90,8 +90,8 @@ func TestStopWaitsForNobodyIdle(t *testing.T) {
 	const given = 30 * time.Second
 	ctx, cancel := context.WithTimeout(t.Context(), given)
 	defer cancel()
-	heard := make(chan [2]string, 1)
-	go func() { heard <- [2]string{idle.hear(), idle.hear()} }()
+	heard := make(chan [3]string, 1)
+	go func() { heard <- [3]string{idle.hear(), idle.hear(), idle.hear()} }()
 	start := time.Now()
 	if err := s.Stop(ctx); err != nil {
 		t.Error(err)
@@ -101,7 +101,11 @@ func TestStopWaitsForNobodyIdle(t *testing.T) {
 	if took > given/3 {
 		t.Errorf("the stop took %v: it waited for somebody", took)
 	}
-	if got, want := <-heard, [2]string{`{"error":{"code":14,"message":"etcdserver: server stopped"}}`, "1001"}; got != want {
+	want := [3]string{
+		`{"result":{"header":{"cluster_id":"X","member_id":"X","revision":"25","raft_term":"X"}}}`, // where to resume
+		`{"error":{"code":14,"message":"etcdserver: server stopped"}}`, "1001",
+	}
+	if got := <-heard; got != want {
 		t.Errorf("an idle WebSocket heard %q, want %q", got, want)
 	}
 }
