@@ -120,6 +120,27 @@ func TestQuietWatchResumesAfterItsStreamHasEnded(t *testing.T) {
 	}
 }
 
+// The client logs in again as soon as its stream ends, while the member is still stopping.
+func TestWatchOutlastsRestartThatForgetsLoginTokens(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, nil)[0]
+		lt := &leaseTest{Cluster: c, t: t, root: t.Context(), dial: (*servertest.Host).Conn}
+		lt.enableAuth()
+		h.SetSyncDelay(50 * time.Millisecond) // the login is in flight when the port closes
+		watch := lt.clientOf("ann", h).Watch(lt.t.Context(), "a/1")
+		lt.compactOtherKeys()
+		// An HTTP request that is never completed delays the closing of the gRPC connections.
+		slow, err := c.Net.Node(servertest.ClientHost).Dial(t.Context(), h.ClientAddr())
+		lt.must(nil, err)
+		defer slow.Close()
+		fmt.Fprint(slow, "POST /v3/kv/range HTTP/1.1\r\nHost: n1\r\nContent-Length: 2\r\n\r\n{")
+		time.Sleep(time.Second)
+		h.Stop()
+		lt.must(nil, h.Start())
+		lt.wantOnlyEvent(watch, "a/1")
+	})
+}
+
 // The member takes the event from the store before it notices that the stream must end.
 func TestEventAfterRevocationIsResumed(t *testing.T) {
 	runLeaseTest(t, nil, func(lt *leaseTest) {

@@ -73,6 +73,11 @@ func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInf
 		}
 	}
 	resp, err := next(ctx, req)
+	// etcd's Go client logs in before it resumes its watches. With a login token from a stopping member, it would wait
+	// for the restart, and then lose the watches, because a restart forgets simple tokens.
+	if info.FullMethod == pb.Auth_Authenticate_FullMethodName && r.s.stopping.Err() != nil && etcdapi.IsGoClient(ctx) {
+		return nil, sendAway(ctx, muster.ErrStopped)
+	}
 	if err == nil || rule == route.Keep {
 		return resp, err
 	}
