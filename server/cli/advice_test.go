@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"net"
 	"os"
 	"regexp"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
@@ -27,6 +29,14 @@ func TestMigrationAdvice(t *testing.T) {
 	restart := func(addr, dir string, snapshotRate int64) {
 		if old := servers[addr]; old != nil {
 			old.Close()
+			// A child process of a parallel test has a copy of the listener between its fork and its exec.
+			eventually.True(t, "the port is free", func() bool {
+				conn, err := net.Dial("tcp", addr)
+				if err == nil {
+					conn.Close()
+				}
+				return err != nil
+			})
 		}
 		s, err := server.Start(t.Context(), server.Config{Listen: addr, Node: muster.Config{
 			Name: "a", DataDir: dir, PeerListen: "127.0.0.1:0", Single: true, SnapshotSendBytesPerSecond: snapshotRate,
