@@ -305,7 +305,7 @@ func TestFullBackupDeletesOnlyOldTemporaryFiles(t *testing.T) {
 		if _, err := c.Shared.Stat(name); err != nil {
 			t.Errorf("the new file: %v", err)
 		}
-		time.Sleep(10 * time.Minute)
+		time.Sleep(11 * time.Minute) // beyond leftoverAge, because the disk's clock is a few nanoseconds ahead
 		backUp()
 		if _, err := c.Shared.Stat(name); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the old file: %v, want it deleted", err)
