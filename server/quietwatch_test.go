@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -195,6 +196,43 @@ func TestWatchIsCreatedAfterUnchangedPassword(t *testing.T) {
 		lt.wantOnlyEvent(ann.Watch(ctx, "a/2"), "a/2")
 		if resp := <-ann.Watch(ctx, "b"); !strings.Contains(fmt.Sprint(resp.Err()), "permission denied") {
 			lt.t.Errorf("a forbidden watch has got %+v", resp)
+		}
+	})
+}
+
+// Only the end of a login token by an unchanged password is excused. One that was left unused has expired, as in etcd.
+func TestExpiredTokenCreatesNoWatch(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		auth := pb.NewAuthClient(lt.Leader().Conn())
+		for name, change := range map[string]func(root context.Context) (any, error){
+			"a granted role": func(root context.Context) (any, error) {
+				lt.must(auth.RoleAdd(root, &pb.AuthRoleAddRequest{Name: "extra"}))
+				return auth.UserGrantRole(root, &pb.AuthUserGrantRoleRequest{User: "ann", Role: "extra"})
+			},
+			"the same password": func(root context.Context) (any, error) {
+				return auth.UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "ann", Password: "ann"})
+			},
+		} {
+			ctx, _ := lt.login(lt.Leader().Conn(), "ann")
+			stream, err := pb.NewWatchClient(lt.Leader().Conn()).Watch(ctx)
+			lt.must(nil, err)
+			create := func() string {
+				r := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a/1")}}
+				lt.must(nil, stream.Send(&pb.WatchRequest{RequestUnion: r}))
+				resp, err := stream.Recv()
+				lt.must(nil, err)
+				return resp.CancelReason
+			}
+			if reason := create(); reason != "" {
+				lt.t.Fatalf("the first watch is refused: %s", reason)
+			}
+			time.Sleep(etcdapi.DefaultTokenTTL + time.Second)
+			root, _ := lt.login(lt.Leader().Conn(), "root")
+			lt.must(change(root))
+			if reason := create(); !strings.Contains(reason, "invalid auth token") {
+				lt.t.Errorf("after %s, the reason for refusing a watch is %q, want an invalid token", name, reason)
+			}
 		}
 	})
 }

@@ -100,9 +100,8 @@ func (s *Server) User(ctx context.Context) (name string) {
 	if !s.cfg.Store.Auth().Enabled() {
 		return ""
 	}
-	md, _ := metadata.FromIncomingContext(ctx)
-	if token := tokenOf(md); len(token) > 0 && s.cfg.Auth.JWT == nil && s.cfg.Auth.Tokens != nil {
-		name, _ = s.simpleUser(strings.TrimPrefix(token[0], "Bearer "))
+	if token := loginToken(ctx); token != "" && s.cfg.Auth.JWT == nil && s.cfg.Auth.Tokens != nil {
+		name, _ = s.simpleUser(token)
 		return name
 	}
 	c, _ := s.appliedCaller(ctx)
@@ -114,6 +113,15 @@ func tokenOf(md metadata.MD) []string {
 		return token
 	}
 	return md.Get(rpctypes.TokenFieldNameSwagger)
+}
+
+// loginToken returns the login token of the request in ctx, or "".
+func loginToken(ctx context.Context) string {
+	md, _ := metadata.FromIncomingContext(ctx)
+	if values := tokenOf(md); len(values) > 0 {
+		return strings.TrimPrefix(values[0], "Bearer ")
+	}
+	return ""
 }
 
 // HasToken reports whether the request in ctx carries a login token or a password.

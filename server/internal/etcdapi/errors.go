@@ -104,8 +104,8 @@ func (e nodeError) GRPCStatus() *status.Status { return e.status }
 
 func (e nodeError) Unwrap() error { return e.cause }
 
-// reopenError ends a stream because of its caller's credentials. The client gets the code Unavailable, after which etcd's
-// Go client logs in again and opens a new stream.
+// reopenError ends a stream so that its client opens a new one, after a change of permissions or a timeout. The client
+// gets the code Unavailable, after which etcd's Go client logs in again.
 type reopenError struct {
 	text  string
 	cause error

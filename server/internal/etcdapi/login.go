@@ -5,8 +5,6 @@ import (
 	"errors"
 	"net/http"
 
-	"google.golang.org/grpc/metadata"
-
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/route"
 )
@@ -66,9 +64,8 @@ func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 // client would log in again if the stream ended with Unavailable. etcd's Go client logs in for each stream. A client with
 // a fixed JWT would retry for ever, so only a token that was just issued counts.
 func (s *Server) newLoginHelps(ctx context.Context, err error) bool {
-	md, _ := metadata.FromIncomingContext(ctx)
-	return errors.Is(err, kv.ErrAuthOldRevision) && IsGoClient(ctx) && s.cfg.Auth.JWT != nil && len(tokenOf(md)) > 0 &&
-		s.cfg.Auth.JWT.issuedWithin(tokenOf(md)[0], s.cfg.RequestTimeout)
+	return errors.Is(err, kv.ErrAuthOldRevision) && IsGoClient(ctx) && s.cfg.Auth.JWT != nil &&
+		s.cfg.Auth.JWT.issuedWithin(loginToken(ctx), s.cfg.RequestTimeout)
 }
 
 // LoggedInHTTP is like [Server.LoggedIn] for an HTTP request. It also accepts HTTP Basic authentication.

@@ -35,6 +35,7 @@ type Tokens struct {
 type token struct {
 	user    string
 	expires time.Time
+	revoked bool
 }
 
 // NewTokens returns an empty set of login tokens that expire after ttl. The default is [DefaultTokenTTL].
@@ -50,7 +51,7 @@ func (t *Tokens) Grant(text, user string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	t.byText[text] = token{user, now.Add(t.ttl)}
+	t.byText[text] = token{user: user, expires: now.Add(t.ttl)}
 	if now.Before(t.sweep) {
 		return
 	}
@@ -62,7 +63,12 @@ func (t *Tokens) Grant(text, user string) {
 func (t *Tokens) Forget(user string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.byText, func(_ string, tok token) bool { return tok.user == user })
+	for text, tok := range t.byText {
+		if tok.user == user {
+			tok.revoked = true // it is kept until it expires; see [watchStream.mayWatch]
+			t.byText[text] = tok
+		}
+	}
 }
 
 // ForgetAll invalidates all login tokens.
@@ -72,11 +78,19 @@ func (t *Tokens) ForgetAll() {
 	clear(t.byText)
 }
 
-// user returns the user of a login token, and extends the token's lifetime.
+// user returns the user of a valid login token, and extends the token's lifetime.
 func (t *Tokens) user(text string) (string, bool) {
+	if tok, ok := t.use(text); ok && !tok.revoked {
+		return tok.user, true
+	}
+	return "", false
+}
+
+// use returns a login token that has not expired, and extends its lifetime. The token may be revoked.
+func (t *Tokens) use(text string) (token, bool) {
 	secret, index, _ := strings.Cut(text, ".")
 	if strings.HasPrefix(secret, hashPrefix) { // whoever reads the log knows this text
-		return "", false
+		return token{}, false
 	}
 	hashed := hashSecret(secret) + "." + index
 	t.mu.Lock()
@@ -89,11 +103,11 @@ func (t *Tokens) user(text string) (string, bool) {
 	}
 	now := time.Now()
 	if !ok || now.After(tok.expires) {
-		return "", false
+		return token{}, false
 	}
 	tok.expires = now.Add(t.ttl)
 	t.byText[text] = tok
-	return tok.user, true
+	return tok, true
 }
 
 // indexOf returns the index of the log entry that granted a login token. The index is the part of the token after the

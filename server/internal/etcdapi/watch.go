@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
@@ -68,7 +67,6 @@ type watchStream struct {
 	*Server
 	stream     grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
 	permission permission
-	login      *authpb.User          // the record of the caller at the first watch
 	requests   chan *pb.WatchRequest // closed after receiveErr is set
 	receiveErr error
 

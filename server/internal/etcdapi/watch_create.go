@@ -92,20 +92,22 @@ func (ws *watchStream) mayWatch(ctx context.Context, key, end []byte) error {
 		auth, c, err = ws.access(ctx)
 	}
 	// A stream outlasts two events that invalidate its login token although its user's password is the same. Any change of
-	// users or roles outdates a JWT. Setting the same password again ends a simple token, and replaces the user's record.
+	// users or roles outdates a JWT. Setting the same password again revokes a simple token.
 	p, now := &ws.permission, ws.cfg.Store.AuthOutlook(wholeLog).Common
-	if user, _ := now.User(p.user); user != nil && samePassword(p.checked, now, p.user) {
-		setAgain := errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) && ws.cfg.Auth.JWT == nil && ws.login != nil && ws.login != user
-		if setAgain || err == nil && c.Name == p.user {
-			auth, c, err = now, p.caller(now), nil
-		}
+	name, known := c.Name, err == nil
+	if errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) && ws.cfg.Auth.Tokens != nil {
+		var tok token
+		tok, known = ws.cfg.Auth.Tokens.use(loginToken(ctx))
+		name = tok.user
+	}
+	if _, exists := now.User(name); exists && known && name == p.user && samePassword(p.checked, now, name) {
+		auth, c, err = now, p.caller(now), nil
 	}
 	if err != nil {
 		return err
 	}
 	if err = auth.MayRead(c, key, end); err == nil && len(ws.watches) == 0 && p.user != c.Name {
 		p.checked, p.user = auth, c.Name
-		ws.login, _ = auth.User(c.Name)
 	}
 	return ws.toGRPC(err)
 }
