@@ -1,4 +1,4 @@
-// Runs members as processes. MUSTER names the program; by default it is built from this tree.
+// Runs members as processes. MUSTER names the program, which ./isolated builds by default.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -20,9 +20,7 @@ process.on("exit", () => {
   rmSync(tempDir, { recursive: true, force: true, maxRetries: 5 });
 });
 
-export const program = process.env.MUSTER ?? join(import.meta.dirname, "node_modules/.cache/muster");
-if (!process.env.MUSTER)
-  execFileSync("go", ["build", "-ldflags=-w", "-o", program, "../../cmd/muster"], { cwd: import.meta.dirname });
+export const program = process.env.MUSTER ?? assert.fail("use `npm test`, or `./isolated node --test FILE`");
 
 /** Returns a token for a new cluster. */
 export const newToken = () => execFileSync(program, ["token", "new"], { encoding: "utf8" }).trim();
