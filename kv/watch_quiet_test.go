@@ -2,6 +2,7 @@ package kv
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -128,4 +129,49 @@ func TestWatchAddedDuringLargeDelete(t *testing.T) {
 		wantEvents(t, g, " a=@53")
 		g.Close()
 	}
+}
+
+// Another key is written while the watch reads its last event from disk. Its stream then waits, for example for its client.
+func TestWatchThatHasCaughtUpNeedsNoHistory(t *testing.T) {
+	d := newDriver(t)
+	g := addQuietWatch(t, d)
+	limit := d.hub.Limits.Queue
+	d.hub.Limits.Queue = 0
+	d.put("q/a", "1") // 52
+	d.hub.Limits.Queue = limit
+	write := sync.OnceFunc(func() { d.put("other/x", "v") })
+	b, _, err := g.PollWithin(func(int) bool { write(); return true })
+	if must(t, err); len(b.Events) != 1 {
+		t.Fatalf("got %+v, want one event", b)
+	}
+	d.hub.Limits.Tail = 0
+	for i := range 20 {
+		d.put(fmt.Sprint("other/", i), "v")
+	}
+	must(t, d.compactAndPurge(73))
+	d.put("q/a", "2")
+	wantEvents(t, g, " q/a=2@74")
+}
+
+func TestWatchDoesNotFallBehindOnEventsThatItFiltersOut(t *testing.T) {
+	d := newDriver(t)
+	d.put("q/a", "1") // 2
+	groups := [2]*Watches{d.NewWatches(), d.NewWatches()}
+	for i, g := range groups {
+		defer g.Close()
+		_, err := g.Add(1, WatchSpec{Key: []byte("q/"), End: []byte("q0"), NoDelete: i == 0, NoPut: i == 1})
+		must(t, err)
+	}
+	d.hub.Limits.Queue = 0
+	remove := &pb.DeleteRangeRequest{Key: []byte("q/a")}
+	d.do(remove)
+	wantEvents(t, groups[1], " q/a=@3")
+	d.put("other", "v")
+	must(t, d.compactAndPurge(4))
+	d.put("q/a", "2")
+	wantEvents(t, groups[0], " q/a=2@5")
+	d.put("other", "v")
+	must(t, d.compactAndPurge(6))
+	d.do(remove)
+	wantEvents(t, groups[1], " q/a=@7")
 }

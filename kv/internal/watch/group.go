@@ -76,6 +76,7 @@ type watcher struct {
 
 	next    int64         // all events below this revision are delivered, or are in due
 	due     []dueRevision // revisions with undelivered events, ascending; at most limits.Due
+	last    int64         // no dispatched revision above this one has an undelivered event
 	behind  bool          // there may be undelivered events from next on that are not in due
 	ready   bool          // in group.ready, and not removed
 	paused  bool          // not served until Group.Resume is called
@@ -126,7 +127,7 @@ func (g *Group) Add(id int64, spec Spec) (revision int64, err error) {
 	g.byID[id] = w
 	h.add(w)
 	if w.next <= h.tail.last {
-		h.fallBehind(w, w.next)
+		h.fallBehind(w, w.next, h.tail.last)
 	}
 	return revision, nil
 }
@@ -333,8 +334,8 @@ func (g *Group) Delivered(id int64) (revision int64) {
 // wants reports whether the watch selects an event of this key, ignoring its
 // revision.
 func (w *watcher) wants(key []byte, deleted bool) bool {
-	if deleted && w.NoDelete || !deleted && w.NoPut {
-		return false
-	}
-	return keyrange.Of(w.Key, w.End).Contains(key)
+	return !w.excludes(deleted) && keyrange.Of(w.Key, w.End).Contains(key)
 }
+
+// excludes reports whether the watch filters out all deletes, or all puts if deleted is false.
+func (w *watcher) excludes(deleted bool) bool { return deleted && w.NoDelete || !deleted && w.NoPut }

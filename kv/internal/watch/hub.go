@@ -119,6 +119,7 @@ func (h *Hub) Reset(current int64) {
 	h.dispatch()
 	for w := range h.index.all {
 		h.searchFrom(w, h.undelivered(w))
+		w.last = current
 		h.enqueue(w)
 	}
 	h.queue.mu.Lock()
@@ -138,11 +139,11 @@ func (h *Hub) undelivered(w *watcher) int64 {
 	return max(w.next, h.tail.last+1)
 }
 
-// fallBehind makes w search the history from the given revision on, once it has received the revisions in w.due. A
+// fallBehind makes w search the revisions from first to last in the history, once it has received those in w.due. A
 // watch that searches already continues where it is.
-func (h *Hub) fallBehind(w *watcher, revision int64) {
-	if !w.behind {
-		w.next = max(w.next, revision)
+func (h *Hub) fallBehind(w *watcher, first, last int64) {
+	if w.last = last; !w.behind {
+		w.next = max(w.next, first)
 		h.setBehind(w, true)
 	}
 	h.enqueue(w)
@@ -170,9 +171,11 @@ func (h *Hub) dispatch() {
 		c.bytes += int(h.previousBytes.Swap(0))
 		h.tail.add(c, h.tailLimit())
 	}
-	for set, first := range skipped {
+	for set, s := range skipped {
 		for _, w := range set.watchers {
-			h.fallBehind(w, max(first, h.tail.last+1))
+			if first := s.first(w); first <= through {
+				h.fallBehind(w, max(first, h.tail.last+1), through)
+			}
 		}
 	}
 	if through > h.tail.last {
@@ -190,7 +193,10 @@ func (h *Hub) tailLimit() int {
 // addDue records that w has an undelivered event at the revision of e, unless w filters e out. position is the index of
 // e among the changes of its Apply call.
 func (h *Hub) addDue(w *watcher, e *event, position int32) {
-	if w.behind || e.Main < w.next || e.Deleted() && w.NoDelete || !e.Deleted() && w.NoPut {
+	if e.Main < w.next || w.excludes(e.Deleted()) {
+		return
+	}
+	if w.last = e.Main; w.behind {
 		return
 	}
 	switch n := len(w.due); {
@@ -199,7 +205,7 @@ func (h *Hub) addDue(w *watcher, e *event, position int32) {
 		w.due[n-1].events++
 		return
 	case n == h.Limits.Due:
-		h.fallBehind(w, e.Main)
+		h.fallBehind(w, e.Main, e.Main)
 	default:
 		w.due = append(w.due, dueRevision{e.Main, position, position, 1})
 	}
@@ -246,7 +252,7 @@ func (h *Hub) add(w *watcher) {
 	defer h.queue.mu.Unlock()
 	h.index.add(w)
 	if len(w.set.watchers) == 1 && (h.queue.overflowed || h.queue.unfinished) {
-		h.queue.note(w.set, 0) // the skipped changes were not matched against this key range
+		h.queue.note(w.set, skippedEvents{}) // the skipped changes were not matched against this key range
 	}
 }
 

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"math"
 	"sync"
 
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -16,9 +17,26 @@ type commitQueue struct {
 	bytes    int
 	revision int64 // of the store after the last commit
 
-	skipped    map[*watchSet]int64 // the first skipped revision with an event in each key range
-	overflowed bool                // changes after those in commits were skipped
-	unfinished bool                // changes were skipped that readers can't see yet
+	skipped    map[*watchSet]skippedEvents // of each key range
+	overflowed bool                        // changes after those in commits were skipped
+	unfinished bool                        // changes were skipped that readers can't see yet
+}
+
+// skippedEvents has the first skipped revisions with a put and with a delete in one key range.
+type skippedEvents struct{ put, del int64 }
+
+// noRevision stands for a kind of event that was not skipped.
+const noRevision = math.MaxInt64
+
+// first returns the first skipped revision with an event that w doesn't filter out, or noRevision.
+func (s skippedEvents) first(w *watcher) int64 {
+	if w.NoPut {
+		s.put = noRevision
+	}
+	if w.NoDelete {
+		s.del = noRevision
+	}
+	return min(s.put, s.del)
 }
 
 // put queues a copy of the changes of one Apply call, and reports whether there is
@@ -44,18 +62,23 @@ func (q *commitQueue) put(changes []mvcc.Change, current int64, limit int, watch
 // skip notes which watches select the changes. q.mu must be held.
 func (q *commitQueue) skip(changes []mvcc.Change, watches *index) {
 	for i := range changes {
-		watches.forKey(changes[i].Key, func(set *watchSet) { q.note(set, changes[i].Main) })
+		s := skippedEvents{put: changes[i].Main, del: noRevision}
+		if changes[i].Deleted() {
+			s.put, s.del = s.del, s.put
+		}
+		watches.forKey(changes[i].Key, func(set *watchSet) { q.note(set, s) })
 	}
 }
 
-// note records that the watches in set may have skipped events from the given revision on. q.mu must be held.
-func (q *commitQueue) note(set *watchSet, revision int64) {
+// note records that the watches in set may have skipped the events in s. q.mu must be held.
+func (q *commitQueue) note(set *watchSet, s skippedEvents) {
 	if q.skipped == nil {
-		q.skipped = map[*watchSet]int64{}
+		q.skipped = map[*watchSet]skippedEvents{}
 	}
-	if first, ok := q.skipped[set]; !ok || revision < first {
-		q.skipped[set] = revision
+	if old, ok := q.skipped[set]; ok {
+		s = skippedEvents{min(s.put, old.put), min(s.del, old.del)}
 	}
+	q.skipped[set] = s
 }
 
 // only returns the queue's sole element. It returns nil if the length is not 1 or the queue has overflowed.
@@ -70,7 +93,7 @@ func (q *commitQueue) only() *commit {
 
 // take empties the queue, and returns the queued changes, one element per Apply call. If later changes were skipped,
 // it also returns their watches and the last skipped revision; otherwise through is 0.
-func (q *commitQueue) take() (commits []*commit, skipped map[*watchSet]int64, through int64) {
+func (q *commitQueue) take() (commits []*commit, skipped map[*watchSet]skippedEvents, through int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	commits, q.commits, q.bytes = q.commits, nil, 0

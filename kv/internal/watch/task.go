@@ -73,7 +73,7 @@ func (h *Hub) task(w *watcher) (task, bool) {
 		}
 		h.searchFrom(w, w.due[0].main) // these events are no longer in memory
 	}
-	if w.next > h.tail.last {
+	if w.next > w.last {
 		h.setBehind(w, false)
 	}
 	if !w.behind {
@@ -119,7 +119,7 @@ func (h *Hub) delivered(g *Group, ws []*watcher, through int64) (more bool) {
 		}
 		w.next = max(w.next, through+1)
 		w.due = slices.DeleteFunc(w.due, func(d dueRevision) bool { return d.main <= through })
-		if w.next > h.tail.last {
+		if w.next > w.last {
 			h.setBehind(w, false)
 		}
 		if w.behind || len(w.due) > 0 {
