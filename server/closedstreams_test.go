@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -34,6 +35,17 @@ func TestStreamThatItsClientEndsIsNoFailure(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 			cancel()
+		}
+		locks := v3lockpb.NewLockClient(h.Conn())
+		lt.grant(2, 60)
+		lt.must(locks.Lock(lt.root, &v3lockpb.LockRequest{Name: []byte("l"), Lease: 1}))
+		for range 10 { // the member's deadline and the client's cancellation race
+			ctx, cancel := context.WithTimeout(lt.t.Context(), time.Second)
+			if _, err := locks.Lock(ctx, &v3lockpb.LockRequest{Name: []byte("l"), Lease: 2}); err == nil {
+				t.Fatal("the lock is held twice")
+			}
+			cancel()
+			time.Sleep(time.Second)
 		}
 		_, err := pb.NewKVClient(h.Conn()).Range(lt.root, &pb.RangeRequest{Key: []byte("a"), Revision: 100})
 		if status.Code(err) != codes.OutOfRange {
