@@ -167,6 +167,18 @@ func TestEventAfterRevocationIsResumed(t *testing.T) {
 	})
 }
 
+// The request for the second watch reaches the stream before the stream is checked again.
+func TestWatchIsCreatedRightAfterAuthEnable(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		ann := lt.clientOf("ann", lt.Leader())
+		first := ann.Watch(lt.t.Context(), "a/1")
+		lt.enableAuth()
+		second := ann.Watch(lt.t.Context(), "a/2")
+		lt.wantOnlyEvent(first, "a/1")
+		lt.wantOnlyEvent(second, "a/2")
+	})
+}
+
 func TestUnchangedPasswordEndsNoStream(t *testing.T) {
 	runLeaseTest(t, nil, func(lt *leaseTest) {
 		lt.enableAuth()

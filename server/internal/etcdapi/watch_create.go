@@ -27,6 +27,11 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		if mayEnd && status.Code(err) == codes.Unavailable || len(ws.watches) == 0 && ws.newLoginHelps(ctx, err) {
 			return reopenError{"can't create a watch now", err}
 		}
+		if len(ws.watches) > 0 { // if the stream is about to end, its client may create the watch after a new login
+			if err := ws.permission.check(ctx); err != nil {
+				return err
+			}
+		}
 		ws.countWatchError(ctx, spec.Key, spec.End, err)
 		return ws.stream.Send(&pb.WatchResponse{
 			Header: ws.headerAt(0), WatchId: allWatches, Created: true, Canceled: true, CancelReason: err.Error(),
