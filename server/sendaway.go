@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/route"
 )
 
@@ -142,17 +143,21 @@ func (r *redirect) awaitVerdict(ctx context.Context) {
 func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	rule := route.OfRPC(info.FullMethod, nil).Redirect
 	if r.refusesAsDuplicate(info.FullMethod, rule) {
-		return cannotServe(etcdapi.ErrDuplicate)
+		return refuseStream(stream, cannotServe(etcdapi.ErrDuplicate))
 	}
 	if r.keeps(rule) {
-		return next(srv, stream)
+		err := next(srv, stream) // it fails if the caller has logged in after the end of this member's log
+		if cause := r.verdict.Load().cause; cause != nil && rule != route.Keep && hadNoEffect(err) {
+			return refuseStream(stream, cannotServe(cause))
+		}
+		return err
 	}
 	v := r.verdict.Load()
 	if v.cause != nil {
-		return cannotServe(v.cause)
+		return refuseStream(stream, cannotServe(v.cause))
 	}
 	if rule == route.KeepWithData && r.isJoining() { // a lease could expire before there is a verdict
-		return cannotServe(errJoining)
+		return refuseStream(stream, cannotServe(errJoining))
 	}
 	if !info.IsClientStream {
 		return next(srv, stream)
@@ -210,6 +215,15 @@ func sendAway(ctx context.Context, cause error) error {
 	}
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(whyTrailer, cause.Error())) // it fails if the client has gone
 	return notSent
+}
+
+// refuseStream returns err, the reason why a client must open its stream on another member. It makes sure that etcd's Go
+// client gets there.
+func refuseStream(stream grpc.ServerStream, err error) error {
+	if ctx := stream.Context(); etcdapi.IsGoClient(ctx) && etcdapi.HasToken(ctx) {
+		listener.RefusedStream(ctx)
+	}
+	return err
 }
 
 func cannotServe(cause error) error {

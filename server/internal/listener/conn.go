@@ -21,6 +21,8 @@ type conn struct {
 	bytes      *ByteCounts
 	maxWrite   int // bytes written at a time; 0: any number
 	observer   atomic.Pointer[func(n int)]
+	calls      callCounts
+	bypass     *atomic.Pointer[bypass] // of the [Splitter]; nil if the connection also carries other requests than gRPC
 
 	// dropAck makes Read drop the client's first HTTP/2 SETTINGS acknowledgement, which
 	// answers the SETTINGS frame of beginsWithGRPC. Package http did not send that frame, and

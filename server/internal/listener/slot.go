@@ -37,11 +37,11 @@ func slotOf(c net.Conn) *descriptors.Slot {
 	}
 }
 
-// slotOfCall returns the file descriptor slot of the connection on which a gRPC call has arrived, or nil.
-func slotOfCall(ctx context.Context) *descriptors.Slot {
+// connOfCall returns the connection on which a gRPC call has arrived, or nil if it is not from a [Splitter].
+func connOfCall(ctx context.Context) *conn {
 	if p, ok := peer.FromContext(ctx); ok {
 		if local, ok := p.LocalAddr.(localAddr); ok {
-			return slotOf(local.conn)
+			return local.conn
 		}
 	}
 	return nil
@@ -52,21 +52,40 @@ func slotOfCall(ctx context.Context) *descriptors.Slot {
 // in use indefinitely.
 func TrackCalls() []grpc.ServerOption {
 	unary := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		slot := slotOfCall(ctx)
-		slot.BeginRequest()
-		defer slot.EndRequest()
+		if c := connOfCall(ctx); c != nil {
+			defer c.endCall(c.beginCall())
+		}
 		return next(ctx, req)
 	}
 	stream := func(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		ends := info.FullMethod == "/etcdserverpb.Maintenance/Snapshot" || info.FullMethod == "/etcdserverpb.KV/RangeStream"
-		end, err := begin(slotOfCall(ss.Context()), !ends)
-		if err != nil {
-			return status.Error(codes.Unavailable, err.Error())
+		switch c := connOfCall(ss.Context()); {
+		case c == nil:
+		case info.FullMethod == "/etcdserverpb.Maintenance/Snapshot", info.FullMethod == "/etcdserverpb.KV/RangeStream":
+			defer c.endCall(c.beginCall())
+		default:
+			slot := slotOf(c)
+			if err := slot.BeginStream(); err != nil {
+				return status.Error(codes.Unavailable, err.Error())
+			}
+			defer slot.EndStream()
 		}
-		defer end()
 		return next(srv, ss)
 	}
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
+}
+
+// beginCall marks c as in use by a call that ends by itself. Pass the result to endCall.
+func (c *conn) beginCall() *descriptors.Slot {
+	c.calls.inFlight.Add(1)
+	c.calls.refused.Store(0)
+	slot := slotOf(c)
+	slot.BeginRequest()
+	return slot
+}
+
+func (c *conn) endCall(slot *descriptors.Slot) {
+	slot.EndRequest()
+	c.calls.inFlight.Add(-1)
 }
 
 type slotKey struct{}

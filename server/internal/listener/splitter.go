@@ -56,6 +56,7 @@ type Splitter struct {
 	cfg    Config
 	errors clientErrors
 	ports  []net.Listener
+	bypass atomic.Pointer[bypass]
 
 	stop  context.CancelFunc
 	group sync.WaitGroup // all goroutines
@@ -116,6 +117,7 @@ func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
 		closed = s.cfg.Opened(host)
 	}
 	keep := context.AfterFunc(ctx, func() { accepted.Close() })
+	s.awaitBypass(ctx, host)
 	if optional, ok := c.(*optionalConn); ok {
 		c = optional.decide()
 	}
@@ -156,7 +158,7 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *queue, err error) {
 	}
 	out.head = append(out.head, frames...)
 	if grpc {
-		out.bytes, out.maxWrite = s.cfg.GRPCBytes, 0
+		out.bytes, out.maxWrite, out.bypass = s.cfg.GRPCBytes, 0, &s.bypass
 		return out, s.GRPC, nil
 	}
 	out.dropAck, out.frameLeft = true, len(preface)
