@@ -24,8 +24,8 @@ import (
 
 // This file handles the gRPC calls to a node that is in no cluster. Such a node can't tell whether it is about to found
 // one, or is cut off from one that serves. Clients that start along with a new cluster expect to wait, and don't retry
-// writes. Clients of a running cluster must move on to their next endpoint. So calls wait only briefly, unless the node
-// sees the founding under way.
+// writes. Clients of a running cluster must move on to their next endpoint. So calls wait only briefly, unless all seeds
+// respond and are about to found the cluster.
 
 const (
 	// goClientAttempts is how often etcd's Go client sends a request that was refused with notSent.
@@ -34,6 +34,11 @@ const (
 	goClientPause = 30 * time.Millisecond
 	// memberPoll is the interval at which a waiting call checks whether this node is a member.
 	memberPoll = 25 * time.Millisecond
+	// seedStartTime is how long a seed that was started just before a call may take to reach this node.
+	seedStartTime = time.Second
+	// majorityFactor is how much longer calls wait while most seeds respond and are in no cluster either. They wait no
+	// longer than that, because the other seeds may belong to a cluster that serves.
+	majorityFactor = 4
 )
 
 // errNoCluster is the error for a caller who may not learn what the node waits for.
@@ -50,7 +55,7 @@ func (s *Server) noClusterOptions() []grpc.ServerOption {
 	}
 	stream := func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 		if err := s.awaitCluster(stream.Context(), info.FullMethod); err != nil {
-			return err
+			return refuseStream(stream, err)
 		}
 		return next(srv, stream)
 	}
@@ -71,16 +76,15 @@ func (s *Server) awaitCluster(ctx context.Context, method string) error {
 	if refused != nil && !hasPassword && !errors.Is(refused, muster.ErrNotMember) {
 		return refused
 	}
-	limit, retried := s.clusterWait(ctx, method)
 	held, cancel := s.api.WithHoldDeadline(ctx, method)
 	defer cancel()
 	for began := time.Now(); !s.isMember(); {
-		left, founding := limit-time.Since(began), s.isFounding()
-		if founding { // no other endpoint can serve yet
-			left = memberPoll
-		}
+		left, retried := s.clusterWait(ctx, method, time.Since(began))
 		if left > 0 && !s.redirect.sendsAway() && s.stopping.Err() == nil && wait.Sleep(held, min(left, memberPoll)) == nil {
 			continue
+		}
+		if s.isMember() { // clusterWait may have seen the reasons of a member
+			break
 		}
 		if method == pb.Maintenance_Status_FullMethodName { // its response says what the node waits for
 			return nil
@@ -89,7 +93,7 @@ func (s *Server) awaitCluster(ctx context.Context, method string) error {
 		if refused == nil {
 			cause = s.api.NotMember()
 		}
-		if retried && !founding {
+		if retried {
 			return sendAway(ctx, cause)
 		}
 		return cause
@@ -100,42 +104,49 @@ func (s *Server) awaitCluster(ctx context.Context, method string) error {
 	return nil
 }
 
-// isFounding reports whether most seeds respond, are in no cluster either, and only wait for the others.
-func (s *Server) isFounding() bool {
-	silent := 0
+// silentSeeds returns how many seeds don't respond. It returns false if this node waits for more than its seeds to found
+// a cluster.
+func (s *Server) silentSeeds() (n int, ok bool) {
 	for _, why := range s.nodeWhy() {
 		switch why.Code {
 		case event.CodeSeedUnreachable:
-			silent++
+			n++
 		case event.CodeWaitingForCoordinator, event.CodeWaitingForPromises, event.CodeWaitingForAcceptance:
 		default:
-			return false
+			return 0, false
 		}
 	}
-	return silent == 0 || s.cfg.Node.Expect == 0 && 2*silent < len(s.cfg.Node.Seeds)
+	return n, true
 }
 
-// clusterWait returns how long a call may wait for this node to join a cluster, and whether the client should then
-// retry it.
-func (s *Server) clusterWait(ctx context.Context, method string) (limit time.Duration, retried bool) {
+// clusterWait returns how much longer a call may wait for this node to join a cluster, and whether the client should
+// then retry it.
+func (s *Server) clusterWait(ctx context.Context, method string, waited time.Duration) (left time.Duration, retried bool) {
 	grace := s.cfg.RequestTimeout
+	silent, founding := s.silentSeeds()
+	if founding && s.cfg.Node.Expect == 0 && 2*silent < len(s.cfg.Node.Seeds) {
+		grace *= majorityFactor
+	}
 	p, _ := peer.FromContext(ctx)
+	age := max(listener.Age(p.LocalAddr), waited)
 	switch {
+	case founding && silent == 0: // no other endpoint can serve yet
+		return math.MaxInt64, false
 	case p.Addr.String() == memconn.Address && !gateway.IsRelayed(ctx): // the embedding program has no other endpoint
 		return math.MaxInt64, false
 	case !etcdapi.IsGoClient(ctx) || method == pb.Maintenance_Status_FullMethodName:
-		return grace - time.Since(s.started), false
+		return max(grace-time.Since(s.started), seedStartTime-age), false
 	case method == pb.Lease_LeaseKeepAlive_FullMethodName: // the client retries it without a pause, and without a limit
-		return memberPoll, true
-	case listener.Age(p.LocalAddr) >= grace:
+		return memberPoll - waited, true
+	case age >= grace:
 		return 0, true
 	}
 	// etcd's Go client tries its endpoints in turn. If it has others, it loses only a moment here. If not, its attempts
 	// together last for the whole grace period. A call that is close to its deadline doesn't wait, and its last attempt
 	// learns what the node waits for.
-	limit = grace / goClientAttempts
+	limit := grace / goClientAttempts
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < 4*limit {
 		return 0, time.Until(deadline) > 2*goClientPause
 	}
-	return limit, true
+	return limit - waited, true
 }

@@ -67,6 +67,64 @@ func TestClientsPassANodeThatCannotJoin(t *testing.T) {
 	}
 }
 
+// The client logs in before each stream, so by turns its logins would go to one endpoint and its streams to the other.
+func TestStreamsPassANodeThatIsOneOfTwoEndpoints(t *testing.T) {
+	for name, fail := range map[string]func(*leaseTest, *servertest.Host){
+		"it can't join": func(lt *leaseTest, _ *servertest.Host) { lt.replaceBehindFirewall() },
+		"it is behind": func(lt *leaseTest, h *servertest.Host) {
+			h.SetSyncDelay(time.Minute)
+			lt.grant(2, 600)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLeaseTest(t, nil, func(lt *leaseTest) {
+				lt.enableAuth()
+				lt.grant(1, 600)
+				h := lt.Followers()[0]
+				defer h.SetSyncDelay(0)
+				client := lt.clientOf("ann", lt.Leader())
+				client.SetEndpoints(lt.Leader().ClientAddr(), h.ClientAddr())
+				fail(lt, h)
+				time.Sleep(20 * time.Second)
+				ctx, cancel := context.WithTimeout(lt.t.Context(), 20*time.Second)
+				defer cancel()
+				began := time.Now()
+				for range 2 { // the first login may go to either endpoint
+					lt.must(client.KeepAliveOnce(ctx, 1))
+				}
+				time.Sleep(2 * time.Second) // the client connects again
+				resp := <-client.Watch(ctx, "a/1", clientv3.WithCreatedNotify())
+				if took := time.Since(began); !resp.Created || took > 4*time.Second {
+					lt.t.Errorf("after %v, the watch has got %+v", took, resp)
+				}
+			})
+		})
+	}
+}
+
+// The two nodes are a majority of their seeds, like the first two of a new cluster.
+func TestClientsPassTwoNodesThatReachOnlyEachOther(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.AddFounders(3)
+		hosts[0].Launch()
+		hosts[1].Launch()
+		other := c.AddFounders(1)[0] // stands for the members that serve
+		other.Launch()
+		c.WaitReady(other)
+		client := etcdClientOf(t, c, other)
+		client.SetEndpoints(other.ClientAddr(), hosts[0].ClientAddr(), hosts[1].ClientAddr())
+		for _, limit := range []time.Duration{time.Second, 100 * time.Millisecond} {
+			for range 6 {
+				began := time.Now()
+				if _, err := client.Put(t.Context(), "a", "v"); err != nil || time.Since(began) > limit {
+					t.Fatalf("a put has returned %v after %v", err, time.Since(began))
+				}
+			}
+			time.Sleep(30 * time.Second)
+		}
+	})
+}
+
 // useAllServices makes calls of each kind, none of which may fail or take longer than limit.
 func (lt *leaseTest) useAllServices(client *clientv3.Client, key string, limit time.Duration) {
 	ctx, cancel := context.WithCancel(lt.t.Context())
@@ -123,14 +181,15 @@ func TestRequestsWaitForANewCluster(t *testing.T) {
 			client := etcdClientOf(t, c, hosts[0])
 			var requests errgroup.Group
 			requests.Go(func() error { _, err := client.Put(t.Context(), "a", "v"); return err })
+			putJSON := func() error {
+				resp, err := c.HTTP(nil).Post("http://"+hosts[0].ClientAddr()+"/v3/kv/put", "application/json", strings.NewReader(`{"key":"Yg=="}`))
+				if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
+					err = fmt.Errorf("a put with JSON: %s", resp.Status)
+				}
+				return err
+			}
 			if age == 0 {
-				requests.Go(func() error {
-					resp, err := c.HTTP(nil).Post("http://"+hosts[0].ClientAddr()+"/v3/kv/put", "", strings.NewReader(`{"key":"Yg=="}`))
-					if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
-						err = fmt.Errorf("a put with JSON: %s", resp.Status)
-					}
-					return err
-				})
+				requests.Go(putJSON)
 			}
 			early, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
@@ -138,7 +197,9 @@ func TestRequestsWaitForANewCluster(t *testing.T) {
 				t.Errorf("a put whose time has run out: %v", err)
 			}
 			hosts[1].Launch()
-			time.Sleep(time.Minute) // two of three seeds are in no cluster, so the requests keep waiting
+			time.Sleep(10 * time.Second) // two of three seeds are in no cluster, so the requests wait longer
+			requests.Go(putJSON)
+			time.Sleep(500 * time.Millisecond) // the last seed takes a moment to start
 			hosts[2].Launch()
 			if err := requests.Wait(); err != nil {
 				t.Errorf("on a node that was started %v earlier: %v", age, err)
