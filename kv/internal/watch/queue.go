@@ -17,12 +17,13 @@ type commitQueue struct {
 	bytes    int
 	revision int64 // of the store after the last commit
 
-	skipped    map[*watchSet]skippedEvents // of each key range
+	skipped    map[*watchSet]skippedEvents // for each watched key range
 	overflowed bool                        // changes after those in commits were skipped
 	unfinished bool                        // changes were skipped that readers can't see yet
 }
 
-// skippedEvents has the first skipped revisions with a put and with a delete in one key range.
+// skippedEvents has the first skipped revisions with a put and with a delete in one key range. The zero
+// value means that any events may have been skipped.
 type skippedEvents struct{ put, del int64 }
 
 // noRevision stands for a kind of event that was not skipped.
