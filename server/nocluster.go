@@ -83,7 +83,7 @@ func (s *Server) awaitCluster(ctx context.Context, method string) error {
 		if left > 0 && !s.redirect.sendsAway() && s.stopping.Err() == nil && wait.Sleep(held, min(left, memberPoll)) == nil {
 			continue
 		}
-		if s.isMember() { // clusterWait may have seen the reasons of a member
+		if s.isMember() { // the node has joined since the last check
 			break
 		}
 		if method == pb.Maintenance_Status_FullMethodName { // its response says what the node waits for
@@ -104,8 +104,8 @@ func (s *Server) awaitCluster(ctx context.Context, method string) error {
 	return nil
 }
 
-// silentSeeds returns how many seeds don't respond. It returns false if this node waits for more than its seeds to found
-// a cluster.
+// silentSeeds returns how many seeds don't respond. It returns false if this node has another reason to wait than the
+// seeds' agreement on a new cluster.
 func (s *Server) silentSeeds() (n int, ok bool) {
 	for _, why := range s.nodeWhy() {
 		switch why.Code {
@@ -128,14 +128,14 @@ func (s *Server) clusterWait(ctx context.Context, method string, waited time.Dur
 		grace *= majorityFactor
 	}
 	p, _ := peer.FromContext(ctx)
-	age := max(listener.Age(p.LocalAddr), waited)
+	age := listener.Age(p.LocalAddr)
 	switch {
 	case founding && silent == 0: // no other endpoint can serve yet
 		return math.MaxInt64, false
 	case p.Addr.String() == memconn.Address && !gateway.IsRelayed(ctx): // the embedding program has no other endpoint
 		return math.MaxInt64, false
 	case !etcdapi.IsGoClient(ctx) || method == pb.Maintenance_Status_FullMethodName:
-		return max(grace-time.Since(s.started), seedStartTime-age), false
+		return max(grace-time.Since(s.started), min(seedStartTime-waited, grace-age)), false
 	case method == pb.Lease_LeaseKeepAlive_FullMethodName: // the client retries it without a pause, and without a limit
 		return memberPoll - waited, true
 	case age >= grace:

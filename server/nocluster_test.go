@@ -94,7 +94,7 @@ func TestStreamsPassANodeThatIsOneOfTwoEndpoints(t *testing.T) {
 				}
 				time.Sleep(2 * time.Second) // the client connects again
 				resp := <-client.Watch(ctx, "a/1", clientv3.WithCreatedNotify())
-				if took := time.Since(began); !resp.Created || took > 4*time.Second {
+				if took := time.Since(began); !resp.Created || took > 6*time.Second {
 					lt.t.Errorf("after %v, the watch has got %+v", took, resp)
 				}
 			})
