@@ -146,11 +146,17 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 		return refuseStream(stream, cannotServe(etcdapi.ErrDuplicate))
 	}
 	if r.keeps(rule) {
-		err := next(srv, stream) // it fails if the caller has logged in after the end of this member's log
-		if cause := r.verdict.Load().cause; cause != nil && rule != route.Keep && hadNoEffect(err) {
-			return refuseStream(stream, cannotServe(cause))
+		err := next(srv, stream)
+		cause := r.verdict.Load().cause
+		if cause == nil || rule == route.Keep || !hadNoEffect(err) {
+			return err
 		}
-		return err
+		// A member that lags reports "no leader" if it can't check a new login token. etcd's Go client retries a renewal
+		// only after another error, and then without a pause.
+		if r.s.node.Glance().Leader != 0 && wait.Sleep(stream.Context(), goClientPause) == nil {
+			err = cannotServe(cause)
+		}
+		return refuseStream(stream, err)
 	}
 	v := r.verdict.Load()
 	if v.cause != nil {
@@ -217,11 +223,11 @@ func sendAway(ctx context.Context, cause error) error {
 	return notSent
 }
 
-// refuseStream returns err, the reason why a client must open its stream on another member. It makes sure that etcd's Go
-// client gets there.
+// refuseStream returns err, the reason why a client must open its stream on another member. If etcd's Go client keeps
+// coming back, refuseStream closes its connection.
 func refuseStream(stream grpc.ServerStream, err error) error {
-	if ctx := stream.Context(); etcdapi.IsGoClient(ctx) && etcdapi.HasToken(ctx) {
-		listener.RefusedStream(ctx)
+	if ctx := stream.Context(); etcdapi.IsGoClient(ctx) {
+		listener.RefusedStream(ctx, etcdapi.LoginToken(ctx))
 	}
 	return err
 }

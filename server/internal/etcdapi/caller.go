@@ -100,7 +100,7 @@ func (s *Server) User(ctx context.Context) (name string) {
 	if !s.cfg.Store.Auth().Enabled() {
 		return ""
 	}
-	if token := loginToken(ctx); token != "" && s.cfg.Auth.JWT == nil && s.cfg.Auth.Tokens != nil {
+	if token := LoginToken(ctx); token != "" && s.cfg.Auth.JWT == nil && s.cfg.Auth.Tokens != nil {
 		name, _ = s.simpleUser(token)
 		return name
 	}
@@ -115,8 +115,8 @@ func tokenOf(md metadata.MD) []string {
 	return md.Get(rpctypes.TokenFieldNameSwagger)
 }
 
-// loginToken returns the login token of the request in ctx, or "".
-func loginToken(ctx context.Context) string {
+// LoginToken returns the login token of the request in ctx, or "".
+func LoginToken(ctx context.Context) string {
 	md, _ := metadata.FromIncomingContext(ctx)
 	if values := tokenOf(md); len(values) > 0 {
 		return strings.TrimPrefix(values[0], "Bearer ")

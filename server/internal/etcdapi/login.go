@@ -65,7 +65,7 @@ func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 // a fixed JWT would retry for ever, so only a token that was just issued counts.
 func (s *Server) newLoginHelps(ctx context.Context, err error) bool {
 	return errors.Is(err, kv.ErrAuthOldRevision) && IsGoClient(ctx) && s.cfg.Auth.JWT != nil &&
-		s.cfg.Auth.JWT.issuedWithin(loginToken(ctx), s.cfg.RequestTimeout)
+		s.cfg.Auth.JWT.issuedWithin(LoginToken(ctx), s.cfg.RequestTimeout)
 }
 
 // LoggedInHTTP is like [Server.LoggedIn] for an HTTP request. It also accepts HTTP Basic authentication.

@@ -102,7 +102,7 @@ func (ws *watchStream) mayWatch(ctx context.Context, key, end []byte) error {
 	name, known := c.Name, err == nil
 	if errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) && ws.cfg.Auth.Tokens != nil {
 		var tok token
-		tok, known = ws.cfg.Auth.Tokens.use(loginToken(ctx))
+		tok, known = ws.cfg.Auth.Tokens.use(LoginToken(ctx))
 		name = tok.user
 	}
 	if _, exists := now.User(name); exists && known && name == p.user && samePassword(p.checked, now, name) {

@@ -2,22 +2,30 @@ package listener
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// etcd's Go client sends its calls to its endpoints in turn, and logs in before each attempt to open a stream. If one of
-// two endpoints refuses calls, every login goes to the other, and every stream to the one that refuses. Other calls of
-// the client would change that order. If there are none, only an endpoint without a connection is skipped.
+// etcd's Go client sends its calls to its endpoints in turn, and logs in before each attempt to open a stream. Suppose
+// that it has two endpoints and nothing else to send, and that one endpoint refuses streams. Then every login goes to
+// the endpoint that serves, and every stream to the one that refuses. The client skips only an endpoint to which it has
+// no connection.
 
 const (
-	// maxRefusedStreams is how many streams in a row may be refused on a connection before it is closed.
-	maxRefusedStreams = 3
+	// quietTime is how long a connection must have had only refused streams before it is closed. Closing a connection
+	// that is in use would fail the writes that are on their way.
+	quietTime = 500 * time.Millisecond
 	// reconnectDelay is how long the client then can't connect again. It must be long enough for a login.
 	reconnectDelay = time.Second
 )
+
+// refusal describes a refused stream.
+type refusal struct {
+	at    time.Time
+	token string // the client's login token
+	calls int64  // conn.callsEnded at that time
+}
 
 // bypass delays the next connection from one host.
 type bypass struct {
@@ -25,17 +33,17 @@ type bypass struct {
 	until time.Time
 }
 
-// callCounts describes the gRPC calls of a connection.
-type callCounts struct {
-	inFlight atomic.Int32 // calls that a client would not repeat if the connection were closed
-	refused  atomic.Int32 // streams since the last such call
-}
-
-// RefusedStream records that a stream of a client that has logged in elsewhere was refused. If that is all that happens
-// on its connection, RefusedStream closes the connection, and keeps the client away while it opens the stream elsewhere.
-func RefusedStream(ctx context.Context) {
+// RefusedStream records that a stream with the given login token was refused. If the client keeps logging in at another
+// endpoint and opening its stream here, RefusedStream closes the connection and delays the client's next one.
+func RefusedStream(ctx context.Context, token string) {
 	c := connOfCall(ctx)
-	if c != nil && c.bypass != nil && c.calls.refused.Add(1) >= maxRefusedStreams && c.calls.inFlight.Load() == 0 {
+	if c == nil || c.bypass == nil {
+		return
+	}
+	switch first := c.firstRefusal.Load(); {
+	case first == nil || first.calls != c.callsBegun.Load(): // a call was in flight, or has begun since
+		c.firstRefusal.Store(&refusal{time.Now(), token, c.callsEnded.Load()})
+	case first.token != token && time.Since(first.at) >= quietTime: // a login here would have counted as a call
 		c.bypass.Store(&bypass{c.host, time.Now().Add(reconnectDelay)})
 		localAddr{c}.Abort()
 	}

@@ -21,8 +21,11 @@ type conn struct {
 	bytes      *ByteCounts
 	maxWrite   int // bytes written at a time; 0: any number
 	observer   atomic.Pointer[func(n int)]
-	calls      callCounts
-	bypass     *atomic.Pointer[bypass] // of the [Splitter]; nil if the connection also carries other requests than gRPC
+
+	// These fields serve [RefusedStream].
+	callsBegun, callsEnded atomic.Int64            // gRPC calls, without the streams that a client opens again
+	firstRefusal           atomic.Pointer[refusal] // since the last of these calls
+	bypass                 *atomic.Pointer[bypass] // of the [Splitter]; nil if the connection is not only for gRPC
 
 	// dropAck makes Read drop the client's first HTTP/2 SETTINGS acknowledgement, which
 	// answers the SETTINGS frame of beginsWithGRPC. Package http did not send that frame, and

@@ -76,8 +76,7 @@ func TrackCalls() []grpc.ServerOption {
 
 // beginCall marks c as in use by a call that ends by itself. Pass the result to endCall.
 func (c *conn) beginCall() *descriptors.Slot {
-	c.calls.inFlight.Add(1)
-	c.calls.refused.Store(0)
+	c.callsBegun.Add(1)
 	slot := slotOf(c)
 	slot.BeginRequest()
 	return slot
@@ -85,7 +84,7 @@ func (c *conn) beginCall() *descriptors.Slot {
 
 func (c *conn) endCall(slot *descriptors.Slot) {
 	slot.EndRequest()
-	c.calls.inFlight.Add(-1)
+	c.callsEnded.Add(1)
 }
 
 type slotKey struct{}

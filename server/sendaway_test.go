@@ -1,0 +1,107 @@
+package server_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
+)
+
+// watchOnStreams opens n streams with one watch each. It returns when all watches are created, or ctx has ended.
+func watchOnStreams(ctx context.Context, client *clientv3.Client, n int) {
+	var streams sync.WaitGroup
+	for i := range n {
+		streams.Go(func() { client.Watch(metadata.AppendToOutgoingContext(ctx, "stream", fmt.Sprint(i)), "a/x") })
+	}
+	streams.Wait()
+}
+
+// A member that lags still renews leases. Refusing the client's watches must not close its only connection.
+func TestRefusedWatchesKeepTheOnlyConnection(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		lt.grant(1, 5)
+		h := lt.Followers()[0]
+		h.SetLatency(2 * time.Millisecond)
+		client := lt.clientOf("ann", h)
+		ctx, cancel := context.WithTimeout(lt.t.Context(), 30*time.Second)
+		defer cancel()
+		renewals, err := client.KeepAlive(ctx, 1)
+		lt.must(nil, err)
+		watchOnStreams(ctx, client, 4)
+		h.SetApplyDelay(time.Minute)
+		defer h.SetApplyDelay(0)
+		lt.grant(2, 600)
+		for range renewals {
+		}
+		if ctx.Err() == nil || !lt.exists(1) {
+			lt.t.Error("the lease has expired")
+		}
+	})
+}
+
+// The client doesn't repeat a write that was on its way when its connection was closed.
+func TestRefusedWatchesFailNoWrites(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		h := lt.Followers()[0]
+		h.SetLatency(2 * time.Millisecond)
+		lt.Leader().SetLatency(time.Millisecond)
+		login, err := lt.clientOf("ann", h).Authenticate(lt.t.Context(), "ann", "ann")
+		lt.must(nil, err)
+		client, err := clientv3.New(clientv3.Config{
+			Endpoints:   []string{lt.Leader().ClientAddr(), h.ClientAddr()},
+			Token:       login.Token,
+			Logger:      zap.NewNop(),
+			DialOptions: []grpc.DialOption{grpc.WithContextDialer(lt.Net.Node(servertest.ClientHost).Dial)},
+		})
+		lt.must(nil, err)
+		defer client.Close()
+		h.SetSyncDelay(10 * time.Minute)
+		defer h.SetSyncDelay(0)
+		lt.grant(2, 600)
+		time.Sleep(20 * time.Second)
+		for delay := time.Duration(0); delay < 20*time.Millisecond; delay += 200 * time.Microsecond {
+			ctx, cancel := context.WithTimeout(lt.t.Context(), 1500*time.Millisecond)
+			go watchOnStreams(ctx, client, 6)
+			time.Sleep(delay)
+			if _, err := client.Put(ctx, "a/y", "v"); err != nil {
+				lt.t.Errorf("a put %v after the watches: %v", delay, err)
+			}
+			<-ctx.Done()
+			cancel()
+		}
+	})
+}
+
+// After any other error, etcd's Go client would repeat the renewal at once, until its deadline.
+func TestRenewalThatRequiresALeaderLearnsThatThereIsNone(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.grant(1, 600)
+		h, leader := lt.Followers()[0], lt.Leader()
+		h.SetLatency(time.Millisecond)
+		client := lt.clientOf("", h)
+		h.SetApplyDelay(time.Minute)
+		defer h.SetApplyDelay(0)
+		lt.grant(2, 600)
+		time.Sleep(10 * time.Second)
+		lt.Net.Block(h.Name, leader.Name)
+		lt.Net.Block(leader.Name, h.Name)
+		time.Sleep(10 * time.Second)
+		ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(lt.t.Context()), 3*time.Second)
+		defer cancel()
+		if _, err := client.KeepAliveOnce(ctx, 1); !errors.Is(err, rpctypes.ErrNoLeader) {
+			lt.t.Errorf("the renewal has returned %v", err)
+		}
+	})
+}
