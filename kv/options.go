@@ -14,7 +14,7 @@ import (
 type Options struct {
 	FS            vfs.FS       // nil: the file system of the operating system
 	CacheBytes    int64        // size of the block cache, including the memtables; 0: 128 MiB
-	MemTableBytes int64        // size of a memtable, of which there are up to four; 0: 8 MiB
+	MemTableBytes int64        // size of a memtable, of which there are up to eight; 0: 8 MiB
 	Logger        *slog.Logger // nil: don't log
 	Tokens        Tokens       // stores the tokens of users; nil: don't store them
 

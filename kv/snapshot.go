@@ -4,10 +4,10 @@ import "github.com/musterhq/muster/kv/internal/engine"
 
 // Prepare implements [statemachine.Preparer]. It flushes the database, so that a
 // Checkpoint right afterwards has little left to flush.
-func (s *Store) Prepare() error { return s.engine.Use(s.engine.FlushPaced) }
+func (s *Store) Prepare() error { return s.engine.Use(s.engine.PrepareCheckpoint) }
 
 // Checkpoint implements [statemachine.Machine]. The tables in the snapshot are hard
-// links.
+// links. The caller must sync the snapshot.
 func (s *Store) Checkpoint(dir string) error { return s.engine.Checkpoint(dir) }
 
 // Durable implements [statemachine.Machine]. It returns the applied index of the last flush.

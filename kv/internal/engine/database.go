@@ -39,7 +39,8 @@ type Database struct {
 	retire    context.CancelFunc
 
 	blobs                  blobState
-	overlapUntil           atomic.Int64 // a number of flushes; see Engine.spanPolicy
+	checkpointDir          atomic.Pointer[string] // set during Engine.Checkpoint
+	overlapUntil           atomic.Int64           // a number of flushes; see Engine.spanPolicy
 	load                   load
 	scheduler              *scheduler
 	flushPacer, mergePacer pacer

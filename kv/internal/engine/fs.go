@@ -192,20 +192,22 @@ func (f engineFile) Sync() error {
 	if err := f.fs.d.blobs.hidden.Load(); err != nil && f.name == f.fs.dir {
 		return *err // see blobWriter
 	}
-	return f.checkSync(f.File.Sync())
+	return f.sync(f.File.Sync)
 }
 
 // SyncData implements vfs.File. It retries after EINTR, which is safe because disk
 // failures have other error numbers.
-func (f engineFile) SyncData() error { return f.checkSync(repeat(f.File.SyncData)) }
+func (f engineFile) SyncData() error { return f.sync(func() error { return repeat(f.File.SyncData) }) }
 
 // SyncTo implements vfs.File.
 func (f engineFile) SyncTo(length int64) (full bool, err error) {
-	err = repeat(func() error {
-		full, err = f.File.SyncTo(length)
-		return err
+	err = f.sync(func() error {
+		return repeat(func() error {
+			full, err = f.File.SyncTo(length)
+			return err
+		})
 	})
-	return full, f.checkSync(err)
+	return full, err
 }
 
 // Preallocate implements vfs.File.
@@ -227,8 +229,15 @@ func repeat(call func() error) (err error) {
 	return err
 }
 
-func (f engineFile) checkSync(err error) error {
-	if err != nil && strings.HasPrefix(f.name, f.fs.dir) {
+// sync calls do, unless f is a part of the snapshot that [Engine.Checkpoint] is writing.
+func (f engineFile) sync(do func() error) error {
+	inDatabase := strings.HasPrefix(f.name, f.fs.dir)
+	if dir := f.fs.d.checkpointDir.Load(); dir != nil && !inDatabase &&
+		(f.name == *dir || strings.HasPrefix(f.name, f.fs.PathJoin(*dir, SnapshotDB))) {
+		return nil
+	}
+	err := do()
+	if err != nil && inDatabase {
 		f.fs.e.Fail(fmt.Errorf("sync %s: %w", f.name, err))
 	}
 	return err

@@ -24,7 +24,7 @@ func TestInterruptedSystemCalls(t *testing.T) {
 			return with
 		}
 		return nil
-	})), e: New(Options{Logger: slog.New(slog.DiscardHandler)})}
+	})), e: New(Options{Logger: slog.New(slog.DiscardHandler)}), d: new(Database)}
 	f, err := fs.Create("a", vfs.WriteCategoryUnspecified)
 	must(t, err)
 	for name, call := range map[string]func() error{

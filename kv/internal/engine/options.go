@@ -30,6 +30,10 @@ type Options struct {
 // times Pebble's default, because the store's memtables are small and so are flushed more often.
 const mergeDepth = 8
 
+// maxMemTables returns the number of full memtables at which writes wait for a flush. A flush makes at least five syncs,
+// so on a slow disk the memtables must hold a whole burst. More than four may take only half of the cache.
+func (e *Engine) maxMemTables() int { return int(min(max(e.CacheBytes/2/e.MemTableBytes, 4), 8)) }
+
 // pebbleOptions returns the options for database d. All databases share the cache.
 func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	o := &pebble.Options{
@@ -40,7 +44,8 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		DisableAutomaticCompactions: e.NoMerging,
 		FormatMajorVersion:          engineFormat,
 		MemTableSize:                uint64(e.MemTableBytes),
-		MemTableStopWritesThreshold: 4,
+		MemTableStopWritesThreshold: e.maxMemTables(),
+		FlushSplitBytes:             16 << 20,
 		L0CompactionThreshold:       2 * mergeDepth,
 		L0CompactionFileThreshold:   64, // tables that don't overlap must not pile up in level 0
 		L0StopWritesThreshold:       64,
@@ -67,9 +72,9 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		o.Levels[i].FilterType = pebble.TableFilter
 	}
-	// A flush writes one blob file for each table, so its versions should fit in one table. The sizes include
-	// the values in blob files.
-	copy(o.TargetFileSizes[:], []int64{8 << 20, 8 << 20, 16 << 20, 16 << 20})
+	// A flush writes one blob file for each table, and syncs both, so its versions should fit in few tables. The sizes
+	// include the values in blob files.
+	copy(o.TargetFileSizes[:], []int64{16 << 20, 8 << 20, 16 << 20, 16 << 20})
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return e.separation(d) }
 	o.EventListener.BlobFileRewriteBegin = func(i pebble.BlobFileRewriteInfo) {
 		d.blobs.rewrite.name.Store(new(fileName(uint64(i.Input.DiskFileNum), blobSuffix)))

@@ -194,7 +194,7 @@ const idleWorkRatio = 4
 
 const (
 	busyPause     = 10 * time.Millisecond
-	busyMemTables = 3  // full memtables; Pebble stops writes at four
+	busyMemTables = 3  // full memtables; Pebble stops writes at four or more
 	busyReadAmp   = 24 // Pebble stops writes at 64 tables in L0
 	maxReadAmp    = 60 // replaces busyReadAmp while compactions lack space
 )

@@ -13,12 +13,26 @@ import (
 // a subdirectory because Pebble must create the directory of a checkpoint itself.
 const SnapshotDB = "db"
 
-// Checkpoint writes a snapshot to dir, with hard links to the tables.
+// PrepareCheckpoint flushes d while commands are still applied. On a slow disk, a burst can fill several memtables
+// during one flush, so it repeats the flush a few times until less than one memtable is left.
+func (e *Engine) PrepareCheckpoint(d *Database) (err error) {
+	for range 3 {
+		if err = e.FlushPaced(d); err != nil || d.Unflushed.Load() < e.MemTableBytes {
+			break
+		}
+	}
+	return err
+}
+
+// Checkpoint writes a snapshot to dir, with hard links to the tables. It doesn't sync the snapshot, because no command
+// can be applied meanwhile. Calls must not overlap.
 func (e *Engine) Checkpoint(dir string) error {
 	return e.Use(func(d *Database) error {
 		if err := e.Flush(d); err != nil { // without a WAL, a checkpoint has only flushed data
 			return err
 		}
+		d.checkpointDir.Store(new(e.FS.PathJoin(dir)))
+		defer d.checkpointDir.Store(nil)
 		if err := d.DB.Checkpoint(e.FS.PathJoin(dir, SnapshotDB)); err != nil {
 			return fmt.Errorf("kv: write snapshot %s: %w", dir, engineError(e.Path(d.name), err))
 		}
