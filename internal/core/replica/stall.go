@@ -140,6 +140,7 @@ type workers struct {
 	appends     int        // unfinished Appends with entries
 	appendBytes int        // size of their entries
 	doublings   int        // see appendLimit
+	filled      uint64     // last tick at which a write was full, or the lack of one halved appendLimit
 	applies     int        // unfinished Applies
 	votes       votes
 }
@@ -169,8 +170,10 @@ func (w *workers) appended(a Append) (took uint64) {
 		w.appendBytes -= a.Bytes()
 		if limit := w.appendLimit(); took > w.log.limit*3/4 {
 			w.doublings = max(w.doublings-1, 0)
-		} else if took <= w.log.limit/2 && 2*a.Bytes() > limit && limit < MaxAppendBytes {
-			w.doublings++
+		} else if 2*a.Bytes() > limit {
+			if w.filled = w.tick; took <= w.log.limit/2 && limit < MaxAppendBytes {
+				w.doublings++
+			}
 		}
 	}
 	if a.Snapshot != nil {
@@ -181,7 +184,8 @@ func (w *workers) appended(a Append) (took uint64) {
 
 // appendLimit returns the size of the commands in a leader's next log write. It starts at 1 MiB, and doubles after each
 // full write that took at most half of the time that counts as a stall. On a disk with a low bandwidth, larger writes
-// would make the member look stalled, and it would stop serving reads.
+// would make the member look stalled, and it would stop serving reads. Without full writes, the limit halves after each
+// [StallLimit], because the disk may have been throttled since.
 func (w *workers) appendLimit() int { return 1 << 20 << w.doublings }
 
 // watch runs at each tick. It detects a stalled log writer or applier, and reports the stall to the leader.
@@ -189,6 +193,9 @@ func (w *workers) watch() {
 	if w.installs > 0 {
 		// Loading a snapshot blocks both the applier and the log writer. Don't count that time as a stall.
 		w.log.began, w.apply.began = w.tick, w.tick
+	}
+	if w.tick-w.filled >= w.log.limit {
+		w.doublings, w.filled = max(w.doublings-1, 0), w.tick
 	}
 	if w.log.check(w.tick) {
 		w.event(event.DiskStalled{Stalled: w.log.stalled, For: w.millis(w.tick - w.log.since)})
