@@ -48,7 +48,7 @@ const (
 	maxSlowdown = 10
 	// largeWrite is the size in bytes above which the duration of a write says little about that of a sync; see
 	// [Window.Synced].
-	largeWrite = 1 << 20
+	largeWrite = 256 << 10
 )
 
 // Window limits the total cost (estimated processing time) of a member's commands that are proposed but not applied. It
@@ -106,10 +106,14 @@ type Share struct {
 	grown      bool // see round
 }
 
-// WasCrowded reports whether s belongs to a large command that had to share the log: while it was in flight, other
-// commands totaling more than about half its size were committed.
-func (w *Window) WasCrowded(s Share) bool {
-	return s.cost > spareCost && CostOf(0, w.committed.bytes-s.applied.bytes) > s.cost*3/2
+// Crowding returns how much of the latency took of a large command is explained by one such command of each member. It
+// returns 0 unless s belongs to a large command that had to share the log: while it was in flight, other commands
+// totaling more than about half its size were committed.
+func (w *Window) Crowding(s Share, took time.Duration) time.Duration {
+	if s.cost <= spareCost || CostOf(0, w.committed.bytes-s.applied.bytes) <= s.cost*3/2 {
+		return 0
+	}
+	return min(took, time.Duration(w.members)*s.cost*maxSlowdown)
 }
 
 // Used returns the estimated processing time of this member's commands that are proposed but not applied.

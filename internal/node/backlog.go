@@ -109,11 +109,11 @@ func (b *backlog) unapplied() int {
 // target returns a command's latency target: how long it may spend in the log. The request r is nil unless a client
 // sent the command. The timeout is measured from the command's arrival.
 func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) fair.Target {
-	t := usualTarget
+	t, least := usualTarget, b.window.SyncTime()
 	switch {
 	case r == nil:
 	case now.Sub(b.modestAt) < recently:
-		t = sharedTarget
+		t, least = sharedTarget, least/2
 		t.Most = t.Delay + b.window.BaseTime()/2 // one large command that was fast must not admit several more
 	case b.window.Used()+time.Duration(b.callers.Cost()) > floodCost && !b.window.IsSmall():
 		t = floodTarget
@@ -122,7 +122,7 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 	// whole timeout, not the time left. Commands at the front of a long queue always have little time left, which would
 	// shrink the window to almost nothing.
 	if t.Delay = min(t.Delay, timeout/2); now.Sub(b.refusedAt) < recently {
-		t.Delay, t.Growth = min(t.Delay, timeout/8), sharedTarget.Growth
+		t.Delay, t.Growth, least = min(t.Delay, timeout/8), sharedTarget.Growth, 0
 		// The latency target is t.Delay plus t.Bases times the latency of an idle cluster. In a slow cluster the second
 		// part alone could exceed the timeout, so lower t.Bases too.
 		for t.Bases > 1 && b.window.Time(t) > timeout/2 {
@@ -136,12 +136,10 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 	// client can overtake them.
 	logCost := fair.CostOf(0, logBytes)
 	t.Most = min(cmp.Or(t.Most, logCost), logCost/time.Duration(1+b.floodedPeers))
-	// Admit at least one disk sync's worth of client commands, unless growth was restricted above. The window grows
-	// only once per sync, so on a slow disk a burst would otherwise time out in the queue. The burst may reach all
-	// members at once, before any of them counts as flooded.
-	if t.Growth > sharedTarget.Growth {
-		t.Least = min(b.window.SyncTime(), logCost/time.Duration(1+b.peers))
-	}
+	// Admit at least one disk sync's worth of client commands, or half of that beside a light user, unless commands are
+	// being refused. The window grows only once per sync, so on a slow disk a burst would otherwise time out in the
+	// queue. The burst may reach all members at once, before any of them counts as flooded.
+	t.Least = min(least, logCost/time.Duration(1+b.peers))
 	return t
 }
 
@@ -186,8 +184,8 @@ func (b *backlog) admit(ctx context.Context, r *fair.Request, size int, share *f
 	return err
 }
 
-// enqueue admits or queues c. A queued command must enter the log at least the returned margin before its deadline.
-func (b *backlog) enqueue(c *caller) (margin time.Duration) {
+// enqueue admits or queues c, and returns how long c may wait.
+func (b *backlog) enqueue(c *caller) (patience time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -202,14 +200,20 @@ func (b *backlog) enqueue(c *caller) (margin time.Duration) {
 	}
 	b.callers.Add(&c.Waiter)
 	b.admitWaiting(now)
-	return min(2*b.window.Time(b.target(c.request, c.timeout, now)), c.timeout/2)
+	return b.patience(c, now)
+}
+
+// patience returns how much longer c may wait. Its command must enter the log twice the latency target before its
+// deadline. The caller must hold b.mu.
+func (b *backlog) patience(c *caller, now time.Time) time.Duration {
+	return c.timeout - now.Sub(c.Since) - min(2*b.window.Time(b.target(c.request, c.timeout, now)), c.timeout/2)
 }
 
 // await blocks until c may propose its command, and returns nil. It returns an error if c leaves the queue unadmitted.
-func (b *backlog) await(ctx context.Context, c *caller, margin time.Duration) (err error) {
+func (b *backlog) await(ctx context.Context, c *caller, patience time.Duration) (err error) {
 	var late <-chan time.Time
 	if c.timeout != noTimeout {
-		late = time.After(c.timeout - margin - time.Since(c.Since))
+		late = time.After(patience)
 	}
 	for stuck := b.callbacks.alarm.Load().rung; ; {
 		ctxDone, recheckCtx := wait.Done(ctx)
@@ -221,7 +225,7 @@ func (b *backlog) await(ctx context.Context, c *caller, margin time.Duration) (e
 				err = outcome.ErrInApplier
 			}
 		case <-late:
-			err = b.lateErr(c)
+			late, err = b.checkLate(c)
 		case <-recheckCtx:
 		case <-ctxDone:
 			err = b.notProposed(ctx)
@@ -249,16 +253,20 @@ func (b *backlog) leave(c *caller, err error) error {
 	return err
 }
 
-// lateErr returns ErrOverloaded for a queued proposal that is about to time out because of other commands. It returns
-// nil if the delay has another cause, such as a lost quorum.
-func (b *backlog) lateErr(c *caller) error {
+// checkLate returns ErrOverloaded for a queued proposal that is about to time out because of other commands. It returns
+// no error if the delay has another cause, such as a lost quorum. If the latency target has fallen since c arrived, c
+// may wait longer, and again fires when the next check is due.
+func (b *backlog) checkLate(c *caller) (again <-chan time.Time, _ error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if left := b.patience(c, time.Now()); left > 0 {
+		return time.After(left), nil
+	}
 	waited := time.Since(c.Since)
 	if waited < minWait || b.unapplied() == 0 && time.Since(b.appliedAt) > waited/2 {
-		return nil
+		return nil, nil
 	}
-	return fmt.Errorf("%w: the command has waited %v for its turn", outcome.ErrOverloaded, waited.Round(time.Millisecond))
+	return nil, fmt.Errorf("%w: the command has waited %v for its turn", outcome.ErrOverloaded, waited.Round(time.Millisecond))
 }
 
 // notProposed returns the error for a command whose context ended before the command was proposed.
@@ -284,8 +292,9 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	}
 	// Even the smallest window lets each member have one command in the log. If the commands are large, that alone can
 	// exceed the latency target. In that case, delay this member's next command by releasing the capacity late. The
-	// delay is random, so that the members don't all propose at once.
-	if excess := took - b.window.Time(sharedTarget); b.sharing.Load() && b.window.WasCrowded(share) && excess > 0 {
+	// delay is random, so that the members don't all propose at once. A latency with another cause, such as a state
+	// machine that waited for its disk, must not start a delay: the log would be idle while callers run out of time.
+	if excess := b.window.Crowding(share, took) - b.window.Time(sharedTarget); b.sharing.Load() && excess > 0 {
 		pause := min(8*excess, b.longWait())
 		time.AfterFunc(pause/2+rand.N(pause), func() {
 			b.mu.Lock()
@@ -387,13 +396,14 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry) {
 	b.window.Committed(commands, bytes, len(b.live.View().Membership.Members))
 }
 
-// synced records how long writing and syncing the given log appends took.
+// synced records how long writing and syncing the given log appends took. Appends without commands count too, so that
+// the sync time is known before the first client arrives.
 func (b *backlog) synced(jobs []member.AppendJob, took time.Duration) {
-	bytes := 0
+	bytes, synced := 0, false
 	for _, j := range jobs {
-		bytes += j.Append.Bytes()
+		bytes, synced = bytes+j.Append.Bytes(), synced || j.Append.Sync
 	}
-	if bytes > 0 {
+	if synced {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.window.Synced(bytes, took)

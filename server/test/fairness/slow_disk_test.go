@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"runtime/debug"
 	"sync"
 	"testing"
 	"time"
@@ -35,10 +36,14 @@ type largePuts struct {
 }
 
 // run sends the burst, and returns its outcomes. Meanwhile another client sends small puts to the same members, and
-// each of those must succeed within the time smallPut.
+// each of those must succeed within the time smallPut. The first run founds the cluster.
 func (l largePuts) run(t *testing.T, c *servertest.Cluster, slowDown func(*servertest.Host), smallPut time.Duration) *outcomes {
-	c.Log = io.Discard
-	c.Found(l.members, nil)
+	if len(c.Hosts()) == 0 {
+		percent := debug.SetGCPercent(50) // the members' disks take more than a gigabyte of the heap
+		t.Cleanup(func() { debug.SetGCPercent(percent) })
+		c.Log = io.Discard
+		c.Found(l.members, nil)
+	}
 	hosts := append([]*servertest.Host{c.Leader()}, c.Followers()...)
 	for _, i := range l.slow {
 		slowDown(hosts[i])
@@ -100,13 +105,38 @@ func TestSlowDiskCarriesABurstOfLargePuts(t *testing.T) {
 	for name, l := range cases {
 		t.Run(name, func(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-				o := l.run(t, c, func(h *servertest.Host) { h.SetSyncDelay(200 * time.Millisecond) }, 2*time.Second)
-				if o.count(codes.OK) < l.count {
-					t.Errorf("the large puts have ended with %v", o.byCode)
+				for burst := range 2 { // log writes are small again when the second burst begins
+					o := l.run(t, c, func(h *servertest.Host) { h.SetSyncDelay(200 * time.Millisecond) }, 2*time.Second)
+					if o.count(codes.OK) < l.count {
+						t.Errorf("the large puts of burst %d have ended with %v", burst, o.byCode)
+					}
 				}
 			})
 		})
 	}
+}
+
+// A store on a slow disk pauses for several syncs when its memtables are full, and when it writes a snapshot. The
+// members must then use the rest of the timeout, although another client keeps the latency target low.
+func TestBurstOutlastsPausesOfTheStore(t *testing.T) {
+	depth.Slow(t)
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		slowDown := func(h *servertest.Host) {
+			h.SetSyncDelay(100 * time.Millisecond)
+			pauses, large := map[int]time.Duration{30: time.Second, 50: 1500 * time.Millisecond}, 0
+			h.SetCommandHook(func(command []byte) []byte {
+				if len(command) >= 600_000 {
+					large++
+					time.Sleep(pauses[large])
+				}
+				return command
+			})
+		}
+		o := largePuts{3, allThree, oneFollower, 1, 100, 600_000}.run(t, c, slowDown, 4*time.Second)
+		if o.count(codes.OK) < 100 {
+			t.Errorf("the large puts have ended with %v", o.byCode)
+		}
+	})
 }
 
 // A small put can't overtake the commands that were admitted, so the members must admit no more than the log carries.
@@ -137,10 +167,13 @@ func TestOverloadOfASlowDiskSparesSmallPuts(t *testing.T) {
 	}
 }
 
-// A log write that takes longer than an election timeout makes a member look stalled.
+// A log write that takes longer than an election timeout makes a member look stalled. An earlier burst has shown that
+// the disk was fast, which must not count any more.
 func TestLowBandwidthFailsNoReads(t *testing.T) {
 	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		puts := largePuts{3, allThree, oneFollower, 1, 80, 600_000}
+		puts.run(t, c, func(h *servertest.Host) { h.SetSyncDelay(20 * time.Millisecond) }, time.Second)
 		reads, slowed := new(outcomes), false
 		slowDown := func(h *servertest.Host) {
 			if h.SetLogBandwidth(2e6); slowed {
@@ -156,7 +189,7 @@ func TestLowBandwidthFailsNoReads(t *testing.T) {
 				})
 			}
 		}
-		largePuts{3, allThree, oneFollower, 1, 80, 600_000}.run(t, c, slowDown, 5*time.Second)
+		puts.run(t, c, slowDown, 5*time.Second)
 		if reads.calls.Wait(); reads.count(codes.OK) < 80 {
 			t.Errorf("the reads have ended with %v", reads.byCode)
 		}
