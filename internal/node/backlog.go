@@ -255,8 +255,8 @@ func (b *backlog) leave(c *caller, err error) error {
 
 // checkLate returns ErrOverloaded for a queued proposal that is about to time out because of other commands. It returns
 // no error if the delay has another cause, such as a lost quorum. If the latency target has fallen since c arrived, c
-// may wait longer, and again fires when the next check is due.
-func (b *backlog) checkLate(c *caller) (again <-chan time.Time, _ error) {
+// may wait longer, and the returned channel fires when the next check is due.
+func (b *backlog) checkLate(c *caller) (<-chan time.Time, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if left := b.patience(c, time.Now()); left > 0 {
@@ -401,7 +401,11 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry) {
 func (b *backlog) synced(jobs []member.AppendJob, took time.Duration) {
 	bytes, synced := 0, false
 	for _, j := range jobs {
-		bytes, synced = bytes+j.Append.Bytes(), synced || j.Append.Sync
+		a := &j.Append
+		if a.Snapshot != nil { // restoring it is a part of took
+			return
+		}
+		bytes, synced = bytes+a.Bytes(), synced || a.Sync && (len(a.Entries) > 0 || a.HardState != nil)
 	}
 	if synced {
 		b.mu.Lock()
