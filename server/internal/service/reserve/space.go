@@ -29,7 +29,7 @@ func (s space) margin() amount {
 // a snapshot, and to rewrite tables that hold mostly history.
 func (s space) ballastTarget() amount {
 	return amount{
-		bytes:  min(2<<20+min(2*s.storeBytes, 48<<20)+s.storeBytes/16, s.total.bytes/8, 512<<20),
+		bytes:  min(2<<20+min(2*s.storeBytes, 80<<20)+s.storeBytes/16, s.total.bytes/8, 512<<20),
 		inodes: min(marginInodes+2*s.tables, s.total.inodes/4, 512),
 	}
 }
