@@ -10,11 +10,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/server/internal/testkit/servertest"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // watchOnStreams opens n streams with one watch each. It returns when all watches are created, or ctx has ended.
@@ -52,26 +50,19 @@ func TestRefusedWatchesKeepTheOnlyConnection(t *testing.T) {
 
 // The client doesn't repeat a write that was on its way when its connection was closed.
 func TestRefusedWatchesFailNoWrites(t *testing.T) {
+	depth.Slow(t)
 	runLeaseTest(t, nil, func(lt *leaseTest) {
 		lt.enableAuth()
 		h := lt.Followers()[0]
 		h.SetLatency(2 * time.Millisecond)
 		lt.Leader().SetLatency(time.Millisecond)
-		login, err := lt.clientOf("ann", h).Authenticate(lt.t.Context(), "ann", "ann")
-		lt.must(nil, err)
-		client, err := clientv3.New(clientv3.Config{
-			Endpoints:   []string{lt.Leader().ClientAddr(), h.ClientAddr()},
-			Token:       login.Token,
-			Logger:      zap.NewNop(),
-			DialOptions: []grpc.DialOption{grpc.WithContextDialer(lt.Net.Node(servertest.ClientHost).Dial)},
-		})
-		lt.must(nil, err)
-		defer client.Close()
+		client := lt.clientOf("ann", lt.Leader())
+		client.SetEndpoints(lt.Leader().ClientAddr(), h.ClientAddr())
 		h.SetSyncDelay(10 * time.Minute)
 		defer h.SetSyncDelay(0)
 		lt.grant(2, 600)
 		time.Sleep(20 * time.Second)
-		for delay := time.Duration(0); delay < 20*time.Millisecond; delay += 200 * time.Microsecond {
+		for delay := time.Duration(0); delay < 53*time.Millisecond; delay += 530 * time.Microsecond {
 			ctx, cancel := context.WithTimeout(lt.t.Context(), 1500*time.Millisecond)
 			go watchOnStreams(ctx, client, 6)
 			time.Sleep(delay)
