@@ -151,8 +151,8 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 		if cause == nil || rule == route.Keep || !hadNoEffect(err) {
 			return err
 		}
-		// A member that lags reports "no leader" if it can't check a new login token. etcd's Go client retries a renewal
-		// only after another error, and then without a pause.
+		// A member that lags reports "no leader" if it can't check a new login token. Replace that error if there is a
+		// leader, so that etcd's Go client retries the renewal. Pause first, because the client doesn't.
 		if r.s.node.Glance().Leader != 0 && wait.Sleep(stream.Context(), goClientPause) == nil {
 			err = cannotServe(cause)
 		}

@@ -106,7 +106,7 @@ type Share struct {
 	grown      bool // see round
 }
 
-// Crowding returns how much of the latency took of a large command is explained by one such command of each member. It
+// Crowding returns the part of a large command's latency that one such command per member can explain. It
 // returns 0 unless s belongs to a large command that had to share the log: while it was in flight, other commands
 // totaling more than about half its size were committed.
 func (w *Window) Crowding(s Share, took time.Duration) time.Duration {

@@ -140,7 +140,7 @@ type workers struct {
 	appends     int        // unfinished Appends with entries
 	appendBytes int        // size of their entries
 	doublings   int        // see appendLimit
-	filled      uint64     // last tick at which a write was full, or the lack of one halved appendLimit
+	filled      uint64     // tick of the last full write, or of the last halving for lack of one
 	applies     int        // unfinished Applies
 	votes       votes
 }

@@ -30,8 +30,8 @@ type Options struct {
 // times Pebble's default, because the store's memtables are small and so are flushed more often.
 const mergeDepth = 8
 
-// maxMemTables returns the number of full memtables at which writes wait for a flush. A flush makes at least five syncs,
-// so on a slow disk the memtables must hold a whole burst. More than four may take only half of the cache.
+// maxMemTables returns the number of full memtables at which writes wait for a flush. It is four, or up to eight if they
+// fit in half of the cache. A flush makes several syncs, so on a slow disk the memtables must hold a whole burst.
 func (e *Engine) maxMemTables() int { return int(min(max(e.CacheBytes/2/e.MemTableBytes, 4), 8)) }
 
 // pebbleOptions returns the options for database d. All databases share the cache.
@@ -45,7 +45,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		FormatMajorVersion:          engineFormat,
 		MemTableSize:                uint64(e.MemTableBytes),
 		MemTableStopWritesThreshold: e.maxMemTables(),
-		FlushSplitBytes:             16 << 20,
+		FlushSplitBytes:             16 << 20, // the default, twice the size of a table, would enlarge compactions
 		L0CompactionThreshold:       2 * mergeDepth,
 		L0CompactionFileThreshold:   64, // tables that don't overlap must not pile up in level 0
 		L0StopWritesThreshold:       64,

@@ -13,8 +13,8 @@ import (
 // a subdirectory because Pebble must create the directory of a checkpoint itself.
 const SnapshotDB = "db"
 
-// PrepareCheckpoint flushes d while commands are still applied. On a slow disk, a burst can fill several memtables
-// during one flush, so it repeats the flush a few times until less than one memtable is left.
+// PrepareCheckpoint flushes d while commands are still being applied. On a slow disk, a burst can fill several
+// memtables during one flush, so it repeats the flush a few times until less than one memtable is left.
 func (e *Engine) PrepareCheckpoint(d *Database) (err error) {
 	for range 3 {
 		if err = e.FlushPaced(d); err != nil || d.Unflushed.Load() < e.MemTableBytes {
@@ -24,8 +24,8 @@ func (e *Engine) PrepareCheckpoint(d *Database) (err error) {
 	return err
 }
 
-// Checkpoint writes a snapshot to dir, with hard links to the tables. It doesn't sync the snapshot, because no command
-// can be applied meanwhile. Calls must not overlap.
+// Checkpoint writes a snapshot to dir, with hard links to the tables. It leaves the syncs to the caller, because
+// commands are blocked while it runs. Calls must not overlap.
 func (e *Engine) Checkpoint(dir string) error {
 	return e.Use(func(d *Database) error {
 		if err := e.Flush(d); err != nil { // without a WAL, a checkpoint has only flushed data

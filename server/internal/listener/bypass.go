@@ -13,7 +13,7 @@ import (
 // no connection.
 
 const (
-	// quietTime is how long a connection must have had only refused streams before it is closed. Closing a connection
+	// quietTime is how long a connection must have had no unary calls before it is closed. Closing a connection
 	// that is in use would fail the writes that are on their way.
 	quietTime = 500 * time.Millisecond
 	// reconnectDelay is how long the client then can't connect again. It must be long enough for a login.

@@ -23,7 +23,7 @@ type conn struct {
 	observer   atomic.Pointer[func(n int)]
 
 	// These fields serve [RefusedStream].
-	callsBegun, callsEnded atomic.Int64            // gRPC calls, without the streams that a client opens again
+	callsBegun, callsEnded atomic.Int64            // gRPC calls, except watches and other long-lived streams
 	firstRefusal           atomic.Pointer[refusal] // since the last of these calls
 	bypass                 *atomic.Pointer[bypass] // of the [Splitter]; nil if the connection is not only for gRPC
 
