@@ -81,6 +81,7 @@ func TestPromotionWipesNoMember(t *testing.T) {
 			w.t.Errorf("the watch got %v", r)
 		}
 
+		time.Sleep(time.Second) // the last write reaches n1; a member that has more than n1 would be refused
 		w.stop(westHosts + " " + eastHosts)
 		w.followRecovery(w.run("n1", "recover quorum --yes --data-dir "+w.path("n1")))
 		w.start("n2 n3")
