@@ -131,7 +131,8 @@ func TestWatchAddedDuringLargeDelete(t *testing.T) {
 	}
 }
 
-// Another key is written while the watch reads its last event from disk. Its stream then waits, for example for its client.
+// A watch that has read all its events is up to date, even if another key was written meanwhile. A compaction must not
+// cancel it while its stream waits for a slow client.
 func TestWatchThatHasCaughtUpNeedsNoHistory(t *testing.T) {
 	d := newDriver(t)
 	g := addQuietWatch(t, d)

@@ -67,7 +67,8 @@ func TestClientsPassANodeThatCannotJoin(t *testing.T) {
 	}
 }
 
-// The client logs in before each stream, so by turns its logins would go to one endpoint and its streams to the other.
+// etcd's Go client uses its endpoints in turn, and logs in before each stream. With two endpoints, every stream could
+// therefore go to the node that can't serve.
 func TestStreamsPassANodeThatIsOneOfTwoEndpoints(t *testing.T) {
 	for name, fail := range map[string]func(*leaseTest, *servertest.Host){
 		"it can't join": func(lt *leaseTest, _ *servertest.Host) { lt.replaceBehindFirewall() },
@@ -102,7 +103,8 @@ func TestStreamsPassANodeThatIsOneOfTwoEndpoints(t *testing.T) {
 	}
 }
 
-// The two nodes are a majority of their seeds, like the first two of a new cluster.
+// Two of three seeds reach each other, as at the start of a new cluster. They must still not hold up a client that has
+// another endpoint.
 func TestClientsPassTwoNodesThatReachOnlyEachOther(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := c.AddFounders(3)

@@ -75,7 +75,8 @@ func TestRefusedWatchesFailNoWrites(t *testing.T) {
 	})
 }
 
-// After any other error, etcd's Go client would repeat the renewal at once, until its deadline.
+// A member without a leader must report "no leader". After any other error, etcd's Go client would retry the lease
+// renewal without a pause, until its deadline.
 func TestRenewalThatRequiresALeaderLearnsThatThereIsNone(t *testing.T) {
 	runLeaseTest(t, nil, func(lt *leaseTest) {
 		lt.grant(1, 600)

@@ -106,8 +106,8 @@ type Share struct {
 	grown      bool // see round
 }
 
-// Crowding returns the part of a large command's latency that one such command per member can explain. It
-// returns 0 unless s belongs to a large command that had to share the log: while it was in flight, other commands
+// Crowding returns the latency took, capped at the time that the log may need for one command like s from each member.
+// It returns 0 unless s belongs to a large command that had to share the log: while it was in flight, other commands
 // totaling more than about half its size were committed.
 func (w *Window) Crowding(s Share, took time.Duration) time.Duration {
 	if s.cost <= spareCost || CostOf(0, w.committed.bytes-s.applied.bytes) <= s.cost*3/2 {

@@ -22,7 +22,7 @@ type commitQueue struct {
 	unfinished bool                        // changes were skipped that readers can't see yet
 }
 
-// skippedEvents has the first skipped revisions with a put and with a delete in one key range. The zero
+// skippedEvents holds the revisions of the first skipped put and the first skipped delete in one key range. The zero
 // value means that any events may have been skipped.
 type skippedEvents struct{ put, del int64 }
 

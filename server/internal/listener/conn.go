@@ -22,7 +22,7 @@ type conn struct {
 	maxWrite   int // bytes written at a time; 0: any number
 	observer   atomic.Pointer[func(n int)]
 
-	// These fields serve [RefusedStream].
+	// [RefusedStream] uses these fields to decide whether to close the connection.
 	callsBegun, callsEnded atomic.Int64            // gRPC calls, except watches and other long-lived streams
 	firstRefusal           atomic.Pointer[refusal] // since the last of these calls
 	bypass                 *atomic.Pointer[bypass] // of the [Splitter]; nil if the connection is not only for gRPC

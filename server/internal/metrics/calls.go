@@ -139,8 +139,8 @@ func (c *Calls) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	if err == nil {
 		m.sent.Inc()
 	}
-	// A missed deadline is a failure, except in a wait for a lock or an election. Only these calls return the context's
-	// error, which has the code Unknown here.
+	// A missed deadline is a failure, except in a wait for a lock or an election. Only Lock and Campaign return the
+	// context's error unchanged, which has the code Unknown here.
 	m.end(took, err, errors.Is(ctx.Err(), context.Canceled) || ctx.Err() != nil && status.Code(err) == codes.Unknown)
 	if t, ok := req.(*pb.TxnRequest); ok && c.isReadonly(t) {
 		c.readonlyTxns.Observe(took, err)
