@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
@@ -94,6 +95,30 @@ func TestRenewalThatRequiresALeaderLearnsThatThereIsNone(t *testing.T) {
 		defer cancel()
 		if _, err := client.KeepAliveOnce(ctx, 1); !errors.Is(err, rpctypes.ErrNoLeader) {
 			lt.t.Errorf("the renewal has returned %v", err)
+		}
+	})
+}
+
+// A follower whose disk hangs can't check a login that is not in its log. The cluster has a leader, though, and after
+// "no leader" etcd's Go client would not try its other endpoint.
+func TestRenewalPassesAFollowerWhoseDiskHangs(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		lt.grant(1, 600)
+		h := lt.Followers()[0]
+		client := lt.clientOf("ann", lt.Leader())
+		client.SetEndpoints(lt.Leader().ClientAddr(), h.ClientAddr())
+		h.SetSyncDelay(time.Minute)
+		defer h.SetSyncDelay(0)
+		kv := pb.NewKVClient(lt.dial(lt.Leader()))
+		for range 600 { // more messages than the leader sends without an acknowledgement
+			lt.must(kv.Put(lt.root, &pb.PutRequest{Key: []byte("other")}))
+		}
+		time.Sleep(20 * time.Second)
+		ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(lt.t.Context()), 3*time.Second)
+		defer cancel()
+		for range 2 { // the first login may go to either endpoint
+			lt.must(client.KeepAliveOnce(ctx, 1))
 		}
 	})
 }
