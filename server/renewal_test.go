@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -114,6 +115,7 @@ func (lt *leaseTest) enableAuth() {
 	var err error
 	lt.root, err = lt.login(conn, "root")
 	lt.must(nil, err)
+	synctest.Wait() // a follower that is behind would still take all callers for anonymous
 }
 
 // renewOnce renews a lease on a new stream, as etcd's client does, and returns its TTL.
