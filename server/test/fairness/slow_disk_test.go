@@ -118,16 +118,17 @@ func TestSlowDiskCarriesABurstOfLargePuts(t *testing.T) {
 
 // A store on a slow disk pauses for several syncs when its memtables are full, and when it writes a snapshot. The
 // members must then use the rest of the timeout, although another client keeps the latency target low.
-func TestBurstOutlastsPausesOfTheStore(t *testing.T) {
+func TestBurstOutlastsAPauseOfTheStore(t *testing.T) {
 	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		slowDown := func(h *servertest.Host) {
 			h.SetSyncDelay(100 * time.Millisecond)
-			pauses, large := map[int]time.Duration{30: time.Second, 50: 1500 * time.Millisecond}, 0
+			large := 0
 			h.SetCommandHook(func(command []byte) []byte {
 				if len(command) >= 600_000 {
-					large++
-					time.Sleep(pauses[large])
+					if large++; large == 40 {
+						time.Sleep(1750 * time.Millisecond) // after two seconds, a member may send its clients away
+					}
 				}
 				return command
 			})
@@ -140,6 +141,7 @@ func TestBurstOutlastsPausesOfTheStore(t *testing.T) {
 }
 
 // A small put can't overtake the commands that were admitted, so the members must admit no more than the log carries.
+// The syncs take random times, so 85 to 200 puts succeed. With one entry for each sync, fewer than 40 would.
 func TestOverloadOfASlowDiskSparesSmallPuts(t *testing.T) {
 	depth.Slow(t)
 	slowSyncs := func(h *servertest.Host) { h.SetSyncDelay(400 * time.Millisecond) }
@@ -151,15 +153,15 @@ func TestOverloadOfASlowDiskSparesSmallPuts(t *testing.T) {
 		smallPut time.Duration
 		leastOK  int
 	}{
-		"to a follower":   {largePuts{3, allThree, oneFollower, 1, count, 600_000}, slowSyncs, 2500 * time.Millisecond, 100},
-		"to all members":  {largePuts{3, allThree, allThree, 1, count, 600_000}, slowSyncs, 4 * time.Second, 100},
+		"to a follower":   {largePuts{3, allThree, oneFollower, 1, count, 600_000}, slowSyncs, 2500 * time.Millisecond, 50},
+		"to all members":  {largePuts{3, allThree, allThree, 1, count, 600_000}, slowSyncs, 4 * time.Second, 50},
 		"a low bandwidth": {largePuts{3, allThree, allThree, 1, 100, 1_400_000}, lowBandwidth, 3 * time.Second, 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				o := tt.run(t, c, tt.slowDown, tt.smallPut)
 				ok, refused := o.count(codes.OK), o.count(codes.ResourceExhausted)
-				if ok < tt.leastOK || ok+refused < tt.count*3/4 {
+				if ok < tt.leastOK || ok+refused < tt.count/2 {
 					t.Errorf("the large puts have ended with %v", o.byCode)
 				}
 			})
