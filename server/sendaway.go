@@ -152,9 +152,8 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 			return err
 		}
 		// A member that lags reports "no leader" if it can't check a new login token. Replace that error if there is a
-		// leader, so that etcd's Go client retries the renewal. Pause first, because the client doesn't. Unlike Glance,
-		// Status names the leader even while this member's disk hangs.
-		if r.s.node.Status().Leader != 0 && wait.Sleep(stream.Context(), goClientPause) == nil {
+		// leader, so that etcd's Go client retries the renewal. Pause first, because the client doesn't.
+		if r.s.api.KnowsLeader() && wait.Sleep(stream.Context(), goClientPause) == nil {
 			err = cannotServe(cause)
 		}
 		return refuseStream(stream, err)

@@ -26,9 +26,9 @@ func requiresLeader(ctx context.Context) bool {
 
 func (s *Server) hasLeader() bool { return s.cfg.Node.Glance().Leader != 0 }
 
-// knowsLeader is like hasLeader, but ignores a stalled disk on a follower, which can still forward lease renewals.
-// Checking hasLeader would refuse those renewals, because etcd's client always sends them with WithRequireLeader.
-func (s *Server) knowsLeader() bool { return s.hasLeader() || s.cfg.Node.Status().Leader != 0 }
+// KnowsLeader reports whether this member knows a leader. Unlike hasLeader, it is true even on a follower whose disk has
+// stalled. Such a follower can still forward lease renewals, which etcd's client always sends with WithRequireLeader.
+func (s *Server) KnowsLeader() bool { return s.hasLeader() || s.cfg.Node.Status().Leader != 0 }
 
 // isDisconnected reports whether this member is a follower that has lost its connections to the leader, or a leader
 // that has lost its connections to a quorum.
@@ -99,7 +99,7 @@ func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *gr
 	}
 	calls, hasLeader, renews := &s.ledCalls, s.hasLeader, info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName
 	if renews {
-		calls, hasLeader = &s.ledRenewals, s.knowsLeader
+		calls, hasLeader = &s.ledRenewals, s.KnowsLeader
 	}
 	s.awaitConnected(stream.Context())
 	if s.awaitLeader(stream.Context(), info.FullMethod, hasLeader); !hasLeader() {

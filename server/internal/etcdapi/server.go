@@ -186,7 +186,7 @@ type Server struct {
 	firstLeaderDue func() time.Time // returns when the calls stop waiting for the first leader
 	timeouts       wait.Timeouts
 	ledCalls       ledCalls
-	ledRenewals    ledCalls                      // the keep-alive streams; see knowsLeader
+	ledRenewals    ledCalls                      // the keep-alive streams; see KnowsLeader
 	lastEvents     atomic.Pointer[encodedEvents] // sent last on any watch stream
 
 	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists
