@@ -103,8 +103,8 @@ func TestStreamsPassANodeThatIsOneOfTwoEndpoints(t *testing.T) {
 	}
 }
 
-// Two of three seeds reach each other, as at the start of a new cluster. They must still not hold up a client that has
-// another endpoint.
+// Two nodes wait for their third seed in order to found a cluster. They must not block the requests of a client that
+// also has a working endpoint.
 func TestClientsPassTwoNodesThatReachOnlyEachOther(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := c.AddFounders(3)

@@ -115,7 +115,7 @@ func (lt *leaseTest) enableAuth() {
 	var err error
 	lt.root, err = lt.login(conn, "root")
 	lt.must(nil, err)
-	synctest.Wait() // a follower that is behind would still take all callers for anonymous
+	synctest.Wait() // let the followers enable authentication too
 }
 
 // renewOnce renews a lease on a new stream, as etcd's client does, and returns its TTL.

@@ -99,8 +99,8 @@ func TestRenewalThatRequiresALeaderLearnsThatThereIsNone(t *testing.T) {
 	})
 }
 
-// A follower whose disk hangs can't check a login that is not in its log. The cluster has a leader, though, and after
-// "no leader" etcd's Go client would not try its other endpoint.
+// A follower whose disk hangs can't verify a new login token. It must redirect the lease renewal instead of reporting
+// "no leader", because etcd's Go client doesn't try another endpoint after that error.
 func TestRenewalPassesAFollowerWhoseDiskHangs(t *testing.T) {
 	runLeaseTest(t, nil, func(lt *leaseTest) {
 		lt.enableAuth()

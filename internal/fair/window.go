@@ -106,9 +106,9 @@ type Share struct {
 	grown      bool // see round
 }
 
-// Crowding returns the latency took, capped at the time that the log may need for one command like s from each member.
-// It returns 0 unless s belongs to a large command that had to share the log: while it was in flight, other commands
-// totaling more than about half its size were committed.
+// Crowding estimates how much of a command's latency, took, was caused by large commands in the log. The result is at
+// most the time needed for one command of this size per member. It is 0 if the command is small, or if the other
+// commands that were committed meanwhile total less than about half its size. s is the command's share of the window.
 func (w *Window) Crowding(s Share, took time.Duration) time.Duration {
 	if s.cost <= spareCost || CostOf(0, w.committed.bytes-s.applied.bytes) <= s.cost*3/2 {
 		return 0

@@ -72,8 +72,8 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		o.Levels[i].FilterType = pebble.TableFilter
 	}
-	// A flush writes one blob file for each table, and syncs both, so it should write few tables. The sizes
-	// include the values in blob files.
+	// Large tables make a flush faster, because each table and its blob file need a sync. These sizes include the
+	// values in blob files.
 	copy(o.TargetFileSizes[:], []int64{16 << 20, 8 << 20, 16 << 20, 16 << 20})
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return e.separation(d) }
 	o.EventListener.BlobFileRewriteBegin = func(i pebble.BlobFileRewriteInfo) {

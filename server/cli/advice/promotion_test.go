@@ -81,7 +81,8 @@ func TestPromotionWipesNoMember(t *testing.T) {
 			w.t.Errorf("the watch got %v", r)
 		}
 
-		time.Sleep(time.Second) // the last write reaches n1; a member that has more than n1 would be refused
+		// Let the last write reach n1. After the recovery from n1, a member with a longer log could not join.
+		time.Sleep(time.Second)
 		w.stop(westHosts + " " + eastHosts)
 		w.followRecovery(w.run("n1", "recover quorum --yes --data-dir "+w.path("n1")))
 		w.start("n2 n3")

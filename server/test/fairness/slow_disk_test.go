@@ -141,7 +141,8 @@ func TestBurstOutlastsAPauseOfTheStore(t *testing.T) {
 }
 
 // A small put can't overtake the commands that were admitted, so the members must admit no more than the log carries.
-// The syncs take random times, so 85 to 200 puts succeed. With one entry for each sync, fewer than 40 would.
+// The duration of a sync is random, so with slowSyncs 85 to 200 of 300 large puts succeed. If the leader wrote only one
+// Raft entry per sync, fewer than 40 would succeed.
 func TestOverloadOfASlowDiskSparesSmallPuts(t *testing.T) {
 	depth.Slow(t)
 	slowSyncs := func(h *servertest.Host) { h.SetSyncDelay(400 * time.Millisecond) }
