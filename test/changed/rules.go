@@ -160,7 +160,7 @@ var rules = []rule{
 		suite: "test/deploy/controlplane",
 		run:   []check{asRoot("make controlplane-test", "kube-apiserver")},
 	},
-	{code: regions, run: []check{command("TEST_DEEP=1 go test -count=1 -timeout=30m ./server/test/regions")}},
+	{code: regions, run: []check{command("TEST_DEEP=1 go test -count=1 -timeout=30m -run=Move ./server/test/virtual")}},
 	{
 		code: "server/cli/internal/statefulset", files: "contrib/helm contrib/kubernetes", suite: "test/deploy/chart",
 		run:    []check{asRoot("make chart-test", "helm kubectl kube-apiserver")},

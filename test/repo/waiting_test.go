@@ -14,13 +14,13 @@ import (
 
 // ownPolling lists the functions that may have a polling loop of their own, by file; see [polls].
 var ownPolling = map[string]string{
-	"test/etcd/apiserver/faults_test.go":      "until",        // its module does not depend on muster
-	"examples/scheduler/scheduler_test.go":    "disturb",      // injects faults until the test is done
-	"kv/purge_bench_test.go":                  "puts",         // paces a load
-	"test/deploy/controlplane/events_test.go": "keepProbing",  // paces requests, each of which must succeed
-	"test/deploy/controlplane/move_test.go":   "repeat",       // likewise
-	"server/test/regions/clients_test.go":     "repeat",       // likewise
-	"server/renewal_test.go":                  "keepRenewing", // paces renewals, each of which must succeed
+	"test/etcd/apiserver/faults_test.go":       "until",        // its module does not depend on muster
+	"examples/scheduler/scheduler_test.go":     "disturb",      // injects faults until the test is done
+	"kv/purge_bench_test.go":                   "puts",         // paces a load
+	"test/deploy/controlplane/events_test.go":  "keepProbing",  // paces requests, each of which must succeed
+	"test/deploy/controlplane/move_test.go":    "repeat",       // likewise
+	"server/test/virtual/move_clients_test.go": "repeat",       // likewise
+	"server/renewal_test.go":                   "keepRenewing", // paces renewals, each of which must succeed
 }
 
 // TestOneEventually: tests wait for a condition with package eventually. Private copies differ in their

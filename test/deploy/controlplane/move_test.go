@@ -19,7 +19,7 @@ import (
 )
 
 // The API server uses only the members of its own region, as docs/operate/members/regions.md advises. No request is retried.
-// The pauses depend on the machine, so this test only logs them; server/test/regions limits them in virtual time.
+// The pauses depend on the machine, so this test only logs them; server/test/virtual limits them in virtual time.
 func TestAPIServerRunsThroughAMoveAndBack(t *testing.T) {
 	inRegions(t, func(r *regions) {
 		// With the default timeout, a busy machine can cause elections.

@@ -1,4 +1,4 @@
-package servertest_test
+package virtual
 
 import (
 	"testing"
@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
-func put(t *testing.T, h *servertest.Host, size int) (took time.Duration) {
+func timePut(t *testing.T, h *servertest.Host, size int) (took time.Duration) {
 	t.Helper()
 	began := time.Now()
 	if _, err := pb.NewKVClient(h.Conn()).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}); err != nil {
@@ -23,7 +23,7 @@ func put(t *testing.T, h *servertest.Host, size int) (took time.Duration) {
 func TestWriteSurvivesPowerLossAndANewDisk(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := c.Found(3, nil)
-		put(t, hosts[0], 1)
+		timePut(t, hosts[0], 1)
 		for _, h := range hosts {
 			h.PowerOff(crashfs.None)
 		}
@@ -54,11 +54,11 @@ func TestDelaysTakeVirtualTime(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				h := c.Found(1, nil)[0]
-				if took := put(t, h, 1000); took > 100*time.Millisecond {
+				if took := timePut(t, h, 1000); took > 100*time.Millisecond {
 					t.Fatalf("a put took %v before", took)
 				}
 				slow(h)
-				if took := put(t, h, 1000); took < time.Second {
+				if took := timePut(t, h, 1000); took < time.Second {
 					t.Fatalf("a put took only %v", took)
 				}
 			})

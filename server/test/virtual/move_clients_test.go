@@ -1,4 +1,4 @@
-package regions
+package virtual
 
 import (
 	"context"
@@ -196,11 +196,4 @@ func login(t *testing.T, c *servertest.Cluster, h *servertest.Host) *clientv3.Cl
 	check(t, err)
 	t.Cleanup(func() { _ = client.Close() }) // its context has ended
 	return client
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -1,2 +1,0 @@
-// Package fairness tests, with whole servers in virtual time, that one client's load doesn't delay another client.
-package fairness
