@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testkit/crashfs"
@@ -225,4 +226,26 @@ func (f crashState) reopen(t *testing.T, log *script) uint64 {
 	}
 	must(t, s.Close())
 	return applied
+}
+
+// The store's crash tests need Pebble to run on the crash disk, and to find there what it has synced.
+func TestPebbleSurvivesOnTheCrashDisk(t *testing.T) {
+	f := crashfs.New()
+	db, err := pebble.Open("/db", &pebble.Options{FS: f.Pebble(), Logger: quietLog{pebble.DefaultLogger}})
+	must(t, err)
+	must(t, db.Set([]byte("k"), []byte("v"), pebble.Sync))
+	must(t, db.Flush())
+	must(t, db.Set([]byte("l"), []byte("w"), pebble.Sync))
+	img := f.Crash(crashfs.None, 1)
+	must(t, db.Close())
+	db, err = pebble.Open("/db", &pebble.Options{FS: img.Pebble(), Logger: quietLog{pebble.DefaultLogger}})
+	must(t, err)
+	for _, k := range []string{"k", "l"} {
+		_, c, err := db.Get([]byte(k))
+		if err != nil {
+			t.Fatalf("get %s after a crash: %v", k, err)
+		}
+		must(t, c.Close())
+	}
+	must(t, db.Close())
 }

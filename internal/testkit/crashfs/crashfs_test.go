@@ -11,8 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -376,31 +374,3 @@ func TestDeterministic(t *testing.T) {
 		}
 	}
 }
-
-// Pebble is the FS's second user: it must run on it, and find what it synced.
-func TestPebbleSurvives(t *testing.T) {
-	f := New()
-	db, err := pebble.Open("/db", &pebble.Options{FS: f.Pebble(), Logger: quiet{}})
-	must(t, err)
-	must(t, db.Set([]byte("k"), []byte("v"), pebble.Sync))
-	must(t, db.Flush())
-	must(t, db.Set([]byte("l"), []byte("w"), pebble.Sync))
-	img := f.Crash(None, 1)
-	must(t, db.Close())
-	db, err = pebble.Open("/db", &pebble.Options{FS: img.Pebble(), Logger: quiet{}})
-	must(t, err)
-	for _, k := range []string{"k", "l"} {
-		_, c, err := db.Get([]byte(k))
-		if err != nil {
-			t.Fatalf("get %s after a crash: %v", k, err)
-		}
-		must(t, c.Close())
-	}
-	must(t, db.Close())
-}
-
-type quiet struct{}
-
-func (quiet) Infof(string, ...any)              {}
-func (quiet) Errorf(string, ...any)             {}
-func (quiet) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
