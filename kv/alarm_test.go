@@ -170,14 +170,14 @@ func TestAlarmsForbidWrites(t *testing.T) {
 
 	// Lease commands are only checked here, not executed.
 	raise(pb.AlarmType_NOSPACE, pb.AlarmRequest_ACTIVATE)
-	if err := d.applier.checkAlarms(&command{op: opLeaseGrant, request: &pb.LeaseGrantRequest{}}); !errors.Is(err, ErrNoSpace) {
+	if err := d.applier().checkAlarms(&command{op: opLeaseGrant, request: &pb.LeaseGrantRequest{}}); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("lease grant: %v, want %v", err, ErrNoSpace)
 	}
-	if err := d.applier.checkAlarms(&command{op: opLeaseRevoke}); err != nil {
+	if err := d.applier().checkAlarms(&command{op: opLeaseRevoke}); err != nil {
 		t.Errorf("lease expiry: %v", err)
 	}
 	raise(pb.AlarmType_CORRUPT, pb.AlarmRequest_ACTIVATE)
-	if err := d.applier.checkAlarms(&command{op: opLeaseRevoke}); !errors.Is(err, ErrCorrupt) {
+	if err := d.applier().checkAlarms(&command{op: opLeaseRevoke}); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("lease expiry: %v, want %v", err, ErrCorrupt)
 	}
 }

@@ -55,7 +55,7 @@ func (noTokens) ForgetAll()           {}
 //
 // Auth changes and key changes become visible in log order. So if the auth revision is the same before and after a
 // read, these permissions were in force for that read.
-func (s *Store) Auth() *Auth { return s.engine.State().Auth }
+func (s *Store) Auth() *Auth { return engineOf(s).State().Auth }
 
 func readAuth(r pebble.Reader) (*Auth, error) {
 	return auth.Load(func(lower, upper []byte, visit func(key, value []byte) error) error {

@@ -278,7 +278,7 @@ func TestEveryCommandHasPermissionRule(t *testing.T) {
 	d, _ := newAuthDriver(t)
 	revoke, err := EncodeLeaseRevoke(&pb.LeaseRevokeRequest{ID: 9})
 	must(t, err)
-	a := &d.applier
+	a := d.applier()
 	defer func() { must(t, a.finish()) }()
 	a.moveAttachment([]byte("a"), 0, 9)
 	auth, err := EncodeAuth(&pb.AuthDisableRequest{})

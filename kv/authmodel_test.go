@@ -184,7 +184,7 @@ func TestAuthModel(t *testing.T) {
 				t.Errorf("two stores that applied the same commands have the records\n%q\n%q", a, b)
 			}
 			compare(other.Auth())
-			must(t, other.applier.loadAuth(other.engine.Live()))
+			must(t, other.applier().loadAuth(other.engine().Live()))
 			compare(other.Auth())
 		})
 	}
@@ -193,7 +193,7 @@ func TestAuthModel(t *testing.T) {
 // authRecords returns the stored records about users and roles, in order.
 func authRecords(t *testing.T, s *Store) (out []string) {
 	t.Helper()
-	must(t, engine.Scan(s.engine.Live().DB, []byte("u"), []byte("v"), func(k, v []byte) error {
+	must(t, engine.Scan(s.engine().Live().DB, []byte("u"), []byte("v"), func(k, v []byte) error {
 		out = append(out, fmt.Sprintf("%s=%s", k, v))
 		return nil
 	}))

@@ -23,7 +23,7 @@ import (
 // randomBatchLimits makes the next Apply calls randomly use partial batches, and
 // change more keys than recent caches.
 func (s *Store) randomBatchLimits(rnd *rand.Rand) {
-	a := &s.applier
+	a := s.applier()
 	a.recent.Limit = rnd.IntN(20)
 	a.limits = defaultBatchLimits()
 	if rnd.IntN(3) > 0 {
@@ -54,19 +54,19 @@ func (w *world) crashDuringApply() {
 	s, after := w.s, w.disk
 	batches := w.rnd.IntN(2)
 	w.randomBatchLimits()
-	s.applier.limits.firstBatch, s.applier.limits.laterBatches = w.rnd.IntN(50), w.rnd.IntN(50)
-	s.applier.limits.afterBatch = func(int) error {
+	s.applier().limits.firstBatch, s.applier().limits.laterBatches = w.rnd.IntN(50), w.rnd.IntN(50)
+	s.applier().limits.afterBatch = func(int) error {
 		if batches--; batches >= 0 {
 			return nil
 		}
 		if w.rnd.IntN(4) > 0 {
-			must(w.t, s.engine.Flush(s.engine.Live()))
+			must(w.t, s.engine().Flush(s.engine().Live()))
 		}
 		after = w.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: pick(w.rnd, 0, 50, 100), RNG: w.rnd})
 		return errCrash
 	}
 	_, err := s.Apply(l.through, l.entries)
-	s.applier.limits.afterBatch = nil
+	s.applier().limits.afterBatch = nil
 	if err == nil {
 		return // there were fewer batches
 	}
@@ -157,8 +157,8 @@ var large = []struct {
 // usePartialBatches sets limits at which a change of 300 keys needs about thirty
 // partial batches.
 func (d *driver) usePartialBatches(step func(bytes int) error) {
-	d.applier.recent.Limit = 50
-	d.applier.limits = batchLimits{
+	d.applier().recent.Limit = 50
+	d.applier().limits = batchLimits{
 		firstBatch: 1000, laterBatches: 500, detachedKeys: 20, previousBytes: 1 << 20, uncheckedKeys: 32, afterBatch: step,
 	}
 }
@@ -268,7 +268,7 @@ func TestCrashBetweenPartialBatches(t *testing.T) {
 			index := d.index
 			var crashes []*vfs.MemFS
 			d.usePartialBatches(func(int) error {
-				must(t, d.engine.Flush(d.engine.Live()))
+				must(t, d.engine().Flush(d.engine().Live()))
 				crashes = append(crashes, mem.CrashClone(vfs.CrashCloneCfg{}))
 				return nil
 			})
@@ -386,7 +386,7 @@ func TestPreviousTooLarge(t *testing.T) {
 	defer d.Close()
 	before := describe(t, d.Store)
 	d.usePartialBatches(nil)
-	d.applier.limits.previousBytes = 100 * (5 + 20 + query.KeyOverhead)
+	d.applier().limits.previousBytes = 100 * (5 + 20 + query.KeyOverhead)
 	del := func(end string, prev bool) *pb.DeleteRangeRequest {
 		return &pb.DeleteRangeRequest{Key: []byte("k/"), RangeEnd: []byte(end), PrevKv: prev}
 	}
@@ -511,7 +511,7 @@ func TestManyRevokesInPartialBatches(t *testing.T) {
 	fill(other)
 	most := 0
 	d.usePartialBatches(func(int) error {
-		most = max(most, len(d.applier.unversioned.values))
+		most = max(most, len(d.applier().unversioned.values))
 		return nil
 	})
 	var reqs []proto.Message
@@ -530,7 +530,7 @@ func TestManyRevokesInPartialBatches(t *testing.T) {
 	}
 	_, err := d.Apply(d.index, batch)
 	must(t, err)
-	if limit := d.applier.limits.detachedKeys + 2*len(reqs); most == 0 || most > limit {
+	if limit := d.applier().limits.detachedKeys + 2*len(reqs); most == 0 || most > limit {
 		t.Errorf("%d records in memory, want at most %d", most, limit)
 	}
 	d.same(other)

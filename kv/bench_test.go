@@ -97,7 +97,7 @@ func BenchmarkPebblePut(b *testing.B) {
 			b.ResetTimer()
 			cpu := cpuTime(b)
 			for i := 0; i < b.N; {
-				batch := s.engine.Live().DB.NewBatch()
+				batch := s.engine().Live().DB.NewBatch()
 				for range min(benchBatch, b.N-i) {
 					id := uint64(i)
 					if name == "new" {
@@ -110,7 +110,7 @@ func BenchmarkPebblePut(b *testing.B) {
 					}
 					i++
 				}
-				if err := s.engine.Live().DB.Apply(batch, pebble.NoSync); err != nil {
+				if err := s.engine().Live().DB.Apply(batch, pebble.NoSync); err != nil {
 					b.Fatal(err)
 				}
 				batch.Close()

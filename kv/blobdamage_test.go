@@ -98,7 +98,7 @@ func blobReaders() map[string]func(*testing.T, *Store) error {
 		},
 		"watch with prev_kv": func(t *testing.T, s *Store) error {
 			current, _ := s.Revision()
-			(&driver{TB: t, Store: s, index: s.engine.State().Applied}).putNumbered(1, 10, 1)
+			(&driver{TB: t, Store: s, index: s.engine().State().Applied}).putNumbered(1, 10, 1)
 			return watchAll(t, s, current+1, true)
 		},
 		"journal": func(t *testing.T, s *Store) error {
@@ -137,7 +137,7 @@ func TestEveryReaderReportsADamagedBlobFile(t *testing.T) {
 	run := func(t *testing.T, read func(*testing.T, *Store) error, how, when string) {
 		dir, s := d.copyToDisk(t), New(Options{CacheBytes: 1})
 		defer s.Close()
-		s.engine.BlobDepth = 1
+		s.engine().BlobDepth = 1
 		path := filesIn(t, vfs.Default, dir, "*.blob")[0]
 		if when == "before Open" {
 			fileDamage[how](t, path)

@@ -128,7 +128,7 @@ func (job blobJob) runWith(t *testing.T, disk vfs.FS, f *blobFault, ends bool) {
 	}(f.n)
 	opt := Options{FS: errorfs.Wrap(disk, errorfs.InjectorFunc(f.inject)), CacheBytes: 1}
 	opt.MemTableBytes = 20 * int64(job.size)
-	d := openBlobDriver(t, opt, func(s *Store) { s.engine.BlobDepth = 1 })
+	d := openBlobDriver(t, opt, func(s *Store) { s.engine().BlobDepth = 1 })
 	job.prepare(d, job.size)
 	f.beforeFail = func(op errorfs.Op) {
 		if job.name == "rewrite" && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
@@ -141,7 +141,7 @@ func (job blobJob) runWith(t *testing.T, disk vfs.FS, f *blobFault, ends bool) {
 	done := make(chan error, 1)
 	go func() { done <- job.run(d) }()
 	time.Sleep(6 * time.Second)
-	stopped := d.engine.Failure()
+	stopped := d.engine().Failure()
 	if stopped != nil && (!f.mayStop() || !strings.Contains(stopped.Error(), f.no.Error())) {
 		t.Errorf("the store has stopped: %v", stopped)
 	}
@@ -159,7 +159,7 @@ func (job blobJob) runWith(t *testing.T, disk vfs.FS, f *blobFault, ends bool) {
 	}
 
 	files := slices.Concat(d.blobFiles(), filesIn(t, opt.FS, "kv", "*.sst"))
-	d = openDriver(t, opt, func(s *Store) { s.engine.NoMerging = true })
+	d = openDriver(t, opt, func(s *Store) { s.engine().NoMerging = true })
 	must(t, d.Verify(fullSpeed))
 	if n := d.Files().Count; int(n) != len(files) {
 		t.Errorf("only %d of these files are in use: %v", n, files)

@@ -28,7 +28,7 @@ const (
 // the command itself before [Store.EnableFormat2], if the command is of another kind, or if it would not shrink by an
 // eighth.
 func (s *Store) Compress(command []byte) []byte {
-	if len(command) < minCompressed || !s.engine.Separate.Load() {
+	if len(command) < minCompressed || !engineOf(s).Separate.Load() {
 		return command
 	}
 	_, inner, ok := splitCaller(command)

@@ -186,7 +186,7 @@ func TestDeletedKeysAreNotReadAgain(t *testing.T) {
 func TestUpdatesOfRecentKeysReadNoTables(t *testing.T) {
 	const n = 100
 	m := newMeteredStore(t, n, 1<<10)
-	m.applier.recent.KeepBytes = recentBytes
+	m.applier().recent.KeepBytes = recentBytes
 	rev, _ := m.Revision()
 	for range 3 {
 		must(t, m.Prepare())

@@ -135,10 +135,10 @@ func collectCrashes(t *testing.T, log *script, seed uint64) (found []crashState)
 	start := func(dir string) *Store {
 		t.Helper()
 		s := New(smallOptions(disk.Pebble()))
-		s.engine.Purge = engine.PurgeLimits{Window: 3000, Batch: 300}
+		s.engine().Purge = engine.PurgeLimits{Window: 3000, Batch: 300}
 		if seed >= format2Seed && (dir == "other" || durable.Load() > 0) { // after the first restart
 			s.EnableFormat2()
-			s.engine.BlobDepth = 3
+			s.engine().BlobDepth = 3
 		}
 		_, err := s.Open(dir)
 		must(t, err)

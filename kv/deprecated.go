@@ -34,9 +34,9 @@ func (s *Store) Backup() (*Backup, error) {
 	if err := s.Prepare(); err != nil {
 		return nil, err
 	}
-	b := &Backup{fs: s.opt.FS, dir: s.engine.Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1)))}
-	err := s.engine.Use(func(d *engine.Database) error {
-		st, err := s.engine.VerifiedCheckpoint(d, b.dir)
+	b := &Backup{fs: s.opt.FS, dir: engineOf(s).Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1)))}
+	err := engineOf(s).Use(func(d *engine.Database) error {
+		st, err := engineOf(s).VerifiedCheckpoint(d, b.dir)
 		if err == nil {
 			b.Image, err = snapshotv1.Open(b.fs, b.dir, snapshotv1.Header{Applied: st.Applied, Revision: st.Current, Compacted: st.Compacted})
 		}

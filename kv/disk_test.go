@@ -39,7 +39,7 @@ func writesTable(op errorfs.Op) bool {
 func openOn(t *testing.T, disk vfs.FS) *driver {
 	t.Helper()
 	d := &driver{TB: t, Store: New(smallOptions(disk))}
-	d.engine.RetryDelay = time.Millisecond
+	d.engine().RetryDelay = time.Millisecond
 	must(t, disk.MkdirAll("kv", 0o755))
 	_, err := d.Open("kv")
 	must(t, err)
@@ -208,7 +208,7 @@ func TestHarmlessErrors(t *testing.T) {
 		if asked.Load() == 0 {
 			t.Error("the engine did not ask for the free space")
 		}
-		must(t, d.engine.Failure())
+		must(t, d.engine().Failure())
 		must(t, d.Close())
 	})
 	t.Run("compaction on a full disk", func(t *testing.T) {
@@ -232,7 +232,7 @@ func TestHarmlessErrors(t *testing.T) {
 		no.Store(uintptr(syscall.EDQUOT))
 		ctx, cancel := context.WithCancel(t.Context())
 		compacted := make(chan error)
-		go func() { compacted <- d.engine.Live().DB.Compact(ctx, []byte{0}, []byte{0xff}, false) }()
+		go func() { compacted <- d.engine().Live().DB.Compact(ctx, []byte{0}, []byte{0xff}, false) }()
 		<-refused
 		cancel() // Compact may wait for an automatic compaction, which is repeated while the disk is full
 		if err := <-compacted; !errors.Is(err, syscall.EDQUOT) && !errors.Is(err, context.Canceled) {
@@ -395,7 +395,7 @@ func TestCrashDuringRestore(t *testing.T) {
 	s := openFilledStore(t, disk, "kv", "old", oldIndex)
 	must(t, s.Prepare())
 	// An open read keeps the old database from being deleted meanwhile.
-	h, err := s.engine.Acquire()
+	h, err := s.engine().Acquire()
 	must(t, err)
 	armed.Store(true)
 	must(t, s.Restore("image", newIndex))
@@ -535,7 +535,7 @@ func TestNoCurrent(t *testing.T) {
 // the newest one that the engine supports.
 func TestEngineFormat(t *testing.T) {
 	d := newDriver(t)
-	if is := d.engine.Live().DB.FormatMajorVersion(); is != 24 {
+	if is := d.engine().Live().DB.FormatMajorVersion(); is != 24 {
 		t.Errorf("the engine's files have format %d, want 24, which the previous release can read", is)
 	}
 }

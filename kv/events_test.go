@@ -30,7 +30,7 @@ func readEvents(t testing.TB, s *Store) (out []string) {
 func storedEvents(t testing.TB, s *Store) (all []mvcc.Event) {
 	t.Helper()
 	lower, upper := mvcc.EventBounds(mvcc.Revision{})
-	must(t, mvcc.VisitEntries(s.engine.Live().DB, lower, upper, func(it *pebble.Iterator) (_ bool, err error) {
+	must(t, mvcc.VisitEntries(s.engine().Live().DB, lower, upper, func(it *pebble.Iterator) (_ bool, err error) {
 		all, err = mvcc.AppendEvents(all, it.Key(), bytes.Clone(it.Value()))
 		it.Next()
 		return true, err

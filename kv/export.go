@@ -56,7 +56,7 @@ func (s *Store) MkdirTemp() (string, error) {
 	parent := s.opt.TempDir
 	fs, holdsStore := storefs.Files(s.opt.FS)
 	if parent == "" && (holdsStore || s.opt.FS == engine.OS) {
-		parent = s.engine.Dir
+		parent = engineOf(s).Dir
 	}
 	return fsys.MkdirTemp(fs, parent, engine.TempPrefix+"tmp")
 }
@@ -82,18 +82,18 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 	} else if !diskio.IsFull(err) {
 		return nil, err
 	}
-	return s.startExport(ctx, versions)
+	return startExport(ctx, s, versions)
 }
 
 // startExport starts the goroutine that writes an export, and waits until the export's size is known. Closing the
 // export also calls versions.Close.
-func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*Export, error) {
+func startExport(ctx context.Context, s *Store, versions *reorder.Versions) (*Export, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
 	e := &Export{stream: &exportStream{r, cancel, make(chan struct{}), versions.Close}}
 	prepared := make(chan error, 2) // only the first value is read
 	go func() {
-		err := s.writeExport(ctx, w, versions, func(size, revision int64) { e.Size, e.Revision = size, revision; prepared <- nil })
+		err := writeExport(ctx, s, w, versions, func(size, revision int64) { e.Size, e.Revision = size, revision; prepared <- nil })
 		w.CloseWithError(err)
 		prepared <- err
 		close(e.stream.done)
@@ -105,8 +105,8 @@ func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*E
 }
 
 // writeExport writes the store to out in etcd's format, after passing the export's size and revision to the callback.
-func (s *Store) writeExport(
-	ctx context.Context, out *io.PipeWriter, versions *reorder.Versions, prepared func(size, revision int64),
+func writeExport(
+	ctx context.Context, s *Store, out *io.PipeWriter, versions *reorder.Versions, prepared func(size, revision int64),
 ) error {
 	var w *etcdsnap.Writer
 	var revision int64
@@ -116,7 +116,7 @@ func (s *Store) writeExport(
 		prepared(w.Size(), revision)
 		return w.Write(out, versions.Records(ctx, mvcc.WithValues))
 	}
-	err := s.readSnapshot(func(sn pebble.Reader, st *engine.State) error {
+	err := readSnapshot(s, func(sn pebble.Reader, st *engine.State) error {
 		revision = st.Current
 		exported, err := exportState(sn, st)
 		if err != nil {

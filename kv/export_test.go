@@ -140,7 +140,7 @@ func TestExportIsTheSameWithAnyFreeSpace(t *testing.T) {
 				return nil
 			})
 			scratch := bulk.Scratch{FS: disk, Dir: "/tmp", FileBytes: 10_000}
-			e, err := d.startExport(t.Context(), &reorder.Versions{Scratch: scratch, MemoryBytes: c.memory})
+			e, err := startExport(t.Context(), d.Store, &reorder.Versions{Scratch: scratch, MemoryBytes: c.memory})
 			must(t, err)
 			if used, _ := disk.Used(); used > c.free/3 {
 				t.Errorf("%+v: the export uses %d bytes", c, used)
@@ -160,7 +160,7 @@ func TestUnreadExportDoesNotKeepTheStoreOpen(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	copied, err := d.Export(ctx, nil)
 	must(t, err)
-	streamed, err := d.startExport(ctx, &reorder.Versions{MemoryBytes: 1 << 20})
+	streamed, err := startExport(ctx, d.Store, &reorder.Versions{MemoryBytes: 1 << 20})
 	must(t, err)
 	cancel()
 	must(t, d.Close())

@@ -9,11 +9,11 @@ const FeatureFormat2 = "store-format-2"
 //
 // Releases before 0.5.0 can't apply such commands, nor verify such a store or its snapshots. So call EnableFormat2 only
 // if the cluster requires [FeatureFormat2], and again after each start. A store reads both formats without the call.
-func (s *Store) EnableFormat2() { s.engine.Separate.Store(true) }
+func (s *Store) EnableFormat2() { engineOf(s).Separate.Store(true) }
 
 // HasLargeValue reports whether the store is known to have had a value of 512 bytes or more. A store without one gains
 // nothing from [Store.EnableFormat2].
 func (s *Store) HasLargeValue() bool {
-	d := s.engine.Live()
+	d := engineOf(s).Live()
 	return d != nil && d.Index.HasLargeValue()
 }

@@ -44,7 +44,7 @@ var compressed = func() func([]byte) []byte {
 
 // clearExpansions overwrites the memory of the decompressed commands, as a later Apply call may.
 func (s *Store) clearExpansions() {
-	b := s.applier.expanded.block
+	b := s.applier().expanded.block
 	clear(b[:cap(b)])
 }
 
@@ -52,8 +52,8 @@ func (s *Store) clearExpansions() {
 type format2Use struct{ commands, blobFiles, rewrites bool }
 
 func (u *format2Use) note(s *Store) {
-	m := s.engine.Live().Metrics()
-	u.commands = u.commands || cap(s.applier.expanded.block) > 0
+	m := s.engine().Live().Metrics()
+	u.commands = u.commands || cap(s.applier().expanded.block) > 0
 	u.blobFiles = u.blobFiles || m.BlobFiles.LiveCount > 0
 	u.rewrites = u.rewrites || m.Compact.BlobFileRewriteCount > 0
 }
@@ -78,7 +78,7 @@ func openBlobDriver(t *testing.T, opt Options, adjust ...func(*Store)) *driver {
 // filesIn returns the sorted paths of the files that match a pattern in the database of a store or a snapshot.
 func filesIn(t testing.TB, disk vfs.FS, dir, pattern string) (paths []string) {
 	t.Helper()
-	db := newTemporary(disk).engine.FindDatabase(dir)
+	db := newTemporary(disk).engine().FindDatabase(dir)
 	names, err := disk.List(db)
 	must(t, err)
 	for _, name := range names {
@@ -90,7 +90,7 @@ func filesIn(t testing.TB, disk vfs.FS, dir, pattern string) (paths []string) {
 	return paths
 }
 
-func (d *driver) blobFiles() []string { return filesIn(d, d.opt.FS, d.engine.Dir, "*.blob") }
+func (d *driver) blobFiles() []string { return filesIn(d, d.opt.FS, d.engine().Dir, "*.blob") }
 
 // numberedValue returns the value for numberedKey(i). It can't be compressed.
 func numberedValue(i, size int) []byte {
@@ -127,10 +127,10 @@ func (d *driver) discardNumbered(from, to int) {
 
 // mergeAll merges all tables. Unlike Reclaim, it leaves some garbage in the blob files.
 func (d *driver) mergeAll() error {
-	return d.engine.Live().DB.Compact(d.Context(), []byte{0}, []byte{0xff}, false)
+	return d.engine().Live().DB.Compact(d.Context(), []byte{0}, []byte{0xff}, false)
 }
 
-func (d *driver) rewriteBlobs() error { return d.engine.RewriteBlobs(d.Context(), d.engine.Live()) }
+func (d *driver) rewriteBlobs() error { return d.engine().RewriteBlobs(d.Context(), d.engine().Live()) }
 
 // expectSizes checks the size of the blob files and the sizes that the store reports, to within 5 %.
 func (d *driver) expectSizes(onDisk, inUse int64) {
@@ -279,7 +279,7 @@ func TestHashOfALargeStoreReadsACheckpoint(t *testing.T) {
 	}
 
 	h := newHash()
-	must(t, d.hash(t.Context(), func(db *engine.Database, r pebble.Reader, st *engine.State) error {
+	must(t, readToHash(t.Context(), d.Store, func(db *engine.Database, r pebble.Reader, st *engine.State) error {
 		return errors.Join(d.Restore("snapshot", d.index), hashVersions(t.Context(), h, db, r, st.Current, st.Compacted))
 	}))
 	if h.Sum32() != want.Sum {

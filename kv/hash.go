@@ -32,7 +32,7 @@ type KeysHash struct {
 // [ErrFutureRev], [ErrClosed], or a context or disk error on failure.
 func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 	var out KeysHash
-	err := s.hash(ctx, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
+	err := readToHash(ctx, s, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		out = KeysHash{Revision: rev, Compacted: st.Compacted, Current: st.Current}
 		switch {
 		case rev <= 0:
@@ -55,7 +55,7 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 // and roles. Members that have applied the same commands return the same checksum.
 // Hash reads the whole store.
 func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
-	err = s.hash(ctx, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
+	err = readToHash(ctx, s, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		rev = st.Current
 		h := newHash()
 		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
@@ -73,7 +73,7 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 // HashContent is like [Store.Hash], but covers only what clients have written: keys, the IDs and TTLs of
 // leases, users and roles. So restarts, elections and backups don't change the checksum.
 func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err error) {
-	err = s.hash(ctx, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
+	err = readToHash(ctx, s, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		rev = st.Current
 		h := newHash()
 		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
@@ -97,7 +97,7 @@ func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err err
 //
 // Deprecated: Only muster itself needs it, to compare servers of different releases. Use [Store.Hash].
 func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err error) {
-	err = s.readSnapshot(func(sn pebble.Reader, st *engine.State) error {
+	err = readSnapshot(s, func(sn pebble.Reader, st *engine.State) error {
 		if st.Unfinished {
 			return nil
 		}
@@ -110,10 +110,10 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 	return sum, index, err
 }
 
-// hash calls f with a consistent view of the database. Calls run one at a time, because each reads the whole store.
+// readToHash calls f with a consistent view of the database. Calls run one at a time, because each reads the whole store.
 // Background calls that are deliberately slowed down (see [pauses.Allow]) queue separately, so that they don't delay a
 // hash for a client or a backup.
-func (s *Store) hash(ctx context.Context, f func(*engine.Database, pebble.Reader, *engine.State) error) error {
+func readToHash(ctx context.Context, s *Store, f func(*engine.Database, pebble.Reader, *engine.State) error) error {
 	running := s.hashing
 	if pauses.Allowed(ctx) > 0 {
 		running = s.hashingSlowly
@@ -126,24 +126,24 @@ func (s *Store) hash(ctx context.Context, f func(*engine.Database, pebble.Reader
 	}
 	// Hold a database handle, which postpones the deletion of compacted key versions until f returns. If they were
 	// deleted earlier, f's Pebble snapshot would still keep them on disk, and Reclaim would fail to free their space.
-	h, err := s.engine.Acquire()
+	h, err := engineOf(s).Acquire()
 	if err != nil {
 		return err
 	}
 	defer h.Release()
 	if liveBytes(h.Metrics()) > max(s.opt.CacheBytes/16, 4<<20) { // the scan would fill much of the cache
-		return s.withCheckpoint(f)
+		return withCheckpoint(s, f)
 	}
-	return s.withSnapshot(f)
+	return withSnapshot(s, f)
 }
 
 // withCheckpoint is like withSnapshot, but reading the view leaves the store's cache as it is. Pebble has no iterators
 // that bypass the cache, so the view is a checkpoint of the database. A checkpoint needs a flush; if the disk has no
 // room for that, f reads the live database.
-func (s *Store) withCheckpoint(f func(*engine.Database, pebble.Reader, *engine.State) error) error {
-	dir, opened := s.engine.Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1))), false
-	err := s.engine.Use(func(d *engine.Database) error {
-		return s.engine.WithCheckpoint(d, dir, func(db pebble.Reader) error {
+func withCheckpoint(s *Store, f func(*engine.Database, pebble.Reader, *engine.State) error) error {
+	dir, opened := engineOf(s).Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1))), false
+	err := engineOf(s).Use(func(d *engine.Database) error {
+		return engineOf(s).WithCheckpoint(d, dir, func(db pebble.Reader) error {
 			opened = true
 			st, err := engine.ReadState(db, nil)
 			if err != nil {
@@ -155,18 +155,18 @@ func (s *Store) withCheckpoint(f func(*engine.Database, pebble.Reader, *engine.S
 	if opened || !diskio.IsFull(err) {
 		return err
 	}
-	return s.withSnapshot(f)
+	return withSnapshot(s, f)
 }
 
 // readSnapshot calls f with a view of the database that later writes and purges don't
 // change.
-func (s *Store) readSnapshot(f func(pebble.Reader, *engine.State) error) error {
-	return s.withSnapshot(func(_ *engine.Database, sn pebble.Reader, st *engine.State) error { return f(sn, st) })
+func readSnapshot(s *Store, f func(pebble.Reader, *engine.State) error) error {
+	return withSnapshot(s, func(_ *engine.Database, sn pebble.Reader, st *engine.State) error { return f(sn, st) })
 }
 
 // withSnapshot is like readSnapshot, and also passes the database to f.
-func (s *Store) withSnapshot(f func(*engine.Database, pebble.Reader, *engine.State) error) (err error) {
-	h, err := s.engine.Acquire()
+func withSnapshot(s *Store, f func(*engine.Database, pebble.Reader, *engine.State) error) (err error) {
+	h, err := engineOf(s).Acquire()
 	if err != nil {
 		return err
 	}

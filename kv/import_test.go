@@ -84,7 +84,7 @@ func TestImportLeavesNoWorkForTheFirstStart(t *testing.T) {
 	want := len(versions(t, started.Store))
 	started.checkIndex(t)
 	must(t, ReadSnapshot(vfs.Default, dir, func(s *Store) error {
-		d := s.engine.Live()
+		d := s.engine().Live()
 		if size := d.DB.Metrics().Levels[0].TablesSize; !d.Index.Complete() || size > 10_000 {
 			t.Errorf("the index is complete: %t; bytes in level 0: %d", d.Index.Complete(), size)
 		}

@@ -21,8 +21,8 @@ var largeText = strings.Repeat("x", engine.LargeValue)
 func (d *driver) waitForIndex() (complete bool) {
 	d.Helper()
 	eventually.True(d, "the index is built", func() bool {
-		must(d, d.engine.Failure())
-		phase := d.engine.Live().Index.Phase.Load()
+		must(d, d.engine().Failure())
+		phase := d.engine().Live().Index.Phase.Load()
 		complete = phase == engine.IndexComplete
 		return complete || phase == engine.IndexUnneeded
 	})
@@ -63,14 +63,14 @@ func (d *driver) expectKeys(want string) {
 func TestIndexIsBuiltForTheFirstLargeValue(t *testing.T) {
 	d := newDriver(t)
 	d.put("a", largeText[1:])
-	if d.reopen(nil); d.engine.Live().Index.Phase.Load() != engine.IndexUnneeded {
-		t.Errorf("with small values, the index is in phase %d after a restart", d.engine.Live().Index.Phase.Load())
+	if d.reopen(nil); d.engine().Live().Index.Phase.Load() != engine.IndexUnneeded {
+		t.Errorf("with small values, the index is in phase %d after a restart", d.engine().Live().Index.Phase.Load())
 	}
 	d.put("b", largeText)
 	if !d.waitForIndex() {
 		t.Fatal("a large value did not start the index")
 	}
-	if d.reopen(nil); !d.engine.Live().Index.Complete() {
+	if d.reopen(nil); !d.engine().Live().Index.Complete() {
 		t.Error("the index is not complete after a restart")
 	}
 	d.checkIndex(t)
@@ -126,14 +126,14 @@ func TestVersionsThatAnEarlierReleasePurgedDontReturn(t *testing.T) {
 
 func TestIndexSurvivesCrashesWhileItIsBuilt(t *testing.T) {
 	rnd, disk := rand.New(rand.NewPCG(1, 0)), vfs.NewCrashableMem()
-	d := openDriver(t, smallOptions(disk), func(s *Store) { s.engine.Purge.IndexStep = 20 << 10 })
+	d := openDriver(t, smallOptions(disk), func(s *Store) { s.engine().Purge.IndexStep = 20 << 10 })
 	must(t, engine.SyncDir(disk, ""))
 	for i := range 2000 {
 		d.put(fmt.Sprint(i%700), strings.Repeat("v", 100))
 	}
 	must(t, d.Prepare())
 	d.put("large", largeText)
-	for i := 0; !d.engine.Live().Index.Complete() || i < 5; i++ {
+	for i := 0; !d.engine().Live().Index.Complete() || i < 5; i++ {
 		d.put(fmt.Sprint(rnd.IntN(700)), "during the build")
 		must(t, d.Prepare())
 		crashed := openDriver(t, smallOptions(disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rnd})))

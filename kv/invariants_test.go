@@ -18,7 +18,7 @@ import (
 // in memory are consistent. No command may be applied meanwhile.
 func (s *Store) checkInvariants(t testing.TB) {
 	t.Helper()
-	st := s.engine.Live().State.Load()
+	st := s.engine().Live().State.Load()
 	if st.Compacted > st.Current {
 		t.Fatalf("compacted revision %d is above the current revision %d", st.Compacted, st.Current)
 	}
@@ -56,10 +56,10 @@ func (s *Store) checkInvariants(t testing.TB) {
 // checkIndex checks that a complete index has exactly one entry for each version.
 func (s *Store) checkIndex(t testing.TB) {
 	t.Helper()
-	if !s.engine.Live().Index.Complete() {
+	if !s.engine().Live().Index.Complete() {
 		return
 	}
-	snapshot := s.engine.Live().DB.NewSnapshot()
+	snapshot := s.engine().Live().DB.NewSnapshot()
 	defer snapshot.Close()
 	describe := func(lower, upper []byte) (all []string) {
 		var r mvcc.Reader
@@ -88,7 +88,7 @@ func allVersions(t testing.TB, s *Store) map[string][]storedVersion {
 	all := map[string][]storedVersion{}
 	var r mvcc.Reader
 	lower, upper := mvcc.VersionBounds()
-	must(t, eachEntry(s.engine.Live().DB, lower, upper, func(it *pebble.Iterator) error {
+	must(t, eachEntry(s.engine().Live().DB, lower, upper, func(it *pebble.Iterator) error {
 		c, err := r.Decode(it)
 		all[string(c.Key)] = append(all[string(c.Key)], storedVersion{c.Revision, c.Meta})
 		it.Next()
@@ -152,13 +152,13 @@ func (s *Store) checkAttachments(t testing.TB, newest map[string]mvcc.Meta) {
 	t.Helper()
 	lower, upper := []byte{'a'}, []byte{'b'}
 	n := 0
-	must(t, engine.Scan(s.engine.Live().DB, lower, upper, func([]byte, []byte) error { n++; return nil }))
+	must(t, engine.Scan(s.engine().Live().DB, lower, upper, func([]byte, []byte) error { n++; return nil }))
 	for key, m := range newest {
 		if m.Lease == 0 {
 			continue
 		}
 		n--
-		if _, ok, err := engine.Get(s.engine.Live().DB, mvcc.AppendAttachment(nil, m.Lease, []byte(key))); !ok || err != nil {
+		if _, ok, err := engine.Get(s.engine().Live().DB, mvcc.AppendAttachment(nil, m.Lease, []byte(key))); !ok || err != nil {
 			t.Fatalf("key %q has lease %d, but the attachment is missing (%v)", key, m.Lease, err)
 		}
 		if _, ok := s.Lease(m.Lease); !ok {
@@ -173,11 +173,11 @@ func (s *Store) checkAttachments(t testing.TB, newest map[string]mvcc.Meta) {
 // checkCachedState checks that the state in memory is the same as after a restart.
 func (s *Store) checkCachedState(t testing.TB, newest map[string]mvcc.Meta) {
 	t.Helper()
-	d := &engine.Database{DB: s.engine.Live().DB}
+	d := &engine.Database{DB: s.engine().Live().DB}
 	d.State.Store(&engine.State{})
 	fresh := applier{cached: &cachedState{tokens: noTokens{}}}
 	must(t, fresh.attach(d))
-	is, want := s.applier.cached, fresh.cached
+	is, want := s.applier().cached, fresh.cached
 	if !maps.Equal(is.leases.byID, want.leases.byID) || is.leases.term != want.leases.term || is.leases.seq != want.leases.seq {
 		t.Fatalf("leases in memory %v, on disk %v", is.leases.byID, want.leases.byID)
 	}
@@ -190,14 +190,14 @@ func (s *Store) checkCachedState(t testing.TB, newest map[string]mvcc.Meta) {
 		t.Fatal("the published users and roles are outdated")
 	}
 	for key := range newest {
-		quick, there, err := s.applier.latest([]byte(key), false)
+		quick, there, err := s.applier().latest([]byte(key), false)
 		must(t, err)
-		full, is, err := s.applier.latest([]byte(key), true)
+		full, is, err := s.applier().latest([]byte(key), true)
 		if err != nil || there != is || quick.Meta != full.Meta || is && quick.Revision != full.Revision {
 			t.Fatalf("key %q: cached metadata %v %+v, stored %v %+v (%v)", key, there, quick.Meta, is, full.Meta, err)
 		}
 	}
-	must(t, s.applier.finish())
+	must(t, s.applier().finish())
 }
 
 func checkAuth(t testing.TB, is, want *Auth) {

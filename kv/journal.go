@@ -28,15 +28,15 @@ func (s *Store) JournalSpace() journal.Space { return storeJournal{s} }
 type storeJournal struct{ s *Store }
 
 // State implements [journal.Store].
-func (j storeJournal) State() *journal.State { return &j.s.engine.State().Journal }
+func (j storeJournal) State() *journal.State { return &engineOf(j.s).State().Journal }
 
 // WasEverOn implements [journal.Space].
 func (j storeJournal) WasEverOn() bool { return j.State().Version > 0 }
 
 // MeasureContent implements [journal.Space].
 func (j storeJournal) MeasureContent(ctx context.Context) (bytes int64, err error) {
-	err = j.s.engine.Use(func(d *engine.Database) (err error) {
-		bytes, err = j.s.engine.MeasureContent(ctx, d)
+	err = engineOf(j.s).Use(func(d *engine.Database) (err error) {
+		bytes, err = engineOf(j.s).MeasureContent(ctx, d)
 		return err
 	})
 	return bytes, err

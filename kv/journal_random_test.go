@@ -155,7 +155,7 @@ func newJournalCluster(t *testing.T, seed uint64) *journalCluster {
 		states:    map[uint64]journal.State{}, shipped: map[uint64]savedEntry{}, wanted: map[uint64]string{},
 	}
 	c.reference = openDriver(t, Options{FS: vfs.NewMem()}, func(s *Store) {
-		s.engine.Purge.BeforeBatch = func(quit <-chan struct{}) error { <-quit; return context.Canceled }
+		s.engine().Purge.BeforeBatch = func(quit <-chan struct{}) error { <-quit; return context.Canceled }
 	})
 	c.members = newMembers(t, seed, 2)
 	return c
@@ -234,7 +234,7 @@ func (c *journalCluster) checkMembers() {
 			}
 		}
 		lower, _ := mvcc.JournalBounds()
-		must(c.t, engine.Scan(m.engine.Live().DB, lower, mvcc.AppendJournalKey(nil, want.Start.Seq+1), func(key, _ []byte) error {
+		must(c.t, engine.Scan(m.engine().Live().DB, lower, mvcc.AppendJournalKey(nil, want.Start.Seq+1), func(key, _ []byte) error {
 			return fmt.Errorf("record %x is left in the journal %+v", key, want)
 		}))
 	}

@@ -45,8 +45,8 @@ func (d *driver) journalRecords() (n int) {
 	d.Helper()
 	count := func(_, _ []byte) error { n++; return nil }
 	lower, upper := mvcc.JournalBounds()
-	must(d, engine.Scan(d.engine.Live().DB, lower, upper, count))
-	must(d, engine.Scan(d.engine.Live().DB, mvcc.MetaKey("j"), mvcc.MetaKey("k"), count))
+	must(d, engine.Scan(d.engine().Live().DB, lower, upper, count))
+	must(d, engine.Scan(d.engine().Live().DB, mvcc.MetaKey("j"), mvcc.MetaKey("k"), count))
 	return n
 }
 
@@ -273,7 +273,7 @@ func TestScanLeavesTheCacheAndTheDirectoryAsTheyWere(t *testing.T) {
 		d.put(fmt.Sprint(i), "large values would start the index builder, which uses the cache")
 	}
 	must(t, d.Prepare())
-	cached := func() int64 { return d.engine.Live().DB.Metrics().BlockCache.Size }
+	cached := func() int64 { return d.engine().Live().DB.Metrics().BlockCache.Size }
 	before := cached()
 	versions := 0
 	must(t, d.Journal().ViewForScan(t.Context(), func(ctx context.Context, v journal.View) error {
@@ -283,7 +283,7 @@ func TestScanLeavesTheCacheAndTheDirectoryAsTheyWere(t *testing.T) {
 	if grown := cached() - before; versions != keys || grown > 200<<10 {
 		t.Errorf("the scan of %d versions has added %d bytes to the cache", versions, grown)
 	}
-	names, err := d.opt.FS.List(d.engine.Dir)
+	names, err := d.opt.FS.List(d.engine().Dir)
 	if err != nil || slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, engine.TempPrefix) }) {
 		t.Errorf("the directory has %v (%v)", names, err)
 	}

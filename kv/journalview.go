@@ -17,14 +17,14 @@ import (
 
 // View implements [journal.Store].
 func (j storeJournal) View(ctx context.Context, read func(context.Context, journal.View) error) error {
-	return j.s.withSnapshot(func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
+	return withSnapshot(j.s, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		return (&journalView{database: d, snapshot: sn, state: st}).use(ctx, read)
 	})
 }
 
 // ViewForScan implements [journal.Store].
 func (j storeJournal) ViewForScan(ctx context.Context, read func(context.Context, journal.View) error) error {
-	return j.s.withCheckpoint(func(d *engine.Database, db pebble.Reader, st *engine.State) error {
+	return withCheckpoint(j.s, func(d *engine.Database, db pebble.Reader, st *engine.State) error {
 		return (&journalView{database: d, snapshot: db, state: st}).use(ctx, read)
 	})
 }

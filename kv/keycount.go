@@ -12,7 +12,7 @@ import (
 // CountKeys returns the number of keys, including those that a migration has copied but not made visible yet. The
 // first call after Open or Restore scans the keys. Later calls read nothing from disk.
 func (s *Store) CountKeys(ctx context.Context) (int64, error) {
-	h, err := s.engine.Acquire()
+	h, err := engineOf(s).Acquire()
 	if err != nil {
 		return 0, err
 	}

@@ -41,9 +41,9 @@ func TestKeyCountDuringAMigration(t *testing.T) {
 	d.step(migrationstate.Step{Control: &migrationstate.Control{Phase: migrationstate.Following}}, nil)
 	d.step(migrationstate.Step{Seq: 1, Changes: created("a", 2, 0)}, nil)
 	d.expectKeyCount(t, 1)
-	before := d.engine.State()
+	before := d.engine().State()
 	d.step(migrationstate.Step{Seq: 1, After: d.Migration().Last, Changes: created("b", 2, 1), Revision: 2}, nil)
-	if n, err := scanKeyCount(t.Context(), d.engine.Live(), before); n != 1 || err != nil {
+	if n, err := scanKeyCount(t.Context(), d.engine().Live(), before); n != 1 || err != nil {
 		t.Errorf("a scan that began in the middle of the revision counted %d keys, want 1: %v", n, err)
 	}
 	// etcd has compacted the delete between the two creations of this key.

@@ -45,7 +45,7 @@ func openDriver(t testing.TB, opt Options, adjust ...func(*Store)) *driver {
 	_, err := d.Open("kv")
 	must(t, err)
 	t.Cleanup(func() {
-		if err := d.Close(); err != nil && d.engine.Failure() == nil {
+		if err := d.Close(); err != nil && d.engine().Failure() == nil {
 			t.Error(err)
 		}
 	})

@@ -131,7 +131,7 @@ func (s *Store) EachLeasedKey(ctx context.Context, visit func(lease int64, key [
 }
 
 func (s *Store) eachAttachment(ctx context.Context, lower, upper []byte, visit func(int64, []byte) error) error {
-	return s.read(func(v *query.View) error {
+	return readView(s, func(v *query.View) error {
 		visited := 0
 		return engine.Scan(v.DB, lower, upper, func(attachment, _ []byte) error {
 			key, err := mvcc.AttachedKey(attachment)
@@ -149,7 +149,7 @@ func (s *Store) eachAttachment(ctx context.Context, lower, upper []byte, visit f
 // CountLeaseKeys returns the number of keys that are attached to a lease. It stops counting at limit, which must be
 // positive.
 func (s *Store) CountLeaseKeys(id int64, limit int) (n int, err error) {
-	err = s.read(func(v *query.View) error {
+	err = readView(s, func(v *query.View) error {
 		lower, upper := mvcc.AttachmentBounds(id)
 		return mvcc.VisitEntries(v.DB, lower, upper, func(it *pebble.Iterator) (bool, error) {
 			n++

@@ -135,7 +135,7 @@ func TestRefusedLeaseCommandIsRolledBack(t *testing.T) {
 	var f follower
 	d.FollowLeases(&f)
 	must(t, d.doAsLeader(EncodeLeaseCheckpoint(3, 5, &pb.LeaseCheckpointRequest{})))
-	a := &d.applier
+	a := d.applier()
 	if _, err := a.grant(&pb.LeaseGrantRequest{ID: 7, TTL: 5}); err != nil {
 		t.Fatal(err)
 	}

@@ -65,7 +65,7 @@ func loadWith(ctx context.Context, dir string, scratch bulk.Scratch, fill func(j
 	if err := fsys.Mkdir(fs, scratch.Dir, 0o700); err != nil {
 		return err
 	}
-	e := newTemporary(storefs.For(fs)).engine
+	e := engineOf(newTemporary(storefs.For(fs)))
 	e.NoMerging = true
 	return e.WithSnapshot(dir, func(d *engine.Database) error {
 		l := load.New(ctx, e, d, scratch)

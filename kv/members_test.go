@@ -42,9 +42,9 @@ func newMembers(t *testing.T, seed, n uint64) (members []*member) {
 func (m *member) open() {
 	m.t.Helper()
 	m.Store = New(smallOptions(m.disk))
-	m.engine.Purge = engine.PurgeLimits{Window: 1 + m.IntN(4000), Batch: 1 + m.IntN(400)}
+	m.engine().Purge = engine.PurgeLimits{Window: 1 + m.IntN(4000), Batch: 1 + m.IntN(400)}
 	if m.large {
-		m.engine.BlobDepth = pick(m.Rand, 0, 2)
+		m.engine().BlobDepth = pick(m.Rand, 0, 2)
 	}
 	_, err := m.Open(m.dir)
 	must(m.t, err)

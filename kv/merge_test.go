@@ -49,7 +49,7 @@ func TestOnlyPurgedTablesOfAscendingKeysOverlapLaterOnes(t *testing.T) {
 		for i := range n {
 			d.flushPuts(1, string(numberedKey(i)), string(value))
 		}
-		levels, err := d.engine.Live().DB.SSTables()
+		levels, err := d.engine().Live().DB.SSTables()
 		must(t, err)
 		for _, table := range slices.Concat(levels...) {
 			if table.Size > size && bytes.Compare(table.Largest.UserKey, engine.StateKey) >= 0 {

@@ -317,11 +317,11 @@ func TestMetamorphic(t *testing.T) {
 func (w *world) checkHash() {
 	w.t.Helper()
 	other := New(smallOptions(vfs.NewMem()))
-	other.engine.Purge.BeforeBatch = func(quit <-chan struct{}) error { <-quit; return context.Canceled }
+	other.engine().Purge.BeforeBatch = func(quit <-chan struct{}) error { <-quit; return context.Canceled }
 	must(w.t, other.opt.FS.MkdirAll("kv", 0o755))
 	_, err := other.Open("kv")
 	must(w.t, err)
-	other.applier.limits.detachedKeys = w.rnd.IntN(2) * 1000
+	other.applier().limits.detachedKeys = w.rnd.IntN(2) * 1000
 	var all []statemachine.Entry
 	for _, l := range w.log {
 		for _, e := range l.entries {

@@ -39,14 +39,14 @@ func EncodeMigration(step *migrationstate.Step) ([]byte, error) {
 // be modified.
 //
 // Deprecated: Only muster itself can use it: it returns an internal type.
-func (s *Store) Migration() *migrationstate.Record { return s.engine.State().Migration }
+func (s *Store) Migration() *migrationstate.Record { return engineOf(s).State().Migration }
 
 // MigratedKeys calls visit with batches of all existing keys, including those that a
 // migration has not made visible yet. Each Change has only Key, ModRevision and Sub set.
 //
 // Deprecated: Only muster itself can use it: visit takes an internal type.
 func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
-	return s.read(func(v *query.View) error {
+	return readView(s, func(v *query.View) error {
 		var batch []etcdsnap.Change
 		v.Summary = nil // it may not have the newest versions yet
 		err := v.Each(context.Background(), keyrange.Span{}, math.MaxInt64, mvcc.KeysOnly, func(c *mvcc.Change) (_ bool, err error) {
@@ -68,7 +68,7 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 //
 // Deprecated: Only muster itself can use it: visit takes an internal type.
 func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit func([]etcdsnap.Change) error) error {
-	return s.readSnapshot(func(sn pebble.Reader, st *engine.State) error {
+	return readSnapshot(s, func(sn pebble.Reader, st *engine.State) error {
 		if first < st.Compacted {
 			return ErrCompacted
 		}

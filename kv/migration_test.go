@@ -42,7 +42,7 @@ func TestMigrationShowsWholeRevisionsAndRefusesStaleSteps(t *testing.T) {
 	d.expect(all(), "", false, 0)
 	last := d.Migration().Last
 	d.step(migrationstate.Step{Seq: 1, Control: finished, After: last, Revision: 1}, errStaleStep)
-	must(t, d.engine.Live().RemoveAfter(1)) // as after a crash in a later call
+	must(t, d.engine().Live().RemoveAfter(1)) // as after a crash in a later call
 
 	d.step(migrationstate.Step{Seq: 0, After: last, Changes: created("b", 2, 1)}, errStaleStep)
 	d.step(migrationstate.Step{Seq: 1, After: last, Changes: created("b", 2, 0)}, ErrBadCommand)

@@ -35,10 +35,10 @@ func (s *Store) ExportNative(ctx context.Context, opt NativeOptions) (*Export, e
 	if opt.Progress == nil {
 		opt.Progress = func(int) {}
 	}
-	e, dir := &Export{}, s.engine.Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1)))
+	e, dir := &Export{}, engineOf(s).Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1)))
 	var files *snapshotv1.Image
-	err := s.engine.Use(func(d *engine.Database) error {
-		st, err := s.engine.CleanCopy(ctx, d, dir, opt.KeepCompacted, opt.Progress)
+	err := engineOf(s).Use(func(d *engine.Database) error {
+		st, err := engineOf(s).CleanCopy(ctx, d, dir, opt.KeepCompacted, opt.Progress)
 		if err != nil {
 			return err
 		}

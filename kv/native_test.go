@@ -73,7 +73,7 @@ func rawContent(t *testing.T, file []byte) (all []byte) {
 		all = append(all, blobContent(t, disk, path)...)
 	}
 	for _, path := range filesIn(t, disk, "", "*.sst") {
-		table, err := newTemporary(disk).engine.OpenTable(path)
+		table, err := newTemporary(disk).engine().OpenTable(path)
 		must(t, err)
 		it, err := table.NewIter(sstable.NoTransforms, nil, nil, sstable.DebugHandlesBlobContext)
 		must(t, err)
@@ -143,7 +143,7 @@ func TestNativeExportHasWhatEtcdsFormatHas(t *testing.T) {
 				}
 			}
 			restored := restoreBackup(t, file, FoundingOptions{})
-			must(t, restored.engine.Live().DB.CheckLevels(nil))
+			must(t, restored.engine().Live().DB.CheckLevels(nil))
 			got, err := readExport(restored.Export(t.Context(), nil))
 			must(t, err)
 			all := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true}
@@ -160,7 +160,7 @@ func TestNativeExportHasWhatEtcdsFormatHas(t *testing.T) {
 func TestNativeExportLinksOnlyBlobFilesWithoutSecrets(t *testing.T) {
 	dir := t.TempDir()
 	d := &driver{TB: t, Store: New(Options{})}
-	d.engine.NoMerging = true
+	d.engine().NoMerging = true
 	_, err := d.Open(dir)
 	must(t, err)
 	defer d.Close()
@@ -183,7 +183,7 @@ func TestNativeExportLinksOnlyBlobFilesWithoutSecrets(t *testing.T) {
 	d.compactAllBut(1)
 	must(t, d.Purged(t.Context()))
 	from, to := mvcc.AppendPrefix(nil, numberedKey(10)), mvcc.AppendPrefix(nil, numberedKey(20))
-	must(t, d.engine.Live().DB.Compact(t.Context(), from, to, false)) // now no table refers to the compacted value
+	must(t, d.engine().Live().DB.Compact(t.Context(), from, to, false)) // now no table refers to the compacted value
 
 	for _, keep := range []bool{false, true} {
 		export, err := d.ExportNative(t.Context(), NativeOptions{KeepCompacted: keep})

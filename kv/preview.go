@@ -77,7 +77,7 @@ func (s *Store) Preview(first uint64, entries []statemachine.Entry) {
 	}
 	for _, e := range entries {
 		c := decodeForPreview(e)
-		if c == nil || e.Index <= s.engine.State().Applied {
+		if c == nil || e.Index <= engineOf(s).State().Applied {
 			continue
 		}
 		p.serial++
@@ -193,7 +193,7 @@ type LeaseOutlook struct {
 // an index that is known to be committed.
 func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 	commands, missing := s.preview.leases.commands()
-	if missing.overlaps(s.engine.State().Applied, math.MaxUint64) {
+	if missing.overlaps(engineOf(s).State().Applied, math.MaxUint64) {
 		return LeaseOutlook{}
 	}
 	l := &s.cached.leases
@@ -210,7 +210,7 @@ func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 		changes, certain := false, c.index <= committed
 		switch r := c.request.(type) {
 		case nil:
-			changes, certain = mayMigrate(s.engine.State()), false
+			changes, certain = mayMigrate(engineOf(s).State()), false
 		case *pb.AlarmRequest:
 			alarms = alarmsAfter(alarms, r)
 		case *pb.LeaseGrantRequest:
@@ -243,7 +243,7 @@ func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 			firstChange = c.index
 		}
 	}
-	if firstChange != 0 && firstChange <= s.engine.State().Applied {
+	if firstChange != 0 && firstChange <= engineOf(s).State().Applied {
 		return LeaseOutlook{} // the command was applied meanwhile, and may have been refused in an earlier state
 	}
 	return LeaseOutlook{Lease: lease, Exists: exists, Certain: true}
@@ -335,7 +335,7 @@ func (s *Store) AuthOutlook(through uint64) AuthOutlook {
 	// meanwhile. In the other order, a login could be seen without a change that precedes it in the log.
 	logins, missingLogins := s.preview.logins.commands()
 	changes, missingChanges := s.preview.users.commands()
-	st := s.engine.State()
+	st := engineOf(s).State()
 	o := AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true, Common: st.Auth, before: st.Auth}
 	if through <= st.Applied {
 		return o

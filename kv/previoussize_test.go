@@ -51,7 +51,7 @@ func TestPreviousValuesOfManyKeys(t *testing.T) {
 		for _, wanted := range []bool{true, false} {
 			d := newDriverWithKeys(t, vfs.NewMem())
 			d.usePartialBatches(nil)
-			d.applier.limits.previousBytes = tt.limit
+			d.applier().limits.previousBytes = tt.limit
 			before := describe(t, d.Store)
 			if !wanted {
 				must(t, d.Store.Prepare()) // flushed, unlike in the other store
@@ -99,7 +99,7 @@ func TestReplyTooLarge(t *testing.T) {
 		{&pb.RangeRequest{Limit: 10, SortOrder: pb.RangeRequest_DESCEND}, 0, false},
 		{&pb.RangeRequest{MinModRevision: 97}, 5 * 100, false},
 	} {
-		must(t, d.read(func(v *query.View) error {
+		must(t, readView(d.Store, func(v *query.View) error {
 			if v.ReplyBytesLeft != query.MaxReplyBytes {
 				t.Errorf("a reader starts with %d bytes left, want %d", v.ReplyBytesLeft, query.MaxReplyBytes)
 			}
@@ -115,7 +115,7 @@ func TestReplyTooLarge(t *testing.T) {
 		{Request: &pb.RequestOp_RequestRange{RequestRange: span(&pb.RangeRequest{})}},
 	}}
 	for left, refused := range map[int64]bool{200 * 100: false, 200*100 - 1: true} {
-		must(t, d.read(func(v *query.View) error {
+		must(t, readView(d.Store, func(v *query.View) error {
 			v.ReplyBytesLeft = left
 			if _, err := readTxn(t.Context(), v, two); errors.Is(err, ErrAnswerTooLarge) != refused {
 				t.Errorf("two ranges with %d bytes left: %v", left, err)

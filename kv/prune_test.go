@@ -115,7 +115,7 @@ func TestPruneInSmallStepsKeepsTheValuesOfBlobFiles(t *testing.T) {
 	}
 	current, _ := d.Revision()
 	must(t, d.Close())
-	before, e := d.blobFiles(), newTemporary(d.opt.FS).engine
+	before, e := d.blobFiles(), newTemporary(d.opt.FS).engine()
 	e.NoMerging = true
 	must(t, e.WithDatabase("kv", engine.FirstDB, func(db *engine.Database) error {
 		return e.Prune(t.Context(), db, current, 10_000)

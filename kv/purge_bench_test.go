@@ -64,7 +64,7 @@ func BenchmarkPurge(b *testing.B) {
 		f.fill(keys, value)
 		f.fill(keys, value)
 		before := f.puts(func(i int) bool { return i < 3000 })
-		rev := f.s.engine.Live().State.Load().Current
+		rev := f.s.engine().Live().State.Load().Current
 		b.StartTimer()
 		began := time.Now()
 		f.apply(1, func(int) ([]byte, error) { return EncodeCompaction(&pb.CompactionRequest{Revision: rev}) })
@@ -119,7 +119,7 @@ func BenchmarkOpenLeases(b *testing.B) {
 	if err := f.s.Prepare(); err != nil {
 		b.Fatal(err)
 	}
-	dir := f.s.engine.Dir
+	dir := f.s.engine().Dir
 	if err := f.s.Close(); err != nil {
 		b.Fatal(err)
 	}

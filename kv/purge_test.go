@@ -27,7 +27,7 @@ import (
 // purgeBatches allows it.
 func (w *world) store() *Store {
 	s := New(smallOptions(w.disk))
-	s.engine.Purge = engine.PurgeLimits{Window: 1 + w.rnd.IntN(4000), Batch: 1 + w.rnd.IntN(400),
+	s.engine().Purge = engine.PurgeLimits{Window: 1 + w.rnd.IntN(4000), Batch: 1 + w.rnd.IntN(400),
 		BeforeBatch: func(quit <-chan struct{}) error {
 			select {
 			case <-w.purgeBatches:
@@ -37,11 +37,11 @@ func (w *world) store() *Store {
 			}
 		}}
 	rnd := rand.New(rand.NewPCG(w.index, 0))
-	s.engine.Purge.IndexStep = rnd.IntN(4000)
-	s.applier.summaryLimits = mvcc.SummaryLimits{
+	s.engine().Purge.IndexStep = rnd.IntN(4000)
+	s.applier().summaryLimits = mvcc.SummaryLimits{
 		Bytes: 500 + rnd.IntN(5000), Segment: 2 + rnd.IntN(12), Least: 1 + rnd.IntN(3), Listed: 2 + rnd.IntN(8), Sparse: 1,
 	}
-	s.engine.BlobDepth = pick(rnd, 0, 0, 2)
+	s.engine().BlobDepth = pick(rnd, 0, 0, 2)
 	return s
 }
 
@@ -91,7 +91,7 @@ func (w *world) purgeAll() {
 func versions(t testing.TB, s *Store) (out []string) {
 	t.Helper()
 	lower, upper := mvcc.VersionBounds()
-	it, err := s.engine.Live().DB.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
+	it, err := s.engine().Live().DB.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	must(t, err)
 	defer it.Close()
 	for it.First(); it.Valid(); it.Next() {
@@ -182,7 +182,7 @@ func TestPurgeKeepsWhatEtcdKeeps(t *testing.T) {
 // than an event log record and than a purge window.
 func TestPurgeKeepsCompactedRevisionWhole(t *testing.T) {
 	d := newDriver(t)
-	d.engine.Purge.Window, d.engine.Purge.MinPause = 10<<10, 0
+	d.engine().Purge.Window, d.engine().Purge.MinPause = 10<<10, 0
 	const keys = 2000
 	for i := range keys {
 		d.put(fmt.Sprintf("%0100d", i), "")
@@ -214,7 +214,7 @@ func TestPurgeSkipsSearchForNewKeys(t *testing.T) {
 	plant := func(key string) {
 		t.Helper()
 		at := mvcc.AppendSuffix(mvcc.AppendPrefix(nil, []byte(key)), mvcc.Revision{Main: 1})
-		must(t, d.engine.Live().DB.Set(at, []byte("\x00\x01\x00old"), pebble.NoSync))
+		must(t, d.engine().Live().DB.Set(at, []byte("\x00\x01\x00old"), pebble.NoSync))
 	}
 	plant("c")
 	d.put("c", "1") // 6: creates c, because the applier does not see the added version
@@ -238,7 +238,7 @@ func TestPurgeWaitsForReaders(t *testing.T) {
 	d := newDriver(t)
 	d.put("a", "1")
 	var early int64
-	must(t, d.read(func(v *query.View) error {
+	must(t, readView(d.Store, func(v *query.View) error {
 		d.put("a", "2")
 		d.do(&pb.CompactionRequest{Revision: 3})
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
@@ -265,7 +265,7 @@ func TestPurgeContinuesAfterRestart(t *testing.T) {
 	s := openFilledStore(t, disk, "kv", "v", 400)
 	batches := 0
 	stuck := make(chan struct{})
-	s.engine.Purge = engine.PurgeLimits{Window: 500, Batch: 100, BeforeBatch: func(quit <-chan struct{}) error {
+	s.engine().Purge = engine.PurgeLimits{Window: 500, Batch: 100, BeforeBatch: func(quit <-chan struct{}) error {
 		if batches++; batches < 20 {
 			return nil
 		}
@@ -278,7 +278,7 @@ func TestPurgeContinuesAfterRestart(t *testing.T) {
 	<-stuck
 	must(t, s.Close())
 	again, looked := New(smallOptions(disk)), make(chan struct{})
-	again.engine.Purge = engine.PurgeLimits{Window: 500, Batch: 100, BeforeBatch: func(<-chan struct{}) error { <-looked; return nil }}
+	again.engine().Purge = engine.PurgeLimits{Window: 500, Batch: 100, BeforeBatch: func(<-chan struct{}) error { <-looked; return nil }}
 	_, err := again.Open("kv")
 	must(t, err)
 	if n := len(versions(t, again)); n <= 11 || n >= 400 {
@@ -297,7 +297,7 @@ func TestPurgeContinuesAfterRestart(t *testing.T) {
 func TestPurgeFailureStopsStore(t *testing.T) {
 	d := newDriver(t)
 	broken := errors.New("broken")
-	d.engine.Purge.BeforeBatch = func(<-chan struct{}) error { return broken }
+	d.engine().Purge.BeforeBatch = func(<-chan struct{}) error { return broken }
 	d.put("a", "1")
 	d.put("a", "2")
 	d.do(&pb.CompactionRequest{Revision: 3})
@@ -333,9 +333,9 @@ func TestCrashDuringPurge(t *testing.T) {
 		d.delete(fmt.Sprint(i))
 	}
 	durable := make(chan struct{}) // closed when the initial state is durable
-	s.engine.Purge = engine.PurgeLimits{Window: 3200, Batch: 40, BeforeBatch: func(<-chan struct{}) error {
+	s.engine().Purge = engine.PurgeLimits{Window: 3200, Batch: 40, BeforeBatch: func(<-chan struct{}) error {
 		<-durable
-		return s.engine.Flush(s.engine.Live())
+		return s.engine().Flush(s.engine().Live())
 	}}
 	d.put("9", "last")
 	d.do(&pb.CompactionRequest{Revision: 107})
@@ -382,7 +382,7 @@ func TestPurgeAfterStart(t *testing.T) {
 	for range 3 { // each fills a memtable of the initial size
 		d.put(strings.Repeat("k", 512<<10), "") // a large value would cause a flush, for the index
 	}
-	if n := s.engine.Live().DB.Metrics().MemTable.Count; n < 3 {
+	if n := s.engine().Live().DB.Metrics().MemTable.Count; n < 3 {
 		t.Skipf("%d memtables", n)
 	}
 	d.do(&pb.CompactionRequest{Revision: 13})

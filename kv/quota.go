@@ -38,7 +38,7 @@ type Quota struct {
 
 // Quotas returns all quotas, sorted by prefix.
 func (s *Store) Quotas() (quotas []Quota) {
-	for _, r := range s.engine.State().Quotas {
+	for _, r := range engineOf(s).State().Quotas {
 		quotas = append(quotas, Quota{
 			Prefix:   r.Prefix,
 			MaxKeys:  r.MaxKeys,
@@ -66,7 +66,7 @@ func EncodeQuota(prefix string, maxKeys, maxBytes int64) ([]byte, error) {
 
 // NeedsQuotaCount reports whether the existing keys of a quota still have to be counted with [Store.CountQuota]. It is
 // cheap enough to call after each write.
-func (s *Store) NeedsQuotaCount() bool { return nextToCount(s.engine.State()) != nil }
+func (s *Store) NeedsQuotaCount() bool { return nextToCount(engineOf(s).State()) != nil }
 
 // nextToCount returns a quota whose keys must be counted, or nil. It returns nil during a migration, because each step
 // of the migration would reset the count.
@@ -81,7 +81,7 @@ func nextToCount(st *engine.State) *prefixquota.Record {
 // or nil if no quota needs counting. Any member may propose that command, at any later time and more than once. The
 // errors are those of [Store.Usage].
 func (s *Store) CountQuota(ctx context.Context) (command []byte, err error) {
-	h, err := s.engine.Acquire()
+	h, err := engineOf(s).Acquire()
 	if err != nil {
 		return nil, err
 	}

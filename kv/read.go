@@ -45,7 +45,7 @@ func (s *Store) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRespons
 // needs more, it returns a [*SizeError].
 func (s *Store) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
 	var resp *pb.RangeResponse
-	err := s.read(func(v *query.View) (err error) {
+	err := readView(s, func(v *query.View) (err error) {
 		v.Memory.Limit = maxBytes
 		resp, err = v.Range(ctx, r)
 		if err == nil && v.Memory.Exceeded() {
@@ -68,7 +68,7 @@ func (s *Store) ReadTxn(ctx context.Context, t *pb.TxnRequest) (*pb.TxnResponse,
 // request needs more, it returns a [*SizeError].
 func (s *Store) ReadTxnWithin(ctx context.Context, t *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
 	var resp *pb.TxnResponse
-	err := s.read(func(v *query.View) error {
+	err := readView(s, func(v *query.View) error {
 		v.Memory.Limit = maxBytes
 		b, err := chooseBranch(ctx, v, t)
 		if err != nil {
@@ -89,9 +89,9 @@ func (s *Store) ReadTxnWithin(ctx context.Context, t *pb.TxnRequest, maxBytes in
 	return resp, nil
 }
 
-// read calls f with a view of the current revision.
-func (s *Store) read(f func(*query.View) error) (err error) {
-	v, err := query.Open(s.engine)
+// readView calls f with a view of the current revision.
+func readView(s *Store, f func(*query.View) error) (err error) {
+	v, err := query.Open(engineOf(s))
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (s *Store) RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, 
 		return sendParts(resp, chunk, send)
 	}
 	s.counters.ranges.Add(1)
-	return query.Stream(ctx, s.engine, r, chunk, send)
+	return query.Stream(ctx, engineOf(s), r, chunk, send)
 }
 
 // sendParts sends a response in parts.
@@ -150,7 +150,7 @@ func sendParts(resp *pb.RangeResponse, chunk int, send func(*pb.RangeResponse) e
 // in the event of a watch. The result is nil if the history has no such change. Like
 // [Store.Range], LastChange returns [ErrCompacted] or [ErrFutureRev] if rev can't be read.
 func (s *Store) LastChange(key []byte, rev int64) (change *mvccpb.KeyValue, err error) {
-	err = s.read(func(v *query.View) error {
+	err = readView(s, func(v *query.View) error {
 		rev, err := v.ReadRevision(rev)
 		if err != nil {
 			return err

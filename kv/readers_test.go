@@ -143,8 +143,8 @@ func (b concurrentReader) watch(ctx context.Context, from int64) error {
 // batches.
 func TestReadersDuringWrites(t *testing.T) {
 	d := newDriver(t)
-	d.engine.Purge.Window, d.engine.Purge.Batch, d.engine.Purge.MinPause = 2000, 200, 0
-	d.hub.Limits.Tail, d.hub.Limits.Due, d.hub.Limits.Split = 8<<10, 4, 4*watch.EventBytes
+	d.engine().Purge.Window, d.engine().Purge.Batch, d.engine().Purge.MinPause = 2000, 200, 0
+	d.hub().Limits.Tail, d.hub().Limits.Due, d.hub().Limits.Split = 8<<10, 4, 4*watch.EventBytes
 	rnd := newRand(9)
 	write := func(rev int64) {
 		d.randomBatchLimits(rnd)

@@ -22,7 +22,7 @@ func (d *driver) applyRaw(cmd []byte) ([]statemachine.Result, error) {
 // no memory in the cache.
 func TestRecentOverflow(t *testing.T) {
 	d := newDriver(t)
-	a := &d.applier
+	a := d.applier()
 	a.recent.Limit = 3
 	for i, want := range []struct {
 		puts, cached int

@@ -25,7 +25,7 @@ type Files struct {
 //
 // Deprecated: Only muster itself needs it, to compute the server's disk reserve. Use [Store.Size].
 func (s *Store) Files() (out Files) {
-	s.measure(func(d *engine.Database, m *pebble.Metrics) {
+	measure(s, func(d *engine.Database, m *pebble.Metrics) {
 		out = Files{
 			Count:     int64(m.Table.Local.LiveCount + m.BlobFiles.Local.LiveCount),
 			Bytes:     liveBytes(m),
@@ -64,10 +64,10 @@ func (s *Store) reclaimLive(ctx context.Context) error {
 	// a long time behind one that has failed on a full disk.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	return s.engine.Use(func(d *engine.Database) error {
+	return engineOf(s).Use(func(d *engine.Database) error {
 		defer d.Hurry()()
 		go func() {
-			s.engine.RetryOften(ctx, d)
+			engineOf(s).RetryOften(ctx, d)
 			cancel()
 		}()
 		bounds, err := reclaimBounds(d.DB)
@@ -75,7 +75,7 @@ func (s *Store) reclaimLive(ctx context.Context) error {
 			err = d.DB.Compact(ctx, bounds[i-1], bounds[i], true)
 		}
 		if err == nil {
-			err = s.engine.RewriteBlobs(ctx, d)
+			err = engineOf(s).RewriteBlobs(ctx, d)
 		}
 		if err != nil {
 			return fmt.Errorf("kv: reclaim space: %w", err)

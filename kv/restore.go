@@ -48,9 +48,9 @@ type SnapshotInfo struct {
 // may start at a lower term. All changes are durable on return.
 func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, err error) {
 	s := newTemporary(fs)
-	s.engine.NoMerging = opt.MarkCompacted // see engine.Engine.Prune
-	err = s.engine.WithSnapshot(dir, func(d *engine.Database) (err error) {
-		if index, err = s.prepareFounding(d, opt); err != nil {
+	engineOf(s).NoMerging = opt.MarkCompacted // see engine.Engine.Prune
+	err = engineOf(s).WithSnapshot(dir, func(d *engine.Database) (err error) {
+		if index, err = prepareFounding(s, d, opt); err != nil {
 			return fmt.Errorf("kv: prepare snapshot %s: %w", dir, err)
 		}
 		return nil
@@ -63,8 +63,8 @@ func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, 
 // changes are durable, and the applied index is reset to the minimum for a non-empty snapshot.
 func EditSnapshot(fs vfs.FS, dir string, edit func(s *Store, applied uint64) error) error {
 	s := newTemporaryWriter(fs)
-	return s.engine.WithSnapshot(dir, func(d *engine.Database) error {
-		if err := s.applier.attach(d); err != nil {
+	return engineOf(s).WithSnapshot(dir, func(d *engine.Database) error {
+		if err := applierOf(s).attach(d); err != nil {
 			return err
 		}
 		if err := edit(s, d.State.Load().Applied); err != nil {
@@ -72,7 +72,7 @@ func EditSnapshot(fs vfs.FS, dir string, edit func(s *Store, applied uint64) err
 		}
 		st := *d.State.Load()
 		st.Applied = firstIndex
-		return s.engine.Rewrite(d, st)
+		return engineOf(s).Rewrite(d, st)
 	})
 }
 
@@ -80,8 +80,8 @@ func EditSnapshot(fs vfs.FS, dir string, edit func(s *Store, applied uint64) err
 // close the store. dir must have been written by [Import], [Load] or [Store.Checkpoint].
 func ReadSnapshot(fs vfs.FS, dir string, read func(*Store) error) error {
 	s := newTemporary(fs)
-	return s.engine.WithSnapshot(dir, func(d *engine.Database) error {
-		if err := s.applier.attach(d); err != nil {
+	return engineOf(s).WithSnapshot(dir, func(d *engine.Database) error {
+		if err := applierOf(s).attach(d); err != nil {
 			return err
 		}
 		return read(s)
@@ -96,8 +96,8 @@ func newTemporary(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 8 <
 // whose memory Pebble takes out of the cache.
 func newTemporaryWriter(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 48 << 20}) }
 
-func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64, error) {
-	if err := s.engine.RemoveUnfinished(d); err != nil {
+func prepareFounding(s *Store, d *engine.Database, opt FoundingOptions) (uint64, error) {
+	if err := engineOf(s).RemoveUnfinished(d); err != nil {
 		return 0, err
 	}
 	st := *d.State.Load()
@@ -121,10 +121,10 @@ func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64
 	if !opt.KeepAlarms {
 		deleted = append(deleted, mvcc.AlarmsKey())
 	}
-	if err := s.engine.Rewrite(d, st, deleted...); err != nil || !prune {
+	if err := engineOf(s).Rewrite(d, st, deleted...); err != nil || !prune {
 		return st.Applied, err
 	}
-	return st.Applied, s.engine.Prune(context.Background(), d, st.Compacted, engine.TableBytes)
+	return st.Applied, engineOf(s).Prune(context.Background(), d, st.Compacted, engine.TableBytes)
 }
 
 // maxBumpedRevision is the limit up to which a restore may raise the revision. It leaves half the range for writes.
@@ -138,7 +138,7 @@ const firstIndex = 2
 // It reads all keys, and changes none.
 func InspectSnapshot(ctx context.Context, fs vfs.FS, dir string) (info SnapshotInfo, err error) {
 	s := newTemporary(fs)
-	err = s.engine.WithSnapshot(dir, func(d *engine.Database) (err error) {
+	err = engineOf(s).WithSnapshot(dir, func(d *engine.Database) (err error) {
 		st := d.State.Load()
 		info.Applied, info.Revision, info.Compacted = st.Applied, st.Current, st.Compacted
 		if info.Hash, err = s.HashKV(ctx, 0); err != nil {

@@ -43,7 +43,7 @@ type Stopped struct {
 // InspectStopped verifies dir, which is the directory of a closed store or one that [Store.Checkpoint] has
 // written. It changes nothing. A directory without a database is an empty store.
 func InspectStopped(ctx context.Context, fs vfs.FS, dir string) (*Stopped, error) {
-	e := newTemporary(fs).engine
+	e := engineOf(newTemporary(fs))
 	s := &Stopped{fs: fs, path: e.FindDatabase(dir)}
 	if s.path == "" {
 		return s, nil
@@ -68,7 +68,7 @@ func (s *Stopped) Exists() bool { return s.path != "" }
 // A damaged store may have lost its applied index, so a caller that knows the index should set s.Applied first. Copy
 // replaces s.Damage by a list of all damage that it finds.
 func (s *Stopped) Copy(ctx context.Context, dir string) (loss Loss, err error) {
-	e := newTemporary(s.fs).engine
+	e := engineOf(newTemporary(s.fs))
 	if len(s.Damage) == 0 {
 		return loss, e.CopyStopped(s.path, dir)
 	}

@@ -23,7 +23,7 @@ func TestSlowSyncsDoNotHoldUpABurst(t *testing.T) {
 			}
 			return nil
 		}))
-		d := openDriver(t, Options{FS: disk}, func(s *Store) { s.engine.NoMerging = true })
+		d := openDriver(t, Options{FS: disk}, func(s *Store) { s.engine().NoMerging = true })
 		must(t, disk.MkdirAll("snapshot", 0o755))
 		d.put("first", "1")
 

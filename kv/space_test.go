@@ -85,7 +85,7 @@ func (nearlyFullDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 // neither would ever finish.
 func TestPurgeDoesNotWaitForACompactionThatLacksSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := openDriver(t, smallOptions(nearlyFullDisk{vfs.NewMem()}), func(s *Store) { s.engine.Purge.Batch = 1 })
+		d := openDriver(t, smallOptions(nearlyFullDisk{vfs.NewMem()}), func(s *Store) { s.engine().Purge.Batch = 1 })
 		for range 30 {
 			d.put("a", "1")
 			must(t, d.Prepare())

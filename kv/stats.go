@@ -24,7 +24,7 @@ type Stats struct {
 // Stats returns the store's current revisions and sizes. It is cheap enough for metrics, but should not be called for
 // every request.
 func (s *Store) Stats() (out Stats) {
-	s.measure(func(d *engine.Database, m *pebble.Metrics) {
+	measure(s, func(d *engine.Database, m *pebble.Metrics) {
 		st := d.State.Load()
 		out = Stats{
 			Applied:       st.Applied,
@@ -95,13 +95,13 @@ func (s *Store) Written() int64 { return s.cached.written.Load() }
 // Purged waits until the history that was compacted before the call is deleted on
 // this member, and the deletion is durable. It does not wait for history that the server's
 // backups still need. The errors are [ErrClosed], and those of ctx and of the disk.
-func (s *Store) Purged(ctx context.Context) error { return s.engine.Purged(ctx) }
+func (s *Store) Purged(ctx context.Context) error { return engineOf(s).Purged(ctx) }
 
 // ImageBytes implements [statemachine.Sized]. It estimates the size of a snapshot in
 // bytes. settled is true when all compacted history is purged and no tables are being
 // merged.
 func (s *Store) ImageBytes() (size int64, settled bool) {
-	s.measure(func(d *engine.Database, m *pebble.Metrics) {
+	measure(s, func(d *engine.Database, m *pebble.Metrics) {
 		size, settled = liveBytes(m)+d.Unflushed.Load(), d.IsPurged() && m.Compact.NumInProgress == 0 && !d.Merging()
 	})
 	return size, settled
@@ -118,7 +118,7 @@ func (s *Store) Size() (total, used int64) {
 // history doesn't count toward the storage quota. It is excluded even from the total, because etcd's tools and alerts
 // compare the total with the quota.
 func (s *Store) sizes() (total, used, held int64) {
-	s.measure(func(d *engine.Database, m *pebble.Metrics) {
+	measure(s, func(d *engine.Database, m *pebble.Metrics) {
 		pending := d.Unflushed.Load()
 		total, used, held = int64(m.DiskSpaceUsage())+pending, liveBytes(m)-engine.Garbage(m)+pending, 0
 		if content := d.ContentBound(m); content < used {
@@ -133,8 +133,8 @@ func (s *Store) sizes() (total, used, held int64) {
 
 // measure calls f with the current database and its metrics, unless the store is not open. If a flush finishes
 // meanwhile, it calls f again with new metrics.
-func (s *Store) measure(f func(*engine.Database, *pebble.Metrics)) {
-	if h, err := s.engine.Acquire(); err == nil {
+func measure(s *Store, f func(*engine.Database, *pebble.Metrics)) {
+	if h, err := engineOf(s).Acquire(); err == nil {
 		defer h.Release()
 		h.Database.Measure(f)
 	}

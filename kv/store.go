@@ -21,13 +21,14 @@ var (
 // Store is the key-value store. A node calls Open, Apply, Checkpoint, Restore and Close, one
 // at a time. All other methods may be called by any goroutine at any time.
 type Store struct {
-	opt    Options
-	engine *engine.Engine
+	opt Options
 
-	applier  applier // used only by the goroutine that calls Apply
+	// parts is a *storeParts. No field or method of Store may lead to a type of Pebble: the compiler would
+	// then need over a second for Pebble's generic types, in each package that uses a Store.
+	parts any
+
 	cached   cachedState
 	preview  preview
-	hub      *watch.Hub
 	counters opCounters
 
 	tempDirs      atomic.Int64  // number of temporary directories so far
@@ -36,6 +37,22 @@ type Store struct {
 	exporting     chan struct{} // has a value while Export runs
 	measuring     chan struct{} // has a value while Usage runs
 }
+
+// storeParts are the parts of a Store whose types refer to Pebble.
+type storeParts struct {
+	engine  *engine.Engine
+	applier applier // used only by the goroutine that calls Apply
+	hub     *watch.Hub
+}
+
+// partsOf is not inlined, so that the methods of Store that call it are not inlined into other packages.
+//
+//go:noinline
+func partsOf(s *Store) *storeParts { return s.parts.(*storeParts) }
+
+func engineOf(s *Store) *engine.Engine { return partsOf(s).engine }
+func applierOf(s *Store) *applier      { return &partsOf(s).applier }
+func hubOf(s *Store) *watch.Hub        { return partsOf(s).hub }
 
 // recentBytes is how large the cache of recently written keys grows before it starts to evict flushed keys. It fits
 // about 25,000 Kubernetes keys. A key is usually flushed before its next update, so evicting keys as soon as they are
@@ -52,15 +69,16 @@ func New(opt Options) *Store {
 		exporting:     make(chan struct{}, 1),
 		measuring:     make(chan struct{}, 1),
 	}
-	s.engine = engine.New(engine.Options{
+	e := engine.New(engine.Options{
 		FS: opt.FS, CacheBytes: opt.CacheBytes, MemTableBytes: opt.MemTableBytes, Logger: opt.Logger, Fatal: opt.Fatal,
 	})
-	s.hub = watch.NewHub(s.engine)
-	s.applier.cached, s.applier.hub, s.applier.counters = &s.cached, s.hub, &s.counters
-	s.applier.limits, s.applier.onCommit = defaultBatchLimits(), s.opt.OnCommit
-	s.applier.onExecute, s.applier.onGrant = s.opt.OnExecute, s.opt.OnGrant
+	s.parts = &storeParts{engine: e, hub: watch.NewHub(e)}
+	a := applierOf(s)
+	a.cached, a.hub, a.counters = &s.cached, hubOf(s), &s.counters
+	a.limits, a.onCommit = defaultBatchLimits(), opt.OnCommit
+	a.onExecute, a.onGrant = opt.OnExecute, opt.OnGrant
 	if opt.CacheBytes >= 16*recentBytes { // a smaller cache means that memory is scarce
-		s.applier.recentBytes = recentBytes
+		a.recentBytes = recentBytes
 	}
 	s.cached.tokens = s.opt.Tokens
 	return s
@@ -69,23 +87,23 @@ func New(opt Options) *Store {
 // WaitsForRoom implements [statemachine.Waiter]. It returns the disk-full error while a
 // write is waiting for disk space.
 func (s *Store) WaitsForRoom() error {
-	_, cause := s.engine.Room.Full()
+	_, cause := engineOf(s).Room.Full()
 	return cause
 }
 
 // Interrupt implements [statemachine.Waiter]. It makes writes stop waiting for disk
 // space, except for writes of Pebble's manifest.
-func (s *Store) Interrupt() { s.engine.Room.Close() }
+func (s *Store) Interrupt() { engineOf(s).Room.Close() }
 
 // Open implements [statemachine.Machine]. The directory may be empty. Open does not
 // load any keys, so the time that it takes hardly depends on their number. After a
 // [statemachine.ErrDamaged], Open may be called again.
 func (s *Store) Open(dir string) (applied uint64, err error) {
-	if err := s.engine.Open(dir, s.applier.attach); err != nil {
+	if err := engineOf(s).Open(dir, applierOf(s).attach); err != nil {
 		return 0, err
 	}
-	st := s.engine.State()
-	s.hub.Reset(st.Current)
+	st := engineOf(s).State()
+	hubOf(s).Reset(st.Current)
 	s.changed()
 	return st.Applied, nil
 }
@@ -94,19 +112,19 @@ func (s *Store) Open(dir string) (applied uint64, err error) {
 // caller on this member waits for, and nil for the others. If a command is refused, the
 // reply contains the error. Readers see the changes of all entries at once.
 func (s *Store) Apply(through uint64, entries []statemachine.Entry) ([]statemachine.Result, error) {
-	if err := s.engine.Writable(); err != nil {
+	if err := engineOf(s).Writable(); err != nil {
 		return nil, err
 	}
-	if err := s.engine.Room.Await(); err != nil { // a wait inside the engine could not be interrupted
+	if err := engineOf(s).Room.Await(); err != nil { // a wait inside the engine could not be interrupted
 		return nil, fmt.Errorf("kv: %w", err)
 	}
-	results, err := s.applier.apply(through, entries)
+	results, err := applierOf(s).apply(through, entries)
 	if err == nil {
 		err = s.resetRecent()
 	}
 	if err != nil {
-		s.engine.Fail(err)
-		return nil, s.engine.Failure()
+		engineOf(s).Fail(err)
+		return nil, engineOf(s).Failure()
 	}
 	s.preview.dropThrough(through)
 	s.changed()
@@ -123,11 +141,11 @@ func (s *Store) changed() {
 // resetRecent flushes the database and empties the cache of recently written keys, if the
 // last Apply call had too many changes for that cache.
 func (s *Store) resetRecent() error {
-	a := &s.applier
+	a := applierOf(s)
 	if !a.recent.Overflowed {
 		return nil
 	}
-	if err := s.engine.Flush(a.database); err != nil {
+	if err := engineOf(s).Flush(a.database); err != nil {
 		return err
 	}
 	most := a.recent.Limit
@@ -137,13 +155,13 @@ func (s *Store) resetRecent() error {
 }
 
 // Applied returns the index of the last applied log entry.
-func (s *Store) Applied() uint64 { return s.engine.State().Applied }
+func (s *Store) Applied() uint64 { return engineOf(s).State().Applied }
 
 // Revision returns the current revision, which is 1 before the first write, and the
 // revision below which history is compacted, or 0 if there was no compaction. Both
 // are 0 while the store is not open.
 func (s *Store) Revision() (current, compacted int64) {
-	d := s.engine.Live()
+	d := engineOf(s).Live()
 	if d == nil {
 		return 0, 0
 	}
@@ -159,12 +177,12 @@ func (s *Store) Revision() (current, compacted int64) {
 // A closed store still returns its last users, leases and quotas. A request that arrives during
 // Close is therefore checked against the same permissions as before.
 func (s *Store) Close() error {
-	s.hub.Close()
-	if s.engine.Live() == nil {
+	hubOf(s).Close()
+	if engineOf(s).Live() == nil {
 		return nil
 	}
-	err := s.engine.Close()
-	s.applier = applier{cached: &s.cached, hub: s.hub, counters: &s.counters}
+	err := engineOf(s).Close()
+	*applierOf(s) = applier{cached: &s.cached, hub: hubOf(s), counters: &s.counters}
 	s.cached.alarms.Store(nil)
 	return err
 }

@@ -20,7 +20,7 @@ func TestUnversionedRecordsWithinCall(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	a := &s.applier
+	a := s.applier()
 	list := func() (out []string) {
 		own := []string{"x2", "x3", "x4", "x5", "x6", "x8"} // some were not written, or only by refused commands
 		err := a.scanUnversioned(own, []byte("x1"), []byte("x9"), func(k, v []byte) error {
@@ -47,7 +47,7 @@ func TestUnversionedRecordsWithinCall(t *testing.T) {
 		a.setUnversioned([]byte(k), []byte("db"))
 	}
 	a.unversioned.accept()
-	if err := a.commit(new(*s.engine.State())); err != nil {
+	if err := a.commit(new(*s.engine().State())); err != nil {
 		t.Fatal(err)
 	}
 	a.unversioned.reset()
@@ -80,7 +80,7 @@ func TestDeletedRanges(t *testing.T) {
 	_, err := s.Open("")
 	must(t, err)
 	defer s.Close()
-	a, rnd := &s.applier, newRand(5)
+	a, rnd := s.applier(), newRand(5)
 	key := func() string { return fmt.Sprintf("x%02d", rnd.IntN(30)) }
 	is, own := map[string]string{}, map[string]bool{} // own: keys written in this call, even if refused
 	check := func(what string) {
@@ -141,7 +141,7 @@ func TestDeletedRanges(t *testing.T) {
 			a.unversioned.accept()
 			check(fmt.Sprintf("after command %d", n))
 		}
-		must(t, a.commit(new(*s.engine.State())))
+		must(t, a.commit(new(*s.engine().State())))
 		a.unversioned.reset()
 		clear(own)
 		check("after the commit")

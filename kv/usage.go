@@ -63,7 +63,7 @@ func (s *Store) Usage(ctx context.Context, prefix []byte, limit int) (PrefixUsag
 	case <-ctx.Done():
 		return PrefixUsage{}, ctx.Err()
 	}
-	h, err := s.engine.Acquire()
+	h, err := engineOf(s).Acquire()
 	if err != nil {
 		return PrefixUsage{}, err
 	}

@@ -62,7 +62,7 @@ func TestVerifyCoversEveryByteOfATable(t *testing.T) {
 }
 
 func applyNext(t *testing.T, s *Store, request proto.Message) error {
-	index := s.engine.State().Applied + 1
+	index := s.engine().State().Applied + 1
 	_, err := s.Apply(index, []statemachine.Entry{{Index: index, Command: encode(t, request), Wanted: true}})
 	return err
 }
@@ -93,10 +93,10 @@ func valueReaders() map[string]func(*testing.T, *Store) error {
 		},
 		"compaction": func(t *testing.T, s *Store) error {
 			for _, key := range []string{"\x00", "\xff"} { // the next table overlaps all versions
-				must(t, s.engine.Live().DB.Delete(mvcc.AppendPrefix(nil, []byte(key)), pebble.NoSync))
+				must(t, s.engine().Live().DB.Delete(mvcc.AppendPrefix(nil, []byte(key)), pebble.NoSync))
 			}
-			must(t, s.engine.Live().DB.Set(engine.StateKey, s.engine.Live().State.Load().Append(nil), pebble.NoSync))
-			return s.engine.Live().DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+			must(t, s.engine().Live().DB.Set(engine.StateKey, s.engine().Live().State.Load().Append(nil), pebble.NoSync))
+			return s.engine().Live().DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
 		},
 		"watch": func(t *testing.T, s *Store) error {
 			_, compacted := s.Revision()
@@ -104,7 +104,7 @@ func valueReaders() map[string]func(*testing.T, *Store) error {
 		},
 		"scrub": func(_ *testing.T, s *Store) error {
 			err := s.Verify(fullSpeed)
-			s.engine.Fail(err) // as the node does
+			s.engine().Fail(err) // as the node does
 			return err
 		},
 		"export": func(t *testing.T, s *Store) error {
@@ -179,7 +179,7 @@ func TestDamagedTableKeepsNoCPUBusy(t *testing.T) {
 			s := New(smallOptions(vfs.Default))
 			_, err := s.Open(copied)
 			time.Sleep(time.Second)
-			if err != nil || s.engine.Failure() != nil {
+			if err != nil || s.engine().Failure() != nil {
 				stopped++
 			}
 			s.Close()
@@ -199,7 +199,7 @@ func TestVerifyReportsDamageThatAnotherReaderFindsFirst(t *testing.T) {
 	d.waitForIndex()
 	must(t, d.Reclaim(t.Context()))
 	err := d.Verify(func(int) error {
-		d.engine.Fail(statemachine.ErrDamaged)
+		d.engine().Fail(statemachine.ErrDamaged)
 		tables, _ := filepath.Glob(filepath.Join(dir, "*", "*.sst"))
 		for _, table := range tables {
 			os.Truncate(table, 0) // an obsolete table may be gone already

@@ -1,6 +1,10 @@
 package kv
 
-import "github.com/musterhq/muster/kv/internal/watch"
+import (
+	"context"
+
+	"github.com/musterhq/muster/kv/internal/watch"
+)
 
 // ErrWatchExists is returned by Add of [Watches] if the group already has a watch with
 // this ID.
@@ -29,7 +33,24 @@ const WatchEventBytes = watch.EventBytes
 //
 // PollWithin is like Poll, but calls fits with the batch's size as it grows, and ends the batch before the first
 // revision that doesn't fit. If no revision fits, the batch has Needs set, and its watches pause until Resume.
-type Watches = watch.Group
+type Watches struct{ watchGroup }
+
+// watchGroup is a *watch.Group, whose type refers to Pebble; see Store.parts.
+type watchGroup interface {
+	Add(id int64, spec WatchSpec) (revision int64, err error)
+	Remove(id int64) bool
+	Has(id int64) bool
+	Len() int
+	Next(ctx context.Context) (*WatchBatch, error)
+	Poll() (batch *WatchBatch, more bool, err error)
+	Ready() <-chan struct{}
+	Progress(id int64) (revision int64, ok bool)
+	ProgressAll() (revision int64, ok bool)
+	Delivered(id int64) (revision int64)
+	PollWithin(fits func(bytes int) bool) (batch *WatchBatch, more bool, err error)
+	Resume(ids []int64)
+	Close()
+}
 
 // WatchSpec selects the events that a watch receives. It has these fields:
 //
@@ -54,13 +75,13 @@ type WatchBatch = watch.Batch
 type WatchStats = watch.Stats
 
 // NewWatches returns an empty group of watches. The caller must close it.
-func (s *Store) NewWatches() *Watches { return s.hub.NewGroup() }
+func (s *Store) NewWatches() *Watches { return &Watches{hubOf(s).NewGroup()} }
 
 // WatchStats returns the current numbers of watches and of their groups. It visits every
 // watch, so it is meant for metrics and not for every request.
-func (s *Store) WatchStats() WatchStats { return s.hub.Stats() }
+func (s *Store) WatchStats() WatchStats { return hubOf(s).Stats() }
 
 // WatchEvents returns the number of events delivered to watches, and the number buffered in memory awaiting delivery.
 // An event counts once per watch. The pending count excludes events that a slow watch must read from disk. Like
 // [Store.WatchStats], WatchEvents iterates over all watches.
-func (s *Store) WatchEvents() (delivered, pending uint64) { return s.hub.Events() }
+func (s *Store) WatchEvents() (delivered, pending uint64) { return hubOf(s).Events() }

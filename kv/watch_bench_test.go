@@ -64,7 +64,7 @@ func BenchmarkApplyWatched(b *testing.B) {
 			b.StopTimer()
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "puts/s")
 			b.ReportMetric(float64(cpuTime(b)-cpu)/float64(b.N), "cpu-ns/op")
-			s.hub.Close()
+			s.hub().Close()
 			b.ReportMetric(float64(<-received)/float64(b.N), "events/op")
 		})
 	}

@@ -15,7 +15,7 @@ import (
 // receive every revision once, while the store is written to, flushed and restored.
 func TestWatchDuringWrites(t *testing.T) {
 	d := newDriver(t)
-	d.hub.Limits.Queue, d.hub.Limits.Tail, d.hub.Limits.Due = 4<<10, 2<<10, 4
+	d.hub().Limits.Queue, d.hub().Limits.Tail, d.hub().Limits.Due = 4<<10, 2<<10, 4
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	const last = 900
@@ -150,7 +150,7 @@ func pollAll(t *testing.T, g *Watches) (out string) {
 // receives all events later.
 func TestSlowWatchGetsAllEvents(t *testing.T) {
 	d := newDriver(t)
-	d.hub.Limits.Due = 2
+	d.hub().Limits.Due = 2
 	g := d.NewWatches()
 	defer g.Close()
 	for id, key := range []string{"a", "b"} {

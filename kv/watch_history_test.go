@@ -54,8 +54,8 @@ func TestWatchReportsMissingVersion(t *testing.T) {
 	}
 	must(t, d.compactAndPurge(3))
 	lost := mvcc.AppendSuffix(mvcc.AppendPrefix(nil, []byte("k/a")), mvcc.Revision{Main: 3})
-	must(t, d.engine.Live().DB.Delete(lost, pebble.NoSync))
-	d.hub.Limits.Versions = 0
+	must(t, d.engine().Live().DB.Delete(lost, pebble.NoSync))
+	d.hub().Limits.Versions = 0
 	g := d.NewWatches()
 	defer g.Close()
 	_, err := g.Add(1, WatchSpec{Key: []byte("k/"), End: []byte("k0"), From: 3})

@@ -32,8 +32,8 @@ func wantEvents(t *testing.T, g *Watches, want string) {
 // The compaction comes before the watch is polled, as it does for a slow reader or on a follower that catches up.
 func TestQuietWatchOutlastsChangesOfOtherKeys(t *testing.T) {
 	for name, limit := range map[string]func(*driver){
-		"partial batches": func(d *driver) { d.applier.limits.firstBatch, d.applier.limits.laterBatches = 100, 100 },
-		"a full queue":    func(d *driver) { d.hub.Limits.Queue = 1000 },
+		"partial batches": func(d *driver) { d.applier().limits.firstBatch, d.applier().limits.laterBatches = 100, 100 },
+		"a full queue":    func(d *driver) { d.hub().Limits.Queue = 1000 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newDriver(t)
@@ -51,10 +51,10 @@ func TestQuietWatchOutlastsChangesOfOtherKeys(t *testing.T) {
 
 func TestQuietWatchFallsBehindFromItsFirstEvent(t *testing.T) {
 	for name, prepare := range map[string]func(*driver){
-		"its changes are skipped":    func(d *driver) { d.hub.Limits.Queue = 0 },
-		"its changes leave the tail": func(d *driver) { d.hub.Limits.Tail = 0 },
-		"too many revisions are due": func(d *driver) { d.hub.Limits.Due = 1 },
-		"the database is replaced":   func(d *driver) { d.hub.Reset(51) },
+		"its changes are skipped":    func(d *driver) { d.hub().Limits.Queue = 0 },
+		"its changes leave the tail": func(d *driver) { d.hub().Limits.Tail = 0 },
+		"too many revisions are due": func(d *driver) { d.hub().Limits.Due = 1 },
+		"the database is replaced":   func(d *driver) { d.hub().Reset(51) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newDriver(t)
@@ -70,7 +70,7 @@ func TestQuietWatchFallsBehindFromItsFirstEvent(t *testing.T) {
 func TestEventsInMemoryOutlastCompaction(t *testing.T) {
 	d := newDriver(t)
 	g := addQuietWatch(t, d)
-	d.hub.Limits.Due = 1
+	d.hub().Limits.Due = 1
 	for i := range 3 {
 		d.put("q/a", fmt.Sprint(i))
 	}
@@ -81,8 +81,8 @@ func TestEventsInMemoryOutlastCompaction(t *testing.T) {
 // The hub learns of more changes while it is preparing a batch, which then doesn't fit into memory.
 func TestBatchThatIsCutShortLosesNothing(t *testing.T) {
 	for name, meanwhile := range map[string]func(*driver){
-		"skipped changes": func(d *driver) { d.hub.Limits.Queue = 0; d.put("q/c", "3") },
-		"a reset":         func(d *driver) { d.put("q/c", "3"); d.hub.Reset(54) },
+		"skipped changes": func(d *driver) { d.hub().Limits.Queue = 0; d.put("q/c", "3") },
+		"a reset":         func(d *driver) { d.put("q/c", "3"); d.hub().Reset(54) },
 	} {
 		for _, room := range []int{0, WatchEventBytes * 3 / 2} {
 			t.Run(fmt.Sprint(name, room), func(t *testing.T) {
@@ -117,8 +117,8 @@ func TestWatchAddedDuringLargeDelete(t *testing.T) {
 			_, err := g.Add(2, WatchSpec{Key: []byte("other")})
 			must(t, err)
 		}
-		d.applier.limits.firstBatch, d.applier.limits.laterBatches = 100, 100
-		d.applier.limits.afterBatch = func(int) (err error) {
+		d.applier().limits.firstBatch, d.applier().limits.laterBatches = 100, 100
+		d.applier().limits.afterBatch = func(int) (err error) {
 			if !g.Has(1) {
 				_, err = g.Add(1, WatchSpec{Key: []byte("a")})
 			}
@@ -136,16 +136,16 @@ func TestWatchAddedDuringLargeDelete(t *testing.T) {
 func TestWatchThatHasCaughtUpNeedsNoHistory(t *testing.T) {
 	d := newDriver(t)
 	g := addQuietWatch(t, d)
-	limit := d.hub.Limits.Queue
-	d.hub.Limits.Queue = 0
+	limit := d.hub().Limits.Queue
+	d.hub().Limits.Queue = 0
 	d.put("q/a", "1") // 52
-	d.hub.Limits.Queue = limit
+	d.hub().Limits.Queue = limit
 	write := sync.OnceFunc(func() { d.put("other/x", "v") })
 	b, _, err := g.PollWithin(func(int) bool { write(); return true })
 	if must(t, err); len(b.Events) != 1 {
 		t.Fatalf("got %+v, want one event", b)
 	}
-	d.hub.Limits.Tail = 0
+	d.hub().Limits.Tail = 0
 	for i := range 20 {
 		d.put(fmt.Sprint("other/", i), "v")
 	}
@@ -163,7 +163,7 @@ func TestWatchDoesNotFallBehindOnEventsThatItFiltersOut(t *testing.T) {
 		_, err := g.Add(1, WatchSpec{Key: []byte("q/"), End: []byte("q0"), NoDelete: i == 0, NoPut: i == 1})
 		must(t, err)
 	}
-	d.hub.Limits.Queue = 0
+	d.hub().Limits.Queue = 0
 	remove := &pb.DeleteRangeRequest{Key: []byte("q/a")}
 	d.do(remove)
 	wantEvents(t, groups[1], " q/a=@3")

@@ -58,7 +58,7 @@ func (w *watchWorld) limits() watch.Limits {
 
 // rewatch adds all watches to the current store, starting where they were.
 func (w *watchWorld) rewatch() {
-	w.s.hub.Limits = w.limits()
+	w.s.hub().Limits = w.limits()
 	for i := range w.groups {
 		w.groups[i] = w.s.NewWatches()
 		delete(w.dividedFor, i)

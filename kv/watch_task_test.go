@@ -15,7 +15,7 @@ import (
 // events.
 func TestDueRevisionsAfterDividedRevision(t *testing.T) {
 	d := newDriver(t)
-	d.hub.Limits = watch.Limits{Queue: 16 << 20, Tail: 16 << 20, Due: 64, Revisions: 1, Bytes: 3 * watch.EventBytes, Events: 1, Split: 1}
+	d.hub().Limits = watch.Limits{Queue: 16 << 20, Tail: 16 << 20, Due: 64, Revisions: 1, Bytes: 3 * watch.EventBytes, Events: 1, Split: 1}
 	d.put("k", "1")
 	g := d.NewWatches()
 	defer g.Close()
@@ -52,14 +52,14 @@ func TestDueRevisionsAfterDividedRevision(t *testing.T) {
 func TestDividedRevisionBoundsBatches(t *testing.T) {
 	for _, prev := range []bool{false, true} {
 		d := newDriver(t)
-		d.hub.Limits.Split = 2000
+		d.hub().Limits.Split = 2000
 		for i := range 100 {
 			d.put(fmt.Sprintf("k/%03d", i), fmt.Sprintf("%500d", i))
 		}
 		g := d.NewWatches()
 		rev, err := g.Add(1, WatchSpec{Key: []byte("k/"), End: []byte("k0"), PrevKV: prev})
 		must(t, err)
-		d.applier.limits.firstBatch, d.applier.limits.laterBatches = 1000, 1000
+		d.applier().limits.firstBatch, d.applier().limits.laterBatches = 1000, 1000
 		d.do(&pb.DeleteRangeRequest{Key: []byte("k/"), RangeEnd: []byte("k0")})
 		n := 0
 		for more := true; more; {
@@ -96,8 +96,8 @@ func TestDividedRevisionBoundsBatches(t *testing.T) {
 // delivered in parts are delivered afterwards.
 func TestWriteDuringDividedRevision(t *testing.T) {
 	d := newDriver(t)
-	d.hub.Limits.Split, d.hub.Limits.Tail = 1, 1
-	d.hub.Limits.Inline = 0 // Apply does not dispatch events
+	d.hub().Limits.Split, d.hub().Limits.Tail = 1, 1
+	d.hub().Limits.Inline = 0 // Apply does not dispatch events
 	g := d.NewWatches()
 	defer g.Close()
 	d.do(&pb.TxnRequest{Success: []*pb.RequestOp{putOp("k/1", "a"), putOp("k/2", "b")}})
