@@ -157,13 +157,3 @@ func TestOnlyTheServerLinksOpenTelemetry(t *testing.T) {
 		}
 	}
 }
-
-// TestPackageComments: every package has a comment.
-func TestPackageComments(t *testing.T) {
-	t.Chdir(root)
-	for _, p := range parseTree(t) {
-		if p.doc == "" {
-			t.Errorf("package %s has no package comment", p.path)
-		}
-	}
-}

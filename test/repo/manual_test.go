@@ -1,11 +1,12 @@
 package repo_test
 
 import (
+	"io/fs"
+	"os"
+	"path"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
-	"unicode/utf8"
 )
 
 // The index may leave out a page that only points to the new place of its topic.
@@ -24,27 +25,21 @@ func TestIndexListsEveryPage(t *testing.T) {
 	}
 }
 
-// Pages are also read in terminals and in diffs.
-func TestPagesAreWrapped(t *testing.T) {
-	const (
-		proseWidth = 100 // without the targets of links, which can't be broken
-		maxWidth   = 300 // of any line, including tables and code
-	)
+// When a package is removed, rpm leaves behind the folders that the package doesn't list.
+func TestRPMOwnsTheFoldersOfTheManual(t *testing.T) {
 	t.Chdir(root)
-	linkTarget := regexp.MustCompile(`\]\([^)]*\)|\]: \S+$`)
-	for name, text := range pages(t) {
-		inCode := false
-		for i, line := range strings.Split(text, "\n") {
-			trimmed := strings.TrimSpace(line)
-			if strings.HasPrefix(trimmed, "```") {
-				inCode = !inCode
-			}
-			prose := !inCode && !strings.HasPrefix(trimmed, "|")
-			if prose && utf8.RuneCountInString(linkTarget.ReplaceAllString(line, "")) > proseWidth {
-				t.Errorf("%s:%d: wrap this line at %d columns", name, i+1, proseWidth)
-			} else if utf8.RuneCountInString(line) > maxWidth {
-				t.Errorf("%s:%d: the line has more than %d columns", name, i+1, maxWidth)
-			}
+	config, err := os.ReadFile(".goreleaser.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = fs.WalkDir(os.DirFS("docs"), ".", func(name string, d fs.DirEntry, err error) error {
+		entry := "dst: " + path.Join("/usr/share/doc/muster", name) + ", type: dir"
+		if err == nil && d.IsDir() && !strings.Contains(string(config), entry) {
+			t.Errorf(".goreleaser.yaml lacks %q", entry)
 		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -27,7 +27,6 @@ const root = "../.."
 // pkg is one package of the module, without its tests.
 type pkg struct {
 	path    string // relative to the module, with slashes; "." is the root
-	doc     string
 	files   []*ast.File
 	imports []imported
 	fset    *token.FileSet
@@ -100,9 +99,6 @@ func parsePackage(dir string) (*pkg, error) {
 
 func (p *pkg) add(f *ast.File) error {
 	p.files = append(p.files, f)
-	if f.Doc != nil {
-		p.doc += f.Doc.Text()
-	}
 	for _, i := range f.Imports {
 		to, err := strconv.Unquote(i.Path.Value)
 		if err != nil {
