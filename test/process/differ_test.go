@@ -66,8 +66,12 @@ func TestDifferingMemberIsReportedByDefault(t *testing.T) {
 func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
-	ms := founders(t, len(testproc.Releases)+1)
-	for i, release := range testproc.Releases {
+	releases := []testproc.Release{testproc.LastRelease, testproc.LastRelease}
+	if testproc.RunsOlder() {
+		releases = testproc.Releases
+	}
+	ms := founders(t, len(releases)+1)
+	for i, release := range releases {
 		ms[i+1].binary = release.Muster(t)
 	}
 	for _, m := range ms {

@@ -16,6 +16,9 @@
 //     cluster of the release, with and without a token, with a witness and quotas, and
 //     with a witness token, a standby region and store format 2.
 //
+// Tests that build the programs of a release before the last run only with TEST_OLDER=1, which
+// `make older-programs` sets, or with TEST_DEEP=1.
+//
 // # If a release's test of a command fails
 //
 //	TEST_DEEP=1 go test ./test/released -run TestReleasedCommands/0235ff49

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // Release is the commit of a release that today's build must stay compatible with.
@@ -34,6 +36,10 @@ const LastRelease = V05
 // Releases lists all releases, oldest first.
 var Releases = []Release{V01, V02, V03, V04, V05}
 
+// RunsOlder reports whether tests build and run the programs of releases before the last. They do at full depth, and
+// with TEST_OLDER=1, which `make older-programs` sets. The data of all releases is always tested.
+func RunsOlder() bool { return depth.Full() || os.Getenv("TEST_OLDER") != "" }
+
 // ReleasesWithoutFeatures lists the releases that know nothing of required features, and so refuse
 // every data directory and every cluster that requires one.
 var ReleasesWithoutFeatures = []Release{V01, V02}
@@ -44,10 +50,10 @@ var ReleasesWithFeatures = Releases[len(ReleasesWithoutFeatures):]
 
 // Muster builds the muster binary of release r, without the race detector, and returns its path. A build takes 30
 // seconds of CPU time, so the binary is kept in the user's cache directory. Muster skips the test if the Git history is
-// unavailable.
+// unavailable, or if r is not the last release and [RunsOlder] is false.
 func (r Release) Muster(t testing.TB) string {
 	t.Helper()
-	r.requireHistory(t)
+	r.requireSource(t)
 	path, err := r.build()
 	if err != nil {
 		t.Fatal(err)
@@ -55,18 +61,20 @@ func (r Release) Muster(t testing.TB) string {
 	return path
 }
 
-// Files extracts the release's version of the given paths into dir. It skips the test if the repository's history is
-// not available.
+// Files extracts the release's version of the given paths into dir. It skips the test as [Release.Muster] does.
 func (r Release) Files(t testing.TB, dir string, paths ...string) {
 	t.Helper()
-	r.requireHistory(t)
+	r.requireSource(t)
 	if err := r.extract(dir, paths...); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (r Release) requireHistory(t testing.TB) {
+func (r Release) requireSource(t testing.TB) {
 	t.Helper()
+	if r != LastRelease && !RunsOlder() {
+		t.Skipf("needs the program of %s: `make older-programs` or TEST_OLDER=1 runs it", r)
+	}
 	if _, err := git("cat-file", "-e", string(r)+"^{commit}"); err != nil {
 		t.Skipf("needs the repository's history: commit %s is not there: %v", r, err)
 	}
