@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/hashicorp"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // entries returns a log with one entry for each digit in terms, and none for a dot. The first is the configuration.
@@ -113,6 +114,7 @@ func wantRefusal(t *testing.T, text string, sources ...hashicorp.Source) error {
 }
 
 func TestImportFindsTheCommittedLog(t *testing.T) {
+	depth.NoRace(t)
 	for name, c := range map[string]struct{ members, want string }{
 		"only bootstrapped":                {"1,1,1", "1"},
 		"one server":                       {"1222", "1222"},

@@ -109,6 +109,7 @@ func (m authModel) change(rnd *rand.Rand) proto.Message {
 // after a restart, and that the stored records don't depend on how commands are
 // grouped into Apply calls.
 func TestAuthModel(t *testing.T) {
+	depth.NoRace(t)
 	var keys []string
 	for _, k := range []string{"a", "b", "c", "d", "e"} {
 		keys = append(keys, k, k+"\x00", k+"m")

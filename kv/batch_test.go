@@ -253,6 +253,7 @@ func (d *driver) same(other *driver) {
 // command again it must have the same state as a member that did not crash, also
 // after several restarts.
 func TestCrashBetweenPartialBatches(t *testing.T) {
+	depth.NoRace(t)
 	for _, tt := range large {
 		t.Run(tt.name, func(t *testing.T) {
 			if tt.name != "txn" {
@@ -497,6 +498,7 @@ func TestIgnoreValueInPartialBatches(t *testing.T) {
 // call uses bounded memory for attachments, and that leases that are granted again
 // meanwhile keep their new keys.
 func TestManyRevokesInPartialBatches(t *testing.T) {
+	depth.NoRace(t)
 	const leases, keys = 50, 40
 	fill := func(d *driver) {
 		for id := range leases {

@@ -57,6 +57,7 @@ func (d *driver) copyToDisk(t *testing.T) (dir string) {
 
 // The second blob file is a rewrite of the first, so its index has another column.
 func TestVerifyCoversEveryByteOfABlobFile(t *testing.T) {
+	depth.NoRace(t)
 	disk := vfs.NewMem()
 	d := openBlobDriver(t, Options{FS: disk})
 	for i := range 10 {
@@ -127,6 +128,7 @@ func blobReaders() map[string]func(*testing.T, *Store) error {
 
 // Pebble 2.1 panics if it finds such damage itself.
 func TestEveryReaderReportsADamagedBlobFile(t *testing.T) {
+	depth.NoRace(t)
 	d := openBlobDriver(t, Options{FS: vfs.NewMem()})
 	d.putNumbered(0, 1, 4000) // becomes garbage
 	d.putNumbered(0, 1, 1)
@@ -200,6 +202,7 @@ func salvageNumbered(t *testing.T, dir string, n, size int) (lost int, _ Loss) {
 }
 
 func TestSalvageNamesTheKeysOfADamagedBlobFile(t *testing.T) {
+	depth.NoRace(t)
 	const size = 4000
 	d := openBlobDriver(t, Options{FS: vfs.NewMem()})
 	d.putNumbered(0, 20, size)

@@ -14,6 +14,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // blobJob is background work of Pebble that writes a blob file. Its store has blobJobKeys numbered keys.
@@ -84,6 +86,7 @@ func (f *blobFault) mayStop() bool {
 
 // Pebble 2.1 panics after several of these errors, and leaves files behind after others.
 func TestEveryOperationOnABlobFileMayFail(t *testing.T) {
+	depth.NoRace(t)
 	for _, job := range []blobJob{
 		{"flush", 50_000, prepareFlush, (*driver).Prepare},
 		{"merge", 25_000, prepareMerge, (*driver).mergeAll},
@@ -109,6 +112,7 @@ func TestEveryOperationOnABlobFileMayFail(t *testing.T) {
 
 // Pebble starts the writeback of a file only after its first megabytes, and only on a real file system.
 func TestWritebackOfABlobFileMayFail(t *testing.T) {
+	depth.NoRace(t)
 	t.Chdir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		f := &blobFault{no: syscall.EIO, n: 1, writeback: true}

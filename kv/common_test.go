@@ -13,10 +13,12 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/statemachine"
 )
 
 func TestCommonPermitsExactlyWhatEachStatePermits(t *testing.T) {
+	depth.NoRace(t)
 	s, random := openDriver(t, Options{FS: vfs.NewMem()}).Store, rand.New(rand.NewPCG(1, 2))
 	ranges := [][2]string{{"a", ""}, {"b", ""}, {"a", "c"}, {"b", "d"}, {"c", "e"}, {"a", "e"}, {"b", "\x00"}, {"d", "\x00"}}
 	permits := func(a *Auth) (out []bool) {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // The tests in this file check how the cost of requests grows. They count the bytes that a store
@@ -89,6 +91,7 @@ func (m meteredStore) repeatedCost(r *pb.RangeRequest, count int) int64 {
 const fewBlocks = 128 << 10
 
 func TestPagingIsLinear(t *testing.T) {
+	depth.NoRace(t)
 	list := func(n int) int64 {
 		m := newMeteredStore(t, n, 100)
 		rev, _ := m.Revision()
@@ -112,6 +115,7 @@ func TestPagingIsLinear(t *testing.T) {
 }
 
 func TestCountingDoesNotReadTheKeysAgain(t *testing.T) {
+	depth.NoRace(t)
 	const n = 20000
 	m := newMeteredStore(t, n, 100)
 	for name, r := range map[string]*pb.RangeRequest{
@@ -131,6 +135,7 @@ func TestCountingDoesNotReadTheKeysAgain(t *testing.T) {
 }
 
 func TestOnlyReturnedValuesAreRead(t *testing.T) {
+	depth.NoRace(t)
 	const n, size = 60, 256 << 10
 	m := newMeteredStore(t, n, size)
 	compare := &pb.Compare{Key: []byte("k/"), RangeEnd: []byte("k0"), Target: pb.Compare_MOD, Result: pb.Compare_GREATER}
@@ -157,6 +162,7 @@ func TestOnlyReturnedValuesAreRead(t *testing.T) {
 }
 
 func TestDeletedKeysAreNotReadAgain(t *testing.T) {
+	depth.NoRace(t)
 	const n = 20000
 	m := newMeteredStore(t, n, 100)
 	// The keys 5000, 10000 and 15000 remain.

@@ -17,6 +17,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -340,6 +341,7 @@ func openFilledStore(t *testing.T, disk vfs.FS, dir, value string, n int) *Store
 // is applied again (etcd #13766). Tables are written at any time, whenever a
 // memtable is full.
 func TestIndexAndDataAreDurableTogether(t *testing.T) {
+	depth.NoRace(t)
 	disk := vfs.NewCrashableMem()
 	must(t, disk.MkdirAll("kv", 0o755))
 	must(t, engine.SyncDir(disk, ""))
@@ -373,6 +375,7 @@ func TestIndexAndDataAreDurableTogether(t *testing.T) {
 // Restore. Open must find the old or the new state, and a second Restore must
 // succeed.
 func TestCrashDuringRestore(t *testing.T) {
+	depth.NoRace(t)
 	const oldIndex, newIndex = 30, 70
 	mem := vfs.NewCrashableMem()
 	var mu sync.Mutex // the engine writes from several goroutines

@@ -66,6 +66,7 @@ func describeExport(t *testing.T, s *Store) string {
 
 // An imported store must also behave like the original in later writes and purges.
 func TestImportedStoreFollowsTheModel(t *testing.T) {
+	depth.NoRace(t)
 	for seed := range uint64(depth.Share(8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -105,6 +106,7 @@ func TestExportKeepsBumpedRevisionAndAlarms(t *testing.T) {
 }
 
 func TestExportIsTheSameWithAnyFreeSpace(t *testing.T) {
+	depth.NoRace(t)
 	d := newDriver(t)
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for _, writes := range []int{0, 1, 30, 1500} {

@@ -19,6 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
@@ -219,6 +220,7 @@ func TestIdleStoreFreesBlobFilesBeforeItsSizeSettles(t *testing.T) {
 
 // Deleting a few large values writes few tombstones. The store must still free the values' space.
 func TestIdleStoreFreesAFewLargeValuesAmongManySmallOnes(t *testing.T) {
+	depth.NoRace(t)
 	const large, size, small = 30, 200_000, 2000
 	for name, discard := range map[string]func(*driver){
 		"deleted": func(d *driver) { d.discardNumbered(0, large) },
@@ -266,6 +268,7 @@ func (d *driver) expectHash(want KeysHash) {
 }
 
 func TestHashOfALargeStoreReadsACheckpoint(t *testing.T) {
+	depth.NoRace(t)
 	disk := vfs.NewMem()
 	d, want := openLargeStore(t, disk)
 	before := d.Stats().CacheBytes
@@ -294,6 +297,7 @@ func TestHashOfALargeStoreReadsACheckpoint(t *testing.T) {
 }
 
 func TestHashOfALargeStoreNeedsNoFreeSpace(t *testing.T) {
+	depth.NoRace(t)
 	for _, file := range []string{".sst", engine.TempPrefix} {
 		t.Run(file, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -125,6 +126,7 @@ func TestVersionsThatAnEarlierReleasePurgedDontReturn(t *testing.T) {
 }
 
 func TestIndexSurvivesCrashesWhileItIsBuilt(t *testing.T) {
+	depth.NoRace(t)
 	rnd, disk := rand.New(rand.NewPCG(1, 0)), vfs.NewCrashableMem()
 	d := openDriver(t, smallOptions(disk), func(s *Store) { s.engine().Purge.IndexStep = 20 << 10 })
 	must(t, engine.SyncDir(disk, ""))

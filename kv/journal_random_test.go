@@ -270,6 +270,7 @@ func (c *journalCluster) checkRestore(rnd *rand.Rand) {
 // TestBackupsRestoreEachPosition checks that all members have the same journal, and that a full backup
 // with the entries after it restores the state that the cluster had after the last of them.
 func TestBackupsRestoreEachPosition(t *testing.T) {
+	depth.NoRace(t)
 	for _, seed := range seedsOfBothFormats(depth.Pick(3, 60)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			if seed%format2Seed > 0 {

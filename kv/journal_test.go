@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/statemachine"
@@ -314,6 +315,7 @@ func TestViewIgnoresLaterCommandsAndPurges(t *testing.T) {
 
 // TestVersionsOfALargeStore reads more than one iterator does, and more than one step of progress.
 func TestVersionsOfALargeStore(t *testing.T) {
+	depth.NoRace(t)
 	d := openDriver(t, Options{FS: vfs.NewMem()})
 	var want, got []int64
 	for i := range int64(12) {

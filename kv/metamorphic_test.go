@@ -265,6 +265,7 @@ func (w *world) restoreSnapshot() {
 // TestMetamorphic compares all replies of the store with the model, across
 // restarts, crashes, restored snapshots and purges in small steps.
 func TestMetamorphic(t *testing.T) {
+	depth.NoRace(t)
 	for _, seed := range seedsOfBothFormats(depth.Share(16)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()

@@ -206,6 +206,7 @@ func TestNativeExportLinksOnlyBlobFilesWithoutSecrets(t *testing.T) {
 }
 
 func TestStoreFromNativeExportFollowsTheModel(t *testing.T) {
+	depth.NoRace(t)
 	for _, seed := range seedsOfBothFormats(4) {
 		w := newWorld(t, seed)
 		defer w.s.Close()

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/query"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -18,6 +19,7 @@ import (
 // refuse the same transactions, whether or not they reply, and regardless of how
 // the keys were written.
 func TestPreviousValuesOfManyKeys(t *testing.T) {
+	depth.NoRace(t)
 	const size = 5 + 20 + query.KeyOverhead
 	singles := func(n int) (ops []*pb.RequestOp) {
 		for i := range n {

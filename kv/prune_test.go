@@ -131,6 +131,7 @@ func TestPruneInSmallStepsKeepsTheValuesOfBlobFiles(t *testing.T) {
 
 // The measurement must not depend on how well the history compresses, nor on when it leaves the tables.
 func TestUsedLeavesOutExactlyTheHeldHistory(t *testing.T) {
+	depth.NoRace(t)
 	checkHeldHistory(t, newDriver(t))
 	d := openDriver(t, smallOptions(vfs.NewMem()), (*Store).EnableFormat2)
 	if checkHeldHistory(t, d); len(d.blobFiles()) == 0 {

@@ -181,6 +181,7 @@ func TestPurgeKeepsWhatEtcdKeeps(t *testing.T) {
 // TestPurgeKeepsCompactedRevisionWhole does the same for a command that is larger
 // than an event log record and than a purge window.
 func TestPurgeKeepsCompactedRevisionWhole(t *testing.T) {
+	depth.NoRace(t)
 	d := newDriver(t)
 	d.engine().Purge.Window, d.engine().Purge.MinPause = 10<<10, 0
 	const keys = 2000

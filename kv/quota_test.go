@@ -197,6 +197,7 @@ func (m *quotaModel) randomCommand(t *testing.T, r requests, counts []quotaCount
 
 // The members differ in their Apply calls, partial batches, restarts and snapshots; see TestMembersAgree.
 func TestQuotasFollowTheModel(t *testing.T) {
+	depth.NoRace(t)
 	for seed := range uint64(depth.Pick(2, 100)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { checkQuotaModel(t, seed) })
 	}

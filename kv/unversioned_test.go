@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
@@ -76,6 +77,7 @@ func TestUnversionedRecordsWithinCall(t *testing.T) {
 // written again, and that a refused command deletes nothing. This must hold within
 // the Apply call and after the commit.
 func TestDeletedRanges(t *testing.T) {
+	depth.NoRace(t)
 	s := New(Options{FS: vfs.NewMem()})
 	_, err := s.Open("")
 	must(t, err)

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/statemachine"
@@ -40,6 +41,7 @@ func largestTable(t *testing.T, dir string) (path string, content []byte) {
 
 // The table has several versions of each key, so that it has every kind of block that the store uses.
 func TestVerifyCoversEveryByteOfATable(t *testing.T) {
+	depth.NoRace(t)
 	s, image := openFilledStore(t, vfs.Default, t.TempDir(), "value", 30), t.TempDir()
 	defer s.Close()
 	must(t, s.Checkpoint(image))
@@ -125,6 +127,7 @@ func valueReaders() map[string]func(*testing.T, *Store) error {
 // Whatever meets a damaged table gets an error instead of ending the process, and the node is told.
 // The error must be the store's own, because Pebble's takes 20 s for each megabyte of the block.
 func TestEveryReaderReportsDamage(t *testing.T) {
+	depth.NoRace(t)
 	value := make([]byte, 4<<10)
 	rand.NewChaCha8([32]byte{}).Read(value)
 	for name, read := range valueReaders() {

@@ -297,6 +297,7 @@ func (w *watchWorld) restart(f func()) {
 // and in order, or is canceled because history that it needs is compacted,
 // regardless of what happens to the store and how slowly it is read.
 func TestWatchesMatchModel(t *testing.T) {
+	depth.NoRace(t)
 	var received, gone, parts atomic.Int64
 	t.Cleanup(func() {
 		if received.Load() == 0 || gone.Load() == 0 || parts.Load() == 0 {

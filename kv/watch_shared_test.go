@@ -68,6 +68,7 @@ func TestWatchesShareBatchesOnlyWithSameFilters(t *testing.T) {
 // once and in order, also if some of them start later, lag, are removed early, or
 // select slightly different events.
 func TestWatchesOfSameSpan(t *testing.T) {
+	depth.NoRace(t)
 	var received, together atomic.Int64
 	t.Cleanup(func() {
 		if together.Load() < 100 {

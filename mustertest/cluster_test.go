@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -58,6 +59,7 @@ func TestClusterInRealTime(t *testing.T) {
 }
 
 func TestClusterInABubble(t *testing.T) {
+	depth.NoRace(t)
 	begun := time.Now()
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

@@ -165,6 +165,7 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 // In no state does a member serve a request to a caller whom its cluster would refuse. A ready member refuses
 // nobody else, and root can always ask a running node what it waits for.
 func TestEveryRequestInEveryState(t *testing.T) {
+	depth.NoRace(t)
 	for state, reach := range memberStates {
 		t.Run(state, func(t *testing.T) {
 			if !listed("ready, catching up, closing its store", state) {

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -34,6 +35,7 @@ func (lt *leaseTest) replaceBehindFirewall() *servertest.Host {
 }
 
 func TestClientsPassANodeThatCannotJoin(t *testing.T) {
+	depth.NoRace(t)
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprint("token and password: ", secure), func(t *testing.T) {
 			cfg := clientv3.Config{Logger: zap.NewNop()}

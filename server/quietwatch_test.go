@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -214,6 +215,7 @@ func TestWatchIsCreatedAfterUnchangedPassword(t *testing.T) {
 
 // Only the end of a login token by an unchanged password is excused. One that was left unused has expired, as in etcd.
 func TestExpiredTokenCreatesNoWatch(t *testing.T) {
+	depth.NoRace(t)
 	runLeaseTest(t, nil, func(lt *leaseTest) {
 		lt.enableAuth()
 		auth := pb.NewAuthClient(lt.Leader().Conn())

@@ -529,6 +529,7 @@ func TestRenewalOfLeaseThatLeaderHasNotApplied(t *testing.T) {
 
 // Lease 1 is renewed at a leader that is lost afterwards, and lease 2 at its successor, which is still applying.
 func TestRenewalResetsCheckpointDuringStall(t *testing.T) {
+	depth.NoRace(t)
 	runLeaseTest(t, nil, func(lt *leaseTest) {
 		lt.grant(1, 400)
 		lt.grant(2, 400)

@@ -296,6 +296,7 @@ func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
 
 // A snapshot that is being sent keeps the compacted history on the disk.
 func TestStalledSnapshotSaveDoesNotKeepTheDiskFull(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		h := c.Found(1, func(h *servertest.Host) { h.SetCapacity(24<<20, 0) })[0]
 		client := etcdClientOf(t, c, h)
@@ -369,6 +370,7 @@ func TestAlarmFollowsTheQuorum(t *testing.T) {
 
 // Without further writes, Pebble has no reason to merge a few deletes into the tables that hold the values.
 func TestDefragmentFreesSpaceThatIsNotNeededYet(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		const keys, size = 30, 100_000
 		hosts := c.Found(3, func(h *servertest.Host) { h.SetCapacity(1<<40, 0) })

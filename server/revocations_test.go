@@ -134,6 +134,7 @@ func TestLaterUserOfANameGetsNoEarlierCredentials(t *testing.T) {
 }
 
 func TestRefusedDeletionRevokesNothing(t *testing.T) {
+	depth.NoRace(t)
 	bubble.Run(t, func(t *testing.T) {
 		c := newVirtualCluster(t)
 		c.enableAuth()
@@ -150,6 +151,7 @@ func TestRefusedDeletionRevokesNothing(t *testing.T) {
 }
 
 func TestHolderCannotOutlastItsEnd(t *testing.T) {
+	depth.NoRace(t)
 	bubble.Run(t, func(t *testing.T) {
 		c := newVirtualCluster(t)
 		guest := c.obtain(c.certificate("root"), pki.Terms{User: "root", MaxTTL: 5 * time.Second})
@@ -164,6 +166,7 @@ func TestHolderCannotOutlastItsEnd(t *testing.T) {
 }
 
 func TestProxyHasNoRightsOfItsOwn(t *testing.T) {
+	depth.NoRace(t)
 	bubble.Run(t, func(t *testing.T) {
 		c, ctx := newVirtualCluster(t), t.Context()
 		proxy := caller{rank: user, tls: c.obtain(c.certificate("root"), pki.Terms{Proxy: true})}

@@ -27,6 +27,7 @@ func watchOnStreams(ctx context.Context, client *clientv3.Client, n int) {
 
 // A member that lags still renews leases. Refusing the client's watches must not close its only connection.
 func TestRefusedWatchesKeepTheOnlyConnection(t *testing.T) {
+	depth.NoRace(t)
 	runLeaseTest(t, nil, func(lt *leaseTest) {
 		lt.enableAuth()
 		lt.grant(1, 5)

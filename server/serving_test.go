@@ -95,6 +95,7 @@ func TestPutIsSentAwayAsSoonAsTheDiskIsAboutToFill(t *testing.T) {
 }
 
 func TestFullDiskOfOneMemberFailsNoRequest(t *testing.T) {
+	depth.NoRace(t)
 	for _, role := range []string{"follower", "leader"} {
 		t.Run(role, func(t *testing.T) {
 			if role == "leader" {

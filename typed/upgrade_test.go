@@ -266,6 +266,7 @@ func TestSnapshotDoesNotCountAsAReport(t *testing.T) {
 }
 
 func TestBadCommandsDuringUpgradesAndCrashes(t *testing.T) {
+	depth.NoRace(t)
 	for seed := range depth.Pick[uint64](2, 50) {
 		withLedgers(t, func(c *ledgerCluster) {
 			var stop atomic.Bool

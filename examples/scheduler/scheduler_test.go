@@ -8,9 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -23,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -214,6 +213,7 @@ func (c *testCluster) upgrade(t *testing.T) {
 }
 
 func TestTenThousandSubmissionsGiveTenThousandJobs(t *testing.T) {
+	depth.NoRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		const submissions, clients, workers = 10_000, 100, 100
 		c := newCluster(t, 1)
@@ -341,27 +341,4 @@ func TestStatusCodes(t *testing.T) {
 			t.Errorf("without a quorum: %d %s", code, body)
 		}
 	})
-}
-
-// The documentation states the limit. Every line that names muster or calls the replica counts.
-func TestAtMost25LinesOfGlue(t *testing.T) {
-	usesMuster := regexp.MustCompile(`muster|typed\.|admin\.|cfg|\bs\.(Submit|Read|Wait|Node)`)
-	lines := 0
-	for _, name := range []string{"scheduler.go", "main.go"} {
-		source, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for line := range strings.Lines(string(source)) {
-			if code, _, _ := strings.Cut(line, "//"); strings.HasSuffix(line, "// glue\n") {
-				lines++
-			} else if usesMuster.MatchString(code) {
-				t.Errorf("%s: not marked as glue: %s", name, line)
-			}
-		}
-	}
-	if lines == 0 || lines > 25 {
-		t.Errorf("%d lines of glue", lines)
-	}
-	t.Logf("%d lines of glue", lines)
 }

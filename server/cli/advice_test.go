@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/wording"
@@ -23,6 +24,7 @@ var printedCommand = regexp.MustCompile("`([^`]+)`")
 // TestMigrationAdvice follows the advice in each phase of a migration. A second muster takes
 // the place of etcd. Migrations use the system's network, so the test runs in real time.
 func TestMigrationAdvice(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	source, target, sourceDir := nobody(t), nobody(t), t.TempDir()
 	servers := map[string]*server.Server{}

@@ -266,6 +266,7 @@ func TestBackupNowOutlastsTheTimeoutAndItsMember(t *testing.T) {
 }
 
 func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		tmp := t.TempDir()

@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
 
 func TestBackupLogLeadsToTheUndo(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		dir := t.TempDir()

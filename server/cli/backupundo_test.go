@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/backupcmd"
 	"github.com/musterhq/muster/server/cli/internal/exit"
@@ -48,6 +49,7 @@ func TestUndoOfADeleteJustAfterIt(t *testing.T) {
 }
 
 func TestUndoForeseesTheQuotaOfAPrefix(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		to := t.TempDir()
@@ -73,6 +75,7 @@ func TestUndoForeseesTheQuotaOfAPrefix(t *testing.T) {
 
 // The quota of the store has room only for compressed values, and that of the prefix not for both states.
 func TestUndoThatFitsIsNotRefused(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o, to := backupUser{TB: t}, t.TempDir()
@@ -94,6 +97,7 @@ func TestUndoThatFitsIsNotRefused(t *testing.T) {
 }
 
 func TestUndoInAFullStore(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o := backupUser{TB: t}
@@ -172,6 +176,7 @@ func TestUndoReportsAKeyThatChangesAfterThePreview(t *testing.T) {
 }
 
 func TestUndoHasThePermissionsOfItsUser(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		to := t.TempDir()

@@ -163,6 +163,7 @@ func TestCertificateRenewsItselfWithoutRoot(t *testing.T) {
 }
 
 func TestCertRevokeSaysOnlyWhatItHasDone(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		n := startWithToken(t, "--single")
@@ -185,6 +186,7 @@ func TestCertRevokeSaysOnlyWhatItHasDone(t *testing.T) {
 }
 
 func TestCertClientReplacesOnlyItsOwnFiles(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		n, dir := startWithToken(t, "--single"), t.TempDir()
@@ -255,6 +257,7 @@ func TestTokensAreCreatedAndRevoked(t *testing.T) {
 }
 
 func TestSecondWitnessTokenNamesTheTokenThatItRevokes(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		n, addr := startWithToken(t, "--single"), nobody(t)
@@ -304,6 +307,7 @@ func TestStatusShowsTheMemberThatIsLeastProtected(t *testing.T) {
 
 // A revocation can't be undone, and the token may be the administrator's only credential.
 func TestLastTokenRevokesItselfOnlyWithForce(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		n := startWithToken(t, "--single")
@@ -325,6 +329,7 @@ func TestLastTokenRevokesItselfOnlyWithForce(t *testing.T) {
 
 // A user with a password needs the new authority before the old one is retired.
 func TestEveryUserGetsTheNewAuthority(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		n := startWithToken(t, "--single", "--bcrypt-cost=4")
@@ -345,6 +350,7 @@ func TestEveryUserGetsTheNewAuthority(t *testing.T) {
 }
 
 func TestMistakesWithAValidTokenAreNamed(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		n := startWithToken(t, "--single")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
@@ -100,6 +101,7 @@ func TestTLSToAPlainPort(t *testing.T) {
 }
 
 func TestErrorNamesTheVariableThatSetsTLS(t *testing.T) {
+	depth.NoRace(t)
 	bubble.Loopback(t, func(t testing.TB) {
 		ca, plain := testcert.New(t, "ca"), answering(t, nil)
 		own := ca.Issue("app", -time.Hour, time.Hour)

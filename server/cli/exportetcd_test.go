@@ -161,6 +161,7 @@ func TestImportCanBeRepeatedUntilTheClusterIsFounded(t *testing.T) {
 }
 
 func TestExportRefusals(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		m := newEtcdMember(t, "a")

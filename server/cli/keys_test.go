@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 )
@@ -95,6 +96,7 @@ func TestPutWithTTLLeavesOneLease(t *testing.T) {
 }
 
 func TestLargeListsAreStreamedAtOneRevision(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		s := shell{t, servingAlone(t)}

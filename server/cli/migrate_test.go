@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
@@ -76,6 +77,7 @@ func runMigration(t *testing.T, commands []migrationCommand) {
 
 // etcd's API doesn't show the prefix quotas of a muster, so a comparison through it would miss their loss.
 func TestMigrateLosesNoQuota(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	source, _ := alone(t, "source", t.TempDir())
 	target, _ := alone(t, "target", t.TempDir())

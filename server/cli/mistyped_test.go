@@ -61,6 +61,7 @@ func TestMistypedCommandsFail(t *testing.T) {
 }
 
 func TestOnlyHarmlessCommandsAreSuggested(t *testing.T) {
+	depth.NoRace(t)
 	for path, cmd := range allCommands(t) {
 		if !cmd.HasParent() {
 			continue

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
@@ -41,6 +42,7 @@ func TestQuotaAndDuCommands(t *testing.T) {
 }
 
 func TestRestoredClusterHasTheQuotasOfThatMoment(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		to, file := t.TempDir(), filepath.Join(t.TempDir(), "saved.db")
@@ -118,6 +120,7 @@ func TestUndoFreesAQuotaBeforeItFillsIt(t *testing.T) {
 }
 
 func TestPrefixesWorkAsTheyArePrinted(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o := backupUser{TB: t}

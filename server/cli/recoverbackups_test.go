@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/s3test"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/restorecmd"
@@ -38,6 +39,7 @@ func laggingSurvivor(t testing.TB, to string, later ...string) (o backupUser, su
 }
 
 func TestRecoverSaysThatTheBackupsAreNewer(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o, dir, newest := laggingSurvivor(t, t.TempDir(), "put /a 2", "put /a 3")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
 
@@ -48,6 +49,7 @@ func (c releasedCluster) serve(t testing.TB, name string, flags ...string) *serv
 // Today's build opens the directories of two members and a witness that a release has written. The witness still
 // knows that n2 has missed a write, and keeps it from leading without n1.
 func TestReleasedWitnessDirectories(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	for _, c := range releasedClusters(t, "witness.tar.gz") {
 		bubble.Loopback(t, func(t testing.TB) {
@@ -73,6 +75,7 @@ func TestReleasedWitnessDirectories(t *testing.T) {
 // written. It knows how current the standby is, and the limits of the certificates. When n1 stops, the witness confirms
 // writes, and the standby gets no vote.
 func TestReleasedRegionDirectories(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	for _, c := range releasedClusters(t, "regions.tar.gz") {
 		bubble.Loopback(t, func(t testing.TB) {

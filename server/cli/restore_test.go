@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/restorecmd"
 	"github.com/musterhq/muster/server/internal/restore"
@@ -35,6 +36,7 @@ func newRestoreInputs(t testing.TB) (backupUser, restoreInputs) {
 }
 
 func TestEveryRestoreReportsRevisionsAndBackups(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o, in := newRestoreInputs(t)
@@ -83,6 +85,7 @@ func TestRestoredNodesAgreeWithThoseOfEarlierReleases(t *testing.T) {
 }
 
 func TestEveryReaderNamesEveryFormat(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o, in := newRestoreInputs(t)

@@ -125,6 +125,7 @@ func TestStartOnMemberAloneIsRefused(t *testing.T) {
 }
 
 func TestWaysOutOfMemberAlone(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		file := emptySnapshot(t)

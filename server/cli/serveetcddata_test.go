@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
 
@@ -185,6 +186,7 @@ func TestImportIsRepeatedAfterACrashWhileFilesWereMoved(t *testing.T) {
 // Scripts for etcd move the subdirectory member away before they restore a snapshot, and move it back
 // if the restore fails or was a mistake.
 func TestRestoreAfterMemberWasMovedAway(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	for name, imported := range map[string]bool{"placeholder": false, "imported": true} {
 		t.Run(name, func(t *testing.T) {
@@ -232,6 +234,7 @@ func TestRestoreAfterMemberWasMovedAway(t *testing.T) {
 }
 
 func TestForceNewClusterGuards(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		const force = "--force-new-cluster"

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
@@ -28,6 +29,7 @@ var (
 // TestNamedSettingsExist checks all reasons, and the settings in all other messages, in each kind of program.
 // TestAdvisedCommandsExist checks the commands in backquotes.
 func TestNamedSettingsExist(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	others := settingsInSource(t)
 	for program, exists := range map[wording.Program]func(string) bool{

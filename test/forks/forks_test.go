@@ -18,7 +18,10 @@ import (
 // quick is long enough for several elections. The command uses longer times.
 var quick = pace{watching: 6 * time.Second, settling: 8 * time.Second}
 
-func TestMain(m *testing.M) { os.Exit(testproc.RunTests(m)) }
+func TestMain(m *testing.M) {
+	depth.RaceOnly() // these tests only run other programs
+	os.Exit(testproc.RunTests(m))
+}
 
 // comesOutRight runs a scenario with muster and checks the verdict.
 func comesOutRight(t *testing.T, name string) {

@@ -25,8 +25,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	poll "github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/race"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 	_ "github.com/musterhq/muster/server" // see testproc.Muster
 )
@@ -41,7 +43,24 @@ const attempt = 20 * time.Second
 // longTimeout is a flag for client commands, whose default is too short for a busy machine.
 const longTimeout = "--timeout=1m"
 
-func TestMain(m *testing.M) { os.Exit(testproc.RunTests(m)) }
+func TestMain(m *testing.M) {
+	// Under the race detector, the members have it too. Only the tests that do many things at once run, slow or not.
+	depth.RaceOnly(append([]any{
+		TestGrowUnderLoad, TestGrowAndKillUnderLoad, TestOneTokenUnderLoad, TestSnapshotUnderLoadThenRestore,
+		TestRequestsAreLinearizable, TestWatchesOutliveMembers,
+	}, depth.Pick(nil, []any{
+		TestUsersOverRestarts, TestRolledBackOrClonedDisk, TestAllDisksWipedButAPin, TestDiskThatKeepsFailing,
+		TestDiskFull, TestDiskFullDuringSnapshotInstall, TestLeaderOnAFullDisk, TestSaveAndRestoreOnAFullDisk,
+		TestOneFullDiskFailsNoPut, TestSlowDiskCarriesABurstOfLargePuts, TestLeaderWhoseDiskStalls,
+		TestStopWhileStartingOnAStalledDisk, TestLogCompactedNeedsSnapshot, TestSnapshotStreamCutOrReportLost,
+		TestInterruptedSnapshotCommandsLeaveNoFiles, TestSnapshotsPassBetweenReleases, TestReleasedSnapshotFile,
+		TestReleasedNativeSnapshotFile, TestReleasedSnapshotFileWithQuotas,
+	})...)...)
+	if race.Enabled {
+		os.Setenv("TEST_SLOW", "1")
+	}
+	os.Exit(testproc.RunTests(m))
+}
 
 // member is one process and what it needs to be started again.
 type member struct {

@@ -38,6 +38,7 @@ func adapterListingFile(r testproc.Release) string { return listingFile(r + "-ha
 // Programs that were written for a release compile with today's packages. To rename or
 // move something, keep the old name as an alias or a deprecated function.
 func TestReleasedAPI(t *testing.T) {
+	depth.Slow(t)
 	apidiff, today := buildAPIDiff(t), listAPI(publicPackages(t, "../.."))
 	for _, release := range testproc.Releases {
 		released, err := os.ReadFile(listingFile(release))
@@ -92,6 +93,7 @@ func TestLibraryNamesNoInternalType(t *testing.T) {
 
 // The comparison follows a type into other packages, and sees what unexported fields cause.
 func TestAPIComparison(t *testing.T) {
+	depth.Slow(t)
 	const (
 		status = "type S struct{ A int }; func (S) M() {}; "
 		uses   = "type Outer struct{ S }; func F(S) {}; "

@@ -80,8 +80,7 @@ func unchangedCommandTests(t *testing.T, release testproc.Release) (names []stri
 // other than a test or an import has changed.
 func unchangedTests(t *testing.T, released, today string) (names []string) {
 	t.Helper()
-	const slow = "\tdepth.Slow(t)\n" // `make slow` runs such a test too
-	released, today = strings.ReplaceAll(released, slow, ""), strings.ReplaceAll(today, slow, "")
+	released, today = withoutMarks.Replace(released), withoutMarks.Replace(today)
 	file, err := parser.ParseFile(token.NewFileSet(), "", released, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)

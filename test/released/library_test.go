@@ -99,9 +99,13 @@ func testFiles(dir string) []string {
 	return names
 }
 
-// unchanged reports whether the file today exists, and equals the file released.
+// withoutMarks removes the lines with which a test declares its cost. `make slow` runs such a test too.
+var withoutMarks = strings.NewReplacer("\tdepth.Slow(t)\n", "", "\tdepth.NoRace(t)\n", "",
+	"\t\"github.com/musterhq/muster/internal/testkit/depth\"\n", "")
+
+// unchanged reports whether the file today exists, and equals the file released, apart from [withoutMarks].
 func unchanged(t *testing.T, released, today string) bool {
 	t.Helper()
 	text, err := os.ReadFile(today)
-	return err == nil && string(text) == readText(t, released)
+	return err == nil && withoutMarks.Replace(string(text)) == withoutMarks.Replace(readText(t, released))
 }

@@ -28,6 +28,15 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	if !depth.Full() { // the scenarios that do many things at once
+		depth.RaceOnly(TestOutcomes, TestGrowth, TestRestarts, TestAsk, TestOverloaded, TestWritesOutliveTheirLeader,
+			TestCloseAnywhere, TestCloseAnswersAll, TestCloseUnderFire, TestCloseInCallback,
+			TestCloseEndsRequestsOfCallbacks, TestMachineIsClosedAfterOnEvent,
+			TestInstallAndCloseInterruptACapturedSnapshot, TestLogCompactedNeedsSnapshot, TestDamageIsNotSent,
+			TestLeadFollowsTheLeadership, TestLeadCallsOncePerTermAndReportsWhyItEnds,
+			TestTransfer, TestTransferToStandby, TestTransferWhileAllStop, TestRemoveLeaderSelfLastVoter,
+			TestRestoredNodeRestartsWhileItJoins, TestPeerTLSFiles, TestPeerTLSSource)
+	}
 	ramdisk.Use()
 	debug.SetGCPercent(400) // the heap is small, so the default collects all the time
 	goleak.VerifyTestMain(m)

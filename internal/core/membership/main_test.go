@@ -3,10 +3,12 @@ package membership
 import (
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wording"
 )
 
 func TestMain(m *testing.M) {
+	depth.RaceOnly()                  // the core has no goroutines
 	wording.SetProgram(wording.Serve) // the transcripts show what an operator reads
 	m.Run()
 }

@@ -12,6 +12,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // emptyWithBolt deletes the entries of a bucket with bbolt, as etcd's compaction does. It begins with the last one.
@@ -52,6 +54,7 @@ func emptyWithBolt(t *testing.T, path, bucket string, want int, rnd *rand.Rand) 
 }
 
 func TestBoltCanDeleteFromEveryShape(t *testing.T) {
+	depth.NoRace(t)
 	rnd := rand.New(rand.NewPCG(1, 1))
 	withValues := func(count int, size func() int) {
 		var changes []Change

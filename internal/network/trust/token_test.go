@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 func TestParseTokenNamesTheFault(t *testing.T) {
@@ -35,6 +37,7 @@ func TestParseTokenNamesTheFault(t *testing.T) {
 }
 
 func TestEveryTypoIsNoticed(t *testing.T) {
+	depth.NoRace(t)
 	good := NewToken(time.Now())
 	for i := range good {
 		for _, c := range "abcdefghijklmnopqrstuvwxyz234567" {

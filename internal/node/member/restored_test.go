@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 const restoredIndex = 9
@@ -57,6 +58,7 @@ func restoredDisk(t *testing.T, founded bool) *crashfs.FS {
 // Wherever the power fails, a restored node never continues as the only voter of its
 // provisional cluster.
 func TestFinishRestoreCrashAtEveryStep(t *testing.T) {
+	depth.NoRace(t)
 	for founded, last := range map[bool]uint64{true: restoredIndex, false: 0} {
 		fs := restoredDisk(t, founded)
 		var crashed []*crashfs.FS

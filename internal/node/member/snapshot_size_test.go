@@ -3,6 +3,8 @@ package member
 import (
 	"path/filepath"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // bulky is a machine whose images have a size.
@@ -44,6 +46,7 @@ const secondsOfTicks = 10
 // TestShrunkMachineGetsAnImage: the files of the last image are let go of though
 // nothing is written any more, once the machine has come to rest.
 func TestShrunkMachineGetsAnImage(t *testing.T) {
+	depth.NoRace(t)
 	s, b := newBulky(t, 3*snapshotSlack)
 	s.ticks(60 * secondsOfTicks)
 	if s.shots != 1 || b.looks < 5 || b.looks > 7 {
@@ -71,6 +74,7 @@ func TestShrunkMachineGetsAnImage(t *testing.T) {
 
 // TestShrunkALittle: what is not worth an image.
 func TestShrunkALittle(t *testing.T) {
+	depth.NoRace(t)
 	s, b := newBulky(t, 3*snapshotSlack)
 	b.now = snapshotSlack // a new one would free two thirds
 	s.ticks(60 * secondsOfTicks)
@@ -82,6 +86,7 @@ func TestShrunkALittle(t *testing.T) {
 // TestShrunkAtTheSameIndex: where nothing was applied since, a new image would
 // take nothing's place.
 func TestShrunkAtTheSameIndex(t *testing.T) {
+	depth.NoRace(t)
 	s, b := newBulky(t, 3*snapshotSlack)
 	s.m.Snapshots.take()
 	s.rest()

@@ -182,6 +182,7 @@ func TestPromiseLostInCrash(t *testing.T) {
 // Every operation fails once, in every way: the error comes out, nothing
 // relied on is lost, and the next start works, in this process too.
 func TestEveryOperationFailsOnce(t *testing.T) {
+	depth.NoRace(t)
 	faults := 0
 	for seed := range uint64(4) {
 		live := func(fs *crashfs.FS) (life, error) {

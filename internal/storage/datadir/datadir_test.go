@@ -261,6 +261,7 @@ func TestState(t *testing.T) {
 // Every bit of either file: refused, with the file's name and what of it can't
 // be believed, or harmless.
 func TestBitFlips(t *testing.T) {
+	depth.NoRace(t)
 	fs := crashfs.New()
 	d := open(t, fs, "a")
 	if err := errors.Join(d.SaveState(promised(7)), d.SavePeers(promised(8))); err != nil {

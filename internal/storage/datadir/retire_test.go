@@ -6,11 +6,13 @@ import (
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // Wherever the process is killed, no node starts on a part of the files, and a second call leaves
 // the whole node in the subdirectory.
 func TestRetireKilledAtEveryStep(t *testing.T) {
+	depth.NoRace(t)
 	fs := crashfs.New()
 	d := open(t, fs, "a")
 	old := d.Identity().Incarnation

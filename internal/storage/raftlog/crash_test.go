@@ -194,6 +194,7 @@ func (c *crashes) live(v *life) (next life, err error) {
 // TestCrashImages cuts the power, and kills the process, before each operation
 // of random lives.
 func TestCrashImages(t *testing.T) {
+	depth.NoRace(t)
 	var c crashes
 	for seed := range uint64(depth.Share(24)) {
 		v := life{rng: rand.New(rand.NewPCG(seed, 2)), fs: crashfs.New(), states: []model{{}}, cache: []int64{1, 1000, 1 << 20}[seed%3]}

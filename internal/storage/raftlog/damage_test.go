@@ -81,6 +81,7 @@ func checkRefusal(t *testing.T, path string, off int64, err error) {
 
 // After a clean close each flip is refused or harmless.
 func TestBitFlipsAfterClose(t *testing.T) {
+	depth.NoRace(t)
 	fs, l, states := damageable(t)
 	must(t, l.Close())
 	want := states[len(states)-1]
@@ -106,6 +107,7 @@ func TestBitFlipsAfterClose(t *testing.T) {
 // After a crash a flip in the very last record drops that record, and leaves a doubt.
 // Everything else is refused or harmless.
 func TestBitFlipsAfterCrash(t *testing.T) {
+	depth.NoRace(t)
 	fs, l, states := damageable(t)
 	last, lastPath := l.w.off, l.w.seg.path
 	b := Batch{Entries: run(7, 3, 1, 40), Sync: true}
@@ -179,6 +181,7 @@ func TestTruncatedFiles(t *testing.T) {
 
 // A bit that flips under an open log is found when the entry is read.
 func TestBitFlipsUnderAnOpenLog(t *testing.T) {
+	depth.NoRace(t)
 	fs, l, states := damageable(t)
 	want := states[len(states)-1]
 	flips, refused := 0, 0

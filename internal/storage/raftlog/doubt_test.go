@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // segments lists the files of the log, except its summary.
@@ -53,6 +54,7 @@ func wantDoubt(t *testing.T, l *Log, want Doubt) {
 }
 
 func TestOneWrongByteLimitsTheDoubt(t *testing.T) {
+	depth.NoRace(t)
 	a := newAcknowledged(t)
 	for off := a.start; off < a.end; off++ {
 		fs := a.damage(t, a.fs.Crash(crashfs.None, 1), func(b []byte) []byte {
@@ -127,6 +129,7 @@ func TestLostNewestSegmentLeavesDoubt(t *testing.T) {
 
 // A crash that counted as damage would stop a cluster after a plain power failure.
 func TestCrashIsNoDamage(t *testing.T) {
+	depth.NoRace(t)
 	a := newAcknowledged(t)
 	must(t, a.l.Append([]Batch{{Entries: run(5, 2, 3, 400), HardState: hard(2, 7, 4)}}))
 	doubts := 0
@@ -144,6 +147,7 @@ func TestCrashIsNoDamage(t *testing.T) {
 }
 
 func TestDoubtSurvivesCrashes(t *testing.T) {
+	depth.NoRace(t)
 	a := newAcknowledged(t)
 	want := Doubt{Term: 2, Index: math.MaxUint64, Damaged: true}
 	fs := a.damage(t, a.fs.Kill(), func(b []byte) []byte { clear(b[a.start:]); return b })

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 var errDisk = errors.New("input/output error")
@@ -32,6 +33,7 @@ func livingIn(room *diskio.Room, seed uint64, fs *crashfs.FS) (*life, error) {
 // of some lives fail, in every way. Nothing durable may get lost, whatever
 // comes after it: a restart, a crash, or a restart and then a crash.
 func TestEveryOperationFailsOnce(t *testing.T) {
+	depth.NoRace(t)
 	faults, poisoned := 0, 0
 	for seed := range uint64(4) {
 		whole, err := living(seed, crashfs.New())

@@ -48,6 +48,7 @@ func checkRemains(t *testing.T, what string, fs *crashfs.FS, whole model, after 
 
 // The log has an entry that a later leader has replaced. No damage may bring it back.
 func TestRemainsAreNeverWrong(t *testing.T) {
+	depth.NoRace(t)
 	fs, l, states := damageable(t)
 	must(t, l.Close())
 	names, err := segments(fs)

@@ -241,6 +241,7 @@ func TestForceNewRefuses(t *testing.T) {
 // The power goes at each operation. Then the directory is what it was, or the
 // new one, and doing it again finishes: one generation, one entry, nothing lost.
 func TestForceNewCrashAtEveryStep(t *testing.T) {
+	depth.NoRace(t)
 	finished := false
 	base, all := lay(t, []entry{{term: 1}, {term: 2}}, 2)
 	for at := 1; !finished; at++ {

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // imageOf writes an image of one file.
@@ -83,6 +84,7 @@ func TestRestore(t *testing.T) {
 // TestRestoreCrashAtEveryStep: whenever the power goes, the directory is one on
 // which no node starts, or the whole; and doing it again makes it whole.
 func TestRestoreCrashAtEveryStep(t *testing.T) {
+	depth.NoRace(t)
 	finished := false
 	halves := 0
 	for at := 1; !finished; at++ {

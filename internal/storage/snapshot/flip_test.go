@@ -48,6 +48,7 @@ func eachFlip(t *testing.T, fs *crashfs.FS, dir string, bits int, f func(fs *cra
 // Every bit of an image: refused, by Open or by Verify, with the file's name
 // and the bytes that its checksum covers; or harmless.
 func TestBitFlipsInAnImage(t *testing.T) {
+	depth.NoRace(t)
 	fs := crashfs.New()
 	good := mustCommit(t, openStore(t, fs, "/s"), 20, atIndex[20])
 	harmless := 0
@@ -103,6 +104,7 @@ func encodeMeta(t *testing.T, m Meta) string {
 // Bits of a receipt, after a restart: what was taken in is received again as
 // far as it can't be trusted, and the image is right.
 func TestBitFlipsInAReceipt(t *testing.T) {
+	depth.NoRace(t)
 	want := contents{"a": noise(1, 600), "b": noise(2, 2500)}
 	src := mustCommit(t, openStore(t, crashfs.New(), "/from"), 20, want)
 	fs := crashfs.New()

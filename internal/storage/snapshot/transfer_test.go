@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 func TestRoundTrip(t *testing.T) {
@@ -57,6 +58,7 @@ func TestRoundTrip(t *testing.T) {
 // The stream is cut after every so many bytes. What was in whole frames is not
 // sent again, and the image is whole in the end.
 func TestSnapshotStreamCutOrReportLost(t *testing.T) {
+	depth.NoRace(t)
 	want := contents{"a": noise(1, 700), "b": noise(2, 900), "c/d": noise(3, 1100), "e": {}, "f": noise(4, blockSize+5)}
 	fs := crashfs.New()
 	src := mustCommit(t, openStore(t, fs, "/from"), 10, want)

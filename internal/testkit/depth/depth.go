@@ -1,17 +1,19 @@
-// Package depth tells tests how much work to do. By default they are quick: they try few
-// seeds, rounds and states. With TEST_DEEP=1 in the environment, which `make check-deep`
-// sets, they run at full depth.
+// Package depth tells tests how much work to do. By default they are quick: they try few seeds, rounds and states.
+// With TEST_DEEP=1 in the environment, which `make gate` sets, they run at full depth.
 //
 // TEST_SLOW=1 selects a level in between, which CI runs. It adds the slow tests: those that take about a second of CPU
 // time or more and reach little code that quick tests don't, and those that repeat a quick test with real processes, an
 // earlier release or other seeds. Most slow tests get the race detector only at full depth, so keep a test of
 // concurrency quick.
-//
-// `make slow` runs each test whose own function calls [Slow], [Quick] or [Seeds], so a helper must not call them.
 package depth
 
 import (
+	"flag"
 	"os"
+	"path"
+	"reflect"
+	"runtime"
+	"strings"
 
 	"github.com/musterhq/muster/internal/testkit/race"
 )
@@ -59,4 +61,26 @@ func Seeds(n int) int {
 		return (Share(n) + 3) / 4
 	}
 	return Share(n)
+}
+
+// NoRace skips a test under the race detector, except at full depth. It is for tests that are costly there and show the
+// detector nothing new: they process much data in one goroutine, or repeat one case with many faults or inputs.
+func NoRace(t interface{ Skip(...any) }) {
+	if race.Enabled && !Full() {
+		t.Skip("costly under the race detector: TEST_DEEP=1 runs it")
+	}
+}
+
+// RaceOnly limits a package to the given test functions when the race detector is on. With no arguments, no test runs.
+// The flag -run overrides the limit. TestMain calls RaceOnly before the flags are parsed.
+func RaceOnly(tests ...any) {
+	if !race.Enabled {
+		return
+	}
+	var names []string
+	for _, test := range tests {
+		qualified := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
+		names = append(names, strings.TrimPrefix(path.Ext(qualified), "."))
+	}
+	_ = flag.Set("test.run", "^("+strings.Join(names, "|")+")$") // fails only outside a test
 }

@@ -8,12 +8,14 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
 // TestChangesAreTheSameFromEverySource reads revisions that span windows, values that don't fit into
 // their window, and revisions that alternate between the cache and the disk.
 func TestChangesAreTheSameFromEverySource(t *testing.T) {
+	depth.NoRace(t)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

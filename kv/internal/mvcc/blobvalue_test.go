@@ -7,6 +7,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // interleavedBlobs describes a database in which neighbouring keys have their values in different blob files.
@@ -64,6 +66,7 @@ func (b interleavedBlobs) scan(t *testing.T, read func(*pebble.Iterator) ([]byte
 
 // Reader.Value reuses a closed blob.ValueFetcher. This test fails if a new version of Pebble breaks that.
 func TestAScanOfManyBlobFilesReadsEachBlockOnce(t *testing.T) {
+	depth.NoRace(t)
 	scan := func(cacheBytes int64) uint64 {
 		return interleavedBlobs{files: 10, keys: 8000, valueBytes: 1000, cacheBytes: cacheBytes}.scan(t, new(Reader).Value)
 	}
@@ -73,6 +76,7 @@ func TestAScanOfManyBlobFilesReadsEachBlockOnce(t *testing.T) {
 }
 
 func TestAScanDoesNotRepeatReadsIfTheCacheRefusesBlocks(t *testing.T) {
+	depth.NoRace(t)
 	for name, b := range map[string]interleavedBlobs{
 		"memtables take the cache":  {files: 3, keys: 3000, valueBytes: 1000, cacheBytes: 16 << 20, memTableBytes: 16 << 20},
 		"values larger than shards": {files: 3, keys: 24, valueBytes: 1 << 20, cacheBytes: 19 << 20, memTableBytes: 16 << 20},

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 func randomKey(r *rand.Rand) []byte {
@@ -25,6 +27,7 @@ func randomKey(r *rand.Rand) []byte {
 func versionKey(user []byte, rev Revision) []byte { return AppendSuffix(AppendPrefix(nil, user), rev) }
 
 func TestComparer(t *testing.T) {
+	depth.NoRace(t)
 	r := rand.New(rand.NewPCG(1, 1))
 	prefixes := [][]byte{AppendPrefix(nil, nil)}
 	for range 40 {
@@ -43,6 +46,7 @@ func TestComparer(t *testing.T) {
 // first, that bounds sort between keys, and that separators sort between their
 // arguments.
 func TestOrder(t *testing.T) {
+	depth.NoRace(t)
 	r := rand.New(rand.NewPCG(2, 2))
 	c := NewComparer()
 	for range 200_000 {

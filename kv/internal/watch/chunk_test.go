@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -90,6 +91,7 @@ func TestWatchesShareHistory(t *testing.T) {
 // TestChunkCacheIsBounded checks the limits for cached versions in a chunk and for
 // the number of chunks.
 func TestChunkCacheIsBounded(t *testing.T) {
+	depth.NoRace(t)
 	d := newTestStore(t)
 	d.Limits.Events, d.Limits.Versions = 4, 0
 	value := make([]byte, chunkCacheBytes/3)

@@ -6,12 +6,14 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
 // TestBatchesWithinALimitHoldAllEvents compares a group that gets little memory with one that
 // gets any amount. They read from memory and from disk, and some revisions are divided.
 func TestBatchesWithinALimitHoldAllEvents(t *testing.T) {
+	depth.NoRace(t)
 	for seed := range uint64(30) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		s := newTestStore(t)

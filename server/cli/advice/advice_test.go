@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/internal/wording"
@@ -49,6 +50,7 @@ func adviceCases() []adviceCase {
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must
 // be gone, and all nodes must serve the data that the cluster had.
 func TestAdviceEndsTheWait(t *testing.T) {
+	depth.NoRace(t)
 	followAll(t, variant{}, func([]string) bool { return true })
 }
 

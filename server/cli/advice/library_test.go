@@ -73,6 +73,7 @@ func awaitNoReasons(t *testing.T, c *mustertest.Cluster) {
 }
 
 func TestAdviceAboutWrongIDs(t *testing.T) {
+	depth.NoRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := led(t, mustertest.Options{Founders: 1})
 		n1, removed := c.Member("n1"), c.Join(t.Context(), "n2").Status().Self.ID

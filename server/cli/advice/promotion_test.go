@@ -195,6 +195,7 @@ func TestPromotionAfterAMissedOneRaisesTheRevisionFurther(t *testing.T) {
 
 // Both regions have a generation 1, and that of the east has the later term.
 func TestRegionThatWasPromotedTooKeepsItsWrites(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		eastAndWest(w)
@@ -240,6 +241,7 @@ func TestSurvivorAcceptsOneChoice(t *testing.T) {
 }
 
 func TestSurvivorWithAnOldPasswordDoesNotBlockRecovery(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		w.found(three, "--bcrypt-cost=4")

@@ -278,6 +278,7 @@ func TestRecoveryFromAnOldCopyRaisesTheRevision(t *testing.T) {
 }
 
 func TestRecoveryIsRefused(t *testing.T) {
+	depth.NoRace(t)
 	inWorld(t, func(w *world) {
 		const yes = "recover quorum --yes"
 		w.found(three)
@@ -304,6 +305,7 @@ func TestRecoveryIsRefused(t *testing.T) {
 }
 
 func TestRecoveryNeedsRoot(t *testing.T) {
+	depth.NoRace(t)
 	for name, lose := range map[string]func(*world){
 		"intact":  func(w *world) { w.stop("n2 n3"); w.start("n1") },
 		"damaged": func(w *world) { w.stop(three); w.check(os.Remove(w.path("n1/state"))); w.start("n1") },

@@ -77,6 +77,7 @@ func lists(list string, keys ...string) bool {
 }
 
 func TestAdviceEndsTheWaitWithRoles(t *testing.T) {
+	depth.NoRace(t)
 	for _, r := range roles {
 		for key := range strings.FieldsSeq(r.keys) {
 			if allAdvice[key].WayOut == "" {
@@ -93,6 +94,7 @@ func TestAdviceEndsTheWaitWithRoles(t *testing.T) {
 // TestAdviceEndsTheWaitWithEtcdFlags takes each step again with `muster serve --etcd-flags`. It is not parallel, because
 // the wording of the advice is a setting of the process.
 func TestAdviceEndsTheWaitWithEtcdFlags(t *testing.T) {
+	depth.NoRace(t)
 	useWording(wording.EtcdFlags)
 	t.Cleanup(func() { useWording(wording.Serve) })
 	followAll(t, variant{etcdFlags: true}, func(keys []string) bool { return !lists(notWithEtcdFlags, keys...) })

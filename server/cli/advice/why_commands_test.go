@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
@@ -39,6 +40,7 @@ type commandCase struct {
 
 // TestCommandScreens compares each with its file.
 func TestCommandScreens(t *testing.T) {
+	depth.NoRace(t)
 	for _, x := range commandCases {
 		t.Run(x.name, func(t *testing.T) {
 			t.Parallel()

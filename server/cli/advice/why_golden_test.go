@@ -41,6 +41,7 @@ type whyCase struct {
 
 // TestWhyScreens compares each screen with its file.
 func TestWhyScreens(t *testing.T) {
+	depth.NoRace(t)
 	if !*rewrite {
 		depth.Slow(t)
 	}

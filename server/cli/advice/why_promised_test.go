@@ -1,6 +1,10 @@
 package advice
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
+)
 
 // promise is something that a node may wait for, and the files that show it.
 type promise struct {
@@ -55,6 +59,7 @@ var promised = []promise{
 
 // TestPromisedScreens: each promise has a screen, and each screen shows one.
 func TestPromisedScreens(t *testing.T) {
+	depth.NoRace(t)
 	unused := map[string]bool{}
 	for _, x := range whyCases {
 		unused[x.name] = true

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/target"
 )
 
@@ -24,6 +25,7 @@ func (p *pagedTarget) ReadDir(ctx context.Context, folder, after string, limit i
 }
 
 func TestACatalogSavesListingOldFiles(t *testing.T) {
+	depth.NoRace(t)
 	d, seq := newFolder(t), uint64(0)
 	add := func(n int, offset time.Duration) {
 		for range n {

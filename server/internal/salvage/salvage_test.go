@@ -312,6 +312,7 @@ func TestAnyDamageOfAnOnlyMember(t *testing.T) {
 
 // Each step of the repair is durable, and the damaged segment is never deleted.
 func TestRepairOfAnOldEntrySurvivesPowerLoss(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		m := found(t, c, 1, false)
 		m.put(10, 100)
@@ -376,6 +377,7 @@ func TestLostEntryIsNamed(t *testing.T) {
 }
 
 func TestDamagedValueCostsOnlyItsBlock(t *testing.T) {
+	depth.NoRace(t)
 	for size, files := range map[int]string{50: tables, 2000: blobFiles, 20_000: blobFiles} {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 			m := found(t, c, 1, true)
@@ -427,6 +429,7 @@ func TestReportNamesWritesThatAQuotaMayHaveRefused(t *testing.T) {
 
 // The manifest says which keys a missing table had, and the tables say which values a missing blob file had.
 func TestDeletedFileCostsOnlyItsKeys(t *testing.T) {
+	depth.NoRace(t)
 	for size, files := range map[int]string{1000: tables, 2000: blobFiles} {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 			m := found(t, c, 1, true)
@@ -462,6 +465,7 @@ func TestLostManifestCostsTheValuesInBlobFiles(t *testing.T) {
 }
 
 func TestLastSurvivorIsReformedDespiteDamage(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		m := found(t, c, 3, true)
 		m.fill(1000)

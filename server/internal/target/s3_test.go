@@ -101,6 +101,7 @@ func TestPartsRespectTheLimitsOfS3(t *testing.T) {
 }
 
 func TestEveryRequestIsRepeatedAfterAPassingFailure(t *testing.T) {
+	depth.NoRace(t)
 	data := random(usualPartSize + 1)
 	refuse := func(status int, code string) s3test.Interceptor {
 		return func(w http.ResponseWriter, r *http.Request, _ http.Handler) { s3test.Refuse(w, r, status, code) }

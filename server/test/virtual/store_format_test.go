@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/restore"
 	"github.com/musterhq/muster/server/internal/snapshot"
@@ -72,6 +73,7 @@ func TestNewClusterSwitchesFormatAtItsFirstLargeValue(t *testing.T) {
 
 // An upgrade alone must not prevent a downgrade.
 func TestOlderClusterSwitchesFormatOnlyOnRequest(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := c.Found(3, func(h *servertest.Host) { h.Config.StoreFormat = 1 }) // like 0.4.0, they write no mark
 		restartWithFormat(t, c, 0, hosts...)
@@ -97,6 +99,7 @@ func TestMemberThatIsDownDelaysTheFormatSwitch(t *testing.T) {
 }
 
 func TestWhyExplainsADelayedFormatSwitch(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := c.Found(3, func(h *servertest.Host) { h.Config.StoreFormat = 1 })
 		explains := func() bool {
@@ -117,6 +120,7 @@ func TestWhyExplainsADelayedFormatSwitch(t *testing.T) {
 }
 
 func TestMemberWithoutTheFeatureDelaysTheFormatSwitch(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := c.Found(3, nil)
 		old, err := muster.Start(t.Context(), muster.Config{
@@ -169,6 +173,7 @@ func restoreFile(t *testing.T, file []byte, hosts ...*servertest.Host) {
 
 // A node that is restored alone founds its cluster in another way than several do.
 func TestRestoredClusterSwitchesFormat(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		file := saveWithFormat2(t, c, snapshot.Etcd)
 		for _, size := range []int{1, 3} {
@@ -182,6 +187,7 @@ func TestRestoredClusterSwitchesFormat(t *testing.T) {
 
 // A node of 0.4.0 must not join a cluster whose snapshots have blob files, whatever format the operator asks for.
 func TestRestoreOfBlobFilesRequiresFormat2(t *testing.T) {
+	depth.NoRace(t)
 	for format, want := range map[snapshot.Format]int{snapshot.Native: 2, snapshot.Etcd: 1} {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 			file := saveWithFormat2(t, c, format)

@@ -208,6 +208,7 @@ func TestWitnessThatCannotContinueIsToldToGetANewToken(t *testing.T) {
 
 // A node that joins tries all its seeds with its cluster token. The witness must not advise using that token too.
 func TestWitnessAmongTheSeedsOfANewMemberGivesNoAdvice(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		s, h := newSite(t, c), c.Add()
 		h.Config.Node.Token, h.Config.Node.Role = s.data[0].Config.Node.Token, cluster.ReadReplica
@@ -424,6 +425,7 @@ func TestStolenWitnessCanOnlyVote(t *testing.T) {
 }
 
 func TestStolenWitnessCannotFillTheLog(t *testing.T) {
+	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		s := newSite(t, c)
 		x, leader, applied := s.steal(), s.Leader().Server().Status().Self, 0

@@ -346,6 +346,7 @@ func TestRetentionDeletesOnlyItsOwnFiles(t *testing.T) {
 }
 
 func TestEncryptedBackupsSayWhatWasChecked(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -82,6 +83,7 @@ func TestATrailingSlashIsTheSameAddress(t *testing.T) {
 }
 
 func TestEveryMemberSaysThatItsConfigurationIsOverridden(t *testing.T) {
+	depth.NoRace(t)
 	bubble.Loopback(t, func(t testing.TB) {
 		logFile, err := os.Create(filepath.Join(t.TempDir(), "log"))
 		if err != nil {

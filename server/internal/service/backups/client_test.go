@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
@@ -55,6 +56,7 @@ func TestReadIsRepeatedUnlessItIsRefused(t *testing.T) {
 }
 
 func TestTheTimeoutOfAListingAppliesToEachPage(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)

@@ -163,6 +163,7 @@ func (tt clockCase) run(t *testing.T, c *servertest.Cluster) {
 }
 
 func TestBackupsBecomeOverdueAfterAClockWasAhead(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		r := clockRun{t, c.Found(1, func(h *servertest.Host) { h.SetClockOffset(oneYear) })}

@@ -11,12 +11,14 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
 // The reports have no names of files, because the member has restarted or because there are too many.
 func TestChangesThatArePutBackEndTheReport(t *testing.T) {
+	depth.NoRace(t)
 	for name, tt := range map[string]struct {
 		files   int
 		restart bool

@@ -30,6 +30,7 @@ func (c *cluster) damageSilently(name string) {
 }
 
 func TestThePartsOfADamagedMergedFileStay(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)
@@ -51,6 +52,7 @@ func TestThePartsOfADamagedMergedFileStay(t *testing.T) {
 }
 
 func TestDamageOfAnExpiredFileIsReportedWhenItIsKeptAgain(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)
@@ -69,6 +71,7 @@ func TestDamageOfAnExpiredFileIsReportedWhenItIsKeptAgain(t *testing.T) {
 }
 
 func TestDamageIsReportedAgainAfterAReturnToTheTarget(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)
@@ -117,6 +120,7 @@ func TestALostCatalogIsWrittenAgain(t *testing.T) {
 }
 
 func TestAHoldThatNoCatalogHasOutlivesANewNameOfTheTarget(t *testing.T) {
+	depth.NoRace(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)

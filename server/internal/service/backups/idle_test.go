@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
@@ -42,6 +43,7 @@ func (c *cluster) wantRestorable(series string, at time.Time) {
 }
 
 func TestIdleClusterWritesFewFilesToABucket(t *testing.T) {
+	depth.NoRace(t)
 	withIdleBucket(t, func(c *cluster, b *bucket, series string) {
 		var files atomic.Int32
 		b.setFault(func(ctx context.Context, kind, name string) error {

@@ -20,6 +20,7 @@ var (
 
 // TestMain makes garbage collection rare: a simulation allocates much and keeps little.
 func TestMain(m *testing.M) {
+	depth.RaceOnly() // a simulation runs in one goroutine
 	debug.SetGCPercent(800)
 	m.Run()
 }
