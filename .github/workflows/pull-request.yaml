@@ -61,7 +61,7 @@ jobs:
         run: |
           .ci/install
           {
-            echo "LINTER=$PWD/bin/tools/bin/golangci-lint"
+            echo "LINTER=$PWD/bin/linter/bin/golangci-lint"
             echo MUSTER_REQUIRE_ROOT_TESTS=1
             echo MUSTER_REQUIRE_CLIENTS=1
           } >>"$GITHUB_ENV"

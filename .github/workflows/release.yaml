@@ -1,5 +1,5 @@
-# Publishes a release when a version tag is pushed and the tests pass. Started by hand, it
-# only tests and builds.
+# Publishes a release when a version tag is pushed and every step of `make gate` passes. Started by
+# hand, it only runs the gate and builds.
 name: release
 
 on:
@@ -15,19 +15,62 @@ defaults:
     shell: bash -el {0} # a login shell has micromamba's programs in PATH
 
 jobs:
-  test:
+  list:
     runs-on: ubuntu-latest
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+      - id: list
+        run: |
+          set -o pipefail
+          steps=$(make -s gate GATE=-n | cut -d ' ' -f 1 | jq -Rnc '[inputs]')
+          echo "steps=$steps" >>"$GITHUB_OUTPUT"
+
+  # Each step is a job, so that a failed step can be repeated alone.
+  gate:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.list.outputs.steps) }}
+    runs-on: ubuntu-latest
+    # pull-request.yaml explains these settings.
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init --shm-size 8g
+      volumes: [/tmp, /var/lib/containers]
+    defaults:
+      run:
+        shell: bash
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the compatibility tests build earlier releases
+          persist-credentials: false
+      - run: chown -R root:root . # git refuses a repository of another user
       - uses: actions/setup-go@v5
         with:
           go-version: stable
-      - run: make check-deep # skips the tests that need root
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: .ci/install
+      - run: LINTER=$PWD/bin/linter/bin/golangci-lint make gate GATE=${{ matrix.step }}
+      - if: failure() && matrix.step == 'bench-soak'
+        uses: actions/upload-artifact@v4
+        with:
+          name: soak
+          path: |
+            bin/soak-*/*/samples.json
+            bin/soak-*/*/*.log
 
   release:
-    needs: test
+    needs: gate
     permissions:
       contents: write
       packages: write

@@ -46,6 +46,14 @@ func namedFiles(names []string) ([]string, error) {
 	return gitNames(".", append(args, names...)...)
 }
 
+// cleanCommit returns the commit that is checked out, or "" if the tree has uncommitted changes or untracked files.
+func cleanCommit(root string) (string, error) {
+	if changes, err := gitLine(root, "status", "--porcelain", "--untracked-files=normal"); err != nil || changes != "" {
+		return "", err
+	}
+	return gitLine(root, "rev-parse", "HEAD")
+}
+
 func hasCommit(root, name string) bool {
 	_, err := gitLine(root, "rev-parse", "--verify", name)
 	return err == nil

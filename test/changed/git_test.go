@@ -74,11 +74,11 @@ func TestArgumentsAreRelativeToTheWorkingDirectory(t *testing.T) {
 	newRepository(t)
 	shell(t, "git rm old")
 	t.Chdir("sub")
-	wantOutput(t, options{files: []string{"same"}}, "make check\n\tfor sub/same")
-	wantOutput(t, options{files: []string{"."}}, "for sub/same")
-	wantOutput(t, options{files: []string{"../old"}}, "for old")
-	wantOutput(t, options{files: []string{"mistyped"}}, "error: ")
-	wantOutput(t, options{files: []string{"same"}, base: "main"}, "error: give either")
+	wantOutput(t, options{args: []string{"same"}}, "make check\n\tfor sub/same")
+	wantOutput(t, options{args: []string{"."}}, "for sub/same")
+	wantOutput(t, options{args: []string{"../old"}}, "for old")
+	wantOutput(t, options{args: []string{"mistyped"}}, "error: ")
+	wantOutput(t, options{args: []string{"same"}, base: "main"}, "error: give either")
 }
 
 func TestInstallIsNeededOnlyForSomeFiles(t *testing.T) {

@@ -1,15 +1,19 @@
-// Changed picks the checks for the files that a branch changes, and runs them.
+// Changed picks the checks for the files that a branch changes, and runs them. It also runs the gate of a release.
 //
 // Usage:
 //
 //	go run ./test/changed [-n] [-base COMMIT] [FILE...]
+//	go run ./test/changed -gate [-n] [STEP...]
 //
 // Without arguments, it takes the files that differ from the merge base with main, whether they are committed or not.
 // It tests and lints their packages, tests the packages that import those, and runs the tests that name a changed
 // page. The table in rules.go adds further checks. A file that no package or rule covers selects `make check`.
 //
-// A check that lacks root or a program of .ci/install is reported as not run. If the environment variable CI is set,
-// such a check fails. The exit code is 1 if a check failed, and 2 if no checks could be picked.
+// With -gate, it runs the steps of gate.go that this commit has not yet passed, or the named steps. It records each
+// pass in bin/gate, unless the tree has uncommitted changes.
+//
+// A check that lacks root or a program of .ci/install is reported as not run. In the gate, or if the environment
+// variable CI is set, such a check fails. The exit code is 1 if a check failed, and 2 if no checks could be picked.
 package main
 
 import (
@@ -27,16 +31,18 @@ type options struct {
 	base         string
 	dryRun       bool
 	needsInstall bool
-	files        []string
+	gate         bool
+	args         []string // files, or steps of the gate
 }
 
 func main() {
 	var o options
 	flag.StringVar(&o.base, "base", "", "compare with the merge base with this `commit` (default main, or origin/main)")
-	flag.BoolVar(&o.dryRun, "n", false, "only print each check, and the file that selected it")
+	flag.BoolVar(&o.dryRun, "n", false, "only list the checks")
 	flag.BoolVar(&o.needsInstall, "needs-install", false, "only print whether a check uses .ci/install: true or false")
+	flag.BoolVar(&o.gate, "gate", false, "run the gate of a release; the arguments name its steps")
 	flag.Parse()
-	o.files = flag.Args()
+	o.args = flag.Args()
 	if err := run(os.Stdout, o); errors.Is(err, errFailed) {
 		os.Exit(1)
 	} else if err != nil {
@@ -50,14 +56,18 @@ func run(out io.Writer, o options) error {
 	if err != nil {
 		return err
 	}
+	r := runner{out: out, dir: root, isRoot: os.Geteuid() == 0, strict: os.Getenv("CI") != ""}
+	if o.gate {
+		return runGate(r, gate, o)
+	}
 	var files []string
 	switch {
-	case len(o.files) == 0:
+	case len(o.args) == 0:
 		files, err = changedFiles(root, o.base)
 	case o.base != "":
 		err = errors.New("give either -base or files")
 	default:
-		files, err = namedFiles(o.files)
+		files, err = namedFiles(o.args)
 	}
 	if err != nil {
 		return err
@@ -77,7 +87,6 @@ func run(out io.Writer, o options) error {
 			fmt.Fprintf(out, "%s\n\tfor %s\n", s.check, s.cause)
 		}
 	default:
-		r := runner{out: out, dir: root, isRoot: os.Geteuid() == 0, ci: os.Getenv("CI") != ""}
 		err = r.runAll(p.steps)
 	}
 	if !o.needsInstall {

@@ -41,7 +41,7 @@ type picker struct {
 	tree     tree
 	linted   packageSet
 	tested   packageSet // including their slow tests
-	imported packageSet // their importers get the quick tests
+	imported packageSet // their importers get the quick tests, and are fuzzed
 }
 
 // pick returns the plan for the changed files. If linter is empty, the plan builds the linter when it needs it.
@@ -51,8 +51,10 @@ func pick(t tree, files []string, linter string) plan {
 		p.addFile(file)
 	}
 	// Run the package tests first, because they are the quickest way to find most mistakes.
-	p.steps = slices.Concat(p.testSteps(), p.lintSteps(linter), slices.DeleteFunc(slices.Clone(p.steps),
-		func(s step) bool { return p.tested[s.dir] != "" })) // some tests of a package that is tested as a whole
+	others := slices.DeleteFunc(slices.Clone(p.steps), func(s step) bool {
+		return p.tested[s.dir] != "" // some tests of a package that is tested as a whole
+	})
+	p.steps = slices.Concat(p.testSteps(), p.lintSteps(linter), others, p.fuzzSteps())
 	if p.has(fullCheck) {
 		p.steps = slices.DeleteFunc(p.steps, func(s step) bool { return s.inFull })
 	}
@@ -87,9 +89,6 @@ func (p *picker) addFile(file string) {
 		}
 		if !isTest(file) {
 			p.imported.add(cause, dir)
-		}
-		if slices.ContainsFunc(p.tree[dir].tests, func(name string) bool { return strings.HasPrefix(name, "Fuzz") }) {
-			p.add(cause, fuzz)
 		}
 	}
 	for _, r := range rules {
@@ -156,9 +155,25 @@ func (p *picker) testSteps() []step {
 			return c
 		}
 	}
-	steps := append(p.perModule(p.tested, test("TEST_SLOW=1 ")), p.perModule(quick, test(""))...)
+	tested := maps.Clone(p.tested)
+	if p.has(olderPrograms) {
+		maps.DeleteFunc(tested, func(dir, _ string) bool { return matchAny(olderProgramTests, dir) })
+	}
+	steps := append(p.perModule(tested, test("TEST_SLOW=1 ")), p.perModule(quick, test(""))...)
 	steps = slices.DeleteFunc(steps, func(s step) bool { return p.has(moduleTargets[s.dir]) })
 	return append(steps, p.perModule(vetted, func(string) check { return command("go vet -tags=deploy") })...)
+}
+
+// fuzzSteps returns a step for the fuzz targets of the changed packages and their importers, if they have any.
+func (p *picker) fuzzSteps() []step {
+	fuzzed := maps.Clone(p.linted)
+	for _, changed := range slices.Sorted(maps.Keys(p.imported)) {
+		fuzzed.add(p.imported[changed], p.tree.importers(changed)...)
+	}
+	maps.DeleteFunc(fuzzed, func(dir, _ string) bool {
+		return !slices.ContainsFunc(p.tree[dir].tests, func(name string) bool { return strings.HasPrefix(name, "Fuzz") })
+	})
+	return p.perModule(fuzzed, func(string) check { return command("test/fuzz") })
 }
 
 func (p *picker) lintSteps(linter string) []step {

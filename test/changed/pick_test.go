@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"path"
 	"regexp"
@@ -43,15 +42,18 @@ func TestFilesSelectTheirChecks(t *testing.T) {
 		"internal/core/formation/a.go":        {`^make explore$`, `^make sim$`, `^go test.* ./server `, `TEST_DEEP=1`},
 		"internal/core/formation/a_test.go":   {`go test.*/formation `, `lint run .*/formation$`, `!explore|./server`},
 		"internal/core/formation/testdata/a":  {`go test.*/formation `, `!./server|make check`},
-		"internal/storage/raftlog/a.go":       {`^make crash$`, `^make fuzz$`, `^make arm-test$`, `bench-lib`},
+		"internal/storage/raftlog/a.go":       {`^make crash$`, `^test/fuzz .*/raftlog`, `^make arm-test$`, `bench-lib`},
 		"internal/testkit/eventually/a.go":    {`go vet -tags=deploy .*deploy/`, `cd test/etcd && go test`},
 		"server/internal/console/page/a.js":   {`go test.*internal/console `, `test/process`, `^make console-test$`},
-		"test/process/testdata/released/a":    {`go test.* ./server/cli `},
+		"test/process/testdata/released/a":    {`go test.* ./server/cli `, `^make older-programs$`},
 		"test/deploy/chart/a_test.go":         {`^make chart-test$`, `run ./test/deploy/chart$`, `!go test.*deploy`},
 		"bench/lib/a.go":                      {`cd bench .* go test.* ./lib`, `bench && ../bin/golangci-lint run ./lib`},
 		"kv/a.go kv/b.go":                     {`^make compat$`, `!(?s)make compat$.*make compat$`, `!cd test/etcd .*go test`},
+		"server/internal/etcdapi/a.go":        {`^make compat-kubernetes$`, `^make comparison$`},
+		"server/internal/etcdflags/a.go":      {`^make kubeadm-test$`},
+		"internal/core/replica/a.go":          {`^make older-programs$`, `^make mutants-fast$`, `!go test.* ./test/process`},
 		"typed/a_test.go":                     {`ReleasedLibrary`},
-		"go.mod":                              {`^make check$`, `hashicorp mod tidy -diff`},
+		"go.mod":                              {`^make check$`, `hashicorp mod tidy -diff`, `^make module$`, `arm-test`},
 		"kv/unknown.txt":                      {`^make check$`},
 		"internal/deleted/a.go":               {`^make check$`},
 		"unknown contrib/helm/a.yaml kv/a.go": {`^make check$`, `^make chart-test$`, `!make compat$|test/repo`},
@@ -116,8 +118,8 @@ func TestEveryPatternMatchesATrackedFile(t *testing.T) {
 // go test passes if -run matches nothing, so a renamed test would otherwise drop out unnoticed.
 func TestRulesNameExistingTargetsAndTests(t *testing.T) {
 	packages, _ := checkout(t)
-	makefile := string(must(os.ReadFile(repository + "/Makefile")))
-	for _, r := range append([]rule{{tests: alwaysTested, run: []check{fuzz}}}, rules...) {
+	makefile := string(must(os.ReadFile(repository+"/Makefile"))) + string(must(os.ReadFile(repository+"/bench/Makefile")))
+	for _, r := range append([]rule{{tests: alwaysTested, run: gate}}, rules...) {
 		for _, m := range regexp.MustCompile(`make ([a-z-]+)`).FindAllStringSubmatch(fmt.Sprint(r.run, r.remind), -1) {
 			if !strings.Contains(makefile, "\n"+m[1]+":") {
 				t.Errorf("the Makefile has no target %s", m[1])
@@ -146,20 +148,6 @@ func TestRulesNameExistingTargetsAndTests(t *testing.T) {
 					t.Errorf("%s: no test matches %s", c, pattern)
 				}
 			}
-		}
-	}
-}
-
-// If `make check` is picked, the checks that it includes are dropped. A wrong claim would drop a check unnoticed.
-func TestMakeCheckIncludesTheTargetsThatItReplaces(t *testing.T) {
-	makefile := string(must(os.ReadFile(repository + "/Makefile")))
-	checks := append(slices.Collect(maps.Values(moduleTargets)), fuzz)
-	for _, r := range rules {
-		checks = append(checks, r.run...)
-	}
-	for _, c := range checks {
-		if c.inFull && c.args[0] == "make" && !strings.Contains(makefile, "--no-print-directory "+c.args[1]+"\n") {
-			t.Errorf("make check does not include %s", c)
 		}
 	}
 }

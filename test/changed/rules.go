@@ -25,18 +25,20 @@ const (
 	alwaysTested = "test/repo " + ownPackage
 	// `make lint` leaves out these modules, so they are vetted instead.
 	notLinted = "test/etcd/apiserver test/released/apidiff"
+	// `make older-programs` runs all tests of these packages.
+	olderProgramTests = "test/process test/released"
 )
 
 var (
-	fullCheck = command("make check")
-	fuzz      = partOfFull("make fuzz") // for each package with a fuzz target
+	fullCheck     = command("make check")
+	olderPrograms = secondTier("older-programs")
 
 	// moduleTargets maps each module to the check that tests all its packages.
 	moduleTargets = map[string]check{
 		"hashicorp":       partOfFull("make hashicorp-test"),
 		"test/containers": partOfFull("make containers-test"),
 		"test/etcd":       partOfFull("make compat"),
-		"bench":           partOfFull("make bench-test"),
+		"bench":           secondTier("bench-test"),
 	}
 )
 
@@ -47,7 +49,7 @@ var rules = []rule{
 	},
 	{ // founding
 		code:   "internal/core/formation internal/node/member/*form*.go",
-		run:    []check{partOfFull("make explore")},
+		run:    []check{secondTier("explore")},
 		remind: "if you changed how a cluster is founded, run `make explore TEST_DEEP=1`",
 	},
 	{ // the core and the runtime
@@ -58,7 +60,7 @@ var rules = []rule{
 	},
 	{
 		code: "internal/storage internal/testkit/crashfs", files: "test/crash.awk",
-		run: []check{command("make crash")},
+		run: []check{secondTier("crash")},
 	},
 	{ // the store and etcd's API
 		code: "kv internal/kvshared server/*.go server/internal/*api server/internal/gateway " +
@@ -66,12 +68,13 @@ var rules = []rule{
 		files: "test/etcd/go.* test/etcd/tools bench/etcdserver",
 		run:   []check{moduleTargets["test/etcd"]},
 	},
-	{ // admission, stopping, elections and etcd's metrics
+	{ // admission, streams, leases, stopping, elections and etcd's metrics
 		code: "server/admit.go server/sendaway.go server/server.go server/serving.go server/internal/gate " +
-			"server/internal/middleware server/internal/metrics internal/node/close.go internal/node/handover.go " +
+			"server/internal/middleware server/internal/metrics server/internal/etcdapi server/internal/service/lessor " +
+			"internal/node/close.go internal/node/handover.go " +
 			"internal/core/replica/election.go internal/core/replica/failover.go internal/core/replica/transfer.go",
 		suite: "test/etcd/comparison",
-		run:   []check{{args: []string{"make", "comparison"}, programs: "kube-apiserver", optional: true, inFull: true}},
+		run:   []check{secondTier("comparison")},
 	},
 	{ // features of the server
 		code: "server/*.go server/internal/service", files: "server/cli/drill",
@@ -85,8 +88,10 @@ var rules = []rule{
 	{ // released names and formats
 		code: "*.go admin cluster discovery event hashicorp kv metrics mustertest pki server sharedport statemachine " +
 			"typed internal/core internal/kvshared internal/network internal/node internal/storage",
-		files: "test/released/apidiff",
-		tests: "test/process test/released",
+		files: "test/released test/process/*_test.go test/process/testdata internal/testkit/testproc " +
+			"test/etcd/procedures/export_test.go",
+		tests: olderProgramTests,
+		run:   []check{olderPrograms},
 	},
 	{ // the library's tests
 		files: "*_test.go admin/*_test.go cluster/*_test.go discovery examples hashicorp/*_test.go mustertest " +
@@ -106,16 +111,18 @@ var rules = []rule{
 		code: "internal/kvshared/*snap* internal/kvshared/migrationstate server/internal/etcddata " +
 			"server/internal/etcddir server/internal/snapshot server/internal/service/migration " +
 			"server/cli/internal/migratecmd server/cli/internal/snapshot*",
+		files: "test/etcd/build-release",
 		tests: "test/etcd/migration",
-		run:   []check{command("make compat-releases")},
+		run:   []check{secondTier("compat-releases")},
 	},
 	{
-		code: "**/backup* server/internal/archive server/internal/restore server/internal/target internal/testkit/s3test",
-		run:  []check{installed("make backup-test", "rclone weed")},
+		code:  "**/backup* server/internal/archive server/internal/restore server/internal/target internal/testkit/s3test",
+		files: "go.* server/internal/target/contract_test.go",
+		run:   []check{secondTier("backup-test")},
 	},
-	{ // the witness, and lengths that are read from files
-		code: "**/witness* internal/storage",
-		run:  []check{installed("make arm-test", "qemu-arm")},
+	{ // the witness, system calls, and lengths that are read from files or the network
+		code: "**/witness* **/*_linux.go internal/storage internal/network/wire", files: "go.* test/process/arm_test.go",
+		run: []check{secondTier("arm-test")},
 	},
 	{ // etcd's flags, and who votes
 		code:  "server/internal/etcdflags server/cli/internal/serve* internal/core/membership cluster/node_role.go",
@@ -139,15 +146,19 @@ var rules = []rule{
 		code: "internal/diagnose **/why.go",
 		run:  []check{command("TEST_DEEP=1 go test -count=1 -timeout=1h -run=Advi|Screens ./server/cli ./server/cli/advice")},
 	},
+	{ // the steps that the advice names
+		code: "internal/core/formation internal/core/membership internal/node/member", files: "server/cli/advice",
+		run: []check{secondTier("advice")},
+	},
 	{
-		code:   "server/internal/console server/cli/internal/consolecmd",
+		code:   "admin server/internal/console server/internal/route server/cli/internal/consolecmd",
 		files:  "server/internal/console/page test/console",
-		run:    []check{installed("make console-test", "npm chromium")},
+		run:    []check{secondTier("console-test")},
 		remind: "`npm run format` in test/console formats the console's files",
 	},
 	{
 		code: "**/metrics", files: "contrib/monitoring", suite: "test/deploy/monitoring",
-		run: []check{installed("make monitoring-test", "prometheus promtool")},
+		run: []check{secondTier("monitoring-test")},
 	},
 	{ // the sources of `make manifests`; start.go has the version
 		code: "start.go", files: "contrib/monitoring",
@@ -158,41 +169,53 @@ var rules = []rule{
 		code: "internal/fair kv/internal/prefixquota server/heavyclients.go server/internal/gate " +
 			"server/internal/service/prefixes " + regions,
 		suite: "test/deploy/controlplane",
-		run:   []check{asRoot("make controlplane-test", "kube-apiserver")},
+		run:   []check{secondTier("controlplane-test")},
 	},
 	{code: regions, run: []check{command("TEST_DEEP=1 go test -count=1 -timeout=30m -run=Move ./server/test/virtual")}},
 	{
-		code: "server/cli/internal/statefulset", files: "contrib/helm contrib/kubernetes", suite: "test/deploy/chart",
-		run:    []check{asRoot("make chart-test", "helm kubectl kube-apiserver")},
+		code:   "server/cli/internal/statefulset server/cli/internal/serve* discovery/dns",
+		files:  "contrib/helm contrib/kubernetes",
+		suite:  "test/deploy/chart",
+		run:    []check{secondTier("chart-test")},
 		remind: "if you changed the chart, run `make manifests`",
 	},
 	{
+		code:  "server/internal/etcdflags server/internal/etcddata server/internal/etcddir server/cli/internal/serve*",
 		files: "contrib/etcd tools/release/image", suite: "test/deploy/kubeadm",
-		run: []check{asRoot("make kubeadm-test", "kubeadm containerd")},
+		run: []check{secondTier("kubeadm-test")},
 	},
 	{ // packages and the image
-		code:  "server/cli/internal/container server/cli/internal/systemd",
-		files: ".goreleaser.yaml tools/release contrib/compose contrib/package contrib/systemd",
+		code:  "cmd/muster server/cli/internal/container server/cli/internal/systemd",
+		files: "go.* .goreleaser.yaml tools/release contrib/compose contrib/package contrib/systemd",
 		suite: "test/deploy/release",
-		run:   []check{asRoot("make release-test QUICK=1", "goreleaser syft helm podman systemd-nspawn")},
+		run:   []check{secondTier("release-test", "QUICK=1")},
 	},
-	{suite: "test/etcd/kubernetes", run: []check{installed("make compat-kubernetes", "kube-apiserver")}},
-	{suite: "test/etcd/apiserver", run: []check{command("make compat-apiserver")}},
+	{ // the requests that Kubernetes sends
+		code: "kv server/internal/etcdapi server/internal/service/compaction server/internal/service/lessor " +
+			"server/servertest",
+		files: "go.*",
+		suite: "test/etcd/kubernetes",
+		run:   []check{secondTier("compat-kubernetes")},
+	},
+	{suite: "test/etcd/apiserver", run: []check{secondTier("compat-apiserver")}},
 	{code: "statemachine", files: "hashicorp", run: []check{moduleTargets["hashicorp"]}},
 	{code: "typed", files: "test/containers", run: []check{moduleTargets["test/containers"]}},
-	{files: "bench/go.* bench/etcdserver", run: []check{moduleTargets["bench"]}},
+	{files: "bench/go.* bench/Makefile bench/etcdserver", run: []check{moduleTargets["bench"]}},
 	{files: "bench/results bench/README.md docs/*.svg", tests: "bench/figures"},
 	{
 		files: "go.* hashicorp/go.* test/containers/go.*",
 		run:   []check{command("go -C hashicorp mod tidy -diff"), command("go -C test/containers mod tidy -diff")},
 	},
-	{ // test/module/run compiles the code of these pages.
+	{ // test/module/run uses these packages, and compiles the code of these pages.
+		code:  "*.go admin hashicorp mustertest server/servertest",
 		files: "go.* hashicorp/go.* test/module docs/library/README.md docs/library/hashicorp-raft.md docs/try/testing.md",
-		run:   []check{partOfFull("make module")},
+		run:   []check{secondTier("module")},
 	},
-	{
+	{files: "test/fuzz", run: []check{secondTier("fuzz")}},
+	{ // the code that the fast mutants patch
+		code:   "internal/core internal/storage/datadir internal/storage/raftlog kv/leasecommand.go",
 		files:  "test/mutants",
-		run:    []check{partOfFull("make mutants-fast")},
+		run:    []check{command("make mutants-fast")},
 		remind: "try a new or changed mutant with `go run ./test/mutants -all -only NAME`",
 	},
 	{
@@ -202,7 +225,15 @@ var rules = []rule{
 	},
 	{files: ".golangci.yml tools/go.*", run: []check{partOfFull("make lint")}},
 	{files: "go.* Makefile .ci", run: []check{fullCheck}},
-	{files: ".ci/install", run: []check{asRoot("make check-deploy QUICK=1", "helm kubeadm podman chromium")}},
+	{files: "Makefile", remind: "if you changed a target of the second tier, run it"},
+	{ // the checks that use its programs
+		files: ".ci/install",
+		run: []check{
+			secondTier("comparison"), secondTier("compat-kubernetes"), secondTier("kubeadm-test"),
+			secondTier("chart-test"), secondTier("controlplane-test"), secondTier("release-test", "QUICK=1"),
+			secondTier("monitoring-test"), secondTier("console-test"), secondTier("backup-test"), secondTier("arm-test"),
+		},
+	},
 	// These files need only test/repo, and the tests that name them.
 	{files: "*.md docs LICENSE .gitignore .github"},
 }

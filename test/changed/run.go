@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -17,7 +18,7 @@ type check struct {
 	args     []string // the arguments of env(1): any NAME=value, and then the command
 	root     bool     // whether the check needs root
 	programs string   // the programs of .ci/install that it needs, separated by spaces
-	optional bool     // whether a part of it runs without those programs, which suffices outside CI
+	optional bool     // whether a part of it runs without those programs, which suffices unless the run is strict
 	inFull   bool     // whether `make check` includes it
 }
 
@@ -47,7 +48,11 @@ type runner struct {
 	out    io.Writer
 	dir    string // the repository's root
 	isRoot bool
-	ci     bool // whether a check that can't run fails
+	strict bool     // whether a check that can't run fails
+	env    []string // further variables for each check
+
+	// finished, if not nil, is called after each check that has run. If it returns an error, the check fails.
+	finished func(c check, passed bool) error
 }
 
 // runAll runs all steps, even after a failure, and prints a summary. It returns errFailed if a step failed.
@@ -59,7 +64,7 @@ func (r runner) runAll(steps []step) error {
 		began, result, detail := time.Now(), "ok", ""
 		if missing := r.missing(s.check); missing != "" {
 			result, detail = "not run", ": needs "+missing
-			if r.ci {
+			if r.strict {
 				result = "FAILED"
 			}
 		} else if err := r.run(s.check); err != nil {
@@ -87,7 +92,7 @@ func (r runner) missing(c check) string {
 	if c.root && !r.isRoot {
 		return "root"
 	}
-	if c.optional && !r.ci {
+	if c.optional && !r.strict {
 		return ""
 	}
 	for program := range strings.FieldsSeq(c.programs) {
@@ -103,5 +108,10 @@ func (r runner) run(c check) error {
 	cmd := exec.Command("env", c.args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(r.dir, c.dir), r.out, r.out
 	cmd.Env = append(cmd.Environ(), "PATH="+r.tools()+string(os.PathListSeparator)+os.Getenv("PATH"))
-	return cmd.Run()
+	cmd.Env = append(cmd.Env, r.env...)
+	err := cmd.Run()
+	if r.finished != nil {
+		err = errors.Join(err, r.finished(c, err == nil))
+	}
+	return err
 }

@@ -25,7 +25,7 @@ func TestSummaryReportsEveryCheck(t *testing.T) {
 		{runner{}, []check{{dir: "sub", args: []string{"cat", "file"}}}, "1 passed, 0 failed, 0 not run", nil},
 		{runner{isRoot: true}, []check{asRoot("tool", "tool sh")}, "1 passed, 0 failed, 0 not run", nil},
 		{runner{}, unavailable, "1 passed, 0 failed, 2 not run", nil},
-		{runner{ci: true}, unavailable, "0 passed, 3 failed, 0 not run", errFailed},
+		{runner{strict: true}, unavailable, "0 passed, 3 failed, 0 not run", errFailed},
 	} {
 		var out strings.Builder
 		var steps []step

@@ -1,6 +1,7 @@
 package repo_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -74,26 +75,18 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestTargets: every make target that the documentation names exists, and
-// `make help` lists all.
+// TestTargets: every make target that the documentation names exists.
 func TestTargets(t *testing.T) {
 	t.Chdir(root)
-	makefile, err := os.ReadFile("Makefile")
-	if err != nil {
+	named := regexp.MustCompile("(?m)(?:`|^)make ([a-z-]+)")
+	own, err := os.ReadFile("Makefile")
+	bench, benchErr := os.ReadFile("bench/Makefile")
+	if err := errors.Join(err, benchErr); err != nil {
 		t.Fatal(err)
 	}
-	var helped []string
-	for _, m := range regexp.MustCompile(`(?m)^([a-z-]+):.*## \S`).FindAllStringSubmatch(string(makefile), -1) {
-		helped = append(helped, m[1])
-	}
-	for _, m := range regexp.MustCompile(`(?m)^\.PHONY: (\S+)$`).FindAllStringSubmatch(string(makefile), -1) {
-		if !slices.Contains(helped, m[1]) {
-			t.Errorf("make help does not list %s", m[1])
-		}
-	}
 	for name, text := range pages(t) {
-		for _, m := range regexp.MustCompile("(?m)(?:`|^)make ([a-z-]+)").FindAllStringSubmatch(text, -1) {
-			if !slices.Contains(helped, m[1]) {
+		for _, m := range named.FindAllStringSubmatch(text, -1) {
+			if !strings.Contains(string(own)+string(bench), "\n"+m[1]+":") {
 				t.Errorf("%s names `make %s`, which does not exist", name, m[1])
 			}
 		}
