@@ -46,7 +46,7 @@ func (s settings) withServers(ctx context.Context, dir, system string, c cluster
 		return err
 	}
 	defer srv.kill()
-	probes, err := dial(srv.members)
+	probes, err := dial(srv.Members)
 	defer closeAll(probes)
 	if err != nil {
 		return err
@@ -61,7 +61,7 @@ func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.C
 	if err != nil {
 		return err
 	}
-	conns, err := dial(s.spread(srv.members, before.at, sample))
+	conns, err := dial(s.spread(srv.Members, before.at, sample))
 	defer closeAll(conns)
 	if err != nil {
 		return err

@@ -56,7 +56,7 @@ func (s settings) controlPlane() suite {
 func runControlPlane(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) (err error) {
 	var timer callTimer
 	var store []string
-	for _, m := range srv.members {
+	for _, m := range srv.Members {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return err
@@ -126,7 +126,7 @@ func (r *rig) roll(ctx context.Context, work *kubeload.Load, timer *callTimer) (
 // startControlPlane starts Kubernetes with the store and the flags of c. By default, Kubernetes runs its usual
 // controllers, and compacts the store every five minutes.
 func startControlPlane(ctx context.Context, srv *servers, c testkube.Config) (*testkube.ControlPlane, error) {
-	addrs, err := srv.ports.ReserveAny(1)
+	addrs, err := srv.Ports.ReserveAny(1)
 	if err != nil {
 		return nil, err
 	}

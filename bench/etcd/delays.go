@@ -40,16 +40,16 @@ func delayed(l load, name string, c cluster) load {
 
 // startRelays starts a proxy on the peer address of each member. The member itself then listens on another address.
 func (s *servers) startRelays() error {
-	addrs, err := s.ports.ReserveAny(len(s.members))
+	addrs, err := s.Ports.ReserveAny(len(s.Members))
 	if err != nil {
 		return err
 	}
-	for i, m := range s.members {
+	for i, m := range s.Members {
 		l, err := net.Listen("tcp", m.Peer)
 		if err != nil {
 			return err
 		}
-		s.relays, s.memberFlags[m] = append(s.relays, l), s.system.behindRelay(m.Peer, addrs[i])
+		s.relays, m.PeerListen = append(s.relays, l), addrs[i]
 		go s.network.Relay(l, addrs[i])
 	}
 	return nil
@@ -64,22 +64,22 @@ func checkDelays(ctx context.Context, r *rig, srv *servers) error {
 	srv.network.Reset()
 	var missing int64 // bytes that have yet to pass the relays
 	for n := range puts {
-		to, value := n%len(srv.members), randomValue(valueBytes)
+		to, value := n%len(srv.Members), randomValue(valueBytes)
 		srv.syncs.Reset()
 		begin := time.Now()
 		if _, err := r.conns[to].Put(ctx, "bench/delay", value); err != nil {
 			return err
 		}
-		if took := time.Since(begin); took < srv.cluster.syncDelay+srv.cluster.roundTrip {
+		if took := time.Since(begin); took < srv.setup.syncDelay+srv.setup.roundTrip {
 			return fmt.Errorf("a put took only %v", took)
 		}
-		if syncs := int(srv.syncs.Reset().Count); srv.cluster.syncDelay > 0 && syncs <= len(srv.members)/2 {
+		if syncs := int(srv.syncs.Reset().Count); srv.setup.syncDelay > 0 && syncs <= len(srv.Members)/2 {
 			return fmt.Errorf("a put succeeded after %d delayed syncs, which is less than a quorum", syncs)
 		}
-		missing += int64(len(srv.members)-1) * valueBytes
+		missing += int64(len(srv.Members)-1) * valueBytes
 	}
 	return testproc.Await(ctx, func() error {
-		if missing -= srv.network.Reset().Bytes; srv.cluster.roundTrip > 0 && missing > 0 {
+		if missing -= srv.network.Reset().Bytes; srv.setup.roundTrip > 0 && missing > 0 {
 			return fmt.Errorf("%d bytes of the puts have not passed the relays", missing)
 		}
 		return nil

@@ -24,7 +24,7 @@ func TestServerThatGetsAroundADelayIsNoticedEvenIfItIsSlow(t *testing.T) {
 		conn := &clientv3.Client{KV: slowStore{}}
 		r := &rig{conns: []*clientv3.Client{conn, conn, conn}}
 		for _, c := range []cluster{{}, {syncDelay: time.Millisecond}, {roundTrip: time.Millisecond}} {
-			err := checkDelays(t.Context(), r, &servers{cluster: c, members: make([]*testproc.Member, 3)})
+			err := checkDelays(t.Context(), r, &servers{setup: c, Cluster: &testproc.Cluster{Members: make([]*testproc.Member, 3)}})
 			if (err == nil) != (c == cluster{}) {
 				t.Errorf("%+v: got the error %v", c, err)
 			}

@@ -52,7 +52,7 @@ func killLeaders(ctx context.Context, r *rig, srv *servers, sample *measure.Samp
 // killLeader runs failover trial n: it kills the leader, measures the time until a put through a follower succeeds, and
 // restarts the killed member.
 func killLeader(ctx context.Context, srv *servers, n int) (time.Duration, error) {
-	probes, err := dial(srv.members) // old connections would wait before they reconnect
+	probes, err := dial(srv.Members) // old connections would wait before they reconnect
 	defer closeAll(probes)
 	if err != nil {
 		return 0, err
@@ -66,7 +66,7 @@ func killLeader(ctx context.Context, srv *servers, n int) (time.Duration, error)
 	if err != nil {
 		return 0, err
 	}
-	follower := srv.members[(leader.at+1+n%2)%len(srv.members)]
+	follower := srv.Members[(leader.at+1+n%2)%len(srv.Members)]
 	conn, err := dialWithoutRetries(follower)
 	if err != nil {
 		return 0, err
@@ -82,12 +82,12 @@ func killLeader(ctx context.Context, srv *servers, n int) (time.Duration, error)
 	time.Sleep(rand.N(heartbeat)) // the kill may come at any time between two heartbeats
 
 	killed := time.Now()
-	srv.members[leader.at].Kill()
+	srv.Members[leader.at].Kill()
 	resumed, err := firstSuccess(ctx, put)
 	if err != nil {
 		return 0, err
 	}
-	return resumed.Sub(killed), srv.start(srv.members[leader.at])
+	return resumed.Sub(killed), srv.Members[leader.at].Start()
 }
 
 // firstSuccess calls put every probeInterval, and returns the time of the first success. The calls run concurrently,

@@ -103,7 +103,7 @@ func (s settings) floods() suite {
 // a new cluster, because the speed of a store changes as it fills.
 func (f flood) run(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
 	var alone float64
-	err := r.withServers(ctx, srv.dir, sample.System, srv.cluster, func(other *servers, conns []*clientv3.Client) error {
+	err := r.withServers(ctx, srv.dir, sample.System, srv.setup, func(other *servers, conns []*clientv3.Client) error {
 		leader, err := waitForLeader(ctx, other, conns)
 		if err == nil {
 			alone, err = f.during(ctx, conns, leader.at, r.warmUp, func() error { return wait.Sleep(ctx, r.duration) })
@@ -114,8 +114,8 @@ func (f flood) run(ctx context.Context, r *rig, srv *servers, sample *measure.Sa
 		return err
 	}
 	modest := modestClient{Duration: r.duration}
-	for i, m := range srv.members {
-		if !f.follower || i == (srv.leader+2)%len(srv.members) {
+	for i, m := range srv.Members {
+		if !f.follower || i == (srv.leader+2)%len(srv.Members) {
 			modest.Endpoints = append(modest.Endpoints, m.Client)
 		}
 	}

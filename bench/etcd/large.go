@@ -136,17 +136,17 @@ func onFollower(f func(largeStore, context.Context, *testproc.Member) error) lar
 		if err != nil {
 			return err
 		}
-		at := (l.srv.leader + 2) % len(l.srv.members)
+		at := (l.srv.leader + 2) % len(l.srv.Members)
 		u.conns = slices.Delete(slices.Clone(u.conns), at, at+1)
 		ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 		defer cancel()
 		sample.Window, err = l.srv.withResources(func() (measure.Window, error) {
-			return during(ctx, largeRate, u.update, func() error { return f(l, ctx, l.srv.members[at]) })
+			return during(ctx, largeRate, u.update, func() error { return f(l, ctx, l.srv.Members[at]) })
 		})
 		if err != nil {
 			return err
 		}
-		return errors.Join(u.verify(ctx), l.check(ctx, l.srv.members[at]))
+		return errors.Join(u.verify(ctx), l.check(ctx, l.srv.Members[at]))
 	}
 }
 
@@ -166,7 +166,7 @@ func (l largeStore) replace(ctx context.Context, m *testproc.Member) error {
 
 // startAndWait starts a member, and waits until it is a voter and serves a linearizable read.
 func (l largeStore) startAndWait(ctx context.Context, m *testproc.Member) error {
-	if err := l.srv.start(m); err != nil {
+	if err := m.Start(); err != nil {
 		return err
 	}
 	ready := func(ctx context.Context) error {
@@ -217,7 +217,7 @@ func (l largeStore) snapshotFile() string { return filepath.Join(l.srv.dir, "sna
 
 // save writes a snapshot of the member to a file, as etcdctl does.
 func (l largeStore) save(ctx context.Context, m *testproc.Member) error {
-	return saveSnapshot(ctx, l.conns[slices.Index(l.srv.members, m)], l.snapshotFile())
+	return saveSnapshot(ctx, l.conns[slices.Index(l.srv.Members, m)], l.snapshotFile())
 }
 
 func saveSnapshot(ctx context.Context, c *clientv3.Client, file string) error {
@@ -236,21 +236,22 @@ func saveSnapshot(ctx context.Context, c *clientv3.Client, file string) error {
 
 // restore deletes the cluster, and measures the time until a single member serves the saved snapshot.
 func (l largeStore) restore(ctx context.Context, sample *measure.Sample, file string) (err error) {
-	for _, m := range l.srv.members {
+	for _, m := range l.srv.Members {
 		m.Kill()
-		if err := os.RemoveAll(m.Dir); err != nil {
+		if err := m.Wipe(); err != nil {
 			return err
 		}
 	}
-	l.srv.members = l.srv.members[:1]
-	clear(l.srv.memberFlags)
-	m, sys := l.srv.members[0], l.srv.system
+	l.srv.Members = l.srv.Members[:1]
+	m, sys := l.srv.Members[0], l.srv.system
+	m.Founders = l.srv.Members
+	m.Flags = slices.DeleteFunc(m.Flags, func(flag string) bool { return flag == sys.joinFlag })
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	var command measure.Usage
 	sample.Window, err = l.srv.withResources(func() (_ measure.Window, err error) {
 		begin := time.Now()
-		command, err = runToEnd(ctx, &m.Process, l.binaries[sys.restorer], sys.restoreArgs(m, file))
+		command, err = runToEnd(ctx, &m.Process, l.binaries[sys.restorer], m.RestoreArgs(file))
 		if err == nil {
 			err = l.startAndWait(ctx, m)
 		}

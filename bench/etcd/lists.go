@@ -39,7 +39,7 @@ func (s settings) lists() suite {
 }
 
 func concurrentLists(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
-	o, m := pods(listedKeys), srv.members[0]
+	o, m := pods(listedKeys), srv.Members[0]
 	ctx, cancel := context.WithTimeout(ctx, 2*readyTimeout)
 	defer cancel()
 	if err := o.fill(ctx, r.conns[0]); err != nil {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -16,23 +15,18 @@ import (
 
 	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/internal/testkit/delay"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // servers are the member processes of one system. A benchmark runs one system at a time,
 // so that its background work can't affect the measurement of the other.
 type servers struct {
-	system  system
-	cluster cluster
-	binary  string
-	dir     string   // holds the data directories and logs
-	leader  int      // position among the members, when the load started
-	flags   []string // in addition to the system's arguments
-	members []*testproc.Member
-	ports   loopback.Ports // reserved for the members
+	*testproc.Cluster
+	system system
+	setup  cluster
+	dir    string // holds the data directories and logs
+	leader int    // position among the members, when the load started
 
-	memberFlags    map[*testproc.Member][]string // override the system's arguments
 	syncs, network delay.Delay
 	relays         []net.Listener
 }
@@ -50,81 +44,67 @@ type cluster struct {
 // startServers starts all members of one system below dir. On an error none is
 // left running.
 func startServers(sys system, c cluster, binary, dir string, flags ...string) (*servers, error) {
-	s := &servers{system: sys, cluster: c, binary: binary, dir: dir, flags: flags}
-	names := []string{"n1", "n2", "n3"}
+	s := &servers{system: sys, setup: c, dir: dir}
+	s.syncs.Duration, s.network.Duration = c.syncDelay, c.roundTrip/2
+	config, names := sys.config, []string{"n1", "n2", "n3"}
+	config.Program, config.Flags = binary, slices.Concat(config.Flags, flags)
+	if c.syncDelay > 0 {
+		config.Wrap = s.syncs.Syncs
+	}
 	if c.single {
 		names = names[:1]
 	}
-	addrs, err := s.ports.ReserveAny(2 * len(names))
-	if err != nil {
-		s.kill()
+	var err error
+	if s.Cluster, err = testproc.NewCluster(dir, config, names...); err != nil {
 		return nil, err
 	}
-	s.members = testproc.Members(dir, addrs, names...)
-	s.memberFlags = map[*testproc.Member][]string{}
-	s.syncs.Duration, s.network.Duration = c.syncDelay, c.roundTrip/2
-	if c.roundTrip > 0 {
-		if err := s.startRelays(); err != nil {
-			s.kill()
-			return nil, err
-		}
-	}
-	for _, m := range s.members {
+	for _, m := range s.Members {
 		m.Env = strings.Fields(c.env)
-		if err := s.start(m); err != nil {
-			s.kill()
-			return nil, err
-		}
+	}
+	if c.roundTrip > 0 {
+		err = s.startRelays()
+	}
+	if err == nil {
+		err = s.Start()
+	}
+	if err != nil {
+		s.kill()
+		return nil, fmt.Errorf("%s: %w", sys.name, err)
 	}
 	return s, nil
 }
 
-// start starts a member that is not running.
-func (s *servers) start(m *testproc.Member) (err error) {
-	start := func() (<-chan struct{}, error) {
-		err := m.Start(s.binary, slices.Concat(s.system.args(m, s.members), s.flags, s.memberFlags[m])...)
-		return m.Done(), err
-	}
-	if s.cluster.syncDelay > 0 {
-		err = s.syncs.Syncs(start)
-	} else {
-		_, err = start()
-	}
-	if err != nil {
-		return fmt.Errorf("start %s %s: %w", s.system.name, m.Name, err)
-	}
-	return nil
-}
-
 // wipe deletes the data of a member that is not running, and prepares the cluster for the member's next start. leader
 // and follower are clients of the other two members.
-func (s *servers) wipe(ctx context.Context, m *testproc.Member, leader, follower *clientv3.Client) (err error) {
-	if err := os.RemoveAll(m.Dir); err != nil {
+func (s *servers) wipe(ctx context.Context, m *testproc.Member, leader, follower *clientv3.Client) error {
+	if err := m.Wipe(); err != nil {
 		return err
 	}
-	if s.memberFlags[m], err = s.system.rejoin(ctx, leader, m); err != nil {
-		return err
+	if m.Kind == testproc.KindEtcd {
+		if err := rejoinEtcd(ctx, leader, m); err != nil {
+			return err
+		}
+	}
+	if !slices.Contains(m.Flags, s.system.joinFlag) {
+		m.Flags = append(m.Flags, s.system.joinFlag)
 	}
 	// Make the follower catch up: a joining etcd exits if it contacts a member with an outdated membership.
-	_, err = revision(ctx, follower)
+	_, err := revision(ctx, follower)
 	return err
 }
 
 // kill kills all members, waits until they have ended, and releases their ports.
 func (s *servers) kill() {
-	for _, m := range s.members {
-		m.Kill()
-	}
+	s.Close()
 	for _, l := range s.relays {
 		l.Close()
 	}
-	s.ports.Release()
 }
 
 // usage returns the total CPU time and memory of the members.
 func (s *servers) usage() (measure.Usage, error) {
-	sum := measure.Usage{Processes: len(s.members)}
-	for _, m := range s.members {
+	sum := measure.Usage{Processes: len(s.Members)}
+	for _, m := range s.Members {
 		u, err := measure.Process(m.PID())
 		if err != nil {
 			return sum, errors.Join(err, m.Alive())
@@ -138,7 +118,7 @@ func (s *servers) usage() (measure.Usage, error) {
 
 // allocations returns how many heap objects the members have allocated together.
 func (s *servers) allocations() (sum float64, err error) {
-	for _, m := range s.members {
+	for _, m := range s.Members {
 		metrics := map[string]*float64{"go_memstats_mallocs_total": &sum}
 		if err := addMetrics(&http.Client{Timeout: opTimeout}, "http://"+m.Client, metrics); err != nil {
 			return 0, err
@@ -171,15 +151,8 @@ func addMetrics(c *http.Client, url string, metrics map[string]*float64) error {
 
 // waitAlive polls ready until it returns nil. It fails if a server process exits or ctx ends first.
 func (s *servers) waitAlive(ctx context.Context, ready func() error) error {
-	if err := testproc.Await(ctx, ready, s.processes()...); err != nil {
+	if err := s.Await(ctx, ready); err != nil {
 		return fmt.Errorf("%s isn't ready: %w", s.system.name, err)
 	}
 	return nil
-}
-
-func (s *servers) processes() (all []*testproc.Process) {
-	for _, m := range s.members {
-		all = append(all, &m.Process)
-	}
-	return all
 }

@@ -37,7 +37,7 @@ func TestKillEndsEveryProcess(t *testing.T) {
 		t.Errorf("usage %+v, %v", u, err)
 	}
 	s.kill()
-	for _, m := range s.members {
+	for _, m := range s.Members {
 		if m.Running() {
 			t.Errorf("process %d still runs", m.PID())
 		}

@@ -22,7 +22,7 @@ func (s settings) profileFile(srv *servers, load string, round int) string {
 	if s.profileDir == "" {
 		return ""
 	}
-	name := fmt.Sprintf("%s %s %s round %d", srv.system.name, load, srv.cluster.size, round)
+	name := fmt.Sprintf("%s %s %s round %d", srv.system.name, load, srv.setup.size, round)
 	return filepath.Join(s.profileDir, notInFileName.ReplaceAllString(name, "-")+".pprof")
 }
 
@@ -33,8 +33,8 @@ func withProfile(ctx context.Context, srv *servers, file string, f func() error)
 		return f()
 	}
 	conns := map[string]net.Conn{} // by file
-	for i := range srv.members {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", srv.members[(srv.leader+i)%len(srv.members)].Client)
+	for i := range srv.Members {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", srv.Members[(srv.leader+i)%len(srv.Members)].Client)
 		if err != nil {
 			return err
 		}

@@ -42,7 +42,7 @@ type counters struct {
 // counters returns the total resource usage of each running member, by process ID, and resets its peak memory.
 func (s *servers) counters() (map[int]counters, error) {
 	all := map[int]counters{}
-	for _, m := range s.members {
+	for _, m := range s.Members {
 		if !m.Running() {
 			continue
 		}
@@ -80,7 +80,7 @@ func (s *servers) withResources(f func() (measure.Window, error)) (w measure.Win
 		w.RSS += c.RSS
 		w.MemberPeak = max(w.MemberPeak, c.PeakRSS)
 	}
-	for _, m := range s.members {
+	for _, m := range s.Members {
 		disk, diskErr := measure.DiskBytes(m.Dir)
 		w.MemberDisk, err = max(w.MemberDisk, disk), errors.Join(err, diskErr, m.Alive())
 	}

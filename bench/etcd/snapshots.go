@@ -81,7 +81,7 @@ func (l largeStore) timeStep(ctx context.Context, sample *measure.Sample, f func
 func (l largeStore) timeCommands(ctx context.Context, sample *measure.Sample, commands ...[]string) error {
 	return l.timeStep(ctx, sample, func() (cpu time.Duration, _ error) {
 		for _, args := range commands {
-			cmd := exec.CommandContext(ctx, l.srv.binary, append(args, "--endpoint="+l.srv.members[0].Client)...)
+			cmd := exec.CommandContext(ctx, l.srv.Members[0].Program, append(args, "--endpoint="+l.srv.Members[0].Client)...)
 			if out, err := cmd.CombinedOutput(); err != nil {
 				return 0, fmt.Errorf("%s: %w: %s", cmd, err, out)
 			}
@@ -92,7 +92,7 @@ func (l largeStore) timeCommands(ctx context.Context, sample *measure.Sample, co
 }
 
 func (l largeStore) saveIdle(ctx context.Context, sample *measure.Sample) error {
-	return l.timeStep(ctx, sample, func() (time.Duration, error) { return 0, l.save(ctx, l.srv.members[0]) })
+	return l.timeStep(ctx, sample, func() (time.Duration, error) { return 0, l.save(ctx, l.srv.Members[0]) })
 }
 
 func (l largeStore) saveNative(ctx context.Context, sample *measure.Sample) error {

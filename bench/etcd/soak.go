@@ -107,7 +107,7 @@ func (t *soakTest) run(ctx context.Context, nodes int) error {
 	if err := t.start(ctx, store); err != nil {
 		return fmt.Errorf("start the cluster: %w", err)
 	}
-	client, err := t.dial(t.srv.members...)
+	client, err := t.dial(t.srv.Members...)
 	if err != nil {
 		return err
 	}
@@ -128,10 +128,10 @@ func (t *soakTest) run(ctx context.Context, nodes int) error {
 		return err
 	})
 	if err != nil {
-		return errors.Join(err, alive(t.srv.members[:faulty]), u.verify(ctx))
+		return errors.Join(err, alive(t.srv.Members[:faulty]), u.verify(ctx))
 	}
 	return errors.Join(u.verify(ctx), t.checkStored(ctx, u), t.checkAgreement(ctx), store.verifyBackups(ctx),
-		alive(t.srv.members))
+		alive(t.srv.Members))
 }
 
 // underKubernetes starts a control plane, and then runs its rollouts and the tasks concurrently, until all have ended
@@ -141,7 +141,7 @@ func (t *soakTest) underKubernetes(ctx context.Context, nodes int, tasks ...func
 	plane, err := startControlPlane(ctx, t.srv, testkube.Config{
 		// The API server uses one member, as with kubeadm. Otherwise the faults would move its watches to the
 		// members that are never restarted, which would look like a leak.
-		Store: []string{"https://" + t.srv.members[0].Client},
+		Store: []string{"https://" + t.srv.Members[0].Client},
 		Env:   []string{testkube.LessGC},
 		APIServer: []string{
 			"--etcd-cafile=" + t.file(caFile), "--etcd-certfile=" + t.file(certFile), "--etcd-keyfile=" + t.file(keyFile),
@@ -220,7 +220,7 @@ func (t *soakTest) finish(runErr error) error {
 		t.log.Printf("failed: %v", err)
 		return fmt.Errorf("the soak test of %s has failed; see %s", t.result.System, t.dir)
 	}
-	for _, m := range t.srv.members {
+	for _, m := range t.srv.Members {
 		err = errors.Join(err, os.RemoveAll(m.Dir))
 	}
 	return errors.Join(err, os.RemoveAll(t.file(backupDir)))

@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -62,7 +61,7 @@ func (t *soakTest) start(ctx context.Context, store soakStore) error {
 	}
 	t.tls = &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: x509.NewCertPool()}
 	t.tls.RootCAs.AppendCertsFromPEM(ca)
-	for _, m := range t.srv.members {
+	for _, m := range t.srv.Members {
 		c, err := t.dial(m)
 		if err != nil {
 			return err
@@ -128,7 +127,7 @@ func (t soakMuster) verifyBackups(ctx context.Context) error {
 func (t soakMuster) command(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, t.binary, args...)
 	cmd.Env = append(testproc.CleanEnv(os.Environ()),
-		"MUSTER_ENDPOINT="+t.srv.members[0].Client, "MUSTER_TOKEN_FILE="+t.file(tokenFile))
+		"MUSTER_ENDPOINT="+t.srv.Members[0].Client, "MUSTER_TOKEN_FILE="+t.file(tokenFile))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w: %s", cmd, err, out)
 	}
@@ -143,16 +142,8 @@ func (t soakEtcd) startMembers(_ context.Context, sys system) error {
 	if err := errors.Join(err, os.WriteFile(t.file(caFile), []byte(cert), 0o600)); err != nil {
 		return err
 	}
-	sys.args = func(self *testproc.Member, all []*testproc.Member) (args []string) {
-		for _, arg := range etcdArgs(self, all) {
-			args = append(args, strings.ReplaceAll(arg, "http://", "https://"))
-		}
-		for _, port := range []string{"--", "--peer-"} {
-			args = append(args, port+"cert-file="+t.file(certFile), port+"key-file="+t.file(keyFile),
-				port+"trusted-ca-file="+t.file(caFile), port+"client-cert-auth")
-		}
-		return args
-	}
+	files := &testproc.TLSFiles{CA: t.file(caFile), Cert: t.file(certFile), Key: t.file(keyFile)}
+	sys.config.ClientTLS, sys.config.PeerTLS = files, files
 	t.srv, err = startServers(sys, cluster{}, t.binary, t.dir, soakQuota)
 	return err
 }

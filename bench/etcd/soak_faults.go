@@ -43,7 +43,7 @@ func (t *soakTest) inject(ctx context.Context, f soak.Fault) error {
 		leader = faulty
 	}
 	for _, at := range []time.Duration{f.At - t.period()/10, f.At} {
-		if err := errors.Join(wait.Sleep(ctx, at-time.Since(t.begin)), alive(t.srv.members)); err != nil {
+		if err := errors.Join(wait.Sleep(ctx, at-time.Since(t.begin)), alive(t.srv.Members)); err != nil {
 			return err
 		}
 		if err := t.moveLeader(ctx, t.probes, leader); err != nil {
@@ -54,7 +54,7 @@ func (t *soakTest) inject(ctx context.Context, f soak.Fault) error {
 	if err := t.record(func(r *soak.Run) { r.Faults = append(r.Faults, f) }); err != nil {
 		return err
 	}
-	name := t.srv.members[faulty].Name
+	name := t.srv.Members[faulty].Name
 	t.log.Printf("%s the %s %s", f.Action, f.Role, name)
 	if err := t.interrupt(ctx, f); err != nil {
 		return err
@@ -74,7 +74,7 @@ func (t *soakTest) inject(ctx context.Context, f soak.Fault) error {
 func (t *soakTest) interrupt(ctx context.Context, f soak.Fault) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
-	m := t.srv.members[faulty]
+	m := t.srv.Members[faulty]
 	switch f.Action {
 	case soak.Kill, soak.Wipe:
 		m.Kill()
@@ -103,7 +103,7 @@ func (t *soakTest) interrupt(ctx context.Context, f soak.Fault) error {
 			return err
 		}
 	}
-	return t.srv.start(m)
+	return m.Start()
 }
 
 // alive returns an error if a member has exited.
@@ -118,7 +118,7 @@ func alive(members []*testproc.Member) (err error) {
 func (t *soakTest) await(ctx context.Context, ready func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
-	running := slices.DeleteFunc(t.srv.processes(), func(p *testproc.Process) bool { return !p.Running() })
+	running := slices.DeleteFunc(t.srv.Processes(), func(p *testproc.Process) bool { return !p.Running() })
 	return testproc.AwaitEvery(ctx, 2*heartbeat, func() error { return ready(ctx) }, running...)
 }
 
@@ -135,7 +135,7 @@ func (t *soakTest) moveLeader(ctx context.Context, probes []*clientv3.Client, to
 		if err == nil {
 			_, err = probes[leader.at].MoveLeader(ctx, list.Header.MemberId)
 		}
-		return errors.Join(fmt.Errorf("%s is not the leader", t.srv.members[to].Name), err)
+		return errors.Join(fmt.Errorf("%s is not the leader", t.srv.Members[to].Name), err)
 	})
 }
 
@@ -160,7 +160,7 @@ func (t *soakTest) awaitVoters(ctx context.Context) error {
 func (t *soakTest) awaitEach(ctx context.Context, ready func(context.Context, *clientv3.Client) error) error {
 	for i, c := range t.probes {
 		if err := t.await(ctx, func(ctx context.Context) error { return ready(ctx, c) }); err != nil {
-			return fmt.Errorf("%s: %w", t.srv.members[i].Name, err)
+			return fmt.Errorf("%s: %w", t.srv.Members[i].Name, err)
 		}
 	}
 	return nil

@@ -88,7 +88,7 @@ func (s *sampler) take() (soak.Sample, error) {
 	s.took, s.failed = nil, 0
 	s.mu.Unlock()
 
-	for _, m := range t.srv.members {
+	for _, m := range t.srv.Members {
 		disk, diskErr := measure.DiskBytes(m.Dir)
 		sample.Disk, err = max(sample.Disk, disk), errors.Join(err, diskErr)
 	}
@@ -104,7 +104,7 @@ func (s *sampler) take() (soak.Sample, error) {
 	}
 	// Each sample uses a new connection, so that a member that leaks connections fails the test.
 	client := &http.Client{Timeout: startTimeout, Transport: &http.Transport{TLSClientConfig: t.tls, DisableKeepAlives: true}}
-	for _, m := range t.srv.members[:faulty] {
+	for _, m := range t.srv.Members[:faulty] {
 		err = errors.Join(err, addMetrics(client, "https://"+m.Client, metrics))
 	}
 	return sample, err

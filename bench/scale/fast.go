@@ -22,11 +22,11 @@ const fastPuts = 500
 // store over gRPC takes too long.
 func (b *bench) loadInProcess(ctx context.Context) (rate string, err error) {
 	began := time.Now()
-	addrs, err := b.ports.ReserveAny(1)
+	addrs, err := b.cluster.Ports.ReserveAny(1)
 	if err != nil {
 		return "", err
 	}
-	node, err := muster.Start(ctx, muster.Config{Name: "m", DataDir: b.dir, Single: true, PeerListen: addrs[0]}, kv.New(kv.Options{CacheBytes: b.cacheBytes}))
+	node, err := muster.Start(ctx, muster.Config{Name: "m", DataDir: b.Dir, Single: true, PeerListen: addrs[0]}, kv.New(kv.Options{CacheBytes: b.cacheBytes}))
 	if err != nil {
 		return "", err
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/bench/internal/release"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 func main() {
@@ -88,17 +89,22 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	fmt.Printf("%s\n\n%-34s %10s %14s %10s %10s\n", about, "step", "seconds", "rate", "peak MiB", "disk MiB")
-	b := &bench{settings: s, dir: filepath.Join(dir, "m")}
-	defer b.kill()
+	config := testproc.Config{Program: s.muster, Flags: []string{fmt.Sprint("--cache-bytes=", s.cacheBytes)}}
+	c, err := testproc.NewCluster(dir, config, "m")
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	b := &bench{settings: s, Member: c.Members[0], cluster: c}
 	return b.run(ctx)
 }
 
 // bench holds the member under test and its client.
 type bench struct {
 	settings
-	dir    string
-	client *clientv3.Client
-	member
+	*testproc.Member
+	cluster *testproc.Cluster // of that one member
+	client  *clientv3.Client
 }
 
 func (b *bench) run(ctx context.Context) error {
@@ -131,7 +137,7 @@ func (b *bench) run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", step.name, err)
 		}
-		fmt.Printf("%-34s %10.2f %14s %10s %10d\n", step.name, took.Seconds(), rate, b.peak(), diskUse(b.dir)>>20)
+		fmt.Printf("%-34s %10.2f %14s %10s %10d\n", step.name, took.Seconds(), rate, b.peak(), diskUse(b.Dir)>>20)
 	}
 	return nil
 }

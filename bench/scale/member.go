@@ -15,16 +15,8 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"github.com/musterhq/muster/bench/internal/measure"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
-
-// member is the muster process under test, which may have exited.
-type member struct {
-	testproc.Process
-	ports loopback.Ports
-	addrs []string
-}
 
 // fastReconnect makes the client retry a closed port at once. By default it waits for a
 // second, which would be added to the measured start.
@@ -32,21 +24,12 @@ var fastReconnect = backoff.Config{BaseDelay: 5 * time.Millisecond, Multiplier: 
 
 // serve starts the member and waits until it answers a linearizable read.
 func (b *bench) serve(ctx context.Context) (string, error) {
-	if b.addrs == nil {
-		addrs, err := b.ports.ReserveAny(2)
-		if err != nil {
-			return "", err
-		}
-		b.addrs = addrs
-	}
-	b.Log = b.dir + ".log"
-	err := b.Start(b.muster, "serve", "--single", "--name=m", "--data-dir="+b.dir,
-		"--listen="+b.addrs[0], "--peer-listen="+b.addrs[1], fmt.Sprintf("--cache-bytes=%d", b.cacheBytes))
+	err := b.Start()
 	if err != nil {
 		return "", err
 	}
 	b.client, err = clientv3.New(clientv3.Config{
-		Endpoints: b.addrs[:1], Logger: zap.NewNop(), BackoffWaitBetween: 10 * time.Millisecond, DialTimeout: time.Minute,
+		Endpoints: b.cluster.Endpoints(), Logger: zap.NewNop(), BackoffWaitBetween: 10 * time.Millisecond, DialTimeout: time.Minute,
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{Backoff: fastReconnect, MinConnectTimeout: time.Minute})},
 	})
 	if err != nil {
@@ -66,12 +49,6 @@ func (b *bench) serve(ctx context.Context) (string, error) {
 func (b *bench) stop(context.Context) (string, error) {
 	_ = b.client.Close()
 	return "", b.Stop(b.limit)
-}
-
-// kill kills the member and releases its ports.
-func (b *bench) kill() {
-	b.Kill()
-	b.ports.Release()
 }
 
 // resetPeak resets the kernel's record of the process's highest memory use.

@@ -133,7 +133,7 @@ func (b *bench) compact(ctx context.Context) (string, error) {
 // reclaim waits until the store has released nine tenths of its disk space.
 func (b *bench) reclaim(ctx context.Context) (string, error) {
 	for {
-		st, err := b.client.Status(ctx, b.addrs[0])
+		st, err := b.client.Status(ctx, b.Client)
 		if err != nil {
 			return "", err
 		}
@@ -151,7 +151,7 @@ func (b *bench) reclaim(ctx context.Context) (string, error) {
 // rest waits until the data directory has shrunk after the keys were deleted. The space is freed only when a new
 // snapshot replaces the previous one, which still holds the keys.
 func (b *bench) rest(ctx context.Context) (string, error) {
-	for diskUse(b.dir) > int64(b.keys)*int64(b.valueBytes)/10+256<<20 {
+	for diskUse(b.Dir) > int64(b.keys)*int64(b.valueBytes)/10+256<<20 {
 		select {
 		case <-ctx.Done():
 			return "", ctx.Err()

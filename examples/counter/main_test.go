@@ -9,17 +9,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -40,89 +35,49 @@ func TestMain(m *testing.M) {
 func TestThreeCount(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	peers, https := loopback.Addrs(t, 3), loopback.Addrs(t, 3)
-	dir := t.TempDir()
-	start := func(i int) *process {
-		return startCounter(t, fail, "-dir", filepath.Join(dir, fmt.Sprint(i)),
-			"-http", https[i], "-peer", peers[i], "-seeds", strings.Join(peers, ","))
-	}
-	var nodes []*process
-	for i := range 3 {
-		nodes = append(nodes, start(i))
-	}
-	counted := 0
-	for range 3 {
-		for _, at := range https {
-			counted++
-			expect(ctx, t, http.MethodPost, at, fmt.Sprint(counted))
-		}
-	}
-	for _, at := range https {
-		expect(ctx, t, http.MethodGet, at, "9")
-	}
-
-	nodes[1].end(t, syscall.SIGKILL)
-	nodes[1] = start(1)
-	for _, at := range https {
-		expect(ctx, t, http.MethodGet, at, "9")
-	}
-	for i, n := range nodes {
-		if code := n.end(t, syscall.SIGTERM); code != 0 {
-			t.Errorf("%d ended with %d when asked to stop", i, code)
-		}
-	}
-}
-
-// process is one running counter.
-type process struct {
-	cmd   *exec.Cmd
-	asked atomic.Bool   // to end
-	done  chan struct{} // closed when it has
-}
-
-// startCounter runs the program; fail is told if it ends unasked. What it
-// logs is in the test's output.
-func startCounter(t *testing.T, fail context.CancelCauseFunc, args ...string) *process {
-	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &process{cmd: exec.Command(self, args...), done: make(chan struct{})}
-	p.cmd.Env = append(os.Environ(), asCounter+"=1")
-	p.cmd.Stderr = t.Output()
-	if err := p.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	go func() {
-		defer close(p.done)
-		err := p.cmd.Wait()
-		if !p.asked.Load() {
-			fail(fmt.Errorf("counter %v ended by itself: %w", args, err))
+	c := testproc.Founders(t, 3, testproc.Config{Program: self})
+	start := func(m *testproc.Member) {
+		m.Env = []string{asCounter + "=1"}
+		if err := m.Run("-dir", m.Dir, "-http", m.Client, "-peer", m.Peer, "-seeds", testproc.Seeds(c.Members)); err != nil {
+			t.Fatal(err)
 		}
-	}()
-	t.Cleanup(func() { p.end(t, syscall.SIGKILL) })
-	return p
-}
-
-// end sends a signal and waits for the end. The answer is the exit code.
-func (p *process) end(t *testing.T, sig syscall.Signal) int {
-	t.Helper()
-	p.asked.Store(true)
-	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		t.Error(err)
 	}
-	<-p.done
-	return p.cmd.ProcessState.ExitCode()
+	for _, m := range c.Members {
+		start(m)
+	}
+	https := c.Endpoints()
+	counted := 0
+	for range 3 {
+		for _, at := range https {
+			counted++
+			expect(ctx, t, c, http.MethodPost, at, fmt.Sprint(counted))
+		}
+	}
+	for _, at := range https {
+		expect(ctx, t, c, http.MethodGet, at, "9")
+	}
+
+	c.Members[1].Kill()
+	start(c.Members[1])
+	for _, at := range https {
+		expect(ctx, t, c, http.MethodGet, at, "9")
+	}
+	for _, m := range c.Members {
+		if err := errors.Join(m.Alive(), m.Stop(time.Minute)); err != nil || m.ExitCode() != 0 {
+			t.Errorf("%s ended with %d when asked to stop: %v", m.Name, m.ExitCode(), err)
+		}
+	}
 }
 
 // expect repeats a request until its status is 200, and checks the body. A POST with an unknown outcome
 // is not repeated, because it may have been counted.
-func expect(ctx context.Context, t *testing.T, method, at, want string) {
+func expect(ctx context.Context, t *testing.T, c *testproc.Cluster, method, at, want string) {
 	t.Helper()
-	err := eventually.Every(ctx, 50*time.Millisecond, func() error {
+	err := testproc.AwaitEvery(ctx, 50*time.Millisecond, func() error {
 		code, body, err := ask(ctx, method, "http://"+at+"/")
 		switch {
 		case err != nil:
@@ -135,7 +90,7 @@ func expect(ctx context.Context, t *testing.T, method, at, want string) {
 			t.Fatalf("%s at %s: %q, want %q", method, at, body, want)
 		}
 		return nil
-	})
+	}, c.Processes()...)
 	if err != nil {
 		t.Fatalf("%s at %s: %v", method, at, err)
 	}

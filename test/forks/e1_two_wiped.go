@@ -24,8 +24,8 @@ func (st *runner) e1(dir string) {
 	st.saw("a has all %d", e1Keys)
 	st.stopAll()
 	for _, n := range []*node{b, c} {
-		st.must(n.wipe())
-		st.must(n.start())
+		st.must(n.Wipe())
+		st.must(n.Start())
 	}
 	st.did("wipe the disks of b and c, and start these two with unchanged flags; a stays down")
 
@@ -34,7 +34,7 @@ func (st *runner) e1(dir string) {
 		st.checkWaitsFor(n, a, b, c)
 	}
 
-	st.must(a.start())
+	st.must(a.Start())
 	st.did("start a again, whose disk nobody touched")
 	st.repeat(st.settling, func() {
 		st.checkSurvivor(a, id, e1Keys)

@@ -25,10 +25,10 @@ func (st *runner) e2(dir string) {
 		return
 	}
 	for i, n := range st.nodes {
-		n.args = append(st.sys.args(n, rotated(st.nodes, i)), fmt.Sprint("--expect=", e2Expect))
-		st.must(n.start())
+		n.Founders, n.Flags = rotated(st.cluster.Members, i), []string{fmt.Sprint("--expect=", e2Expect)}
+		st.must(n.Start())
 	}
-	st.did("start six blank nodes; each lists all six in another order, and expects %d:\n%s %s", e2Expect, st.sys, strings.Join(first.args, " "))
+	st.did("start six blank nodes; each lists all six in another order, and expects %d:\n%s %s", e2Expect, st.sys, strings.Join(first.Args(), " "))
 	refused := map[*node]bool{}
 	ids := map[uint64][]string{}
 	look := func() {
@@ -64,10 +64,10 @@ func (st *runner) e2(dir string) {
 // name.
 func (st *runner) e2Listed() {
 	for i, n := range st.nodes {
-		n.args = st.sys.args(n, rotated(st.nodes, i))
-		st.must(n.start())
+		n.Founders = rotated(st.cluster.Members, i)
+		st.must(n.Start())
 	}
-	st.did("start six blank nodes; each lists all six in another order (there is no way to say that three shall found it):\n%s %s", st.sys, strings.Join(st.nodes[0].args, " "))
+	st.did("start six blank nodes; each lists all six in another order (there is no way to say that three shall found it):\n%s %s", st.sys, strings.Join(st.nodes[0].Args(), " "))
 	st.until("all of them serve", func() bool {
 		for _, n := range st.nodes {
 			if _, err := n.keys(st.ctx, false); err != nil {
@@ -104,7 +104,7 @@ func (st *runner) clusters() map[uint64][]string {
 }
 
 // rotated returns ns starting with element i.
-func rotated(ns []*node, i int) []*node { return append(slices.Clone(ns[i:]), ns[:i]...) }
+func rotated[T any](list []T, i int) []T { return slices.Concat(list[i:], list[:i]) }
 
 func only(ids map[uint64][]string) []string {
 	for _, names := range ids {

@@ -17,9 +17,7 @@ const (
 // starting b and c.
 func (st *runner) e3(dir string) {
 	st.e3Round(filepath.Join(dir, "1"), "c", "b")
-	for _, n := range st.nodes {
-		n.close()
-	}
+	st.close()
 	st.nodes = nil
 	clear(st.seen)
 	st.did("all of that once more, with another order at the end")
@@ -39,15 +37,15 @@ func (st *runner) e3Round(dir string, order ...string) {
 	st.fill("k", e3Keys, a, b)
 	st.did("write %d more keys through a and b; each is acknowledged", e3Keys)
 	st.stopAll()
-	st.must(b.wipe())
+	st.must(b.Wipe())
 	st.did("wipe the disk of b; start %s, and %v later %s, with unchanged flags; a stays down", order[0], e3Apart, order[1])
 	first, second := b, c
 	if order[0] == "c" {
 		first, second = c, b
 	}
-	st.must(first.start())
+	st.must(first.Start())
 	st.pause(e3Apart)
-	st.must(second.start())
+	st.must(second.Start())
 	faults := len(st.faults)
 	st.repeat(st.watching, func() { st.checkWiped(id, e3Keys, true, b, c) })
 	if len(st.faults) == faults {
@@ -56,7 +54,7 @@ func (st *runner) e3Round(dir string, order ...string) {
 	text, _ := st.why(b)
 	st.reportWhy(b, text)
 
-	st.must(a.start())
+	st.must(a.Start())
 	st.did("start a again, whose disk nobody touched")
 	all := false
 	for end := time.Now().Add(timeout); !all && time.Now().Before(end); st.pause(250 * time.Millisecond) {

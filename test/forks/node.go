@@ -2,13 +2,11 @@ package main
 
 import (
 	"context"
-	"os"
 	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -16,21 +14,8 @@ import (
 // node is one member and a connection to it.
 type node struct {
 	*testproc.Member
-	binary string
-	args   []string // used for every start
-	conn   *grpc.ClientConn
+	conn *grpc.ClientConn
 }
-
-func newNode(m *testproc.Member, binary string) (*node, error) {
-	conn, err := grpc.NewClient(m.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		return nil, err
-	}
-	return &node{Member: m, binary: binary, conn: conn}, nil
-}
-
-// start starts the process with its usual arguments.
-func (n *node) start() error { return n.Start(n.binary, n.args...) }
 
 // stop sends SIGTERM, and kills the process if that takes too long, like an
 // init system.
@@ -38,14 +23,6 @@ func (n *node) stop() {
 	if err := n.Stop(20 * time.Second); err != nil {
 		n.Kill()
 	}
-}
-
-func (n *node) wipe() error { return os.RemoveAll(n.Dir) }
-
-// close kills the process and closes the connection.
-func (n *node) close() {
-	n.Kill()
-	_ = n.conn.Close() // the connection is not used any more
 }
 
 // exitMessage returns the part of the log that says best why the process ended.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -31,11 +30,11 @@ var thorough = pace{watching: 12 * time.Second, settling: 20 * time.Second}
 type runner struct {
 	*recorder
 	pace
-	ctx    context.Context
-	sys    system
-	binary string
-	nodes  []*node
-	ports  loopback.Ports
+	ctx     context.Context
+	sys     system
+	binary  string
+	nodes   []*node
+	cluster *testproc.Cluster // of the nodes; nil before make
 }
 
 // aborted is the panic value of a scenario that can't continue.
@@ -50,11 +49,10 @@ func play(ctx context.Context, sys system, binary, name string, p pace, out io.W
 		return st.s
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // a temporary directory that remains does no harm
-	defer st.ports.Release()
 	st.run(map[string]func(dir string){"E1": st.e1, "E2": st.e2, "E3": st.e3}[name], dir)
 	st.print()
+	st.close()
 	for _, n := range st.nodes {
-		n.close()
 		if logs && st.s.Verdict != Right && st.s.Verdict != NotApplicable {
 			log := n.Output()
 			fmt.Fprintf(out, "--- %s, the end of its log\n%s\n", n.Name, log[max(0, len(log)-4000):])
@@ -88,12 +86,24 @@ func (st *runner) must(err error) {
 
 // make prepares n nodes with names, directories and ports. It starts nothing.
 func (st *runner) make(dir string, n int) {
-	addrs, err := st.ports.ReserveAny(2 * n)
+	config := testproc.Config{Kind: st.sys.kind(), Program: st.binary}
+	var err error
+	st.cluster, err = testproc.NewCluster(dir, config, []string{"a", "b", "c", "d", "e", "f"}[:n]...)
 	st.must(err)
-	for _, m := range testproc.Members(dir, addrs, []string{"a", "b", "c", "d", "e", "f"}[:n]...) {
-		x, err := newNode(m, st.binary)
+	for _, m := range st.cluster.Members {
+		conn, err := m.Dial()
 		st.must(err)
-		st.nodes = append(st.nodes, x)
+		st.nodes = append(st.nodes, &node{Member: m, conn: conn})
+	}
+}
+
+// close kills the nodes and closes their connections.
+func (st *runner) close() {
+	for _, n := range st.nodes {
+		_ = n.conn.Close() // the connection is not used any more
+	}
+	if st.cluster != nil {
+		st.cluster.Close()
 	}
 }
 
@@ -101,12 +111,9 @@ func (st *runner) make(dir string, n int) {
 // the ID of their cluster.
 func (st *runner) startThree(dir string) uint64 {
 	st.make(dir, 3)
-	for _, n := range st.nodes {
-		n.args = st.sys.args(n, st.nodes)
-		st.must(n.start())
-	}
+	st.must(st.cluster.Start())
 	a := st.nodes[0]
-	st.did("start a, b and c, with these flags and the same list on each:\n%s %s", st.sys, strings.Join(a.args, " "))
+	st.did("start a, b and c, with these flags and the same list on each:\n%s %s", st.sys, strings.Join(a.Args(), " "))
 	var id uint64
 	for _, n := range st.nodes {
 		st.until(n.Name+" serves", func() bool {

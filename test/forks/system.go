@@ -51,16 +51,11 @@ func (s system) version(ctx context.Context, binary string) (string, error) {
 	return first, err
 }
 
-// args returns the flags with which self founds a cluster of the listed nodes. It preserves the order of the list.
-func (s system) args(self *node, listed []*node) []string {
-	var members []*testproc.Member
-	for _, n := range listed {
-		members = append(members, n.Member)
-	}
+func (s system) kind() testproc.Kind {
 	if s == etcdSystem {
-		return self.EtcdArgs("http", members)
+		return testproc.KindEtcd
 	}
-	return self.MusterArgs(members)
+	return testproc.KindMuster
 }
 
 // command runs a program in dir and returns its output.

@@ -19,14 +19,14 @@ func TestNobodyIsRootAtAJoiningNode(t *testing.T) {
 	dir := newTokenDirectory(t, testproc.Muster(t))
 	token, audit := filepath.Join(dir, "token"), filepath.Join(dir, "audit.log")
 	n1, n2 := newMember(t, "n1"), newMember(t, "n2")
-	n1.args = []string{"--single", "--token-file", token, "--bcrypt-cost", "4", "--audit-log", audit}
+	n1.Flags = []string{"--single", "--token-file", token, "--bcrypt-cost", "4", "--audit-log", audit}
 	n1.start()
 	succeeds(t, n1, "user", "add", "root:secret", "--token-file", token)
 	succeeds(t, n1, "auth", "enable", "--token-file", token)
 	n1.term()
 
 	plain := loopback.Addrs(t, 1)[0]
-	n2.start("--join-only", "--seeds", n1.peer, "--token-file", token, "--listen", n2.client+",http://"+plain)
+	n2.start("--join-only", "--seeds", n1.Peer, "--token-file", token, "--listen", n2.Client+",http://"+plain)
 	succeeds(t, n2, "version", "--token-file", token)
 	tryRoot := func() {
 		t.Helper()
@@ -56,7 +56,7 @@ func TestAuditLogShowsBackupsAndExports(t *testing.T) {
 	succeeds(t, m, "backup", "now")
 	succeeds(t, m, "backup", "export", filepath.Join(dir, "export.db"))
 	token, _ := muster(t, "token", "new")
-	muster(t, "remove", strings.TrimSpace(token), "--endpoint", m.client)
+	muster(t, "remove", strings.TrimSpace(token), "--endpoint", m.Client)
 	expectRecords(t, audit, `"action":"POST /v1/backup","result":"ok".*"target":"`+regexp.QuoteMeta(target),
 		`"action":"GET /v1/backup/file","result":"ok".*"query_name":`, `"action":"POST /v1/members/REDACTED/remove"`)
 }

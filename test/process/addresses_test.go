@@ -20,11 +20,11 @@ func TestAllAddressesChange(t *testing.T) {
 	for _, m := range ms {
 		m.term()
 		addrs := loopback.Addrs(t, 2)
-		m.client, m.peer = addrs[0], addrs[1]
-		seeds = append(seeds, m.peer)
+		m.Client, m.Peer = addrs[0], addrs[1]
+		seeds = append(seeds, m.Peer)
 	}
 	for _, m := range ms {
-		m.args = []string{"--seeds", strings.Join(seeds, ",")}
+		m.Flags = []string{"--seeds", strings.Join(seeds, ",")}
 		m.start()
 	}
 	if got := ready(t, ms...); got != id {

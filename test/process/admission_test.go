@@ -21,7 +21,7 @@ func staysOut(t *testing.T, m *member, code string) {
 	t.Helper()
 	awaitAdvice(t, code, m)
 	if s, err := m.status(); err != nil || s.Stage == "member" {
-		t.Fatalf("%s reports %s, and its status is %+v, %v", m.name, code, s, err)
+		t.Fatalf("%s reports %s, and its status is %+v, %v", m.Name, code, s, err)
 	}
 }
 
@@ -29,7 +29,7 @@ func staysOut(t *testing.T, m *member, code string) {
 func succeeds(t *testing.T, m *member, args ...string) {
 	t.Helper()
 	eventually(t, strings.Join(args, " "), func() bool {
-		out, code := muster(t, append(args, "--endpoint", m.client)...)
+		out, code := muster(t, append(args, "--endpoint", m.Client)...)
 		t.Log(out)
 		return code == 0
 	})
@@ -54,7 +54,7 @@ func TestRemovedMemberStaysOutWithEtcdsFlags(t *testing.T) {
 			m.asEtcd(state, ms...)
 		}
 	}
-	succeeds(t, ms[0], "approve", ms[2].peer)
+	succeeds(t, ms[0], "approve", ms[2].Peer)
 	voters(t, ms[2], 3)
 }
 
@@ -74,21 +74,21 @@ func TestRemovedMemberLeavesAnEmptiedDirectoryEmpty(t *testing.T) {
 		c := dial(t, ms...)
 		id := listed(t, c, gone).ID
 		began := time.Now()
-		eventually(t, gone.name+" is removed", func() bool {
+		eventually(t, gone.Name+" is removed", func() bool {
 			_, err := c.MemberRemove(t.Context(), id)
 			return err == nil || errors.Is(err, rpctypes.ErrMemberNotFound)
 		})
 		for range 2 {
-			entries, _ := os.ReadDir(gone.dir)
+			entries, _ := os.ReadDir(gone.Dir)
 			for _, e := range entries {
-				_ = os.RemoveAll(filepath.Join(gone.dir, e.Name())) // the check below finds what remains
+				_ = os.RemoveAll(filepath.Join(gone.Dir, e.Name())) // the check below finds what remains
 			}
 		}
 		if gone.exit(); time.Since(began) < time.Second {
-			t.Errorf("%s has ended at once, so the kubelet may start it again before kubeadm stops the kubelet", gone.name)
+			t.Errorf("%s has ended at once, so the kubelet may start it again before kubeadm stops the kubelet", gone.Name)
 		}
-		if left, err := os.ReadDir(gone.dir); err != nil || len(left) > 0 {
-			t.Errorf("%s has left %v, %v", gone.name, left, err)
+		if left, err := os.ReadDir(gone.Dir); err != nil || len(left) > 0 {
+			t.Errorf("%s has left %v, %v", gone.Name, left, err)
 		}
 	}
 }
@@ -99,10 +99,10 @@ func TestExistingNeverFounds(t *testing.T) {
 	ms := named(t, 3)
 	settings := func(m *member, prefix, separator string) []string {
 		return []string{
-			prefix + "name" + separator + m.name,
-			prefix + "data-dir" + separator + m.dir,
-			prefix + "listen-client-urls" + separator + "http://" + m.client,
-			prefix + "listen-peer-urls" + separator + "http://" + m.peer,
+			prefix + "name" + separator + m.Name,
+			prefix + "data-dir" + separator + m.Dir,
+			prefix + "listen-client-urls" + separator + "http://" + m.Client,
+			prefix + "listen-peer-urls" + separator + "http://" + m.Peer,
 			prefix + "initial-cluster" + separator + initialCluster(ms...),
 		}
 	}
@@ -150,10 +150,10 @@ func TestTenantDoesNotJoin(t *testing.T) {
 		p := ca.Issue(certName, -time.Hour, time.Hour)
 		m.start("--peer-tls-cert", p.Cert, "--peer-tls-key", p.Key, "--peer-tls-ca", ca.File, "--bcrypt-cost", "4",
 			"--tls-cert", p.Cert, "--tls-key", p.Key, "--tls-ca", ca.File, "--tls-client-auth",
-			"--listen", "http://"+m.client+",https://127.0.0.1:0")
+			"--listen", "http://"+m.Client+",https://127.0.0.1:0")
 	}
 	n1 := newMember(t, "n1", "--single")
-	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
+	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer)
 	start(n1, "n1")
 	ready(t, n1)
 	c := dial(t, n1)
@@ -162,7 +162,7 @@ func TestTenantDoesNotJoin(t *testing.T) {
 
 	start(n2, "n2")
 	staysOut(t, n2, "not_approved")
-	commandAsRoot(t, n1, "approve "+n2.peer)
+	commandAsRoot(t, n1, "approve "+n2.Peer)
 	ready(t, n1, n2)
 
 	// The name and the address of a member are not enough for a tenant.
@@ -179,8 +179,8 @@ func TestApprovedHoldsWithAnAuthority(t *testing.T) {
 	t.Parallel()
 	ca := testcert.New(t, "ca")
 	n1 := newMember(t, "n1", "--single", "--bcrypt-cost", "4")
-	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
-	n3 := newMember(t, "n3", n2.args...)
+	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer)
+	n3 := newMember(t, "n3", n2.Flags...)
 	for _, m := range []*member{n1, n2, n3} {
 		m.certify(ca)
 	}

@@ -11,7 +11,7 @@ import (
 
 // whyText returns the output of `muster why` without line breaks.
 func (m *member) whyText() string {
-	out, _ := muster(m.t, "why", "--endpoint", m.client)
+	out, _ := muster(m.t, "why", "--endpoint", m.Client)
 	return strings.Join(strings.Fields(out), " ")
 }
 
@@ -40,7 +40,7 @@ func TestAdviceAfterTwoMembersAreWiped(t *testing.T) {
 		if !strings.HasPrefix(command[1], "recover ") {
 			t.Fatalf("%s is advised without a quorum", command[0])
 		}
-		if out, code := muster(t, append(strings.Fields(command[1]), "--endpoint", survivor.client, longTimeout)...); code != 0 {
+		if out, code := muster(t, append(strings.Fields(command[1]), "--endpoint", survivor.Client, longTimeout)...); code != 0 {
 			t.Fatalf("%s: exit code %d\n%s", command[0], code, out)
 		}
 	}
@@ -66,23 +66,23 @@ func TestAdviceAboutALinkBetweenFollowers(t *testing.T) {
 	}
 	ready(t, ms...)
 	eventually(t, "n1 leads", func() bool {
-		_, code := muster(t, "transfer", "n1", "--endpoint", ms[0].client)
+		_, code := muster(t, "transfer", "n1", "--endpoint", ms[0].Client)
 		return code == 0
 	})
 	run(t, "ip", "-n", l.ns(2), "route", "add", "blackhole", l.addr(3))
 	for _, m := range ms {
 		var why string
-		eventually(t, m.name+" reports the link", func() bool {
+		eventually(t, m.Name+" reports the link", func() bool {
 			why = m.whyText()
 			return strings.Contains(why, "n2 and n3 can't reach each other")
 		})
 		t.Log(why)
 		if strings.Contains(why+m.why(), "muster remove") || !strings.Contains(why, "repair the network between n2") {
-			t.Errorf("%s gives the wrong advice: %s", m.name, m.why())
+			t.Errorf("%s gives the wrong advice: %s", m.Name, m.why())
 		}
 	}
 	run(t, "ip", "-n", l.ns(2), "route", "del", "blackhole", l.addr(3))
 	for _, m := range ms {
-		eventually(t, m.name+" no longer reports the link", func() bool { return !strings.Contains(m.whyText(), "repair") })
+		eventually(t, m.Name+" no longer reports the link", func() bool { return !strings.Contains(m.whyText(), "repair") })
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // ask calls f until it succeeds, and returns its result.
@@ -41,7 +42,7 @@ func listed(t *testing.T, c *clientv3.Client, m *member) *pb.Member {
 		t.Errorf("not in the order of IDs: %v", all)
 	}
 	for _, x := range all {
-		if slices.Equal(x.PeerURLs, []string{"http://" + m.peer}) {
+		if slices.Equal(x.PeerURLs, []string{"http://" + m.Peer}) {
 			return x
 		}
 	}
@@ -54,10 +55,10 @@ func listed(t *testing.T, c *clientv3.Client, m *member) *pb.Member {
 func addAsKubeadm(t *testing.T, c *clientv3.Client, ms []*member, m *member, between func()) uint64 {
 	t.Helper()
 	var id uint64
-	eventually(t, m.name+" is added", func() bool {
+	eventually(t, m.Name+" is added", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), attempt)
 		defer cancel()
-		got, err := c.MemberAddAsLearner(ctx, []string{"http://" + m.peer})
+		got, err := c.MemberAddAsLearner(ctx, []string{"http://" + m.Peer})
 		switch {
 		case err == nil:
 			id = got.Member.ID
@@ -69,17 +70,17 @@ func addAsKubeadm(t *testing.T, c *clientv3.Client, ms []*member, m *member, bet
 	if x := listed(t, c, m); x == nil || x.ID != id || x.Name != "" || !x.IsLearner || len(x.ClientURLs) != 0 {
 		t.Fatalf("announced, it is listed as %v", x)
 	}
-	seeds := []string{m.peer}
+	seeds := []string{m.Peer}
 	for _, o := range ms {
-		seeds = append(seeds, o.peer) // as ETCD_INITIAL_CLUSTER has it
+		seeds = append(seeds, o.Peer) // as ETCD_INITIAL_CLUSTER has it
 	}
-	m.args = []string{"--seeds", strings.Join(seeds, ",")}
+	m.Flags = []string{"--seeds", strings.Join(seeds, ",")}
 	m.start()
 	between()
-	eventually(t, m.name+" is promoted", func() bool {
+	eventually(t, m.Name+" is promoted", func() bool {
 		x := listed(t, c, m)
 		if x == nil || x.ID != id {
-			t.Fatalf("%s is listed as %v, not as %x", m.name, x, id)
+			t.Fatalf("%s is listed as %v, not as %x", m.Name, x, id)
 		}
 		if !x.IsLearner {
 			return true
@@ -89,7 +90,7 @@ func addAsKubeadm(t *testing.T, c *clientv3.Client, ms []*member, m *member, bet
 		_, err := c.MemberPromote(ctx, id)
 		return err == nil
 	})
-	if x := listed(t, c, m); x.IsLearner || x.ID != id || x.Name != m.name {
+	if x := listed(t, c, m); x.IsLearner || x.ID != id || x.Name != m.Name {
 		t.Fatalf("promoted, it is listed as %v", x)
 	}
 	return id
@@ -107,7 +108,7 @@ func TestAddAsKubeadm(t *testing.T) {
 	ids := map[string]uint64{}
 	for i := 2; i <= 4; i++ {
 		m := newMember(t, fmt.Sprint("n", i))
-		ids[m.name] = addAsKubeadm(t, c, ms, m, func() {
+		ids[m.Name] = addAsKubeadm(t, c, ms, m, func() {
 			if i == 4 {
 				l := leader(t, ms)
 				l.Kill()
@@ -128,22 +129,22 @@ func TestAddAsKubeadm(t *testing.T) {
 	for _, m := range ms[1:] {
 		own := dial(t, m)
 		get(t, own, "any") // Status does not wait until the member has applied its log
-		st := ask(t, "its status", func(ctx context.Context) (*clientv3.StatusResponse, error) { return own.Status(ctx, m.client) })
-		if x := listed(t, own, m); x == nil || x.ID != ids[m.name] || x.IsLearner || st.Header.MemberId != ids[m.name] || st.IsLearner {
-			t.Errorf("%s was added as %x, is listed as %v, and calls itself %x", m.name, ids[m.name], x, st.Header.MemberId)
+		st := ask(t, "its status", func(ctx context.Context) (*clientv3.StatusResponse, error) { return own.Status(ctx, m.Client) })
+		if x := listed(t, own, m); x == nil || x.ID != ids[m.Name] || x.IsLearner || st.Header.MemberId != ids[m.Name] || st.IsLearner {
+			t.Errorf("%s was added as %x, is listed as %v, and calls itself %x", m.Name, ids[m.Name], x, st.Header.MemberId)
 		}
 	}
 	gone := ms[3]
 	c = dial(t, ms[:3]...) // the removed member may end before it responds
 	left := ask(t, "it is removed", func(ctx context.Context) (*clientv3.MemberRemoveResponse, error) {
-		return c.MemberRemove(ctx, ids[gone.name])
+		return c.MemberRemove(ctx, ids[gone.Name])
 	})
 	if code := gone.exit(); code != 3 || len(left.Members) != 3 {
 		t.Errorf("exit %d; left: %v", code, left.Members)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), attempt)
 	defer cancel()
-	if _, err := c.MemberRemove(ctx, ids[gone.name]); !errors.Is(err, rpctypes.ErrMemberNotFound) {
+	if _, err := c.MemberRemove(ctx, ids[gone.Name]); !errors.Is(err, rpctypes.ErrMemberNotFound) {
 		t.Errorf("again: %v", err)
 	}
 }
@@ -157,15 +158,15 @@ func TestPeerURLsSayTLS(t *testing.T) {
 	first.certify(ca)
 	first.start()
 	ready(t, first)
-	c, url := dial(t, first), []string{"https://" + m.peer}
+	c, url := dial(t, first), []string{"https://" + m.Peer}
 	added := ask(t, "it is announced", func(ctx context.Context) (*clientv3.MemberAddResponse, error) { return c.MemberAdd(ctx, url) }).Member
-	m.args = []string{"--join-only", "--seeds", first.peer}
+	m.Flags = []string{"--join-only", "--seeds", first.Peer}
 	m.certify(ca)
 	m.start()
 	ready(t, m)
 	all := ask(t, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
 	for _, x := range all {
-		if want := "https://" + first.peer; x.ID == added.ID && (!slices.Equal(x.PeerURLs, url) || x.Name != "n2") || x.Name == "n1" && x.PeerURLs[0] != want {
+		if want := "https://" + first.Peer; x.ID == added.ID && (!slices.Equal(x.PeerURLs, url) || x.Name != "n2") || x.Name == "n1" && x.PeerURLs[0] != want {
 			t.Errorf("listed as %v", x)
 		}
 	}
@@ -177,12 +178,12 @@ func TestMemberAddUpdateMove(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)
 	c := dial(t, ms...)
-	m := newMember(t, "n4", "--join-only", "--seeds", ms[0].peer)
+	m := newMember(t, "n4", "--join-only", "--seeds", ms[0].Peer)
 	added := ask(t, "it is announced", func(ctx context.Context) (*clientv3.MemberAddResponse, error) {
 		return c.MemberAdd(ctx, []string{"http://127.0.0.1:1"})
 	}).Member
 	ask(t, "its address is corrected", func(ctx context.Context) (*clientv3.MemberUpdateResponse, error) {
-		return c.MemberUpdate(ctx, added.ID, []string{"http://" + m.peer})
+		return c.MemberUpdate(ctx, added.ID, []string{"http://" + m.Peer})
 	})
 	m.start()
 	ready(t, m)
@@ -194,25 +195,25 @@ func TestMemberAddUpdateMove(t *testing.T) {
 
 	voter := follower(ms, leader(t, ms))
 	was := listed(t, c, voter)
-	moved := &member{peer: loopback.Addrs(t, 1)[0]}
+	moved := &member{Member: &testproc.Member{Peer: loopback.Addrs(t, 1)[0]}}
 	ctx, cancel := context.WithTimeout(t.Context(), attempt)
 	defer cancel()
-	if _, err := c.MemberUpdate(ctx, was.ID, []string{"http://" + m.peer}); !errors.Is(err, rpctypes.ErrPeerURLExist) {
+	if _, err := c.MemberUpdate(ctx, was.ID, []string{"http://" + m.Peer}); !errors.Is(err, rpctypes.ErrPeerURLExist) {
 		t.Errorf("to another's address: %v", err)
 	}
 	ask(t, "it is to move", func(ctx context.Context) (*clientv3.MemberUpdateResponse, error) {
-		return c.MemberUpdate(ctx, was.ID, []string{"http://" + moved.peer})
+		return c.MemberUpdate(ctx, was.ID, []string{"http://" + moved.Peer})
 	})
 	if x := listed(t, c, moved); x == nil || x.ID != was.ID {
 		t.Errorf("before it moves it is listed as %v", x)
 	}
 	voter.term()
-	voter.peer = moved.peer
+	voter.Peer = moved.Peer
 	voter.start()
 	ready(t, voter)
 	eventually(t, "it is there", func() bool {
 		s, err := ms[2].status()
-		return err == nil && slices.ContainsFunc(s.Members, func(x cluster.MemberStatus) bool { return x.PeerAddr == moved.peer && x.MovesTo == "" })
+		return err == nil && slices.ContainsFunc(s.Members, func(x cluster.MemberStatus) bool { return x.PeerAddr == moved.Peer && x.MovesTo == "" })
 	})
 	fill(t, dial(t, voter), "a", 5)
 }

@@ -23,7 +23,7 @@ func enableRoot(t *testing.T, m *member) {
 func commandAsRoot(t *testing.T, m *member, command string) {
 	t.Helper()
 	eventually(t, command, func() bool {
-		out, code := muster(t, append(strings.Fields(command), "--endpoint", m.client, "--user", "root:root")...)
+		out, code := muster(t, append(strings.Fields(command), "--endpoint", m.Client, "--user", "root:root")...)
 		t.Log(out)
 		return code == 0
 	})
@@ -32,7 +32,7 @@ func commandAsRoot(t *testing.T, m *member, command string) {
 // startJoining starts a node that asks seed to join.
 func startJoining(t *testing.T, name string, seed *member) *member {
 	t.Helper()
-	m := newMember(t, name, "--join-only", "--seeds", seed.peer)
+	m := newMember(t, name, "--join-only", "--seeds", seed.Peer)
 	m.start()
 	return m
 }
@@ -41,7 +41,7 @@ func startJoining(t *testing.T, name string, seed *member) *member {
 func awaitAdvice(t *testing.T, text string, ms ...*member) {
 	t.Helper()
 	for _, m := range ms {
-		eventually(t, m.name+" says "+text, func() bool { return strings.Contains(m.why(), text) })
+		eventually(t, m.Name+" says "+text, func() bool { return strings.Contains(m.why(), text) })
 	}
 }
 
@@ -55,20 +55,20 @@ func TestJoinNeedsApproval(t *testing.T) {
 	enableRoot(t, n1)
 
 	n2 := startJoining(t, "n2", n1)
-	awaitAdvice(t, "`muster approve "+n2.peer+"`", n1, n2)
-	if out, code := muster(t, "approve", n2.peer, "--endpoint", n1.client); code == 0 {
+	awaitAdvice(t, "`muster approve "+n2.Peer+"`", n1, n2)
+	if out, code := muster(t, "approve", n2.Peer, "--endpoint", n1.Client); code == 0 {
 		t.Fatalf("approved without a user: %s", out)
 	}
-	commandAsRoot(t, n1, "approve "+n2.peer)
-	commandAsRoot(t, n1, "approve "+n2.peer)
+	commandAsRoot(t, n1, "approve "+n2.Peer)
+	commandAsRoot(t, n1, "approve "+n2.Peer)
 	ready(t, n1, n2)
 
 	wipeAndStart := func(name string) {
 		n2.Kill()
-		if err := os.RemoveAll(n2.dir); err != nil {
+		if err := os.RemoveAll(n2.Dir); err != nil {
 			t.Fatal(err)
 		}
-		n2.name = name
+		n2.Name = name
 		n2.start()
 	}
 	wipeAndStart("other")
@@ -79,7 +79,7 @@ func TestJoinNeedsApproval(t *testing.T) {
 	n3 := startJoining(t, "n3", n2)
 	awaitAdvice(t, "not_approved", n3)
 	root := dialAs(t, "root", n1)
-	ask(t, "member add", func(ctx context.Context) (any, error) { return root.MemberAdd(ctx, []string{"http://" + n3.peer}) })
+	ask(t, "member add", func(ctx context.Context) (any, error) { return root.MemberAdd(ctx, []string{"http://" + n3.Peer}) })
 	ready(t, n1, n3)
 
 	n4 := startJoining(t, "n4", n1)
@@ -95,12 +95,12 @@ func TestUpgradeKeepsJoiningOpen(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1", "--single", "--bcrypt-cost", "4")
-	n1.binary = testproc.V02.Muster(t)
+	n1.Program = testproc.V02.Muster(t)
 	n1.start()
 	ready(t, n1)
 	enableRoot(t, n1)
 	n1.Kill()
-	n1.binary = testproc.Muster(t)
+	n1.Program = testproc.Muster(t)
 	n1.start()
 	n2 := startJoining(t, "n2", n1)
 	ready(t, n1, n2)
@@ -114,17 +114,17 @@ func TestUpgradeKeepsJoiningOpen(t *testing.T) {
 	awaitAdvice(t, "not_approved", startJoining(t, "n3", n1))
 
 	for i, release := range testproc.ReleasesWithoutFeatures {
-		n2.binary = release.Muster(t)
+		n2.Program = release.Muster(t)
 		n2.start()
 		if code := n2.exit(); code == 0 || strings.Count(n2.Output(), "written by a newer muster") <= i {
 			t.Fatalf("%s: exit code %d", release, code)
 		}
-		old := newMember(t, "old", "--join-only", "--seeds", n1.peer)
-		old.binary = n2.binary
+		old := newMember(t, "old", "--join-only", "--seeds", n1.Peer)
+		old.Program = n2.Program
 		old.start()
 		awaitAdvice(t, "requires the feature", old)
 	}
-	n2.binary = testproc.Muster(t)
+	n2.Program = testproc.Muster(t)
 	n2.start()
 	ready(t, n1, n2)
 }

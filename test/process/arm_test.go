@@ -10,10 +10,10 @@ import (
 
 // emulateARM makes m run the program for 32-bit ARM that `make arm-test` has built, on an ARMv5 processor.
 func emulateARM(t *testing.T, m *member) {
-	if m.binary = os.Getenv("MUSTER_TEST_ARM"); m.binary == "" {
+	if m.Program = os.Getenv("MUSTER_TEST_ARM"); m.Program == "" {
 		t.Skip("`make arm-test` runs it")
 	}
-	m.prefix = []string{"qemu-arm", "-cpu", "arm926"}
+	m.Prefix = []string{"qemu-arm", "-cpu", "arm926"}
 }
 
 func TestWitnessOn32BitARM(t *testing.T) {
@@ -21,12 +21,12 @@ func TestWitnessOn32BitARM(t *testing.T) {
 	data, witness := ms[:2], ms[2]
 	emulateARM(t, witness)
 	token := filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(token, []byte(runProgram(t, data[0].binary, "token", "new")), 0o600); err != nil {
+	if err := os.WriteFile(token, []byte(runProgram(t, data[0].Program, "token", "new")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	witness.args = append(witness.args, "--witness")
+	witness.Flags = append(witness.Flags, "--witness")
 	for _, m := range ms {
-		m.args = append(m.args, "--token-file", token, "--listen", "http://"+m.client)
+		m.Flags = append(m.Flags, "--token-file", token, "--listen", "http://"+m.Client)
 		m.start()
 	}
 	ready(t, ms...)

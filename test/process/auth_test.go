@@ -18,7 +18,7 @@ func dialAs(t *testing.T, user string, ms ...*member) *clientv3.Client {
 	t.Helper()
 	cfg := clientv3.Config{Username: user, Password: user, DialTimeout: patience, Logger: zap.NewNop()}
 	for _, m := range ms {
-		cfg.Endpoints = append(cfg.Endpoints, m.client)
+		cfg.Endpoints = append(cfg.Endpoints, m.Client)
 	}
 	c, err := clientv3.New(cfg)
 	if err != nil {
@@ -35,7 +35,7 @@ func TestUsersOverRestarts(t *testing.T) {
 	const ttl = time.Second
 	ms := founders(t, 3)
 	for _, m := range ms {
-		m.args = append(m.args, "--auth-token-ttl", ttl.String(), "--bcrypt-cost", "4")
+		m.Flags = append(m.Flags, "--auth-token-ttl", ttl.String(), "--bcrypt-cost", "4")
 		m.start()
 	}
 	ready(t, ms...)
@@ -91,7 +91,7 @@ func TestUsersOverRestarts(t *testing.T) {
 	ready(t, down)
 	for _, m := range ms {
 		c := dialAs(t, "ann", m)
-		eventually(t, m.name+" refuses ann", func() bool {
+		eventually(t, m.Name+" refuses ann", func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), attempt)
 			defer cancel()
 			_, err := c.Get(ctx, "app/x")

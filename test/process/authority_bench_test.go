@@ -17,7 +17,6 @@ import (
 
 	library "github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/certs"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -56,16 +55,12 @@ func BenchmarkTokenAgainstFiles(b *testing.B) {
 }
 
 // startForBenchmark starts three members, and returns their endpoints.
-func startForBenchmark(b *testing.B, flags ...string) (endpoints []string) {
-	ms := testproc.Members(b.TempDir(), loopback.Addrs(b, 6), "n1", "n2", "n3")
-	for _, m := range ms {
-		if err := m.Start(testproc.Muster(b), append(m.MusterArgs(ms), flags...)...); err != nil {
-			b.Fatal(err)
-		}
-		b.Cleanup(m.Kill)
-		endpoints = append(endpoints, m.Client)
+func startForBenchmark(b *testing.B, flags ...string) []string {
+	c := testproc.Founders(b, 3, testproc.Config{Program: testproc.Muster(b), Flags: flags})
+	if err := c.Start(); err != nil {
+		b.Fatal(err)
 	}
-	return endpoints
+	return c.Endpoints()
 }
 
 // dialWithCertificate returns a client of a cluster that accepts writes.

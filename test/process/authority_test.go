@@ -82,17 +82,17 @@ func TestOneTokenUnderLoad(t *testing.T) {
 	ms := founders(t, 3)
 	var seeds []string
 	for _, m := range ms {
-		seeds = append(seeds, traffic.forward(t, m.peer))
+		seeds = append(seeds, traffic.forward(t, m.Peer))
 	}
 	for i, m := range ms {
-		m.args = []string{"--seeds", strings.Join(seeds, ","), "--peer-advertise", seeds[i], "--token-file", tokenFile, "--cert-ttl", ttl.String()}
+		m.Flags = []string{"--seeds", strings.Join(seeds, ","), "--peer-advertise", seeds[i], "--token-file", tokenFile, "--cert-ttl", ttl.String()}
 		m.start("--log-level", "debug")
 	}
 	admin := func(m *member, args ...string) (out string) {
 		t.Helper()
-		eventually(t, fmt.Sprint(args, " succeeds at ", m.name), func() bool {
+		eventually(t, fmt.Sprint(args, " succeeds at ", m.Name), func() bool {
 			var code int
-			out, code = muster(t, append(args, "--endpoint", m.client, "--token-file", tokenFile)...)
+			out, code = muster(t, append(args, "--endpoint", m.Client, "--token-file", tokenFile)...)
 			return code == 0
 		})
 		return out
@@ -120,7 +120,7 @@ func TestOneTokenUnderLoad(t *testing.T) {
 	stranger.Kill()
 
 	// ms[0] will be killed, so it must lead, and the clients use the others.
-	admin(ms[0], "transfer", ms[0].name)
+	admin(ms[0], "transfer", ms[0].Name)
 	ctx, stop := context.WithCancel(t.Context())
 	var writers sync.WaitGroup
 	defer writers.Wait()
@@ -128,7 +128,7 @@ func TestOneTokenUnderLoad(t *testing.T) {
 	var puts atomic.Int64
 	var generation sync.RWMutex // held by a writer while it uses a certificate
 	for i := range 4 {
-		endpoint := "https://" + traffic.forward(t, ms[1+i%2].client)
+		endpoint := "https://" + traffic.forward(t, ms[1+i%2].Client)
 		writers.Go(func() {
 			for ctx.Err() == nil && !t.Failed() {
 				generation.RLock()
@@ -151,7 +151,7 @@ func TestOneTokenUnderLoad(t *testing.T) {
 
 	admin(ms[0], "get", "confidential-key")
 	admin(ms[0], "cert", "ca") // waits until the restarted member has dropped the retired authority
-	if conn, err := tls.Dial("tcp", ms[0].client, old); err == nil {
+	if conn, err := tls.Dial("tcp", ms[0].Client, old); err == nil {
 		conn.Close()
 		t.Error("the retired authority still verifies a member")
 	}
@@ -161,7 +161,7 @@ func TestOneTokenUnderLoad(t *testing.T) {
 	}
 	for _, m := range ms {
 		if strings.Contains(m.Output()+admin(m, "status", "--output", "json"), strings.TrimSpace(token)[20:40]) {
-			t.Errorf("the token is in the log or the status of %s", m.name)
+			t.Errorf("the token is in the log or the status of %s", m.Name)
 		}
 	}
 }

@@ -14,7 +14,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/s3test"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -49,13 +48,12 @@ func BenchmarkBackupBySize(b *testing.B) {
 		b.Run(fmt.Sprintf("MB=%d", megabytes), func(b *testing.B) {
 			s3 := s3test.StartWeed(b)
 			const to = "s3://" + s3test.Bucket
-			m := testproc.Members(b.TempDir(), loopback.Addrs(b, 2), "n1")[0]
+			m := testproc.Founders(b, 1, testproc.Config{Program: testproc.Muster(b)}).Members[0]
 			m.Env = s3.Env()
 			start := func() *clientv3.Client {
-				if err := m.Start(testproc.Muster(b), m.MusterArgs([]*testproc.Member{m})...); err != nil {
+				if err := m.Start(); err != nil {
 					b.Fatal(err)
 				}
-				b.Cleanup(m.Kill)
 				return dialForBenchmark(b, m.Client)
 			}
 			c := start()

@@ -26,11 +26,11 @@ func untrusted(t *testing.T, m *member) {
 	t.Helper()
 	code, log := m.exit(), m.Output()
 	if code != exitData {
-		t.Fatalf("%s ended with %d, want %d", m.name, code, exitData)
+		t.Fatalf("%s ended with %d, want %d", m.Name, code, exitData)
 	}
-	for _, words := range []string{m.name + " runs on", "copy of its data directory", "start " + m.name + " with an empty data directory"} {
+	for _, words := range []string{m.Name + " runs on", "copy of its data directory", "start " + m.Name + " with an empty data directory"} {
 		if !strings.Contains(log, words) {
-			t.Errorf("%s does not say %q", m.name, words)
+			t.Errorf("%s does not say %q", m.Name, words)
 		}
 	}
 }
@@ -46,8 +46,8 @@ func TestRolledBackOrClonedDisk(t *testing.T) {
 	m := follower(ms, l)
 	c := dial(t, l)
 	m.Kill()
-	image := m.dir + "-image"
-	copyDir(t, m.dir, image)
+	image := m.Dir + "-image"
+	copyDir(t, m.Dir, image)
 	for i := range 2 {
 		m.start()
 		ready(t, m)
@@ -59,23 +59,23 @@ func TestRolledBackOrClonedDisk(t *testing.T) {
 	ready(t, m)
 	same(t, l, m)
 
-	clone := newMember(t, m.name, "--join-only", "--seeds", l.peer)
-	copyDir(t, image, clone.dir)
+	clone := newMember(t, m.Name, "--join-only", "--seeds", l.Peer)
+	copyDir(t, image, clone.Dir)
 	clone.start()
 	untrusted(t, clone)
 	// A leader that took the member for the copy would have closed its connections. A write
 	// through the member shows that the leader still accepts it.
 	through := dial(t, m)
-	eventually(t, m.name+" goes on, with a leader", func() bool {
+	eventually(t, m.Name+" goes on, with a leader", func() bool {
 		if !m.Running() {
-			t.Fatalf("%s has ended, and not its clone alone", m.name)
+			t.Fatalf("%s has ended, and not its clone alone", m.Name)
 		}
 		s, err := m.status()
 		return err == nil && s.Leader != 0 && tryPut(through, "beside the clone", "acknowledged")
 	})
 
 	m.Kill()
-	copyDir(t, image, m.dir)
+	copyDir(t, image, m.Dir)
 	m.start()
 	untrusted(t, m)
 	m.start()
@@ -87,7 +87,7 @@ func TestRolledBackOrClonedDisk(t *testing.T) {
 			t.Errorf("%s is %q", key, got)
 		}
 	}
-	if err := os.RemoveAll(m.dir); err != nil {
+	if err := os.RemoveAll(m.Dir); err != nil {
 		t.Fatal(err)
 	}
 	m.start()

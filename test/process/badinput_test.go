@@ -57,7 +57,7 @@ func TestWrongFlags(t *testing.T) {
 	} {
 		m := newMember(t, "n1", c.args...)
 		refused(t, m, exitUsage, c.say)
-		if _, err := os.Stat(m.dir); !os.IsNotExist(err) {
+		if _, err := os.Stat(m.Dir); !os.IsNotExist(err) {
 			t.Errorf("%v: the data directory was made: %v", c.args, err)
 		}
 	}
@@ -71,11 +71,11 @@ func TestAddressInUse(t *testing.T) {
 	}
 	defer l.Close()
 	m := newMember(t, "n1", "--single")
-	m.client = l.Addr().String()
-	refused(t, m, 1, m.client, "in use")
+	m.Client = l.Addr().String()
+	refused(t, m, 1, m.Client, "in use")
 	m = newMember(t, "n1", "--single")
-	m.peer = l.Addr().String()
-	refused(t, m, 1, m.peer, "in use")
+	m.Peer = l.Addr().String()
+	refused(t, m, 1, m.Peer, "in use")
 }
 
 // A node reports a seed address at which another protocol is spoken.
@@ -93,7 +93,7 @@ func TestSeedIsNoMuster(t *testing.T) {
 	eventually(t, "it says that the seed is no muster", func() bool {
 		return strings.Contains(m.why(), l.Addr().String()) && strings.Contains(m.why(), "muster peer")
 	})
-	out, _ := muster(t, "why", "--endpoint", m.client)
+	out, _ := muster(t, "why", "--endpoint", m.Client)
 	if !strings.Contains(out, l.Addr().String()) {
 		t.Errorf("muster why:\n%s", out)
 	}
@@ -107,23 +107,23 @@ func TestDataDirectoryRefused(t *testing.T) {
 	put(t, dial(t, m), "a", "b")
 
 	twin := newMember(t, "n1", "--single")
-	twin.dir = m.dir
-	refused(t, twin, exitData, m.dir, "stop that node")
+	twin.Dir = m.Dir
+	refused(t, twin, exitData, m.Dir, "stop that node")
 
 	m.term()
 	other := newMember(t, "n2", "--single")
-	other.dir = m.dir
-	refused(t, other, exitData, m.dir, "n1")
+	other.Dir = m.Dir
+	refused(t, other, exitData, m.Dir, "n1")
 
 	// Unrelated files are accepted, unless they have a name that muster needs.
 	foreign := newMember(t, "n3", "--single")
-	if err := os.MkdirAll(foreign.dir, 0o755); err != nil {
+	if err := os.MkdirAll(foreign.Dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(foreign.dir, "log"), []byte("dear"), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(foreign.Dir, "log"), []byte("dear"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	refused(t, foreign, exitData, foreign.dir, "rename it")
+	refused(t, foreign, exitData, foreign.Dir, "rename it")
 
 	m.start()
 	ready(t, m)
@@ -144,7 +144,7 @@ func TestCorruptLogSegment(t *testing.T) {
 		put(t, c, fmt.Sprint("k", i), strings.Repeat("v", 100))
 	}
 	m.Kill()
-	file, at := damage(t, filepath.Join(m.dir, "log"), []byte(strings.Repeat("v", 100)))
+	file, at := damage(t, filepath.Join(m.Dir, "log"), []byte(strings.Repeat("v", 100)))
 	before, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)

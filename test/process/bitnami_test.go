@@ -16,8 +16,8 @@ func TestBitnamiClusterFormsHealsAndGrows(t *testing.T) {
 	start := func(m *member, state string, all ...*member) {
 		m.asProgram([]string{
 			"MUSTER_CONTAINER=true", "ETCD_ROOT_PASSWORD=root", "ETCD_BCRYPT_COST=4",
-			"ETCD_NAME=" + m.name, "ETCD_CFG_DATA_DIR=" + m.dir,
-			"ETCD_LISTEN_CLIENT_URLS=http://" + m.client, "ETCD_LISTEN_PEER_URLS=http://" + m.peer,
+			"ETCD_NAME=" + m.Name, "ETCD_CFG_DATA_DIR=" + m.Dir,
+			"ETCD_LISTEN_CLIENT_URLS=http://" + m.Client, "ETCD_LISTEN_PEER_URLS=http://" + m.Peer,
 			"ETCD_INITIAL_CLUSTER=" + initialCluster(all...), "ETCD_INITIAL_CLUSTER_STATE=" + state,
 		})
 	}
@@ -30,7 +30,7 @@ func TestBitnamiClusterFormsHealsAndGrows(t *testing.T) {
 	put(t, root, "k", "v")
 
 	ms[2].Kill()
-	if err := os.RemoveAll(ms[2].dir); err != nil {
+	if err := os.RemoveAll(ms[2].Dir); err != nil {
 		t.Fatal(err)
 	}
 	start(ms[2], "new", first...)
@@ -38,13 +38,13 @@ func TestBitnamiClusterFormsHealsAndGrows(t *testing.T) {
 	voters(t, ms[2], 3)
 
 	ask(t, "member add", func(ctx context.Context) (*clientv3.MemberAddResponse, error) {
-		return root.MemberAdd(ctx, []string{"http://" + ms[3].peer})
+		return root.MemberAdd(ctx, []string{"http://" + ms[3].Peer})
 	})
 	start(ms[3], "existing", ms...)
 	ready(t, ms...)
 	for _, m := range ms {
 		if v := get(t, dialAs(t, "root", m), "k"); v != "v" {
-			t.Errorf("%s has %q", m.name, v)
+			t.Errorf("%s has %q", m.Name, v)
 		}
 	}
 }
@@ -55,8 +55,8 @@ func TestBitnamiContainerAddsItself(t *testing.T) {
 	ms := named(t, 2)
 	for i, state := range []string{"new", "existing"} {
 		ms[i].asProgram([]string{
-			"MUSTER_CONTAINER=true", "ALLOW_NONE_AUTHENTICATION=yes", "ETCD_NAME=" + ms[i].name, "ETCD_CFG_DATA_DIR=" + ms[i].dir,
-			"ETCD_LISTEN_CLIENT_URLS=http://" + ms[i].client, "ETCD_LISTEN_PEER_URLS=http://" + ms[i].peer,
+			"MUSTER_CONTAINER=true", "ALLOW_NONE_AUTHENTICATION=yes", "ETCD_NAME=" + ms[i].Name, "ETCD_CFG_DATA_DIR=" + ms[i].Dir,
+			"ETCD_LISTEN_CLIENT_URLS=http://" + ms[i].Client, "ETCD_LISTEN_PEER_URLS=http://" + ms[i].Peer,
 			"ETCD_INITIAL_CLUSTER=" + initialCluster(ms[:i+1]...), "ETCD_INITIAL_CLUSTER_STATE=" + state,
 		})
 	}

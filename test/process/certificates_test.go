@@ -113,26 +113,26 @@ func TestStolenCertificateEndsDuringARotation(t *testing.T) {
 	for _, m := range ms {
 		m.start(root...)
 	}
-	n1 := ms[0].client
+	n1 := ms[0].Client
 	owner, other := root.issue(t, n1, "ann", ""), root.issue(t, n1, "bob", "")
 	thief := owner.steal(t)
 	root.await(t, n1, 0, "", "cert", "rotate")
-	thief.await(t, ms[1].client, 0, "renewed", "cert", "renew")
-	other.await(t, ms[2].client, 0, "renewed", "cert", "renew")
+	thief.await(t, ms[1].Client, 0, "renewed", "cert", "renew")
+	other.await(t, ms[2].Client, 0, "renewed", "cert", "renew")
 	root.await(t, n1, 1, "muster cert revoke", "cert", "rotate")
 	root.await(t, n1, 0, "stay valid (2 listed)", "cert", "retire")
 
 	var watches []<-chan struct{}
 	for _, m := range ms {
-		thief.await(t, m.client, 0, "", "put", "a", "b")
-		watches = append(watches, thief.watch(t, m.client))
+		thief.await(t, m.Client, 0, "", "put", "a", "b")
+		watches = append(watches, thief.watch(t, m.Client))
 	}
 	root.await(t, n1, 0, "of ann was revoked", "cert", "revoke", owner[3])
 	for i, ended := range watches {
 		select {
 		case <-ended:
 		case <-time.After(patience):
-			t.Fatalf("the watch at %s goes on", ms[i].name)
+			t.Fatalf("the watch at %s goes on", ms[i].Name)
 		}
 	}
 	for _, m := range ms {
@@ -142,8 +142,8 @@ func TestStolenCertificateEndsDuringARotation(t *testing.T) {
 		m.start(root...)
 	}
 	for _, m := range ms {
-		other.await(t, m.client, 0, "", "put", "a", "b")
-		thief.await(t, m.client, 1, "was revoked", "put", "a", "b")
+		other.await(t, m.Client, 0, "", "put", "a", "b")
+		thief.await(t, m.Client, 1, "was revoked", "put", "a", "b")
 	}
 }
 
@@ -154,8 +154,8 @@ func TestEndOfTheMoveEndsWhatAnonymousCallersGot(t *testing.T) {
 	m.start()
 	ready(t, m)
 	m.term()
-	plain, secure := "http://"+m.client, loopback.Addrs(t, 1)[0]
-	m.client = plain + "," + secure
+	plain, secure := "http://"+m.Client, loopback.Addrs(t, 1)[0]
+	m.Client = plain + "," + secure
 	m.start(root...)
 	anonymous := caller{}.issue(t, plain, "root", "This certificate is temporary")
 	derived := anonymous.issue(t, secure, "app", "This certificate is temporary")
@@ -171,7 +171,7 @@ func TestEndOfTheMoveEndsWhatAnonymousCallersGot(t *testing.T) {
 		c.await(t, secure, 0, "", "put", "a", "b")
 	}
 	m.term()
-	m.client = secure
+	m.Client = secure
 	m.start(root...)
 	for _, c := range []caller{anonymous, derived, token} {
 		c.await(t, secure, 1, "was revoked", "put", "a", "b")
@@ -184,22 +184,22 @@ func TestCertificatesDuringAnUpgradeFromARelease(t *testing.T) {
 	t.Parallel()
 	root, ms := callerWithNewToken(t), founders(t, 3)
 	for _, m := range ms {
-		m.binary = testproc.V03.Muster(t)
+		m.Program = testproc.V03.Muster(t)
 		m.start(root...)
 	}
 	restart := func(m *member, binary string) {
 		m.term()
-		m.binary = binary
+		m.Program = binary
 		m.start(root...)
-		root.await(t, m.client, 0, "", "put", "a", "b")
+		root.await(t, m.Client, 0, "", "put", "a", "b")
 	}
-	n1 := ms[0].client
+	n1 := ms[0].Client
 	used, unused := root.issue(t, n1, "used", ""), root.issue(t, n1, "unused", "")
 	restart(ms[0], testproc.Muster(t))
 	used.await(t, n1, 0, "", "put", "a", "b")
 	root.await(t, n1, 0, " used ", "cert", "list")
 	used.await(t, n1, 0, "renewed", "cert", "renew")
-	used.await(t, ms[1].client, 0, "", "put", "a", "b")
+	used.await(t, ms[1].Client, 0, "", "put", "a", "b")
 	root.issue(t, n1, "new", "")
 	root.await(t, n1, 1, "nothing was revoked", "cert", "revoke", unused[3])
 	restart(ms[0], testproc.V03.Muster(t))
@@ -210,10 +210,10 @@ func TestCertificatesDuringAnUpgradeFromARelease(t *testing.T) {
 	root.await(t, n1, 0, "has kept no list", "cert", "list")
 	root.await(t, n1, 0, "of unused was revoked", "cert", "revoke", unused[3])
 	for _, m := range ms {
-		unused.await(t, m.client, 1, "was revoked", "put", "a", "b")
+		unused.await(t, m.Client, 1, "was revoked", "put", "a", "b")
 	}
 	ms[2].term()
-	ms[2].binary = testproc.V03.Muster(t)
+	ms[2].Program = testproc.V03.Muster(t)
 	ms[2].start(root...)
 	if code := ms[2].exit(); code == 0 || !strings.Contains(ms[2].Output(), "certificate-revocation") {
 		t.Errorf("the release has exited with %d", code)

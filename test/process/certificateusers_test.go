@@ -13,16 +13,16 @@ func TestCertificatesEndAcrossAnUpgrade(t *testing.T) {
 	t.Parallel()
 	root, ms := callerWithNewToken(t), founders(t, 3)
 	for _, m := range ms {
-		m.binary = testproc.V04.Muster(t)
+		m.Program = testproc.V04.Muster(t)
 		m.start(root...)
 	}
 	upgrade := func(m *member) {
 		m.term()
-		m.binary = testproc.Muster(t)
+		m.Program = testproc.Muster(t)
 		m.start(root...)
-		root.await(t, m.client, 0, "", "put", "a", "b")
+		root.await(t, m.Client, 0, "", "put", "a", "b")
 	}
-	n1, n3, dir := ms[0].client, ms[2].client, t.TempDir()
+	n1, n3, dir := ms[0].Client, ms[2].Client, t.TempDir()
 	operator := root.issue(t, n1, "root", "")
 	app := operator.issue(t, n1, "app", "")
 	before := app.issue(t, n1, "root", "")

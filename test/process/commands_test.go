@@ -19,7 +19,7 @@ import (
 func endpointsOf(ms ...*member) string {
 	var list []string
 	for _, m := range ms {
-		list = append(list, m.client)
+		list = append(list, m.Client)
 	}
 	return strings.Join(list, ",")
 }
@@ -119,7 +119,7 @@ func TestCommandsWithoutAQuorum(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)
 	voters(t, ms[0], 3)
-	lock := background(t, ms[0].client, "lock", "l", "--ttl", "3", "--",
+	lock := background(t, ms[0].Client, "lock", "l", "--ttl", "3", "--",
 		"sh", "-c", "trap 'echo cleanup' TERM; echo held; while :; do sleep 0.1; done")
 	awaitOutput(t, lock, "held")
 	ms[1].Kill()
@@ -156,10 +156,10 @@ func TestLostLockEndsItsCommand(t *testing.T) {
 		end  func(*testproc.Process)
 		code int
 	}{
-		{"deleted", func(*testproc.Process) { muster(t, "del", "deleted/", "--prefix", "--endpoint", m.client) }, 4},
+		{"deleted", func(*testproc.Process) { muster(t, "del", "deleted/", "--prefix", "--endpoint", m.Client) }, 4},
 		{"terminated", func(p *testproc.Process) { p.Signal(syscall.SIGTERM) }, 128 + int(syscall.SIGTERM)},
 	} {
-		lock := background(t, m.client, "lock", tt.name, "--ttl", "600", "--",
+		lock := background(t, m.Client, "lock", tt.name, "--ttl", "600", "--",
 			"sh", "-c", fmt.Sprintf("(echo $ETCD_LOCK_KEY; sleep 600) >%s & wait", fifo))
 		r, err := os.Open(fifo)
 		if err != nil {
@@ -177,7 +177,7 @@ func TestLostLockEndsItsCommand(t *testing.T) {
 		if n, _ := r.Read(buf); n != 0 { // returns when the child has ended
 			t.Errorf("the child has written %q", buf[:n])
 		}
-		if out, _ := muster(t, "get", tt.name, "--prefix", "--count-only", "--endpoint", m.client); out != "0\n" {
+		if out, _ := muster(t, "get", tt.name, "--prefix", "--count-only", "--endpoint", m.Client); out != "0\n" {
 			t.Errorf("%s: keys of the lock that are left: %s", tt.name, out)
 		}
 	}

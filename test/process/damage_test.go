@@ -37,15 +37,15 @@ func scanRandomValues(t *testing.T, ms ...*member) {
 	t.Helper()
 	for _, m := range ms {
 		c := dial(t, m)
-		retryUnavailable(t, "scan "+m.name, func(ctx context.Context) error {
+		retryUnavailable(t, "scan "+m.Name, func(ctx context.Context) error {
 			resp, err := c.Get(ctx, "random/", clientv3.WithPrefix())
 			if err == nil && len(resp.Kvs) != randomValues {
-				t.Fatalf("%s has %d keys", m.name, len(resp.Kvs))
+				t.Fatalf("%s has %d keys", m.Name, len(resp.Kvs))
 			}
 			return err
 		})
 		if strings.Contains(m.Output(), ".go:") {
-			t.Errorf("%s has printed a stack trace", m.name)
+			t.Errorf("%s has printed a stack trace", m.Name)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func (m *member) overwrite(patterns ...string) {
 	m.t.Helper()
 	var files []string
 	for _, pattern := range patterns {
-		found, _ := filepath.Glob(filepath.Join(m.dir, pattern))
+		found, _ := filepath.Glob(filepath.Join(m.Dir, pattern))
 		files = append(files, found...)
 	}
 	largest, size := "", 0
@@ -78,11 +78,11 @@ func (m *member) overwrite(patterns ...string) {
 // repaired waits until the member's metrics count n repairs.
 func (m *member) repaired(n int) {
 	m.t.Helper()
-	eventually(m.t, fmt.Sprintf("%s has made %d repairs", m.name, n), func() bool {
+	eventually(m.t, fmt.Sprintf("%s has made %d repairs", m.Name, n), func() bool {
 		if err := m.Alive(); err != nil {
 			m.t.Fatal(err)
 		}
-		resp, err := (&http.Client{Timeout: attempt}).Get("http://" + m.client + "/metrics")
+		resp, err := (&http.Client{Timeout: attempt}).Get("http://" + m.Client + "/metrics")
 		if err != nil {
 			return false
 		}
@@ -123,7 +123,7 @@ func TestDamagedLeaderAndReplacedMember(t *testing.T) {
 	scanRandomValues(t, ms...)
 	damaged.repaired(1)
 	replaced.repaired(0)
-	if out, _ := muster(t, "why", "--output=json", "--endpoint", damaged.client); !strings.Contains(out, "damage_repaired") {
+	if out, _ := muster(t, "why", "--output=json", "--endpoint", damaged.Client); !strings.Contains(out, "damage_repaired") {
 		t.Errorf("muster why: %s", out)
 	}
 	var events []struct{ Kind string }
@@ -138,12 +138,12 @@ func TestDamageBesideReleasedMembers(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	for _, m := range ms {
-		m.binary = testproc.V02.Muster(t)
+		m.Program = testproc.V02.Muster(t)
 	}
 	withTables(t, ms)
 	damaged := leader(t, ms)
 	damaged.overwrite("machine/db-*/*.sst")
-	m := newMember(t, "n4", "--join-only", "--seeds", damaged.peer, "--scrub-interval=100ms")
+	m := newMember(t, "n4", "--join-only", "--seeds", damaged.Peer, "--scrub-interval=100ms")
 	m.start()
 	id := ready(t, m)
 	scanRandomValues(t, m)
@@ -169,7 +169,7 @@ func TestDamagedFounderRejoinsItsCluster(t *testing.T) {
 	m.start()
 	ms := []*member{m}
 	for _, name := range []string{"n2", "n3"} {
-		ms = append(ms, newMember(t, name, "--join-only", "--seeds", m.peer))
+		ms = append(ms, newMember(t, name, "--join-only", "--seeds", m.Peer))
 		ms[len(ms)-1].start()
 	}
 	id := ready(t, ms...)
@@ -179,12 +179,12 @@ func TestDamagedFounderRejoinsItsCluster(t *testing.T) {
 	m.Kill()
 	ms[1].Kill()
 	// The member would repair an old entry by itself.
-	if err := os.Truncate(filepath.Join(m.dir, "log", "00000001.log"), 20); err != nil {
+	if err := os.Truncate(filepath.Join(m.Dir, "log", "00000001.log"), 20); err != nil {
 		t.Fatal(err)
 	}
 	m.start()
 	eventually(t, "n1 waits for a quorum", func() bool {
-		out, _ := muster(t, "why", "--output=json", "--endpoint", m.client)
+		out, _ := muster(t, "why", "--output=json", "--endpoint", m.Client)
 		return strings.Contains(out, "damage_needs_quorum")
 	})
 	if code := m.term(); code != 0 {
@@ -208,7 +208,7 @@ func TestTruncatedLogAfterKill(t *testing.T) {
 	scanRandomValues(t, ms...)
 	m := follower(ms, leader(t, ms))
 	m.Kill()
-	if err := os.Truncate(filepath.Join(m.dir, "log", "00000001.log"), 100<<10); err != nil {
+	if err := os.Truncate(filepath.Join(m.Dir, "log", "00000001.log"), 100<<10); err != nil {
 		t.Fatal(err)
 	}
 	m.start()
@@ -246,10 +246,10 @@ func keepDamaging(t *testing.T, format, suffix string) {
 	if code := m.exit(); code != exitData {
 		t.Fatalf("exit code %d, want %d", code, exitData)
 	}
-	if aside, _ := filepath.Glob(filepath.Join(m.dir, "damaged", "*", "db-*")); len(aside) != 1 {
+	if aside, _ := filepath.Glob(filepath.Join(m.Dir, "damaged", "*", "db-*")); len(aside) != 1 {
 		t.Errorf("set aside: %q, want one database", aside)
 	}
-	record := filepath.Join(m.dir, "repairs")
+	record := filepath.Join(m.Dir, "repairs")
 	refused(t, m, exitData, "keeps damaging", record)
 	if err := os.Remove(record); err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 
 // limitDescriptors makes m start with a limit that it can't raise.
 func (m *member) limitDescriptors(limit int) {
-	m.prefix = []string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, limit), "sh"}
+	m.Prefix = []string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, limit), "sh"}
 }
 
 // holdConnections opens n connections, sends greeting on each, and keeps them until the test ends.
@@ -41,17 +41,17 @@ func TestIdleConnectionsDontStopAMember(t *testing.T) {
 	ready(t, m)
 	c := dial(t, m)
 	put(t, c, "k", "before")
-	holdConnections(t, "tcp", m.client, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n", 300)
-	holdConnections(t, "tcp", m.client, "", 300)
-	holdConnections(t, "tcp", m.peer, "", 300)
+	holdConnections(t, "tcp", m.Client, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n", 300)
+	holdConnections(t, "tcp", m.Client, "", 300)
+	holdConnections(t, "tcp", m.Peer, "", 300)
 	eventually(t, "why names the limit", func() bool { return strings.Contains(m.why(), "256 file descriptors") })
 	for i := range 10 {
 		put(t, c, fmt.Sprint(i), randomText(50_000))
 	}
-	joiner := newMember(t, "n2", "--join-only", "--seeds", m.peer)
+	joiner := newMember(t, "n2", "--join-only", "--seeds", m.Peer)
 	joiner.start()
 	ready(t, m, joiner)
-	if out, code := muster(t, "snapshot", "save", filepath.Join(t.TempDir(), "saved.db"), "--endpoint", m.client); code != 0 {
+	if out, code := muster(t, "snapshot", "save", filepath.Join(t.TempDir(), "saved.db"), "--endpoint", m.Client); code != 0 {
 		t.Errorf("snapshot save: exit %d\n%s", code, out)
 	}
 	if strings.Contains(m.Output(), "too many open files") {

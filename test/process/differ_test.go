@@ -15,8 +15,8 @@ import (
 // exportsMetric waits until a line of m's metrics begins with the text.
 func exportsMetric(t *testing.T, m *member, text string) {
 	t.Helper()
-	eventually(t, m.name+" exports "+text, func() bool {
-		resp, err := (&http.Client{Timeout: attempt}).Get("http://" + m.client + "/metrics")
+	eventually(t, m.Name+" exports "+text, func() bool {
+		resp, err := (&http.Client{Timeout: attempt}).Get("http://" + m.Client + "/metrics")
 		if err != nil {
 			return false
 		}
@@ -36,7 +36,7 @@ func TestDifferingMemberIsReportedByDefault(t *testing.T) {
 	bad := ms[2]
 	same(t, ms[0], bad)
 	bad.term()
-	tamper(t, filepath.Join(bad.dir, "machine"))
+	tamper(t, filepath.Join(bad.Dir, "machine"))
 	bad.start()
 	for _, m := range ms {
 		logsError(t, m, "the data of n3 differs")
@@ -46,12 +46,12 @@ func TestDifferingMemberIsReportedByDefault(t *testing.T) {
 			return m.get("/health", &h) == nil && (h.Health == "false") == (m == bad)
 		})
 	}
-	out, code := muster(t, "snapshot", "save", filepath.Join(t.TempDir(), "db"), "--endpoint", bad.client)
+	out, code := muster(t, "snapshot", "save", filepath.Join(t.TempDir(), "db"), "--endpoint", bad.Client)
 	if code == 0 || !strings.Contains(out, "from another member") {
 		t.Errorf("snapshot save: exit code %d: %s", code, out)
 	}
 	eventually(t, "n3 gives up leadership", func() bool {
-		muster(t, "transfer", bad.name, "--endpoint", ms[0].client)
+		muster(t, "transfer", bad.Name, "--endpoint", ms[0].Client)
 		return strings.Contains(bad.Output(), "has transferred leadership, because its data differs")
 	})
 	put(t, dial(t, ms[0]), "a", "2")
@@ -72,7 +72,7 @@ func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
 	}
 	ms := founders(t, len(releases)+1)
 	for i, release := range releases {
-		ms[i+1].binary = release.Muster(t)
+		ms[i+1].Program = release.Muster(t)
 	}
 	for _, m := range ms {
 		m.start()
@@ -82,7 +82,7 @@ func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
 	exportsMetric(t, ms[0], "muster_data_compared_timestamp_seconds")
 	for _, m := range ms[1:] {
 		m.term()
-		m.binary = ms[0].binary
+		m.Program = ms[0].Program
 		m.start()
 		ready(t, m)
 	}
@@ -91,7 +91,7 @@ func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
 	}
 	for _, m := range ms {
 		if strings.Contains(m.Output(), "data_differs") {
-			t.Errorf("%s reports a difference", m.name)
+			t.Errorf("%s reports a difference", m.Name)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func wrongLeaderResigns(t *testing.T, release testproc.Release) {
 			bad := ms[2]
 			for _, m := range ms {
 				if (m == bad) == wrongIsReleased {
-					m.binary = release.Muster(t)
+					m.Program = release.Muster(t)
 				}
 				m.start()
 			}
@@ -120,7 +120,7 @@ func wrongLeaderResigns(t *testing.T, release testproc.Release) {
 			put(t, dial(t, ms...), "a", "1")
 			same(t, ms[0], bad)
 			bad.term()
-			tamper(t, filepath.Join(bad.dir, "machine"))
+			tamper(t, filepath.Join(bad.Dir, "machine"))
 			if wrongIsReleased {
 				bad.start() // 0.3.0 resigns only if it also starts comparisons
 			} else {
@@ -130,7 +130,7 @@ func wrongLeaderResigns(t *testing.T, release testproc.Release) {
 				logsError(t, m, "the data of n3 differs")
 			}
 			eventually(t, "n3 gives up leadership", func() bool {
-				muster(t, "transfer", bad.name, "--endpoint", ms[0].client)
+				muster(t, "transfer", bad.Name, "--endpoint", ms[0].Client)
 				return strings.Contains(bad.Output(), "has transferred leadership, because its data differs")
 			})
 		})

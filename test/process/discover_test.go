@@ -24,13 +24,13 @@ func TestDiscoveryByFile(t *testing.T) {
 	ms[0].start()
 	ms[1].start()
 	says(t, "discovery_failed", ms[:2]...)
-	write(t, file, "127.0.0.1:1", ms[0].peer, ms[1].peer)
+	write(t, file, "127.0.0.1:1", ms[0].Peer, ms[1].Peer)
 	says(t, "too_few_eligible", ms[:2]...)
 	inNoCluster(t, ms[:2]...)
 	ms[2].start() // which is in no file, and finds the others
 	says(t, "seed_unreachable", ms...)
 	inNoCluster(t, ms...)
-	write(t, file, ms[0].peer, ms[1].peer)
+	write(t, file, ms[0].Peer, ms[1].Peer)
 	id := ready(t, ms...)
 	put(t, dial(t, ms...), "k", "v")
 

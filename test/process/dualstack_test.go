@@ -18,8 +18,8 @@ func TestFoundersListenOnOneOfTwoListedAddresses(t *testing.T) {
 	ms := []*member{newMember(t, "a"), newMember(t, "b"), newMember(t, "c")}
 	var addrs []string
 	for _, m := range ms {
-		_, port, _ := net.SplitHostPort(m.peer)
-		addrs = append(addrs, m.peer, "[::1]:"+port)
+		_, port, _ := net.SplitHostPort(m.Peer)
+		addrs = append(addrs, m.Peer, "[::1]:"+port)
 	}
 	for _, m := range ms {
 		m.start("--expect", "3", "--seeds", strings.Join(addrs, ","))

@@ -29,9 +29,9 @@ func TestAuthenticationOutlastsACrashOfAllMembers(t *testing.T) {
 		m.start()
 		for _, command := range [][]string{{"get", "k", "--consistency", "s"}, {"snapshot", "save", filepath.Join(t.TempDir(), "db")}} {
 			eventually(t, "the request is refused", func() bool {
-				out, code := muster(t, append(command, "--endpoint", m.client)...)
+				out, code := muster(t, append(command, "--endpoint", m.Client)...)
 				if code == 0 {
-					t.Fatalf("%s, started alone, has served %q: %s", m.name, command, out)
+					t.Fatalf("%s, started alone, has served %q: %s", m.Name, command, out)
 				}
 				t.Log(out)
 				return strings.Contains(out, "--user")
@@ -52,7 +52,7 @@ func TestMigrationWithUsersEndsAnAnonymousWatch(t *testing.T) {
 	defer cancel()
 	watch := dial(t, m).Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	<-watch
-	muster(t, "migrate", "--from", source.client, "--etcd-user", "root:root", "--endpoint", m.client)
+	muster(t, "migrate", "--from", source.Client, "--etcd-user", "root:root", "--endpoint", m.Client)
 	if resp := <-watch; len(resp.Events) > 0 || resp.Err() == nil || !strings.Contains(resp.Err().Error(), "user name is empty") {
 		t.Errorf("the watch has returned %v, %v", resp.Events, resp.Err())
 	}

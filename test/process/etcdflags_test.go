@@ -18,16 +18,13 @@ import (
 // --initial-cluster.
 func (m *member) asEtcd(state string, all ...*member) {
 	m.t.Helper()
-	m.run("serve", "--etcd-flags", "--name="+m.name, "--data-dir="+m.dir,
-		"--listen-client-urls=http://"+m.client, "--advertise-client-urls=http://"+m.client,
-		"--listen-peer-urls=http://"+m.peer, "--initial-advertise-peer-urls=http://"+m.peer,
-		"--initial-cluster="+initialCluster(all...), "--initial-cluster-state="+state)
+	m.startWithEtcdFlags("--initial-cluster="+initialCluster(all...), "--initial-cluster-state="+state)
 }
 
 func initialCluster(all ...*member) string {
 	var list []string
 	for _, m := range all {
-		list = append(list, m.name+"=http://"+m.peer)
+		list = append(list, m.Name+"=http://"+m.Peer)
 	}
 	return strings.Join(list, ",")
 }
@@ -51,7 +48,7 @@ func TestListedMembersJoin(t *testing.T) {
 	c := dial(t, three...)
 	fill(t, c, "a", 5)
 	added := ask(t, "a fourth is added", func(ctx context.Context) (*clientv3.MemberAddResponse, error) {
-		r, err := c.MemberAdd(ctx, []string{"http://" + ms[3].peer})
+		r, err := c.MemberAdd(ctx, []string{"http://" + ms[3].Peer})
 		if errors.Is(err, rpctypes.ErrPeerURLExist) { // the first answer was lost
 			return &clientv3.MemberAddResponse{Member: listed(t, c, ms[3])}, nil
 		}
@@ -72,7 +69,7 @@ func TestListedMembersJoin(t *testing.T) {
 		ms[i].asEtcd(state, three...)
 		ready(t, ms...)
 		full(t, dial(t, ms[i]), "a", 5)
-		eventually(t, ms[i].name+" has taken the place of the one that it was", func() bool {
+		eventually(t, ms[i].Name+" has taken the place of the one that it was", func() bool {
 			s, err := ms[3].status()
 			_, stillListed := s.Member(old.Self.ID)
 			return err == nil && !stillListed && len(s.Members) == len(ms)
@@ -95,7 +92,7 @@ func TestFourthFoundsNothingAlone(t *testing.T) {
 				m.asEtcd("new", three...)
 			}
 			id := ready(t, three...)
-			succeeds(t, three[0], "approve", fourth.peer)
+			succeeds(t, three[0], "approve", fourth.Peer)
 			for _, m := range three {
 				m.Kill()
 			}
@@ -124,8 +121,8 @@ func TestExistingClusterOfOne(t *testing.T) {
 	if code := m.exit(); code != 2 || !strings.Contains(m.Output(), "there is nobody to join") || strings.Contains(m.Output(), "--seeds") {
 		t.Fatalf("exit %d, %s", code, m.Output())
 	}
-	if _, err := os.Stat(m.dir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it left something in %s: %v", m.dir, err)
+	if _, err := os.Stat(m.Dir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("it left something in %s: %v", m.Dir, err)
 	}
 	m.asEtcd("new", m)
 	id := ready(t, m)
@@ -138,7 +135,7 @@ func TestExistingClusterOfOne(t *testing.T) {
 	full(t, dial(t, m), "a", 1)
 	m.Kill()
 	m.wipe()
-	if err := os.Mkdir(m.dir, 0o700); err != nil { // as a volume that is mounted
+	if err := os.Mkdir(m.Dir, 0o700); err != nil { // as a volume that is mounted
 		t.Fatal(err)
 	}
 	m.asEtcd("existing", m)
@@ -157,6 +154,6 @@ func TestJoinOnlyBesidesEtcdsFlags(t *testing.T) {
 		m.asEtcd("new", ms...)
 	}
 	for _, m := range ms {
-		eventually(t, m.name+" waits for a cluster", func() bool { return strings.Contains(m.why(), "no_cluster_found") })
+		eventually(t, m.Name+" waits for a cluster", func() bool { return strings.Contains(m.why(), "no_cluster_found") })
 	}
 }

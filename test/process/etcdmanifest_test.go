@@ -29,15 +29,15 @@ const readyWords = "ready to serve client requests"
 // asProgram starts m from a muster binary that is named etcd.
 func (m *member) asProgram(environ []string, args ...string) {
 	m.t.Helper()
-	m.prefix = slices.Concat([]string{"env", "MUSTER=" + testproc.Muster(m.t)}, environ, []string{"sh"})
-	m.binary = "../../contrib/etcd/etcd"
+	m.Prefix = slices.Concat([]string{"env", "MUSTER=" + testproc.Muster(m.t)}, environ, []string{"sh"})
+	m.Program = "../../contrib/etcd/etcd"
 	m.run(args...)
 }
 
 // saysReady waits until readyWords appears in m's output after the given byte offset.
 func (m *member) saysReady(before int) {
 	m.t.Helper()
-	eventually(m.t, m.name+" says that it is ready", func() bool { return strings.Contains(m.Output()[before:], readyWords) })
+	eventually(m.t, m.Name+" says that it is ready", func() bool { return strings.Contains(m.Output()[before:], readyWords) })
 }
 
 // dialTLS returns an etcd client that connects to ms with the given TLS configuration.
@@ -45,7 +45,7 @@ func dialTLS(t *testing.T, secure *tls.Config, ms ...*member) *clientv3.Client {
 	t.Helper()
 	var eps []string
 	for _, m := range ms {
-		eps = append(eps, "https://"+m.client)
+		eps = append(eps, "https://"+m.Client)
 	}
 	c, err := clientv3.New(clientv3.Config{Endpoints: eps, TLS: secure, Logger: zap.NewNop()})
 	if err != nil {
@@ -66,8 +66,8 @@ func TestAsKubernetesScripts(t *testing.T) {
 	if words := strings.Fields(string(out)); err != nil || len(words) < 3 || words[1] != "Version:" || !strings.HasPrefix(words[2], "3.") {
 		t.Fatalf("version: %s, %v", out, err)
 	}
-	url := "http://" + m.client
-	m.asProgram([]string{"ETCD_UNSUPPORTED_ARCH=arm"}, "--advertise-client-urls", url, "--data-dir", m.dir, "--listen-client-urls", url, "--listen-peer-urls", "http://localhost:0", "--log-level=warn")
+	url := "http://" + m.Client
+	m.asProgram([]string{"ETCD_UNSUPPORTED_ARCH=arm"}, "--advertise-client-urls", url, "--data-dir", m.Dir, "--listen-client-urls", url, "--listen-peer-urls", "http://localhost:0", "--log-level=warn")
 	eventually(t, "it is healthy", func() bool { return strings.Contains(fetch(t, nil, url+"/health"), `"health":"true"`) })
 	resp, err := http.Post(url+"/v3/kv/put", "", strings.NewReader(`{"key": "X3Rlc3Q=", "value": ""}`))
 	if err != nil || resp.StatusCode != http.StatusOK {
@@ -99,9 +99,9 @@ func TestAsKubeadmStarts(t *testing.T) {
 	t.Parallel()
 	ca, m, probes := testcert.New(t, "etcd-ca"), newMember(t, "cp1"), loopback.Addrs(t, 1)[0]
 	own, peer, app := ca.Issue("cp1", -time.Hour, time.Hour), ca.Issue("cp1", -time.Hour, time.Hour), ca.Issue("kube-apiserver-etcd-client", -time.Hour, time.Hour)
-	m.asProgram(nil, "--advertise-client-urls=https://"+m.client, "--cert-file="+own.Cert, "--client-cert-auth=true", "--data-dir="+m.dir,
-		"--feature-gates=InitialCorruptCheck=true", "--initial-advertise-peer-urls=https://"+m.peer, "--initial-cluster=cp1=https://"+m.peer,
-		"--key-file="+own.Key, "--listen-client-urls=https://"+m.client, "--listen-metrics-urls=http://"+probes, "--listen-peer-urls=https://"+m.peer,
+	m.asProgram(nil, "--advertise-client-urls=https://"+m.Client, "--cert-file="+own.Cert, "--client-cert-auth=true", "--data-dir="+m.Dir,
+		"--feature-gates=InitialCorruptCheck=true", "--initial-advertise-peer-urls=https://"+m.Peer, "--initial-cluster=cp1=https://"+m.Peer,
+		"--key-file="+own.Key, "--listen-client-urls=https://"+m.Client, "--listen-metrics-urls=http://"+probes, "--listen-peer-urls=https://"+m.Peer,
 		"--name=cp1", "--peer-cert-file="+peer.Cert, "--peer-client-cert-auth=true", "--peer-key-file="+peer.Key, "--peer-trusted-ca-file="+ca.File,
 		"--snapshot-count=10000", "--trusted-ca-file="+ca.File, "--watch-progress-notify-interval=5s")
 	m.saysReady(0)
@@ -115,7 +115,7 @@ func TestAsKubeadmStarts(t *testing.T) {
 	c := dialTLS(t, &tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true}, m) //nolint:gosec // what is asked of the client is of interest
 	put(t, c, "/registry/a", "b")
 	all := ask(t, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
-	if len(all) != 1 || !slices.Equal(all[0].PeerURLs, []string{"https://" + m.peer}) || !slices.Equal(all[0].ClientURLs, []string{"https://" + m.client}) {
+	if len(all) != 1 || !slices.Equal(all[0].PeerURLs, []string{"https://" + m.Peer}) || !slices.Equal(all[0].ClientURLs, []string{"https://" + m.Client}) {
 		t.Errorf("listed: %v", all)
 	}
 }
@@ -126,8 +126,8 @@ func TestAsInDocker(t *testing.T) {
 	m := newMember(t, "s1")
 	any := func(addr string) string { return "http://0.0.0.0" + addr[strings.LastIndex(addr, ":"):] }
 	args := []string{
-		"--name", "s1", "--data-dir", m.dir, "--listen-client-urls", any(m.client), "--advertise-client-urls", any(m.client), "--listen-peer-urls", any(m.peer),
-		"--initial-advertise-peer-urls", any(m.peer), "--initial-cluster", "s1=" + any(m.peer), "--initial-cluster-token", "tkn", "--initial-cluster-state", "new",
+		"--name", "s1", "--data-dir", m.Dir, "--listen-client-urls", any(m.Client), "--advertise-client-urls", any(m.Client), "--listen-peer-urls", any(m.Peer),
+		"--initial-advertise-peer-urls", any(m.Peer), "--initial-cluster", "s1=" + any(m.Peer), "--initial-cluster-token", "tkn", "--initial-cluster-state", "new",
 		"--log-level", "info", "--logger", "zap", "--log-outputs", "stderr",
 	}
 	for range 2 {
@@ -148,8 +148,8 @@ func TestAsEndToEndTestsWithAutoTLS(t *testing.T) {
 	ms := named(t, 3)
 	list := strings.ReplaceAll(initialCluster(ms...), "http://", "https://")
 	start := func(m *member) {
-		m.asProgram([]string{"ETCD_VERIFY=all"}, "--name="+m.name, "--listen-client-urls=https://"+m.client, "--advertise-client-urls=https://"+m.client, "--listen-peer-urls=https://"+m.peer, "--initial-advertise-peer-urls=https://"+m.peer,
-			"--initial-cluster-token=new", "--data-dir="+m.dir, "--snapshot-count=10000", "--auto-tls", "--peer-auto-tls", "--initial-cluster="+list, "--initial-cluster-state=new")
+		m.asProgram([]string{"ETCD_VERIFY=all"}, "--name="+m.Name, "--listen-client-urls=https://"+m.Client, "--advertise-client-urls=https://"+m.Client, "--listen-peer-urls=https://"+m.Peer, "--initial-advertise-peer-urls=https://"+m.Peer,
+			"--initial-cluster-token=new", "--data-dir="+m.Dir, "--snapshot-count=10000", "--auto-tls", "--peer-auto-tls", "--initial-cluster="+list, "--initial-cluster-state=new")
 	}
 	for _, m := range ms {
 		start(m)
@@ -157,7 +157,7 @@ func TestAsEndToEndTestsWithAutoTLS(t *testing.T) {
 	for _, m := range ms {
 		m.saysReady(0)
 		if !strings.Contains(m.Output(), "encrypted, but not authenticated") {
-			t.Errorf("%s doesn't say what --peer-auto-tls is worth: %s", m.name, m.Output())
+			t.Errorf("%s doesn't say what --peer-auto-tls is worth: %s", m.Name, m.Output())
 		}
 	}
 	c := dialTLS(t, &tls.Config{InsecureSkipVerify: true}, ms...) //nolint:gosec // there is nothing to verify it by
@@ -175,7 +175,7 @@ func TestAsEndToEndTestsWithAutoTLS(t *testing.T) {
 	if v := get(t, dialTLS(t, &tls.Config{InsecureSkipVerify: true}, ms[0]), "a"); v != "1" { //nolint:gosec // as above
 		t.Errorf("a is %q", v)
 	}
-	plain := newMember(t, "n4", "--join-only", "--seeds", ms[0].peer)
+	plain := newMember(t, "n4", "--join-only", "--seeds", ms[0].Peer)
 	plain.start()
 	eventually(t, "one that speaks plain text stays out", func() bool { return strings.Contains(plain.why(), "tls_expected") })
 }
@@ -206,7 +206,7 @@ log-outputs:
 logger: zap
 name: k3s-1
 snapshot-count: 10000
-`, m.client, m.peer, m.dir, more[0], more[1])
+`, m.Client, m.Peer, m.Dir, more[0], more[1])
 	if err := os.WriteFile(file, []byte(text+security("client-transport-security")+security("peer-transport-security")), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -230,9 +230,9 @@ func TestAsHelmChart(t *testing.T) {
 	ms := named(t, 3)
 	start := func(m *member, state string) {
 		m.asProgram([]string{
-			"ALLOW_NONE_AUTHENTICATION=yes", "ETCD_ON_K8S=yes", "ETCD_NAME=" + m.name, "ETCD_DATA_DIR=" + m.dir, "ETCD_LOG_LEVEL=info", "ETCD_AUTO_TLS=false",
-			"ETCD_ADVERTISE_CLIENT_URLS=http://" + m.client + ",http://etcd.default.svc.cluster.local:2379", "ETCD_LISTEN_CLIENT_URLS=http://" + m.client,
-			"ETCD_INITIAL_ADVERTISE_PEER_URLS=http://" + m.peer, "ETCD_LISTEN_PEER_URLS=http://" + m.peer, "ETCD_INITIAL_CLUSTER_TOKEN=etcd-cluster-k8s",
+			"ALLOW_NONE_AUTHENTICATION=yes", "ETCD_ON_K8S=yes", "ETCD_NAME=" + m.Name, "ETCD_DATA_DIR=" + m.Dir, "ETCD_LOG_LEVEL=info", "ETCD_AUTO_TLS=false",
+			"ETCD_ADVERTISE_CLIENT_URLS=http://" + m.Client + ",http://etcd.default.svc.cluster.local:2379", "ETCD_LISTEN_CLIENT_URLS=http://" + m.Client,
+			"ETCD_INITIAL_ADVERTISE_PEER_URLS=http://" + m.Peer, "ETCD_LISTEN_PEER_URLS=http://" + m.Peer, "ETCD_INITIAL_CLUSTER_TOKEN=etcd-cluster-k8s",
 			"ETCD_INITIAL_CLUSTER_STATE=" + state, "ETCD_INITIAL_CLUSTER=" + initialCluster(ms...), "ETCD_CLUSTER_DOMAIN=etcd-headless.default.svc.cluster.local",
 		})
 	}

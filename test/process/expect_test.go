@@ -40,7 +40,7 @@ func inNoCluster(t *testing.T, ms ...*member) {
 	time.Sleep(3 * time.Second) // three election timeouts in which it must not happen
 	for _, m := range ms {
 		if s, err := m.status(); err != nil || s.Stage == "member" || !s.ClusterID.IsZero() {
-			t.Fatalf("%s: stage %q, cluster %s, %v", m.name, s.Stage, s.ClusterID, err)
+			t.Fatalf("%s: stage %q, cluster %s, %v", m.Name, s.Stage, s.ClusterID, err)
 		}
 	}
 }
@@ -49,7 +49,7 @@ func inNoCluster(t *testing.T, ms ...*member) {
 func says(t *testing.T, code string, ms ...*member) {
 	t.Helper()
 	for _, m := range ms {
-		eventually(t, m.name+" says "+code, func() bool { return strings.Contains(m.why(), `"`+code+`"`) })
+		eventually(t, m.Name+" says "+code, func() bool { return strings.Contains(m.why(), `"`+code+`"`) })
 	}
 }
 
@@ -87,16 +87,16 @@ func TestMoreNodesThanExpected(t *testing.T) {
 	var seeds []string
 	for i := range 6 {
 		ms = append(ms, newMember(t, fmt.Sprint("n", i+1)))
-		seeds = append(seeds, ms[i].peer)
+		seeds = append(seeds, ms[i].Peer)
 	}
 	// Three nodes found a cluster when they have seen only each other for ten
 	// heartbeat intervals. So the intervals are long, and until all six have
 	// started, at most three run at the same time.
 	slow := []string{"--heartbeat-interval", "1s", "--election-timeout", "5s"}
 	for i, m := range ms {
-		m.args = append([]string{"--expect", "3", "--seeds", strings.Join(slices.Concat(seeds[i:], seeds[:i]), ",")}, slow...)
+		m.Flags = append([]string{"--expect", "3", "--seeds", strings.Join(slices.Concat(seeds[i:], seeds[:i]), ",")}, slow...)
 		m.start()
-		eventually(t, m.name+" has started", func() bool { _, err := m.status(); return err == nil })
+		eventually(t, m.Name+" has started", func() bool { _, err := m.status(); return err == nil })
 		if i >= 2 {
 			m.Signal(syscall.SIGSTOP)
 		}
@@ -105,7 +105,7 @@ func TestMoreNodesThanExpected(t *testing.T) {
 		m.Signal(syscall.SIGCONT)
 	}
 	says(t, "too_many_eligible", ms...)
-	out, code := muster(t, "why", "--endpoint", ms[0].client)
+	out, code := muster(t, "why", "--endpoint", ms[0].Client)
 	if code != 0 || !strings.Contains(out, "6 nodes want to found a cluster of 3") || !strings.Contains(out, "way out: stop nodes until fewer than 6 are left") {
 		t.Fatalf("muster why: code %d\n%s", code, out)
 	}
@@ -128,15 +128,15 @@ func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
 	for i := range 5 {
 		ms = append(ms, newMember(t, fmt.Sprint("n", i+1)))
 	}
-	nobody := newMember(t, "nobody").peer // is never started
+	nobody := newMember(t, "nobody").Peer // is never started
 	for i, told := range []string{
-		ms[0].peer,
-		ms[0].peer,
-		ms[1].peer,
-		ms[3].peer + "," + ms[2].peer,
-		nobody + "," + ms[4].peer + "," + ms[1].peer,
+		ms[0].Peer,
+		ms[0].Peer,
+		ms[1].Peer,
+		ms[3].Peer + "," + ms[2].Peer,
+		nobody + "," + ms[4].Peer + "," + ms[1].Peer,
 	} {
-		ms[i].args = []string{"--expect", "3", "--seeds", told}
+		ms[i].Flags = []string{"--expect", "3", "--seeds", told}
 	}
 	for _, m := range ms[:2] {
 		m.start()
@@ -163,16 +163,16 @@ func TestTwoClustersMeet(t *testing.T) {
 	b.start()
 	first, second := ready(t, a), ready(t, b)
 	b.Kill()
-	b.args = []string{"--join-only", "--seeds", a.peer}
+	b.Flags = []string{"--join-only", "--seeds", a.Peer}
 	b.start()
 	says(t, "conflict_two_clusters", a, b)
 	for _, m := range []*member{a, b} {
-		out, code := muster(t, "why", "--endpoint", m.client)
+		out, code := muster(t, "why", "--endpoint", m.Client)
 		if code != 0 || !strings.Contains(out, first.String()) || !strings.Contains(out, second.String()) {
-			t.Fatalf("%s: code %d\n%s", m.name, code, out)
+			t.Fatalf("%s: code %d\n%s", m.Name, code, out)
 		}
 		if s, err := m.status(); err != nil || len(s.Members) != 1 {
-			t.Fatalf("%s has %d members, %v", m.name, len(s.Members), err)
+			t.Fatalf("%s has %d members, %v", m.Name, len(s.Members), err)
 		}
 	}
 }

@@ -21,7 +21,7 @@ const longElection = 6 * time.Second
 func startWithLongElection(t *testing.T, ms []*member) *member {
 	t.Helper()
 	for _, m := range ms {
-		m.args = append(slices.Clip(m.args), "--election-timeout", longElection.String())
+		m.Flags = append(slices.Clip(m.Flags), "--election-timeout", longElection.String())
 		m.start()
 	}
 	ready(t, ms...)
@@ -36,11 +36,11 @@ func behindCables(t *testing.T, ms []*member) map[*member]*cable {
 	cables := map[*member]*cable{}
 	var seeds []string
 	for _, m := range ms {
-		cables[m] = newCable(t, m.peer)
+		cables[m] = newCable(t, m.Peer)
 		seeds = append(seeds, cables[m].addr)
 	}
 	for _, m := range ms {
-		m.args = []string{"--seeds", strings.Join(seeds, ","), "--peer-advertise", cables[m].addr}
+		m.Flags = []string{"--seeds", strings.Join(seeds, ","), "--peer-advertise", cables[m].addr}
 	}
 	return cables
 }
@@ -55,13 +55,13 @@ func serveBeforeTimeout(t *testing.T, ms []*member) {
 	for _, m := range ms {
 		c := dial(t, m)
 		wg.Go(func() {
-			if _, err := c.Put(ctx, m.name, "v"); err != nil {
-				t.Errorf("put at %s: %v", m.name, err)
+			if _, err := c.Put(ctx, m.Name, "v"); err != nil {
+				t.Errorf("put at %s: %v", m.Name, err)
 			}
 		})
 		wg.Go(func() {
 			if _, err := c.Get(ctx, "ready"); err != nil {
-				t.Errorf("get at %s: %v", m.name, err)
+				t.Errorf("get at %s: %v", m.Name, err)
 			}
 		})
 	}
@@ -101,7 +101,7 @@ func TestCrashedLeaderIsReplacedEarly(t *testing.T) {
 		t.Parallel()
 		ms := founders(t, 3)
 		old := ms[0]
-		old.binary = testproc.V02.Muster(t)
+		old.Program = testproc.V02.Muster(t)
 		if l := startWithLongElection(t, ms); l != old {
 			s, err := old.status()
 			if err != nil {
@@ -132,7 +132,7 @@ func TestFalseEvidenceDeposesNoLeader(t *testing.T) {
 		for _, m := range ms {
 			get(t, dial(t, m), "ready")
 			if s, err := m.status(); err != nil || s.Leader != before.Leader || s.Term != before.Term {
-				t.Fatalf("after %s, %s follows %s in term %d, %v; want %s in term %d", after, m.name, s.Leader, s.Term, err, before.Leader, before.Term)
+				t.Fatalf("after %s, %s follows %s in term %d, %v; want %s in term %d", after, m.Name, s.Leader, s.Term, err, before.Leader, before.Term)
 			}
 		}
 	}
@@ -152,9 +152,9 @@ func TestFalseEvidenceDeposesNoLeader(t *testing.T) {
 	stillLeads("a restart of all proxies")
 
 	one := follower(ms, lead)
-	cables[lead].refuse(one.name)
-	cables[one].refuse(lead.name)
-	eventually(t, one.name+" campaigns", func() bool { s, err := one.status(); return err == nil && s.Leader == 0 })
+	cables[lead].refuse(one.Name)
+	cables[one].refuse(lead.Name)
+	eventually(t, one.Name+" campaigns", func() bool { s, err := one.status(); return err == nil && s.Leader == 0 })
 	time.Sleep(longElection / 10) // several of its turns
 	put(t, dial(t, lead), "k", "v")
 	cables[lead].refuse("")

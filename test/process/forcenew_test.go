@@ -13,10 +13,10 @@ import (
 // inspect runs `muster recover inspect` on a stopped member and returns the result.
 func (m *member) inspect() lib.Inspection {
 	m.t.Helper()
-	out, code := muster(m.t, "recover", "inspect", "--data-dir", m.dir, "--output", "json")
+	out, code := muster(m.t, "recover", "inspect", "--data-dir", m.Dir, "--output", "json")
 	var r lib.Inspection
 	if err := json.Unmarshal([]byte(out), &r); code != 0 || err != nil {
-		m.t.Fatalf("inspect %s: code %d, %v\n%s", m.name, code, err, out)
+		m.t.Fatalf("inspect %s: code %d, %v\n%s", m.Name, code, err, out)
 	}
 	return r
 }
@@ -50,20 +50,20 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 		m.Kill()
 	}
 
-	if _, code := muster(t, "recover", "force-new", "--data-dir", best.dir); code != 2 {
+	if _, code := muster(t, "recover", "force-new", "--data-dir", best.Dir); code != 2 {
 		t.Fatalf("without a word that it is meant: code %d", code)
 	}
 	mine, others := best.inspect(), behind.inspect()
 	if mine.Compare(&others) <= 0 || len(mine.Members) != 5 {
 		t.Fatalf("the better survivor doesn't compare so: %+v and %+v", mine, others)
 	}
-	out, code := muster(t, "recover", "force-new", "--data-dir", best.dir, "--cluster", "muster")
+	out, code := muster(t, "recover", "force-new", "--data-dir", best.Dir, "--cluster", "muster")
 	if code != 0 {
 		t.Fatalf("force-new: code %d\n%s", code, out)
 	}
 	for _, m := range ms {
-		if m != best && !strings.Contains(out, m.name) {
-			t.Errorf("it doesn't say that %s is given up:\n%s", m.name, out)
+		if m != best && !strings.Contains(out, m.Name) {
+			t.Errorf("it doesn't say that %s is given up:\n%s", m.Name, out)
 		}
 	}
 
@@ -71,7 +71,7 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 	if got := ready(t, best); got != id {
 		t.Fatalf("it is in cluster %s, was in %s", got, id)
 	}
-	if out, code := muster(t, "recover", "inspect", "--data-dir", best.dir); code != exitData || !strings.Contains(out, "in use") {
+	if out, code := muster(t, "recover", "inspect", "--data-dir", best.Dir); code != exitData || !strings.Contains(out, "in use") {
 		t.Errorf("inspect while it runs: code %d\n%s", code, out)
 	}
 	c := dial(t, best)
@@ -88,10 +88,10 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 		}
 		m.start()
 		if code := m.exit(); code != exitData || !strings.Contains(m.Output(), "re-formed without") || !strings.Contains(m.Output(), "empty") {
-			t.Fatalf("%s, of before: exit %d", m.name, code)
+			t.Fatalf("%s, of before: exit %d", m.Name, code)
 		}
-		eventually(t, "the new generation says that it refuses "+m.name, func() bool {
-			return strings.Contains(best.why(), "from before the cluster was re-formed") && strings.Contains(best.why(), m.name)
+		eventually(t, "the new generation says that it refuses "+m.Name, func() bool {
+			return strings.Contains(best.why(), "from before the cluster was re-formed") && strings.Contains(best.why(), m.Name)
 		})
 	}
 	best.Kill() // nobody can tell them now: they must know by themselves
@@ -99,7 +99,7 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 		if m != best {
 			m.start()
 			if code := m.exit(); code != exitData {
-				t.Fatalf("%s, started again: exit %d", m.name, code)
+				t.Fatalf("%s, started again: exit %d", m.Name, code)
 			}
 		}
 	}
@@ -109,7 +109,7 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 	for _, m := range ms {
 		if m != best {
 			m.wipe()
-			m.args = []string{"--join-only", "--seeds", best.peer}
+			m.Flags = []string{"--join-only", "--seeds", best.Peer}
 			m.start()
 		}
 	}
@@ -125,7 +125,7 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 	}
 	for _, m := range ms {
 		if s, err := m.status(); err != nil || s.Generation != 1 {
-			t.Errorf("%s is of generation %d, %v", m.name, s.Generation, err)
+			t.Errorf("%s is of generation %d, %v", m.Name, s.Generation, err)
 		}
 	}
 }
@@ -143,7 +143,7 @@ func TestOldMajorityMeetsTheReformed(t *testing.T) {
 	for _, m := range ms {
 		m.term()
 	}
-	if out, code := muster(t, "recover", "force-new", "--data-dir", best.dir, "--yes"); code != 0 {
+	if out, code := muster(t, "recover", "force-new", "--data-dir", best.Dir, "--yes"); code != 0 {
 		t.Fatalf("force-new: code %d\n%s", code, out)
 	}
 	for _, m := range old {
@@ -154,7 +154,7 @@ func TestOldMajorityMeetsTheReformed(t *testing.T) {
 	best.start()
 	for _, m := range old {
 		if code := m.exit(); code != exitData {
-			t.Fatalf("%s: exit %d, want %d", m.name, code, exitData)
+			t.Fatalf("%s: exit %d, want %d", m.Name, code, exitData)
 		}
 	}
 	ready(t, best)

@@ -25,7 +25,7 @@ func smallDisk(t *testing.T, m *member, size int) (disk string) {
 		m.Kill()
 		run(t, "umount", disk)
 	})
-	m.dir = filepath.Join(disk, m.name)
+	m.Dir = filepath.Join(disk, m.Name)
 	return disk
 }
 
@@ -37,7 +37,7 @@ func TestDiskFullDuringSnapshotInstall(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1", "--single")
-	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
+	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer)
 	disk := smallDisk(t, n2, 40)
 	n1.start("--snapshot-log-bytes", "2097152", "--snapshot-send-rate", "8388608")
 	ready(t, n1)
@@ -93,7 +93,7 @@ func TestDiskFullDuringSnapshotInstall(t *testing.T) {
 		t.Fatalf("n2 ended with %d, want %d", n2.exit(), exitDisk)
 	}
 	if !stopped {
-		out, code := muster(t, "get", "--serializable", "first", "--endpoint", n2.client)
+		out, code := muster(t, "get", "--serializable", "first", "--endpoint", n2.Client)
 		if code != 0 || !strings.Contains(out, "kept") {
 			t.Fatalf("n2 has lost what it had: code %d\n%s", code, out)
 		}
@@ -134,7 +134,7 @@ func TestDiskFull(t *testing.T) {
 		return err != nil && strings.Contains(err.Error(), "database space exceeded")
 	})
 	says(t, "disk_reserve", m)
-	if out, code := muster(t, "get", "--serializable", "first", "--endpoint", m.client); code != 0 || !strings.Contains(out, "kept") {
+	if out, code := muster(t, "get", "--serializable", "first", "--endpoint", m.Client); code != 0 || !strings.Contains(out, "kept") {
 		t.Errorf("read on a full disk: code %d\n%s", code, out)
 	}
 	if err := os.Remove(fill); err != nil {
@@ -150,7 +150,7 @@ func TestDiskFull(t *testing.T) {
 	if code := m.term(); code != 0 {
 		t.Errorf("told to stop, it ended with %d", code)
 	}
-	if err := os.RemoveAll(filepath.Join(m.dir, "reserve")); err != nil {
+	if err := os.RemoveAll(filepath.Join(m.Dir, "reserve")); err != nil {
 		t.Fatal(err)
 	}
 	if f, err := os.OpenFile(filepath.Join(disk, "rest"), os.O_CREATE|os.O_WRONLY, 0o644); err == nil {
@@ -196,8 +196,8 @@ func TestLeaderOnAFullDisk(t *testing.T) {
 	disk := smallDisk(t, n1, 24)
 	n1.start()
 	ready(t, n1)
-	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
-	n3 := newMember(t, "n3", "--join-only", "--seeds", n1.peer)
+	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer)
+	n3 := newMember(t, "n3", "--join-only", "--seeds", n1.Peer)
 	n2.start()
 	n3.start()
 	ready(t, n2, n3)
@@ -249,12 +249,12 @@ func TestSaveAndRestoreOnAFullDisk(t *testing.T) {
 		put(t, c, fmt.Sprint("k", i), randomText(256<<10))
 	}
 	file := filepath.Join(t.TempDir(), "saved")
-	if out, code := muster(t, "snapshot", "save", file, "--endpoint", n1.client); code != 0 {
+	if out, code := muster(t, "snapshot", "save", file, "--endpoint", n1.Client); code != 0 {
 		t.Fatalf("save: code %d\n%s", code, out)
 	}
 	disk := smallDisk(t, newMember(t, "n2"), 2)
 	for _, args := range [][]string{
-		{"snapshot", "save", filepath.Join(disk, "saved"), "--endpoint", n1.client},
+		{"snapshot", "save", filepath.Join(disk, "saved"), "--endpoint", n1.Client},
 		{"restore", file, "--data-dir", filepath.Join(disk, "n2"), "--name", "n2", "--cluster", "other"},
 	} {
 		if out, code := muster(t, args...); code == 0 || !strings.Contains(out, "no space left") {

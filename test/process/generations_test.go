@@ -35,7 +35,7 @@ func TestMachinesAreReplacedUnderNewNames(t *testing.T) {
 			var fresh []*member
 			for batch := range slices.Chunk(old, c.batch) {
 				for range batch {
-					m := newMember(t, fmt.Sprint("new", len(fresh)+1), "--join-only", "--seeds", old[2].peer)
+					m := newMember(t, fmt.Sprint("new", len(fresh)+1), "--join-only", "--seeds", old[2].Peer)
 					m.start()
 					fresh = append(fresh, m)
 				}
@@ -51,14 +51,14 @@ func TestMachinesAreReplacedUnderNewNames(t *testing.T) {
 				}
 				for _, m := range batch {
 					if code := m.exit(); code != 0 {
-						t.Fatalf("%s ended with the code %d", m.name, code)
+						t.Fatalf("%s ended with the code %d", m.Name, code)
 					}
 				}
 			}
 			// This needs no timeout of the policy: the votes were passed on before the old machines stopped.
 			status, err := leader(t, fresh).status()
 			for _, m := range status.Members {
-				isOld := slices.ContainsFunc(old, func(o *member) bool { return o.name == m.Name })
+				isOld := slices.ContainsFunc(old, func(o *member) bool { return o.Name == m.Name })
 				if err != nil || isOld == (m.Role == cluster.Voter) {
 					t.Fatalf("%s is a %s: %v", m.Name, m.Role, err)
 				}
@@ -83,7 +83,7 @@ func TestTwoMembersKeepTwoCopies(t *testing.T) {
 	ready(t, a)
 	refuses := func(copies string) {
 		t.Helper()
-		if out, code := muster(t, "policy", "set", "min-copies="+copies, "--endpoint", a.client, longTimeout); code == 0 {
+		if out, code := muster(t, "policy", "set", "min-copies="+copies, "--endpoint", a.Client, longTimeout); code == 0 {
 			t.Fatalf("min-copies=%s was accepted: %s", copies, out)
 		}
 	}
@@ -91,7 +91,7 @@ func TestTwoMembersKeepTwoCopies(t *testing.T) {
 	if s, err := a.status(); err != nil || len(s.Features) > 0 {
 		t.Fatalf("after a refused setting the cluster requires %v: %v", s.Features, err)
 	}
-	b := newMember(t, "b", "--join-only", "--seeds", a.peer)
+	b := newMember(t, "b", "--join-only", "--seeds", a.Peer)
 	b.start()
 	ready(t, b)
 	a.prints("", "policy", "set", "min-copies=2")

@@ -175,7 +175,7 @@ func TestGrowAndKillUnderLoad(t *testing.T) {
 	ready(t, n1)
 	l := newLoad(t, 8, n1)
 	for i := 2; i <= 5; i++ {
-		m := newMember(t, fmt.Sprint("n", i), "--join-only", "--seeds", ms[i-2].peer)
+		m := newMember(t, fmt.Sprint("n", i), "--join-only", "--seeds", ms[i-2].Peer)
 		m.start()
 		ready(t, m)
 		ms = append(ms, m)
@@ -188,7 +188,7 @@ func TestGrowAndKillUnderLoad(t *testing.T) {
 		lead := leader(t, ms)
 		lead.Kill()
 		took := l.resumes(time.Now())
-		t.Logf("kill %d: %s led; writes went on after %v", round+1, lead.name, took)
+		t.Logf("kill %d: %s led; writes went on after %v", round+1, lead.Name, took)
 		lead.start()
 		ready(t, lead)
 		same(t, lead, leader(t, ms))
@@ -203,7 +203,7 @@ func TestGrowAndKillUnderLoad(t *testing.T) {
 	ready(t, ms...)
 	for _, m := range ms {
 		if strings.Contains(m.Output(), "panic") {
-			t.Errorf("%s panicked", m.name)
+			t.Errorf("%s panicked", m.Name)
 		}
 	}
 	l.check(dial(t, ms...))

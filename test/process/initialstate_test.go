@@ -27,13 +27,13 @@ func TestNewThenExisting(t *testing.T) {
 	}
 	id := ready(t, three...)
 
-	c, url := dial(t, three...), "http://"+strings.Replace(late.peer, "127.0.0.1", "localhost", 1)
+	c, url := dial(t, three...), "http://"+strings.Replace(late.Peer, "127.0.0.1", "localhost", 1)
 	added := ask(t, "it is announced", func(ctx context.Context) (*clientv3.MemberAddResponse, error) {
 		return c.MemberAdd(ctx, []string{url})
 	}).Member
 	late.asEtcd("existing", ms...)
 	if got := ready(t, late); got != id {
-		t.Fatalf("%s is in cluster %s, not %s", late.name, got, id)
+		t.Fatalf("%s is in cluster %s, not %s", late.Name, got, id)
 	}
 	eventually(t, "it has the announced ID", func() bool { return listed(t, c, late).GetID() == added.ID })
 }

@@ -17,11 +17,11 @@ func backUpRarely(t *testing.T, ms []*member) (dir string, _ []*member) {
 	succeeds(t, ms[0], "backup", "set", "--to", dir, "--max-loss", "30m")
 	eventually(t, "a follower has taken a backup", func() bool {
 		var status struct{ Member string }
-		out, code := muster(t, "backup", "status", "--output", "json", "--endpoint", ms[0].client)
+		out, code := muster(t, "backup", "status", "--output", "json", "--endpoint", ms[0].Client)
 		if code != 0 || json.Unmarshal([]byte(out), &status) != nil {
 			return false
 		}
-		i := slices.IndexFunc(ms, func(m *member) bool { return m.name == status.Member })
+		i := slices.IndexFunc(ms, func(m *member) bool { return m.Name == status.Member })
 		ms[0], ms[i] = ms[i], ms[0]
 		return ms[0] != leader(t, ms)
 	})
@@ -41,7 +41,7 @@ func TestLastWritesAreShippedIfTheUploaderStopsFirst(t *testing.T) {
 	c := dial(t, ms[2])
 	for i, m := range ms {
 		if i < 2 {
-			put(t, c, "before the stop of "+m.name, "")
+			put(t, c, "before the stop of "+m.Name, "")
 		}
 		if err := m.Stop(patience); err != nil {
 			t.Fatal(err)
@@ -70,7 +70,7 @@ func TestLastCopyIsBackedUp(t *testing.T) {
 	succeeds(t, ms[1], "backup", "now")
 
 	all[2].Kill()
-	if out, code := muster(t, "backup", "now", "--endpoint", ms[1].client); code != 8 || !strings.Contains(out, "has backed up") {
+	if out, code := muster(t, "backup", "now", "--endpoint", ms[1].Client); code != 8 || !strings.Contains(out, "has backed up") {
 		t.Errorf("without a quorum, the exit code is %d: %s", code, out)
 	}
 }

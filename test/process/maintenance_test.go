@@ -23,8 +23,8 @@ import (
 func hashOf(t *testing.T, m *member, rev int64) *clientv3.HashKVResponse {
 	t.Helper()
 	c := dial(t, m)
-	return ask(t, fmt.Sprintf("the hash of %s at revision %d", m.name, rev), func(ctx context.Context) (*clientv3.HashKVResponse, error) {
-		return c.HashKV(ctx, m.client, rev)
+	return ask(t, fmt.Sprintf("the hash of %s at revision %d", m.Name, rev), func(ctx context.Context) (*clientv3.HashKVResponse, error) {
+		return c.HashKV(ctx, m.Client, rev)
 	})
 }
 
@@ -56,19 +56,19 @@ func TestSnapshotUnderLoadThenRestore(t *testing.T) {
 	source := dial(t, ms[1])
 	eventually(t, "the member that is saved has some writes", func() bool { return get(t, source, "key20") != "" })
 	file := filepath.Join(t.TempDir(), "backup")
-	if out, code := muster(t, "snapshot", "save", file, "--endpoint", ms[1].client); code != 0 {
+	if out, code := muster(t, "snapshot", "save", file, "--endpoint", ms[1].Client); code != 0 {
 		t.Fatalf("snapshot save: %d\n%s", code, out)
 	}
 	close(stop)
 	<-done
 
 	first := newMember(t, "r1")
-	if out, code := muster(t, "restore", file, "--name", first.name, "--data-dir", first.dir); code != 0 {
+	if out, code := muster(t, "restore", file, "--name", first.Name, "--data-dir", first.Dir); code != 0 {
 		t.Fatalf("restore: %d\n%s", code, out)
 	}
 	all := []*member{first}
 	for i := range 2 {
-		all = append(all, newMember(t, fmt.Sprint("r", i+2), "--join-only", "--seeds", first.peer))
+		all = append(all, newMember(t, fmt.Sprint("r", i+2), "--join-only", "--seeds", first.Peer))
 	}
 	for _, m := range all {
 		m.start()
@@ -88,7 +88,7 @@ func TestSnapshotUnderLoadThenRestore(t *testing.T) {
 	}
 	for _, m := range append(ms, all...) {
 		if h := hashOf(t, m, restored.HashRevision); h.Hash != restored.Hash || h.CompactRevision != restored.CompactRevision {
-			t.Errorf("%s has the hash %08x at revision %d, the restored cluster %08x", m.name, h.Hash, restored.HashRevision, restored.Hash)
+			t.Errorf("%s has the hash %08x at revision %d, the restored cluster %08x", m.Name, h.Hash, restored.HashRevision, restored.Hash)
 		}
 	}
 	put(t, dial(t, all...), "after", "1")
@@ -101,7 +101,7 @@ func TestQuota(t *testing.T) {
 	ms := founders(t, 3)
 	for i, m := range ms {
 		if i == 2 {
-			m.args = append(m.args, "--quota-backend-bytes", "200000")
+			m.Flags = append(m.Flags, "--quota-backend-bytes", "200000")
 		}
 		m.start()
 	}
@@ -115,7 +115,7 @@ func TestQuota(t *testing.T) {
 		return err != nil && err.Error() == "etcdserver: mvcc: database space exceeded"
 	})
 	eventually(t, "the member tells of the alarm, which the one that refused has heard of first", func() bool {
-		s, err := c.Status(context.Background(), ms[2].client)
+		s, err := c.Status(context.Background(), ms[2].Client)
 		return err == nil && s.DbSizeQuota == 200_000 && len(s.Errors) == 1
 	})
 	gone, err := c.Delete(context.Background(), "a")
@@ -126,7 +126,7 @@ func TestQuota(t *testing.T) {
 		t.Fatalf("a compaction: %v", err)
 	}
 	eventually(t, "the space is given back", func() bool {
-		s, err := c.Status(context.Background(), ms[2].client)
+		s, err := c.Status(context.Background(), ms[2].Client)
 		return err == nil && s.DbSizeInUse < 50_000
 	})
 	if _, err := c.AlarmDisarm(context.Background(), &clientv3.AlarmMember{}); err != nil {
@@ -142,7 +142,7 @@ func TestCorruptMemberIsFound(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	for _, m := range ms {
-		m.args = append(m.args, "--corrupt-check-time", "1s", "--initial-corrupt-check")
+		m.Flags = append(m.Flags, "--corrupt-check-time", "1s", "--initial-corrupt-check")
 		m.start()
 	}
 	ready(t, ms...)
@@ -156,7 +156,7 @@ func TestCorruptMemberIsFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	bad.term()
-	tamper(t, filepath.Join(bad.dir, "machine"))
+	tamper(t, filepath.Join(bad.Dir, "machine"))
 	bad.start()
 	ready(t, ms...)
 	ctx := context.Background()
@@ -169,10 +169,10 @@ func TestCorruptMemberIsFound(t *testing.T) {
 		t.Errorf("a put with a corrupt member: %v", err)
 	}
 	for _, m := range ms {
-		eventually(t, m.name+" tells of it", func() bool { return strings.Contains(m.why(), "alarm_corrupt") })
+		eventually(t, m.Name+" tells of it", func() bool { return strings.Contains(m.why(), "alarm_corrupt") })
 	}
 	bad.term()
-	if err := os.RemoveAll(bad.dir); err != nil {
+	if err := os.RemoveAll(bad.Dir); err != nil {
 		t.Fatal(err)
 	}
 	bad.start()

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -27,7 +26,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	poll "github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/race"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 	_ "github.com/musterhq/muster/server" // see testproc.Muster
@@ -64,49 +62,33 @@ func TestMain(m *testing.M) {
 
 // member is one process and what it needs to be started again.
 type member struct {
-	testproc.Process
-	t      *testing.T
-	name   string
-	dir    string
-	client string // host:port
-	peer   string // host:port
-	args   []string
-	prefix []string    // put before the program, as "ip netns exec"
-	binary string      // the program; this tree's muster at first
-	tls    *tls.Config // for clients; nil: plain text
+	*testproc.Member
+	t   *testing.T
+	tls *tls.Config // for clients; nil: plain text
 }
 
 // newMember reserves ports and chooses a directory; it starts nothing. It is for members whose addresses are
 // needed before they start, or that restart at the same addresses.
 func newMember(t *testing.T, name string, args ...string) *member {
 	t.Helper()
-	addrs := loopback.Addrs(t, 2)
-	return memberAt(t, name, addrs[0], addrs[1], args)
+	config := testproc.Config{Program: testproc.Muster(t), Flags: args}
+	return &member{Member: testproc.NewMember(t, t.TempDir(), name, config), t: t}
 }
 
 // startSingle starts the only member of a new cluster on ports that the kernel chooses, and waits until it has
 // reported them. The ports are free for others when the process ends, so the member must not be restarted.
 func startSingle(t *testing.T, name string, args ...string) *member {
 	t.Helper()
-	m := memberAt(t, name, testproc.AnyPort, testproc.AnyPort, append([]string{"--single"}, args...))
+	config := testproc.Config{Program: testproc.Muster(t), Flags: append([]string{"--single"}, args...)}
+	m := &member{Member: testproc.MemberAt(t.TempDir(), name, testproc.AnyPort, testproc.AnyPort, config), t: t}
 	m.start()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	var err error
-	if m.client, m.peer, err = m.Addresses(ctx); err != nil {
+	if m.Client, m.Peer, err = m.Addresses(ctx); err != nil {
 		t.Fatal(err)
 	}
 	return m
-}
-
-func memberAt(t *testing.T, name, client, peer string, args []string) *member {
-	t.Helper()
-	dir := t.TempDir()
-	return &member{
-		Process: testproc.Process{Log: filepath.Join(dir, "log")},
-		t:       t, name: name, dir: filepath.Join(dir, name), client: client, peer: peer, args: args,
-		binary: testproc.Muster(t),
-	}
 }
 
 // founders returns n members that share one seed list.
@@ -115,10 +97,10 @@ func founders(t *testing.T, n int) []*member {
 	var seeds []string
 	for i := range n {
 		ms = append(ms, newMember(t, fmt.Sprint("n", i+1)))
-		seeds = append(seeds, ms[i].peer)
+		seeds = append(seeds, ms[i].Peer)
 	}
 	for _, m := range ms {
-		m.args = []string{"--seeds", strings.Join(seeds, ",")}
+		m.Flags = []string{"--seeds", strings.Join(seeds, ",")}
 	}
 	return ms
 }
@@ -145,29 +127,27 @@ func follower(ms []*member, leader *member) *member {
 // start runs the process; it is killed at the end of the test at the latest.
 func (m *member) start(extra ...string) {
 	m.t.Helper()
-	args := []string{
-		"serve", "--name", m.name, "--data-dir", m.dir, "--listen", m.client, "--peer-listen", m.peer,
-	}
-	m.run(append(append(args, m.args...), extra...)...)
+	m.run(append(m.Args(), extra...)...)
+}
+
+// startWithEtcdFlags is like start, but passes the name, directory and addresses as etcd's flags, and leaves m.Flags out.
+func (m *member) startWithEtcdFlags(extra ...string) {
+	m.t.Helper()
+	asEtcd := *m.Member
+	asEtcd.Kind, asEtcd.Flags = testproc.KindMusterAsEtcd, extra
+	m.run(asEtcd.Args()...)
 }
 
 // run runs the process by this command line.
 func (m *member) run(args ...string) {
 	m.t.Helper()
-	words := slices.Concat(m.prefix, []string{m.binary}, args)
-	if err := m.Start(words[0], words[1:]...); err != nil {
+	if err := m.Run(args...); err != nil {
 		m.t.Fatal(err)
 	}
+	m.KillAtEnd(m.t) // before the test removes what it has set up for this run
 	m.t.Cleanup(func() {
 		if m.t.Failed() {
-			m.t.Logf("%s says: %s", m.name, m.why())
-		}
-		m.Kill()
-		if strings.Contains(m.Output(), "WARNING: DATA RACE") {
-			m.t.Errorf("%s had a data race", m.name)
-		}
-		if m.t.Failed() {
-			m.t.Logf("--- %s\n%s", m.name, m.Output())
+			m.t.Logf("%s says: %s", m.Name, m.why())
 		}
 	})
 }
@@ -182,13 +162,10 @@ func (m *member) term() int {
 // exit waits for the process to end by itself.
 func (m *member) exit() int {
 	m.t.Helper()
-	select {
-	case <-m.Done():
-		return m.ExitCode()
-	case <-time.After(patience):
-		m.t.Fatalf("%s goes on, after %v", m.name, patience)
-		return -1
+	if err := m.Wait(patience); err != nil {
+		m.t.Fatal(err)
 	}
+	return m.ExitCode()
 }
 
 // get decodes the JSON response to a GET request on the member's client port.
@@ -197,7 +174,7 @@ func (m *member) get(path string, into any) error {
 	if m.tls != nil {
 		c.Transport, scheme = &http.Transport{TLSClientConfig: m.tls, DisableKeepAlives: true}, "https://"
 	}
-	resp, err := c.Get(scheme + m.client + path)
+	resp, err := c.Get(scheme + m.Client + path)
 	if err != nil {
 		return err
 	}
@@ -234,7 +211,7 @@ func ready(t *testing.T, ms ...*member) cluster.ClusterID {
 	var id cluster.ClusterID
 	for _, m := range ms {
 		var s cluster.Status
-		eventually(t, m.name+" is ready", func() bool {
+		eventually(t, m.Name+" is ready", func() bool {
 			var err error
 			s, err = m.status()
 			return err == nil && s.Stage == "member" && s.Leader != 0 && s.Self.Role != 0 && s.Applied > 0
@@ -243,7 +220,7 @@ func ready(t *testing.T, ms ...*member) cluster.ClusterID {
 			id = s.ClusterID
 		}
 		if s.ClusterID != id {
-			t.Fatalf("%s is in cluster %s, others in %s", m.name, s.ClusterID, id)
+			t.Fatalf("%s is in cluster %s, others in %s", m.Name, s.ClusterID, id)
 		}
 	}
 	return id
@@ -284,7 +261,7 @@ func leader(t *testing.T, ms []*member) *member {
 func clientConfig(ms ...*member) clientv3.Config {
 	config := clientv3.Config{Logger: zap.NewNop(), TLS: ms[0].tls}
 	for _, m := range ms {
-		config.Endpoints = append(config.Endpoints, m.client)
+		config.Endpoints = append(config.Endpoints, m.Client)
 	}
 	if config.TLS != nil {
 		config.DialOptions = []grpc.DialOption{grpc.WithAuthority(config.TLS.ServerName)}

@@ -18,10 +18,8 @@ func TestCopyOfMemberSubdirectory(t *testing.T) {
 	today, released := testproc.Muster(t), testproc.V03.Muster(t)
 	t.Parallel()
 	serve := func(m *member, binary string) {
-		m.binary = binary
-		m.run("serve", "--etcd-flags", "--name", m.name, "--data-dir", m.dir, "--listen-peer-urls", "http://"+m.peer,
-			"--initial-advertise-peer-urls", "http://"+m.peer, "--listen-client-urls", "http://"+m.client,
-			"--advertise-client-urls", "http://"+m.client)
+		m.Program = binary
+		m.startWithEtcdFlags()
 	}
 	old := newMember(t, "n1")
 	for i, binary := range []string{released, today, released, today} {
@@ -33,12 +31,12 @@ func TestCopyOfMemberSubdirectory(t *testing.T) {
 			t.Fatalf("start %d: the key has %q", i+1, got)
 		}
 		old.Kill()
-		if _, err := os.Stat(filepath.Join(old.dir, "member/snap/db")); i > 0 && err != nil {
+		if _, err := os.Stat(filepath.Join(old.Dir, "member/snap/db")); i > 0 && err != nil {
 			t.Errorf("start %d: installers don't see the member: %v", i+1, err)
 		}
 
 		m := newMember(t, "n1")
-		cp := exec.CommandContext(t.Context(), "sh", "-c", `mkdir "$1" && cp -r "$0/member" "$1/"`, old.dir, m.dir)
+		cp := exec.CommandContext(t.Context(), "sh", "-c", `mkdir "$1" && cp -r "$0/member" "$1/"`, old.Dir, m.Dir)
 		if out, err := cp.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}

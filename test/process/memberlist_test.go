@@ -14,8 +14,8 @@ import (
 func TestFirstListedFollowerCanLead(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
-	startWithWitness(t, ms[0].binary, ms)
-	replica := newMember(t, "replica", "--role=replica", "--join-only", "--seeds", ms[0].peer)
+	startWithWitness(t, ms[0].Program, ms)
+	replica := newMember(t, "replica", "--role=replica", "--join-only", "--seeds", ms[0].Peer)
 	replica.start()
 	ready(t, replica)
 
@@ -23,10 +23,10 @@ func TestFirstListedFollowerCanLead(t *testing.T) {
 		old := leader(t, ms[:2])
 		c := dial(t, old)
 		list := ask(t, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) })
-		if all := list.Members; len(all[0].ClientURLs) == 0 || all[2].Name != replica.name || all[3].Name != ms[2].name {
+		if all := list.Members; len(all[0].ClientURLs) == 0 || all[2].Name != replica.Name || all[3].Name != ms[2].Name {
 			t.Fatalf("the member list is %v", all)
 		}
-		next := list.Members[slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.Name != old.name })]
+		next := list.Members[slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.Name != old.Name })]
 		if _, err := c.MoveLeader(t.Context(), next.ID); err != nil {
 			t.Fatalf("move leadership to %s: %v", next.Name, err)
 		}

@@ -20,7 +20,7 @@ func (m *member) awaitMigrate(code int, want string, args ...string) {
 	m.t.Helper()
 	var last string
 	eventually(m.t, "muster migrate prints "+want, func() bool {
-		out, got := muster(m.t, append(append([]string{"migrate"}, args...), "--endpoint", m.client)...)
+		out, got := muster(m.t, append(append([]string{"migrate"}, args...), "--endpoint", m.Client)...)
 		if out != last {
 			last = out
 			m.t.Log(out)
@@ -34,13 +34,13 @@ func (m *member) expectReleasesRefused() {
 	m.t.Helper()
 	m.Kill()
 	for _, release := range testproc.ReleasesWithoutFeatures {
-		m.binary = release.Muster(m.t)
+		m.Program = release.Muster(m.t)
 		m.start()
 		if code := m.exit(); code == 0 || !strings.Contains(m.LastLines(2), "written by a newer muster") {
 			m.t.Errorf("%s exits with %d, want a refusal:\n%s", release, code, m.LastLines(5))
 		}
 	}
-	m.binary = testproc.Muster(m.t)
+	m.Program = testproc.Muster(m.t)
 	m.start()
 }
 
@@ -49,16 +49,16 @@ func TestReleasedMemberCannotTakePartInMigration(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	source, ms := migrationSource(t), founders(t, 3)
-	ms[2].binary = testproc.V02.Muster(t)
+	ms[2].Program = testproc.V02.Muster(t)
 	for _, m := range ms {
 		m.start()
 	}
 	ready(t, ms...)
-	ms[0].awaitMigrate(1, "n3", "--from", source.client)
+	ms[0].awaitMigrate(1, "n3", "--from", source.Client)
 	ms[2].term()
-	ms[2].binary = testproc.Muster(t)
+	ms[2].Program = testproc.Muster(t)
 	ms[2].start()
-	ms[0].awaitMigrate(0, "following", "--from", source.client)
+	ms[0].awaitMigrate(0, "following", "--from", source.Client)
 	ms[2].expectReleasesRefused()
 	ms[2].awaitMigrate(0, "yes, compared", "finish", "--stop-writes")
 }
@@ -68,21 +68,21 @@ func TestMigrationContinuesThroughRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	source, ms := migrationSource(t), founders(t, 3)
 	for _, m := range ms[1:] { // the first member is upgraded already, and must pass the release's check
-		m.binary = testproc.V02.Muster(t)
+		m.Program = testproc.V02.Muster(t)
 	}
 	for _, m := range ms {
 		m.start()
 	}
 	ready(t, ms...)
-	ms[1].awaitMigrate(0, "following", "--from", source.client)
+	ms[1].awaitMigrate(0, "following", "--from", source.Client)
 	for _, m := range ms[1:] {
-		put(t, dial(t, source), m.name, "copied")
+		put(t, dial(t, source), m.Name, "copied")
 		client := dial(t, ms[0])
-		eventually(t, "the write is copied", func() bool { return get(t, client, m.name) == "copied" })
+		eventually(t, "the write is copied", func() bool { return get(t, client, m.Name) == "copied" })
 		ms[0].awaitMigrate(0, "yes, compared", "status")
-		ms[0].awaitMigrate(1, m.name, "finish")
+		ms[0].awaitMigrate(1, m.Name, "finish")
 		m.term()
-		m.binary = testproc.Muster(t)
+		m.Program = testproc.Muster(t)
 		m.start()
 		ready(t, ms...)
 	}
@@ -102,14 +102,14 @@ func TestMigrationDoesNotFinishWhileAMemberDiffers(t *testing.T) {
 	source, ms := migrationSource(t), founders(t, 3)
 	restart := func(m *member, binary string) {
 		m.Kill()
-		m.binary = binary
+		m.Program = binary
 		m.start("--election-timeout", "2s")
 	}
 	for _, m := range ms {
 		restart(m, testproc.V02.Muster(t))
 	}
 	ready(t, ms...)
-	ms[0].awaitMigrate(0, "following", "--from", source.client)
+	ms[0].awaitMigrate(0, "following", "--from", source.Client)
 	ms[0].awaitMigrate(0, "yes, compared", "status")
 	bad := ms[2]
 	same(t, ms[0], bad)

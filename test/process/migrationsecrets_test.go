@@ -54,33 +54,33 @@ func newProtectedSource(t *testing.T) *protectedSource {
 func (s *protectedSource) put(key string) {
 	s.t.Helper()
 	eventually(s.t, "the source takes a write", func() bool {
-		_, code := muster(s.t, append([]string{"put", key, "copied", "--endpoint", "https://" + s.client}, s.flags...)...)
+		_, code := muster(s.t, append([]string{"put", key, "copied", "--endpoint", "https://" + s.Client}, s.flags...)...)
 		return code == 0
 	})
 }
 
 // from returns the arguments of `muster migrate` that start the migration.
 func (s *protectedSource) from() []string {
-	return append([]string{"--from", "https://" + s.client}, s.flags...)
+	return append([]string{"--from", "https://" + s.Client}, s.flags...)
 }
 
 // expectCopied writes a key, and waits until m has it.
 func (s *protectedSource) expectCopied(key string, m *member) {
 	s.t.Helper()
 	s.put(key)
-	eventually(s.t, m.name+" has "+key, func() bool {
-		out, _ := muster(s.t, "get", key, "--endpoint", m.client, "--user", "root:"+sourcePassword)
+	eventually(s.t, m.Name+" has "+key, func() bool {
+		out, _ := muster(s.t, "get", key, "--endpoint", m.Client, "--user", "root:"+sourcePassword)
 		return strings.Contains(out, "copied")
 	})
 }
 
-func (m *member) keyFile() string { return filepath.Join(m.dir, "migration-keys") }
+func (m *member) keyFile() string { return filepath.Join(m.Dir, "migration-keys") }
 
 // awaitKeyFiles waits until each member has a key file, or until none has.
 func awaitKeyFiles(t *testing.T, want bool, ms ...*member) {
 	t.Helper()
 	for _, m := range ms {
-		eventually(t, "the key file of "+m.name+" changes", func() bool {
+		eventually(t, "the key file of "+m.Name+" changes", func() bool {
 			info, err := os.Stat(m.keyFile())
 			if err == nil && info.Mode().Perm() != 0o600 {
 				t.Fatalf("%s has the mode %v", m.keyFile(), info.Mode())
@@ -111,7 +111,7 @@ func TestMigrationKeepsCredentialsSecret(t *testing.T) {
 	t.Parallel()
 	source, ms := newProtectedSource(t), founders(t, 3)
 	for _, m := range ms {
-		m.args = append(m.args, "--log-level", "debug", "--snapshot-log-bytes", "1024", "--election-timeout", "500ms")
+		m.Flags = append(m.Flags, "--log-level", "debug", "--snapshot-log-bytes", "1024", "--election-timeout", "500ms")
 		m.start()
 	}
 	ready(t, ms...)
@@ -127,18 +127,18 @@ func TestMigrationKeepsCredentialsSecret(t *testing.T) {
 	wiped.start()
 	ready(t, ms...)
 	eventually(t, "the wiped member leads", func() bool {
-		muster(t, asRoot("transfer", wiped.name, "--endpoint", wiped.client)...)
+		muster(t, asRoot("transfer", wiped.Name, "--endpoint", wiped.Client)...)
 		return leader(t, ms) == wiped
 	})
 	source.expectCopied("after-wipe", wiped)
 
 	restartWithoutKeys(t, ms, ms...)
-	awaitAdvice(t, "repeat `muster migrate --from https://"+source.client+"`", ms...)
+	awaitAdvice(t, "repeat `muster migrate --from https://"+source.Client+"`", ms...)
 	ms[0].awaitMigrate(1, "has the key", asRoot("finish")...)
 	ms[0].awaitMigrate(0, "following", source.from()...)
 	source.expectCopied("after-loss", ms[2])
 	for _, m := range ms {
-		eventually(t, m.name+" misses no key", func() bool { return !strings.Contains(m.why(), "migration_key_missing") })
+		eventually(t, m.Name+" misses no key", func() bool { return !strings.Contains(m.why(), "migration_key_missing") })
 	}
 
 	ms[0].awaitMigrate(0, "aborted", asRoot("abort")...)
@@ -148,7 +148,7 @@ func TestMigrationKeepsCredentialsSecret(t *testing.T) {
 
 	expectNoSecretsIn(t, source.secrets, ms...)
 	saved := filepath.Join(t.TempDir(), "saved.db")
-	out, code := muster(t, asRoot("snapshot", "save", saved, "--endpoint", ms[0].client)...)
+	out, code := muster(t, asRoot("snapshot", "save", saved, "--endpoint", ms[0].Client)...)
 	content, err := os.ReadFile(saved)
 	if code != 0 || err != nil {
 		t.Fatalf("snapshot save: %s, %v", out, err)
@@ -157,8 +157,8 @@ func TestMigrationKeepsCredentialsSecret(t *testing.T) {
 
 	awaitKeyFiles(t, true, ms...)
 	voters(t, ms[0], 3)
-	eventually(t, ms[2].name+" is removed", func() bool { // an election may interrupt the command
-		out, code := muster(t, asRoot("remove", ms[2].name, "--below-floor", "--endpoint", ms[0].client)...)
+	eventually(t, ms[2].Name+" is removed", func() bool { // an election may interrupt the command
+		out, code := muster(t, asRoot("remove", ms[2].Name, "--below-floor", "--endpoint", ms[0].Client)...)
 		t.Log(out)
 		return code == 0 || strings.Contains(out, "no member has the name")
 	})
@@ -174,7 +174,7 @@ func TestCredentialsAfterTheSwitch(t *testing.T) {
 	source := startSingle(t, "source", "--tls-cert", pair.Cert, "--tls-key", pair.Key, "--tls-ca", ca.File, "--tls-client-auth")
 	m := newMember(t, "n1", "--single")
 	m.start()
-	from := []string{"--from", "https://" + source.client, "--cacert", ca.File, "--cert", pair.Cert, "--key", pair.Key}
+	from := []string{"--from", "https://" + source.Client, "--cacert", ca.File, "--cert", pair.Cert, "--key", pair.Key}
 	m.awaitMigrate(0, "following", from...)
 	m.awaitMigrate(0, "yes, compared", "finish", "--stop-writes")
 	awaitAdvice(t, "not_approved", startJoining(t, "n2", m))
@@ -186,7 +186,7 @@ func TestCredentialsAfterTheSwitch(t *testing.T) {
 	put(t, dial(t, m), "k", "v")
 
 	// `muster migrate back` ends with this request.
-	resp, err := http.Post("http://"+m.client+"/v1/migration/back", "application/json", strings.NewReader(`{"revision":2}`))
+	resp, err := http.Post("http://"+m.Client+"/v1/migration/back", "application/json", strings.NewReader(`{"revision":2}`))
 	if err != nil || resp.StatusCode != http.StatusOK {
 		t.Fatal(resp, err)
 	}
@@ -199,17 +199,17 @@ func TestUpgradeEncryptsCredentials(t *testing.T) {
 	t.Parallel()
 	source, ms := newProtectedSource(t), founders(t, 2)
 	old := ms[1]
-	old.binary = testproc.V02.Muster(t)
+	old.Program = testproc.V02.Muster(t)
 	for _, m := range ms {
 		m.start()
 	}
 	ready(t, ms...)
-	ms[0].awaitMigrate(1, old.name, source.from()...)
+	ms[0].awaitMigrate(1, old.Name, source.from()...)
 	old.awaitMigrate(0, "following", source.from()...)
 	source.expectCopied("mixed", ms[0])
 
 	old.term()
-	old.binary = testproc.Muster(t)
+	old.Program = testproc.Muster(t)
 	old.start()
 	awaitKeyFiles(t, true, ms...)
 	eventually(t, "the cluster requires "+encryptionFeature, func() bool {
@@ -226,7 +226,7 @@ func TestMigrationWithAWitness(t *testing.T) {
 	t.Parallel()
 	source, ms := newProtectedSource(t), founders(t, 3)
 	data, witness := ms[:2], ms[2]
-	witness.args = append(slices.Clip(witness.args), "--witness")
+	witness.Flags = append(slices.Clip(witness.Flags), "--witness")
 	for _, m := range ms {
 		m.start()
 	}

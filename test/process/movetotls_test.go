@@ -35,19 +35,19 @@ func TestPeerURLsMoveFromHTTPToHTTPS(t *testing.T) {
 		})
 		for _, x := range list.Members {
 			if x.ID == id && !slices.Equal(x.PeerURLs, []string{url}) {
-				t.Errorf("%s is listed with %v, want %s", m.name, x.PeerURLs, url)
+				t.Errorf("%s is listed with %v, want %s", m.Name, x.PeerURLs, url)
 			}
 		}
 	}
 	restart := func(m *member, listen string) {
-		p := ca.Issue(m.name, -time.Hour, time.Hour)
+		p := ca.Issue(m.Name, -time.Hour, time.Hour)
 		m.term()
-		m.run("serve", "--etcd-flags", "--name="+m.name, "--data-dir="+m.dir, "--listen-client-urls=http://"+m.client,
-			"--listen-peer-urls="+listen, "--initial-advertise-peer-urls=https://"+m.peer,
+		m.run("serve", "--etcd-flags", "--name="+m.Name, "--data-dir="+m.Dir, "--listen-client-urls=http://"+m.Client,
+			"--listen-peer-urls="+listen, "--initial-advertise-peer-urls=https://"+m.Peer,
 			"--initial-cluster="+strings.ReplaceAll(initial, "http:", "https:"),
 			"--peer-cert-file="+p.Cert, "--peer-key-file="+p.Key, "--peer-trusted-ca-file="+ca.File, "--peer-client-cert-auth")
 		ready(t, ms...)
-		put(t, dial(t, m), m.name, "v")
+		put(t, dial(t, m), m.Name, "v")
 	}
 	peers := func(mode, text string) {
 		eventually(t, "the status says "+text, func() bool {
@@ -57,16 +57,16 @@ func TestPeerURLsMoveFromHTTPToHTTPS(t *testing.T) {
 		})
 	}
 
-	update(ms[0], "https://"+ms[0].peer) // first the update, then the restart
-	restart(ms[0], "https://"+ms[0].peer)
+	update(ms[0], "https://"+ms[0].Peer) // first the update, then the restart
+	restart(ms[0], "https://"+ms[0].Peer)
 	peers(admin.ModeMixed, "n1: moving to TLS")
 
-	restart(ms[1], "https://"+ms[1].peer) // the other order
-	update(ms[1], "https://"+ms[1].peer)
+	restart(ms[1], "https://"+ms[1].Peer) // the other order
+	update(ms[1], "https://"+ms[1].Peer)
 
-	old, next := ms[2].peer, newMember(t, "unused").peer // another port, beside the old one
+	old, next := ms[2].Peer, newMember(t, "unused").Peer // another port, beside the old one
 	update(ms[2], "https://"+next)
-	ms[2].peer = next
+	ms[2].Peer = next
 	restart(ms[2], "http://"+old+",https://"+next)
 	peers(admin.ModeFiles, "mutual TLS")
 

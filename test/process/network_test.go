@@ -34,9 +34,9 @@ func TestSnapshotStreamCutOrReportLost(t *testing.T) {
 	for i := range 64 {
 		put(t, c, fmt.Sprint("k", i), randomText(256<<10))
 	}
-	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
-	line := newCable(t, n2.peer)
-	n2.args = append(n2.args, "--peer-advertise", line.addr)
+	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer)
+	line := newCable(t, n2.Peer)
+	n2.Flags = append(n2.Flags, "--peer-advertise", line.addr)
 	n2.start()
 	for range 4 {
 		before := strings.Count(n2.Output(), "snapshot at index")
@@ -106,8 +106,8 @@ func (l *lan) member(args ...string) *member {
 	run(l.t, "ip", "-n", ns, "link", "set", "eth0", "up")
 	run(l.t, "ip", "-n", ns, "link", "set", "lo", "up")
 	m := newMember(l.t, fmt.Sprint("n", l.n), args...)
-	m.client, m.peer = addr+":2379", addr+":2380"
-	m.prefix = []string{"ip", "netns", "exec", ns}
+	m.Client, m.Peer = addr+":2379", addr+":2380"
+	m.Prefix = []string{"ip", "netns", "exec", ns}
 	return m
 }
 
@@ -137,14 +137,14 @@ func TestMinorityPartitionDuringFormation(t *testing.T) {
 		m.start()
 	}
 	for _, m := range ms[:2] {
-		eventually(t, m.name+" says that it waits for the third", func() bool {
+		eventually(t, m.Name+" says that it waits for the third", func() bool {
 			return strings.Contains(m.why(), third)
 		})
 	}
 	time.Sleep(3 * time.Second) // three election timeouts in which nothing may form
 	for _, m := range ms[:2] {
 		if s, err := m.status(); err != nil || s.Stage == "member" {
-			t.Fatalf("%s: stage %q, %v", m.name, s.Stage, err)
+			t.Fatalf("%s: stage %q, %v", m.Name, s.Stage, err)
 		}
 	}
 	l.heal(3)

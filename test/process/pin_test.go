@@ -17,7 +17,7 @@ func TestAllDisksWipedButAPin(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	pin := filepath.Join(t.TempDir(), "pin")
-	ms[1].args = append(ms[1].args, "--pin-file", pin)
+	ms[1].Flags = append(ms[1].Flags, "--pin-file", pin)
 	for _, m := range ms {
 		m.start()
 	}
@@ -30,7 +30,7 @@ func TestAllDisksWipedButAPin(t *testing.T) {
 	says(t, "pinned", ms[1])
 	says(t, "seed_pinned", ms[0], ms[2])
 	inNoCluster(t, ms...)
-	out, code := muster(t, "why", "--endpoint", ms[1].client)
+	out, code := muster(t, "why", "--endpoint", ms[1].Client)
 	words := strings.Join(strings.Fields(out), " ") // lines are folded
 	if code != 0 || !strings.Contains(words, id.String()) || !strings.Contains(words, "delete "+pin) {
 		t.Fatalf("muster why: code %d\n%s", code, out)

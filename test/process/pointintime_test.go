@@ -37,7 +37,7 @@ func TestBackupRestoresEveryMoment(t *testing.T) {
 	}
 	uploader := func() *member {
 		st := awaitBackups(t, ms[0], "an uploading member", func(st backupStatus) bool { return st.Member != "" })
-		return ms[slices.IndexFunc(ms, func(m *member) bool { return m.name == st.Member })]
+		return ms[slices.IndexFunc(ms, func(m *member) bool { return m.Name == st.Member })]
 	}
 	writeWithout := func(m *member) {
 		m.Kill()
@@ -97,7 +97,7 @@ func checkRestore(t *testing.T, env, flags []string, want moment) {
 	t.Helper()
 	m := newMember(t, "restored")
 	m.Env = env
-	m.run(slices.Concat([]string{"restore", "--name", m.name, "--data-dir", m.dir}, flags)...)
+	m.run(slices.Concat([]string{"restore", "--name", m.Name, "--data-dir", m.Dir}, flags)...)
 	if m.exit() != 0 || !strings.Contains(m.Output(), fmt.Sprintf(" %d, the state of", want.revision)) {
 		t.Fatalf("restore %v, want revision %d:\n%s", flags, want.revision, m.Output())
 	}

@@ -27,10 +27,10 @@ func TestPowerLossDuringConfChange(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	for len(ms) < 5 {
-		ms = append(ms, newMember(t, fmt.Sprint("n", len(ms)+1), "--join-only", "--seeds", ms[0].args[1]))
+		ms = append(ms, newMember(t, fmt.Sprint("n", len(ms)+1), "--join-only", "--seeds", ms[0].Flags[1]))
 	}
 	for _, m := range ms {
-		m.args = append(slices.Clone(m.args), quick...)
+		m.Flags = append(slices.Clone(m.Flags), quick...)
 		m.start()
 	}
 	id := ready(t, ms...)
@@ -54,7 +54,7 @@ func TestPowerLossDuringConfChange(t *testing.T) {
 		}
 	}
 	eventually(t, "the policy asks for five voters", func() bool {
-		_, code := muster(t, append(five, "--endpoint", ms[0].client)...)
+		_, code := muster(t, append(five, "--endpoint", ms[0].Client)...)
 		return code == 0
 	})
 	voters(t, ms[0], 5)
@@ -72,7 +72,7 @@ func change(t *testing.T, m *member, words []string) (stop func()) {
 		return func() {}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	cmd := exec.CommandContext(ctx, testproc.Muster(t), append(words, "--endpoint", m.client)...)
+	cmd := exec.CommandContext(ctx, testproc.Muster(t), append(words, "--endpoint", m.Client)...)
 	if err := cmd.Start(); err != nil {
 		cancel()
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func revive(m *member) {
 		return
 	}
 	if m.ExitCode() != exitRemoved {
-		m.t.Fatalf("%s ended with %d", m.name, m.ExitCode())
+		m.t.Fatalf("%s ended with %d", m.Name, m.ExitCode())
 	}
 	m.wipe()
 	m.start()
@@ -154,7 +154,7 @@ func agree(t *testing.T, ms []*member) {
 			// Only the removal of n5 may leave an even number.
 			n5Votes := slices.ContainsFunc(s.Members, func(x cluster.MemberStatus) bool { return x.Name == "n5" && x.Role == cluster.Voter })
 			if votes < 3 || votes == 4 && n5Votes {
-				t.Fatalf("%s shows the wrong number of voters: %v", m.name, lines)
+				t.Fatalf("%s shows the wrong number of voters: %v", m.Name, lines)
 			}
 		}
 		return true

@@ -17,7 +17,7 @@ func TestRecoverQuorum(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
-	replica := newMember(t, "replica", "--join-only", "--role", "replica", "--seeds", ms[0].peer)
+	replica := newMember(t, "replica", "--join-only", "--role", "replica", "--seeds", ms[0].Peer)
 	replica.start()
 	ready(t, replica)
 	behind := ms[2]
@@ -38,8 +38,8 @@ func TestRecoverQuorum(t *testing.T) {
 
 	eventually(t, "why names the command", func() bool { return strings.Contains(behind.why(), "muster recover quorum") })
 	eventually(t, "the replica responds", func() bool { _, err := replica.status(); return err == nil })
-	out, code := muster(t, "recover", "quorum", "--endpoint", behind.client, "--cluster", "muster")
-	if code != 0 || !strings.Contains(out, "re-formed from replica") || !strings.Contains(out, "Could not ask "+ms[0].name) {
+	out, code := muster(t, "recover", "quorum", "--endpoint", behind.Client, "--cluster", "muster")
+	if code != 0 || !strings.Contains(out, "re-formed from replica") || !strings.Contains(out, "Could not ask "+ms[0].Name) {
 		t.Fatalf("code %d\n%s", code, out)
 	}
 	eventually(t, "the other survivor has joined", func() bool { s, _ := behind.status(); return s.Generation == 1 })

@@ -43,7 +43,7 @@ func TestReleasedDataDirectory(t *testing.T) {
 	for _, release := range releases() {
 		for _, archive := range []string{"n1.tar.gz", "reformed.tar.gz"} {
 			m := newMember(t, "n1")
-			unpack(t, filepath.Join(release, archive), m.dir)
+			unpack(t, filepath.Join(release, archive), m.Dir)
 			m.start()
 			sameContent(t, m, release)
 		}
@@ -55,7 +55,7 @@ func TestReleasedDirectoryOfRemovedMember(t *testing.T) {
 	t.Parallel()
 	for _, release := range releases() {
 		m := newMember(t, "n2")
-		unpack(t, filepath.Join(release, "n2.tar.gz"), m.dir)
+		unpack(t, filepath.Join(release, "n2.tar.gz"), m.Dir)
 		m.start()
 		if code := m.exit(); code != exitRemoved {
 			t.Errorf("exit code %d, want %d", code, exitRemoved)
@@ -68,7 +68,7 @@ func TestReleasedSnapshotFile(t *testing.T) {
 	t.Parallel()
 	for _, release := range releases() {
 		m := newMember(t, "n1")
-		if out, code := muster(t, "restore", filepath.Join(release, "store.snapshot"), "--data-dir", m.dir, "--name", m.name); code != 0 {
+		if out, code := muster(t, "restore", filepath.Join(release, "store.snapshot"), "--data-dir", m.Dir, "--name", m.Name); code != 0 {
 			t.Fatalf("exit code %d: %s", code, out)
 		}
 		m.start()
@@ -98,7 +98,7 @@ func TestReleasedCompressedCommand(t *testing.T) {
 	t.Parallel()
 	for _, release := range releasesWith(t, "compressed.tar.gz") {
 		m := newMember(t, "n1")
-		m.dir = unpacked(t, release, "compressed.tar.gz")
+		m.Dir = unpacked(t, release, "compressed.tar.gz")
 		m.start()
 		if got := get(t, dial(t, m), "key"); got != compressible {
 			t.Errorf("%s: the key has the value %q", release, got)
@@ -110,11 +110,11 @@ func TestReleasedCompressedCommand(t *testing.T) {
 func makeCompressedLog(t *testing.T, program, out string) {
 	t.Helper()
 	m := newMember(t, "n1", "--single", format2)
-	m.binary = program
+	m.Program = program
 	m.start()
 	m.awaitFormat2()
 	m.Signal(syscall.SIGSTOP) // so that the store doesn't change while it is copied
-	store, unflushed := filepath.Join(m.dir, "machine"), filepath.Join(filepath.Dir(m.dir), "machine")
+	store, unflushed := filepath.Join(m.Dir, "machine"), filepath.Join(filepath.Dir(m.Dir), "machine")
 	if err := os.CopyFS(unflushed, os.DirFS(store)); err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func makeCompressedLog(t *testing.T, program, out string) {
 	if err := errors.Join(os.RemoveAll(store), os.Rename(unflushed, store)); err != nil {
 		t.Fatal(err)
 	}
-	pack(t, m.dir, filepath.Join(out, "compressed.tar.gz"))
+	pack(t, m.Dir, filepath.Join(out, "compressed.tar.gz"))
 }
 
 // A program that embeds the library opens the data directory that the same
@@ -189,11 +189,11 @@ func TestMakeReleased(t *testing.T) {
 	ms := make([]*member, 3)
 	for i := range ms {
 		ms[i] = newMember(t, fmt.Sprint("n", i+1), "--snapshot-log-bytes", "65536", "--bcrypt-cost", "4", format2)
-		ms[i].binary = program
+		ms[i].Program = program
 		if i == 0 {
-			ms[i].args = append(ms[i].args, "--single")
+			ms[i].Flags = append(ms[i].Flags, "--single")
 		} else {
-			ms[i].args = append(ms[i].args, "--join-only", "--seeds", ms[0].peer)
+			ms[i].Flags = append(ms[i].Flags, "--join-only", "--seeds", ms[0].Peer)
 		}
 		ms[i].start(showAll...)
 		ready(t, ms[i])
@@ -202,16 +202,16 @@ func TestMakeReleased(t *testing.T) {
 	ms[0].awaitFormat2()
 	command := func(args ...string) {
 		t.Helper()
-		args = append(args, "--endpoint", ms[0].client)
+		args = append(args, "--endpoint", ms[0].Client)
 		if out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput(); err != nil {
 			t.Fatalf("muster %v: %v: %s", args, err, out)
 		}
 	}
 	interfaces := strings.Join(describeHTTP(t, program, append(slices.Clone(ms), waiting(t, program))), "\n") + "\n"
 	for _, m := range ms[1:] {
-		command("remove", m.name, "--below-floor")
+		command("remove", m.Name, "--below-floor")
 		if code := m.exit(); code != exitRemoved {
-			t.Fatalf("%s: exit code %d", m.name, code)
+			t.Fatalf("%s: exit code %d", m.Name, code)
 		}
 	}
 	writeReleased(t, dial(t, ms[0]))
@@ -226,12 +226,12 @@ func TestMakeReleased(t *testing.T) {
 	}
 	ms[0].Kill() // so that the next start applies a part of the log again
 	ms[0].expectBlobFiles(true)
-	pack(t, ms[0].dir, filepath.Join(out, "n1.tar.gz"))
-	pack(t, ms[1].dir, filepath.Join(out, "n2.tar.gz"))
-	if out, err := exec.CommandContext(t.Context(), program, "recover", "force-new", "--data-dir", ms[0].dir, "--yes").CombinedOutput(); err != nil {
+	pack(t, ms[0].Dir, filepath.Join(out, "n1.tar.gz"))
+	pack(t, ms[1].Dir, filepath.Join(out, "n2.tar.gz"))
+	if out, err := exec.CommandContext(t.Context(), program, "recover", "force-new", "--data-dir", ms[0].Dir, "--yes").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	pack(t, ms[0].dir, filepath.Join(out, "reformed.tar.gz"))
+	pack(t, ms[0].Dir, filepath.Join(out, "reformed.tar.gz"))
 	ms[0].start() // a save may take a snapshot, and the logs above must go on after theirs
 	for name, format := range map[string]string{"store.snapshot": "etcd", "native.snapshot": "native"} {
 		ms[0].command("snapshot", "save", filepath.Join(out, name), "--format", format, "--user", rootUser+":"+rootPassword)
@@ -318,9 +318,9 @@ func firstDifference(got, want []string) (string, bool) {
 func content(t *testing.T, m *member) string {
 	t.Helper()
 	var c *clientv3.Client
-	eventually(t, m.name+" serves "+rootUser, func() bool {
+	eventually(t, m.Name+" serves "+rootUser, func() bool {
 		var err error
-		c, err = clientv3.New(clientv3.Config{Endpoints: []string{m.client}, DialTimeout: time.Second, Username: rootUser, Password: rootPassword, Logger: zap.NewNop()})
+		c, err = clientv3.New(clientv3.Config{Endpoints: []string{m.Client}, DialTimeout: time.Second, Username: rootUser, Password: rootPassword, Logger: zap.NewNop()})
 		return err == nil
 	})
 	defer c.Close()
@@ -335,7 +335,7 @@ func content(t *testing.T, m *member) string {
 	}
 	get(t, c, "any") // HashKV does not wait until the member has applied its log
 	// The hash covers all keys since the last compaction, with their revisions.
-	hash, err := c.HashKV(ctx, m.client, 0)
+	hash, err := c.HashKV(ctx, m.Client, 0)
 	try(err)
 	now, first := hash.HashRevision, hash.CompactRevision
 	fmt.Fprintf(&out, "revision %d, compacted %d, hash %d\n", now, first, hash.Hash)

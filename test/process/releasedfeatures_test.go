@@ -69,7 +69,7 @@ func newTokenDirectory(t *testing.T, program string) string {
 // tokenCommand runs a command of the given program against m, with the token in dir.
 func tokenCommand(m *member, program, dir string, args ...string) string {
 	m.t.Helper()
-	return outputOf(m.t, program, append(args, "--endpoint", m.client, "--token-file", filepath.Join(dir, "token"))...)
+	return outputOf(m.t, program, append(args, "--endpoint", m.Client, "--token-file", filepath.Join(dir, "token"))...)
 }
 
 // dialAsAlice returns a client of m with the certificate that `muster cert client alice` has written to dir.
@@ -82,7 +82,7 @@ func dialAsAlice(t *testing.T, m *member, dir string) *clientv3.Client {
 	if err != nil || !config.RootCAs.AppendCertsFromPEM(authority) {
 		t.Fatalf("alice's files: %v", err)
 	}
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{"https://" + m.client}, TLS: config, Logger: zap.NewNop()})
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{"https://" + m.Client}, TLS: config, Logger: zap.NewNop()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,13 +98,13 @@ func TestReleasedTokenDirectory(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "files")
 		unpack(t, filepath.Join(release, "token.tar.gz"), dir)
 		n1 := newMember(t, "n1", "--token-file", filepath.Join(dir, "token"))
-		n1.dir = filepath.Join(dir, "n1")
+		n1.Dir = filepath.Join(dir, "n1")
 		n1.start()
-		n2 := newMember(t, "n2", append(n1.args, "--join-only", "--seeds", n1.peer)...)
+		n2 := newMember(t, "n2", append(n1.Flags, "--join-only", "--seeds", n1.Peer)...)
 		n2.start()
 		for _, m := range []*member{n1, n2} {
-			if got := tokenCommand(m, m.binary, dir, "get", "key"); !strings.Contains(got, "released") {
-				t.Errorf("%s: %s has %q", release, m.name, got)
+			if got := tokenCommand(m, m.Program, dir, "get", "key"); !strings.Contains(got, "released") {
+				t.Errorf("%s: %s has %q", release, m.Name, got)
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func makeTokenDirectory(t *testing.T, program, out string) {
 	t.Helper()
 	dir := newTokenDirectory(t, program)
 	m := newMember(t, "n1", "--single", "--token-file", filepath.Join(dir, "token"))
-	m.binary, m.dir = program, filepath.Join(dir, "n1")
+	m.Program, m.Dir = program, filepath.Join(dir, "n1")
 	m.start()
 	tokenCommand(m, program, dir, "cert", "rotate") // so that the token alone doesn't yield the authority
 	tokenCommand(m, program, dir, "cert", "retire")
@@ -130,7 +130,7 @@ func TestReleasedBackupTarget(t *testing.T) {
 	for _, release := range releasesWith(t, "backups/target.tar.gz") {
 		m, target := newMember(t, "n1"), filepath.Join(t.TempDir(), "target")
 		unpack(t, filepath.Join(release, "backups/target.tar.gz"), target)
-		if out, code := muster(t, "restore", "--from", target, "--bump-revision=0", "--data-dir", m.dir, "--name", m.name); code != 0 {
+		if out, code := muster(t, "restore", "--from", target, "--bump-revision=0", "--data-dir", m.Dir, "--name", m.Name); code != 0 {
 			t.Fatalf("exit code %d: %s", code, out)
 		}
 		m.start()
@@ -153,14 +153,14 @@ func awaitShipped(t *testing.T, status func() string) {
 func makeBackupTarget(t *testing.T, program, out string) {
 	t.Helper()
 	m, target := newMember(t, "n1", "--single", "--bcrypt-cost", "4"), t.TempDir()
-	m.binary = program
+	m.Program = program
 	m.start()
 	put(t, dial(t, m), "in the full backup", "x")
-	outputOf(t, program, "backup", "set", "--to", target, "--max-loss", "500ms", "--endpoint", m.client)
-	outputOf(t, program, "backup", "now", "--endpoint", m.client)
+	outputOf(t, program, "backup", "set", "--to", target, "--max-loss", "500ms", "--endpoint", m.Client)
+	outputOf(t, program, "backup", "now", "--endpoint", m.Client)
 	writeReleased(t, dial(t, m))
 	awaitShipped(t, func() string {
-		return outputOf(t, program, "backup", "status", "--output=json", "--endpoint", m.client, "--user", rootUser+":"+rootPassword)
+		return outputOf(t, program, "backup", "status", "--output=json", "--endpoint", m.Client, "--user", rootUser+":"+rootPassword)
 	})
 	out = filepath.Join(out, "backups")
 	if err := os.Mkdir(out, 0o755); err != nil {
@@ -226,7 +226,7 @@ func rollingUpgradeWithToken(t *testing.T, release testproc.Release) {
 	t.Parallel()
 	ms, dir, target := founders(t, 3), newTokenDirectory(t, released), t.TempDir()
 	for _, m := range ms {
-		m.binary, m.args = released, append(m.args, "--token-file", filepath.Join(dir, "token"))
+		m.Program, m.Flags = released, append(m.Flags, "--token-file", filepath.Join(dir, "token"))
 		m.start()
 	}
 	tokenCommand(ms[0], released, dir, "backup", "set", "--to", target, "--max-loss", "500ms")
@@ -239,11 +239,11 @@ func rollingUpgradeWithToken(t *testing.T, release testproc.Release) {
 		other := []string{released, today}[round]
 		for _, m := range ms {
 			if code := m.term(); code != 0 {
-				t.Fatalf("%s: exit %d", m.name, code)
+				t.Fatalf("%s: exit %d", m.Name, code)
 			}
-			m.binary = binary
+			m.Program = binary
 			m.start()
-			last = fmt.Sprint("round ", round, " at ", m.name)
+			last = fmt.Sprint("round ", round, " at ", m.Name)
 			tokenCommand(m, other, dir, "put", "key", last)
 			if round == 0 && m == ms[0] { // while the releases are mixed
 				certDirs = append(certDirs, t.TempDir())
@@ -252,15 +252,15 @@ func rollingUpgradeWithToken(t *testing.T, release testproc.Release) {
 			for _, reader := range ms {
 				for _, certDir := range certDirs {
 					if got := get(t, dialAsAlice(t, reader, certDir), "key"); got != last {
-						t.Fatalf("%s has %q, want %q", reader.name, got, last)
+						t.Fatalf("%s has %q, want %q", reader.Name, got, last)
 					}
 				}
 			}
 		}
 		awaitShipped(t, func() string { return tokenCommand(ms[0], binary, dir, "backup", "status", "--output=json") })
 		restored := newMember(t, "restored")
-		restored.binary = other
-		outputOf(t, other, "restore", "--from", target, "--name", restored.name, "--data-dir", restored.dir)
+		restored.Program = other
+		outputOf(t, other, "restore", "--from", target, "--name", restored.Name, "--data-dir", restored.Dir)
 		restored.start()
 		if got := get(t, dial(t, restored), "key"); got != last {
 			t.Errorf("the backups have %q, want %q", got, last)

@@ -19,7 +19,7 @@ func TestReleasedNewCluster(t *testing.T) {
 	t.Parallel()
 	for _, release := range releasesWith(t, "new.tar.gz") {
 		m := newMember(t, "n1", initialRetention)
-		m.dir = unpacked(t, release, "new.tar.gz")
+		m.Dir = unpacked(t, release, "new.tar.gz")
 		m.start()
 		put(t, dial(t, m), "large", strings.Repeat("x", 1000))
 		m.awaitFormat2()
@@ -32,7 +32,7 @@ func TestReleasedRecoveryRaisesTheRevision(t *testing.T) {
 	t.Parallel()
 	for _, release := range releasesWith(t, "bumped.tar.gz") {
 		m := newMember(t, "n1")
-		m.dir = unpacked(t, release, "bumped.tar.gz")
+		m.Dir = unpacked(t, release, "bumped.tar.gz")
 		m.start()
 		c := dial(t, m)
 		full(t, c, "key", 1)
@@ -47,11 +47,11 @@ func TestReleasedRecoveryRaisesTheRevision(t *testing.T) {
 func makeNewDirectories(t *testing.T, program, out string) {
 	t.Helper()
 	m := newMember(t, "n1", "--single", initialRetention)
-	m.binary = program
+	m.Program = program
 	m.start()
 	fill(t, dial(t, m), "key", 1)
 	m.Kill()
-	pack(t, m.dir, filepath.Join(out, "new.tar.gz"))
-	runProgram(t, program, "recover", "force-new", "--data-dir", m.dir, "--bump-revision=1000", "--yes")
-	pack(t, m.dir, filepath.Join(out, "bumped.tar.gz"))
+	pack(t, m.Dir, filepath.Join(out, "new.tar.gz"))
+	runProgram(t, program, "recover", "force-new", "--data-dir", m.Dir, "--bump-revision=1000", "--yes")
+	pack(t, m.Dir, filepath.Join(out, "bumped.tar.gz"))
 }

@@ -54,10 +54,10 @@ func TestReleasedPathsAndMetrics(t *testing.T) {
 // waiting starts a node that finds no cluster, and says so in its metrics.
 func waiting(t *testing.T, program string) *member {
 	t.Helper()
-	m := newMember(t, "n0", "--join-only", "--seeds", newMember(t, "nobody").peer)
-	m.binary = program
+	m := newMember(t, "n0", "--join-only", "--seeds", newMember(t, "nobody").Peer)
+	m.Program = program
 	m.start(showAll...)
-	eventually(t, m.name+" waits", func() bool { return strings.Contains(m.why(), "no_cluster_found") })
+	eventually(t, m.Name+" waits", func() bool { return strings.Contains(m.why(), "no_cluster_found") })
 	return m
 }
 
@@ -98,7 +98,7 @@ func describeHTTP(t *testing.T, program string, ms []*member) []string {
 	t.Helper()
 	var all []string
 	for _, command := range [][]string{{"put", "k", "v"}, {"del", "k"}, {"snapshot", "save", filepath.Join(t.TempDir(), "snapshot")}} {
-		out, err := exec.CommandContext(t.Context(), program, append(command, longTimeout, "--output", "json", "--endpoint", ms[0].client)...).Output()
+		out, err := exec.CommandContext(t.Context(), program, append(command, longTimeout, "--output", "json", "--endpoint", ms[0].Client)...).Output()
 		var fields map[string]any
 		if err == nil {
 			err = json.Unmarshal(out, &fields)
@@ -164,7 +164,7 @@ func metrics(t *testing.T, m *member) []string {
 
 func request(t *testing.T, method string, m *member, path string) (status int, header http.Header, body string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+m.client+path, http.NoBody)
+	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+m.Client+path, http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}

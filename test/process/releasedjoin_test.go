@@ -24,8 +24,8 @@ func passSnapshots(t *testing.T, release testproc.Release) {
 	ready(t, a)
 	fill(t, dial(t, a), "a", 5)
 
-	b := newMember(t, "b", "--join-only", "--seeds", a.peer)
-	b.binary = released
+	b := newMember(t, "b", "--join-only", "--seeds", a.Peer)
+	b.Program = released
 	b.start()
 	ready(t, b)
 	a.term() // b takes over
@@ -33,7 +33,7 @@ func passSnapshots(t *testing.T, release testproc.Release) {
 	b.start()
 	ready(t, b)
 
-	c := newMember(t, "c", "--join-only", "--seeds", b.peer)
+	c := newMember(t, "c", "--join-only", "--seeds", b.Peer)
 	c.start()
 	ready(t, c)
 	full(t, dial(t, c), "a", 5)

@@ -27,7 +27,7 @@ const (
 // command runs a command of m's program against m until it succeeds, and returns its standard output.
 func (m *member) command(args ...string) string {
 	m.t.Helper()
-	return outputOf(m.t, m.binary, append(args, "--endpoint", m.client)...)
+	return outputOf(m.t, m.Program, append(args, "--endpoint", m.Client)...)
 }
 
 // backupRecord is a part of the response of /v1/backup.
@@ -40,7 +40,7 @@ type backupRecord struct {
 
 func (m *member) backupRecord() (r backupRecord) {
 	m.t.Helper()
-	eventually(m.t, m.name+" has a series of backups", func() bool { return m.get("/v1/backup", &r) == nil && r.Series != "" })
+	eventually(m.t, m.Name+" has a series of backups", func() bool { return m.get("/v1/backup", &r) == nil && r.Series != "" })
 	return r
 }
 
@@ -87,7 +87,7 @@ func fillQuotaWithBackups(t *testing.T, m *member, target string) {
 func expectQuotas(t *testing.T, m *member, want ...string) {
 	t.Helper()
 	var got []string
-	eventually(t, m.name+" has counted the keys of its quotas", func() bool {
+	eventually(t, m.Name+" has counted the keys of its quotas", func() bool {
 		var list struct {
 			Quotas []struct {
 				Name        string
@@ -110,7 +110,7 @@ func expectQuotas(t *testing.T, m *member, want ...string) {
 		return true
 	})
 	if slices.Sort(got); !slices.Equal(got, want) {
-		t.Fatalf("%s has the quotas %q, want %q", m.name, got, want)
+		t.Fatalf("%s has the quotas %q, want %q", m.Name, got, want)
 	}
 }
 
@@ -121,10 +121,10 @@ const fullQuota, heldQuota = "/keys/ 20/20 480/0", "/keys/ 10/20 230/0"
 func expectRefusedByQuota(t *testing.T, m *member, key, value string) {
 	t.Helper()
 	c := dial(t, m)
-	eventually(t, m.name+" refuses "+key, func() bool {
+	eventually(t, m.Name+" refuses "+key, func() bool {
 		_, err := c.Put(t.Context(), key, value)
 		if err == nil {
-			t.Fatalf("%s accepts %s", m.name, key)
+			t.Fatalf("%s accepts %s", m.Name, key)
 		}
 		return strings.Contains(err.Error(), "would exceed its quota")
 	})
@@ -134,8 +134,8 @@ func expectRefusedByQuota(t *testing.T, m *member, key, value string) {
 func restoreWith(t *testing.T, program string, source ...string) *member {
 	t.Helper()
 	m := newMember(t, "restored")
-	m.binary = program
-	runProgram(t, program, append([]string{"restore", "--name", m.name, "--data-dir", m.dir}, source...)...)
+	m.Program = program
+	runProgram(t, program, append([]string{"restore", "--name", m.Name, "--data-dir", m.Dir}, source...)...)
 	m.start()
 	return m
 }
@@ -187,7 +187,7 @@ func TestReleasedDirectoryWithQuotas(t *testing.T) {
 	t.Parallel()
 	for _, release := range releasesWith(t, "quotas.tar.gz") {
 		files, m := unpacked(t, release, "quotas.tar.gz"), newMember(t, "n1")
-		m.dir = filepath.Join(files, "n1")
+		m.Dir = filepath.Join(files, "n1")
 		m.start()
 		expectReleasedQuotas(t, m)
 		before := m.backupRecord()
@@ -199,10 +199,10 @@ func TestReleasedDirectoryWithQuotas(t *testing.T) {
 		m.command("backup", "set", "--to", target)
 		m.command("backup", "now")
 		putAndShip(t, m, dial(t, m), "/today/", 0)
-		restored := restoreWith(t, m.binary, "--from", filepath.Join(target, m.backupRecord().Series))
+		restored := restoreWith(t, m.Program, "--from", filepath.Join(target, m.backupRecord().Series))
 		expectReleasedQuotas(t, restored)
 		full(t, dial(t, restored), "/today/", 1)
-		expectHeldState(t, m.binary, filepath.Join(target, before.Series))
+		expectHeldState(t, m.Program, filepath.Join(target, before.Series))
 	}
 }
 
@@ -210,7 +210,7 @@ func TestReleasedDirectoryWithQuotas(t *testing.T) {
 func makeQuotaFiles(t *testing.T, program, out string) {
 	t.Helper()
 	files, m := t.TempDir(), newMember(t, "n1", "--single", "--snapshot-log-bytes", "65536")
-	m.binary, m.dir = program, filepath.Join(files, "n1")
+	m.Program, m.Dir = program, filepath.Join(files, "n1")
 	m.start()
 	target := filepath.Join(files, "target")
 	if err := os.Mkdir(target, 0o700); err != nil {

@@ -27,22 +27,22 @@ func startRegions(t *testing.T, program string) regions {
 	t.Helper()
 	r := regions{east: founders(t, 2), witness: newMember(t, "n3")}
 	n1, token := r.east[0], outputOf(t, program, "token", "new")
-	r.standby = newMember(t, "n4", "--zone=west", "--join-only", "--seeds", n1.peer)
+	r.standby = newMember(t, "n4", "--zone=west", "--join-only", "--seeds", n1.Peer)
 	start := func(m *member, token string) {
-		m.binary = program
+		m.Program = program
 		m.useToken(token)
 		m.start()
 	}
-	n1.args = append(n1.args, format2)
+	n1.Flags = append(n1.Flags, format2)
 	for _, m := range r.east {
-		m.args = append(slices.Clip(m.args), "--zone=east")
+		m.Flags = append(slices.Clip(m.Flags), "--zone=east")
 		start(m, token)
 	}
 	n1.awaitFormat2()
 	n1.commandWithToken("policy", "set", "voter-zones=east")
 	start(r.standby, token)
 	ready(t, r.standby)
-	start(r.witness, n1.commandWithToken("token", "witness", r.witness.name, r.witness.peer, "--zone=east"))
+	start(r.witness, n1.commandWithToken("token", "witness", r.witness.Name, r.witness.Peer, "--zone=east"))
 	r.awaitHealthy(t)
 	return r
 }
@@ -80,7 +80,7 @@ func TestRollingUpgradeWithRegions(t *testing.T) {
 		c := dial(t, m)
 		for i, want := range values {
 			if get(t, c, fmt.Sprint("key", i)) != want {
-				t.Fatalf("%s has a wrong value for key%d", m.name, i)
+				t.Fatalf("%s has a wrong value for key%d", m.Name, i)
 			}
 		}
 	}
@@ -88,13 +88,13 @@ func TestRollingUpgradeWithRegions(t *testing.T) {
 	for round, binary := range []string{today, released} {
 		for _, m := range r.all() {
 			if code := m.term(); code != 0 {
-				t.Fatalf("%s: exit %d", m.name, code)
+				t.Fatalf("%s: exit %d", m.Name, code)
 			}
 			if m != r.witness {
 				m.expectBlobFiles(true)
 			}
 			write(follower(r.east, m))
-			m.binary = binary
+			m.Program = binary
 			m.start()
 			r.awaitHealthy(t)
 			for _, reader := range r.withData() {
@@ -121,7 +121,7 @@ func makeRegionDirectories(t *testing.T, program, out string) {
 	put(t, dial(t, n1), "/all", "1")
 	same(t, n1, r.standby)
 	eventually(t, "the standby has saved its lag", func() bool {
-		_, err := os.Stat(filepath.Join(r.standby.dir, "lag"))
+		_, err := os.Stat(filepath.Join(r.standby.Dir, "lag"))
 		return err == nil
 	})
 	r.standby.term()

@@ -18,9 +18,9 @@ import (
 // healthy.
 func startWithWitness(t *testing.T, program string, ms []*member) {
 	t.Helper()
-	ms[2].args = append(slices.Clip(ms[2].args), "--witness")
+	ms[2].Flags = append(slices.Clip(ms[2].Flags), "--witness")
 	for _, m := range ms {
-		m.binary = program
+		m.Program = program
 		m.start()
 	}
 	ready(t, ms...)
@@ -53,12 +53,12 @@ func rollingUpgradeWithWitness(t *testing.T, release testproc.Release) {
 		other := []string{released, today}[round]
 		for _, m := range []*member{data[0], witness, data[1]} {
 			if code := m.term(); code != 0 {
-				t.Fatalf("%s: exit %d", m.name, code)
+				t.Fatalf("%s: exit %d", m.Name, code)
 			}
 			key := fmt.Sprint("/while down/", written)
 			put(t, dial(t, follower(data, m)), key, "value of "+key)
 			written++
-			m.binary = binary
+			m.Program = binary
 			m.start()
 			trio{members: ms}.awaitHealthy(t)
 			for _, reader := range data {
@@ -92,13 +92,13 @@ func rollingUpgradeWithWitness(t *testing.T, release testproc.Release) {
 func expectReleases(t *testing.T, asked *member, ms []*member, today string) {
 	t.Helper()
 	for i, m := range ms {
-		release := regexp.QuoteMeta(strings.Fields(runProgram(t, m.binary, "--version"))[2])
-		if i == len(ms)-1 && ms[0].binary != today && ms[1].binary != today {
+		release := regexp.QuoteMeta(strings.Fields(runProgram(t, m.Program, "--version"))[2])
+		if i == len(ms)-1 && ms[0].Program != today && ms[1].Program != today {
 			release += "|unknown"
 		}
-		row := regexp.MustCompile(`(?m)^\w{16} +` + m.name + ` .* (` + release + `)$`)
-		eventually(t, fmt.Sprintf("the status at %s matches %s", asked.name, row), func() bool {
-			return row.MatchString(runProgram(t, today, "status", "--endpoint", asked.client))
+		row := regexp.MustCompile(`(?m)^\w{16} +` + m.Name + ` .* (` + release + `)$`)
+		eventually(t, fmt.Sprintf("the status at %s matches %s", asked.Name, row), func() bool {
+			return row.MatchString(runProgram(t, today, "status", "--endpoint", asked.Client))
 		})
 	}
 }
@@ -129,8 +129,8 @@ func makeWitnessDirectories(t *testing.T, program, out string) {
 // addresses are written to a file beside it.
 func (m *member) moveTo(files string) string {
 	m.t.Helper()
-	dir := filepath.Join(files, m.name)
-	err := errors.Join(os.Rename(m.dir, dir), os.WriteFile(dir+".addresses", []byte(m.client+" "+m.peer), 0o600))
+	dir := filepath.Join(files, m.Name)
+	err := errors.Join(os.Rename(m.Dir, dir), os.WriteFile(dir+".addresses", []byte(m.Client+" "+m.Peer), 0o600))
 	if err != nil {
 		m.t.Fatal(err)
 	}

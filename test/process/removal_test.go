@@ -19,7 +19,7 @@ func TestRemovalIsRefusedJustAfterAnotherVoterHangs(t *testing.T) {
 	others := slices.DeleteFunc(slices.Clone(ms), func(m *member) bool { return m == lead })
 	put(t, dial(t, others[0]), "k", "before")
 	others[0].Signal(syscall.SIGSTOP)
-	out, code := muster(t, "remove", others[1].name, "--below-floor", "--endpoint", lead.client)
+	out, code := muster(t, "remove", others[1].Name, "--below-floor", "--endpoint", lead.Client)
 	if code == 0 || !strings.Contains(out, "would respond") {
 		t.Fatalf("exit code %d: %s", code, out)
 	}

@@ -133,7 +133,7 @@ func followRunbook(t *testing.T, c *clientv3.Client, ms []*member) {
 		t.Logf("%s took %v", name, time.Since(began).Round(time.Millisecond))
 	}
 	step("snapshot save", func() error {
-		if out, code := muster(t, "snapshot", "save", filepath.Join(t.TempDir(), "saved"), "--endpoint", ms[0].client); code != 0 {
+		if out, code := muster(t, "snapshot", "save", filepath.Join(t.TempDir(), "saved"), "--endpoint", ms[0].Client); code != 0 {
 			return errors.New(out)
 		}
 		return nil
@@ -146,7 +146,7 @@ func followRunbook(t *testing.T, c *clientv3.Client, ms []*member) {
 		return err
 	})
 	for _, m := range ms {
-		step("defrag", func() error { _, err := c.Defragment(ctx, m.client); return err })
+		step("defrag", func() error { _, err := c.Defragment(ctx, m.Client); return err })
 	}
 	step("disarm", func() error { _, err := c.AlarmDisarm(ctx, &clientv3.AlarmMember{}); return err })
 	step("put", func() error { return putRandom(c, "after", 100_000) })
@@ -191,7 +191,7 @@ func TestOneFullDiskFailsNoPut(t *testing.T) {
 				}
 			}
 			if full.isReady() {
-				t.Errorf("%s is healthy:\n%s", full.name, full.why())
+				t.Errorf("%s is healthy:\n%s", full.Name, full.why())
 			}
 			if err := os.Remove(fill); err != nil {
 				t.Fatal(err)

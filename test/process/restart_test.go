@@ -25,7 +25,7 @@ func TestGrowUnderLoad(t *testing.T) {
 	l, w := newLoad(t, 3, n1), newCheckedClients(t, 4, n1)
 	for _, n := range []int{3, 5} {
 		for len(ms) < n {
-			m := newMember(t, fmt.Sprint("n", len(ms)+1), append(patient, "--join-only", "--seeds", n1.peer)...)
+			m := newMember(t, fmt.Sprint("n", len(ms)+1), append(patient, "--join-only", "--seeds", n1.Peer)...)
 			m.start()
 			ready(t, m)
 			ms = append(ms, m)
@@ -55,12 +55,12 @@ func roll(t *testing.T, ms []*member, l *load) {
 		}
 		led := leader(t, ms) == m
 		if code := m.term(); code != 0 {
-			t.Errorf("%s: SIGTERM: exit %d", m.name, code)
+			t.Errorf("%s: SIGTERM: exit %d", m.Name, code)
 		}
 		if led {
 			elections++
 			if !anyLeads(others) {
-				t.Errorf("%s ended before another led", m.name)
+				t.Errorf("%s ended before another led", m.Name)
 			}
 		}
 		l.resumes(time.Now())
@@ -106,7 +106,7 @@ func TestStopAllStartAll(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	for _, m := range ms {
-		m.args = append(m.args, quick...)
+		m.Flags = append(m.Flags, quick...)
 		m.start()
 	}
 	id, kept := ready(t, ms...), 0
@@ -140,10 +140,10 @@ func TestStopAllStartAll(t *testing.T) {
 // The test fails if m reports a leader.
 func standsAlone(t *testing.T, m *member, id cluster.ClusterID) {
 	t.Helper()
-	eventually(t, m.name+" is a member that waits", func() bool {
+	eventually(t, m.Name+" is a member that waits", func() bool {
 		s, err := m.status()
 		if err == nil && s.Leader != 0 {
-			t.Fatalf("%s, alone of three, has the leader %s", m.name, s.Leader)
+			t.Fatalf("%s, alone of three, has the leader %s", m.Name, s.Leader)
 		}
 		return err == nil && s.Stage == "member" && s.ClusterID == id
 	})

@@ -25,7 +25,7 @@ func snapshotsOf(t *testing.T, values ...string) (files []string) {
 	for _, value := range values {
 		put(t, dial(t, m), "day", value)
 		file := filepath.Join(t.TempDir(), value)
-		if out, code := muster(t, "snapshot", "save", file, "--endpoint", m.client); code != 0 {
+		if out, code := muster(t, "snapshot", "save", file, "--endpoint", m.Client); code != 0 {
 			t.Fatalf("snapshot save: %d\n%s", code, out)
 		}
 		files = append(files, file)
@@ -37,7 +37,7 @@ func snapshotsOf(t *testing.T, values ...string) (files []string) {
 func (m *member) discardData() {
 	m.t.Helper()
 	m.Kill()
-	if err := os.RemoveAll(m.dir); err != nil {
+	if err := os.RemoveAll(m.Dir); err != nil {
 		m.t.Fatal(err)
 	}
 }
@@ -46,8 +46,8 @@ func (m *member) discardData() {
 func (m *member) restore(file string, flags ...string) cluster.ClusterID {
 	m.t.Helper()
 	m.discardData()
-	args := append([]string{"restore", file, "--name", m.name, "--data-dir", m.dir, "--output", "json"}, flags...)
-	out, err := exec.CommandContext(m.t.Context(), m.binary, args...).Output()
+	args := append([]string{"restore", file, "--name", m.Name, "--data-dir", m.Dir, "--output", "json"}, flags...)
+	out, err := exec.CommandContext(m.t.Context(), m.Program, args...).Output()
 	var r struct {
 		ID cluster.ClusterID `json:"cluster_id"`
 	}
@@ -66,7 +66,7 @@ func serveOneHistory(t *testing.T, day string, ms ...*member) cluster.ClusterID 
 	put(t, dial(t, ms[0]), "mark", mark)
 	for _, m := range ms {
 		if c := dial(t, m); get(t, c, "day") != day || get(t, c, "mark") != mark {
-			t.Fatalf("%s has day %q and mark %q, want %q and %q", m.name, get(t, c, "day"), get(t, c, "mark"), day, mark)
+			t.Fatalf("%s has day %q and mark %q, want %q and %q", m.Name, get(t, c, "day"), get(t, c, "mark"), day, mark)
 		}
 	}
 	return id
@@ -80,7 +80,7 @@ func refusesWrites(t *testing.T, m *member, code string) {
 	defer cancel()
 	_, err := dial(t, m).Put(ctx, "refused", "")
 	if s, _ := m.status(); err == nil || s.Leader != 0 {
-		t.Fatalf("%s serves although it reports %s", m.name, code)
+		t.Fatalf("%s serves although it reports %s", m.Name, code)
 	}
 }
 
@@ -88,7 +88,7 @@ func refusesWrites(t *testing.T, m *member, code string) {
 func logsError(t *testing.T, m *member, text string) {
 	t.Helper()
 	line := regexp.MustCompile(`ERROR.*` + regexp.QuoteMeta(text))
-	eventually(t, m.name+" logs the error "+text, func() bool { return line.MatchString(m.Output()) })
+	eventually(t, m.Name+" logs the error "+text, func() bool { return line.MatchString(m.Output()) })
 }
 
 func TestRestoreOnEveryMachine(t *testing.T) {
@@ -121,7 +121,7 @@ func TestRestoreOnEveryMachine(t *testing.T) {
 	serveOneHistory(t, "friday", ms...)
 	for _, m := range ms {
 		m.Kill()
-		m.binary = testproc.V02.Muster(t)
+		m.Program = testproc.V02.Muster(t)
 		m.start()
 	}
 	if serveOneHistory(t, "friday", ms...) != id {
@@ -171,7 +171,7 @@ func TestRestoreOnOneSeed(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	id := ms[0].restore(snapshotsOf(t, "monday")[0])
-	ms[1].binary = testproc.V02.Muster(t)
+	ms[1].Program = testproc.V02.Muster(t)
 	ms[1].start()
 	says(t, "seed_unreachable", ms[1])
 	ms[0].start()
@@ -186,7 +186,7 @@ func TestRestoreWithExpect(t *testing.T) {
 	t.Parallel()
 	file, ms := snapshotsOf(t, "monday")[0], founders(t, 3)
 	for i, m := range ms {
-		m.args = []string{"--expect", "3", "--seeds", ms[0].peer}
+		m.Flags = []string{"--expect", "3", "--seeds", ms[0].Peer}
 		if i > 0 {
 			m.restore(file)
 		}
@@ -205,13 +205,13 @@ func TestRestoredClusterHasNoInitialRetention(t *testing.T) {
 	file, ms := snapshotsOf(t, "monday")[0], founders(t, 2)
 	for _, m := range ms {
 		m.restore(file)
-		m.args = append(m.args, "--initial-auto-compaction-retention=1h")
+		m.Flags = append(m.Flags, "--initial-auto-compaction-retention=1h")
 		m.start()
 	}
 	serveOneHistory(t, "monday", ms...)
 	for _, m := range ms {
-		if marks, _ := filepath.Glob(filepath.Join(m.dir, "compacts*")); len(marks) > 0 {
-			t.Errorf("%s compacts the restored history", m.name)
+		if marks, _ := filepath.Glob(filepath.Join(m.Dir, "compacts*")); len(marks) > 0 {
+			t.Errorf("%s compacts the restored history", m.Name)
 		}
 	}
 }
@@ -222,13 +222,13 @@ func TestRestoreWithFlagsOfEtcdutl(t *testing.T) {
 	file, ms := snapshotsOf(t, "monday")[0], founders(t, 3)
 	var list []string
 	for _, m := range ms {
-		list = append(list, m.name+"=http://"+m.peer)
+		list = append(list, m.Name+"=http://"+m.Peer)
 	}
 	for _, m := range ms {
 		m.restore(file, "--initial-cluster", strings.Join(list, ","), "--initial-cluster-token", "t1",
-			"--initial-advertise-peer-urls", "http://"+m.peer)
-		m.run("serve", "--etcd-flags", "--name", m.name, "--data-dir", m.dir, "--listen-peer-urls", "http://"+m.peer,
-			"--listen-client-urls", "http://"+m.client, "--advertise-client-urls", "http://"+m.client)
+			"--initial-advertise-peer-urls", "http://"+m.Peer)
+		m.run("serve", "--etcd-flags", "--name", m.Name, "--data-dir", m.Dir, "--listen-peer-urls", "http://"+m.Peer,
+			"--listen-client-urls", "http://"+m.Client, "--advertise-client-urls", "http://"+m.Client)
 	}
 	serveOneHistory(t, "monday", ms...)
 }
@@ -237,19 +237,19 @@ func TestRestoreAndReleases(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	files, ms := snapshotsOf(t, "monday", "tuesday"), founders(t, 2)
-	today := ms[0].binary
+	today := ms[0].Program
 	ms[0].restore(files[0])
 	for _, release := range testproc.ReleasesWithoutFeatures { // it would serve alone
-		ms[0].binary = release.Muster(t)
+		ms[0].Program = release.Muster(t)
 		ms[0].start()
 		if code := ms[0].exit(); code == 0 || !strings.Contains(ms[0].Output(), "has format 2") {
 			t.Errorf("%v does not refuse a restored directory: exit code %d", release, code)
 		}
 	}
 	for i, m := range ms {
-		m.binary = testproc.V02.Muster(t)
+		m.Program = testproc.V02.Muster(t)
 		m.restore(files[i])
-		m.binary = today
+		m.Program = today
 		m.start()
 	}
 	refusesWrites(t, ms[0], "conflict_snapshots_differ")
@@ -268,7 +268,7 @@ func TestForceNewOnTwoMembers(t *testing.T) {
 		m.Kill()
 	}
 	for _, m := range ms[:2] {
-		if out, code := muster(t, "recover", "force-new", "--data-dir", m.dir, "--yes"); code != 0 {
+		if out, code := muster(t, "recover", "force-new", "--data-dir", m.Dir, "--yes"); code != 0 {
 			t.Fatalf("force-new: %d\n%s", code, out)
 		}
 	}

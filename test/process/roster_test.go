@@ -31,7 +31,7 @@ func (m *member) roleOf(id cluster.NodeID) cluster.Role {
 func (m *member) prints(want string, args ...string) {
 	m.t.Helper()
 	eventually(m.t, fmt.Sprintf("muster %v prints %q", args, want), func() bool {
-		out, code := muster(m.t, append(args, "--endpoint", m.client)...)
+		out, code := muster(m.t, append(args, "--endpoint", m.Client)...)
 		return code == 0 && strings.Contains(out, want)
 	})
 }
@@ -59,10 +59,10 @@ func TestHealthyReplacementVotes(t *testing.T) {
 				})
 				for _, o := range allBut(ms, m) {
 					if role := l.roleOf(o.memberID()); role != cluster.Voter {
-						t.Fatalf("after the removal of %s, %s is a %s", m.name, o.name, role)
+						t.Fatalf("after the removal of %s, %s is a %s", m.Name, o.Name, role)
 					}
 				}
-				if _, err := c.MemberAdd(t.Context(), []string{"http://" + m.peer}); err != nil {
+				if _, err := c.MemberAdd(t.Context(), []string{"http://" + m.Peer}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -94,9 +94,9 @@ func TestVoterBehindFirewallIsReplaced(t *testing.T) {
 	for i := range 4 {
 		m := newMember(t, fmt.Sprint("n", i+1), "--single")
 		if i > 0 {
-			m.args = []string{"--join-only", "--seeds", cables[ms[0]].addr}
+			m.Flags = []string{"--join-only", "--seeds", cables[ms[0]].addr}
 		}
-		cables[m] = newCable(t, m.peer)
+		cables[m] = newCable(t, m.Peer)
 		m.start("--peer-advertise", cables[m].addr)
 		ms = append(ms, m)
 		if i == 2 {
@@ -132,18 +132,18 @@ func TestNamesakeDoesNotRemoveMember(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	for _, m := range ms {
-		m.args = append(m.args, quick...)
+		m.Flags = append(m.Flags, quick...)
 		m.start()
 	}
 	ready(t, ms...)
 	via, first := ms[0], ms[1]
 	id := first.memberID()
 	via.prints("", "policy", "set", "dead-after=1h")
-	second := newMember(t, first.name, append([]string{"--join-only", "--seeds", via.peer}, quick...)...)
+	second := newMember(t, first.Name, append([]string{"--join-only", "--seeds", via.Peer}, quick...)...)
 	second.start()
-	via.prints(second.peer, "why")
+	via.prints(second.Peer, "why")
 	eventually(t, "the leader logs the conflict", func() bool {
-		return strings.Contains(leader(t, ms).Output(), "the node at "+second.peer+" can't join")
+		return strings.Contains(leader(t, ms).Output(), "the node at "+second.Peer+" can't join")
 	})
 
 	first.term()
@@ -164,7 +164,7 @@ func TestNamesakeDoesNotRemoveMember(t *testing.T) {
 	})
 	wrong := second.memberID()
 	eventually(t, "the member has its vote back", func() bool {
-		muster(t, "remove", wrong.String(), "--endpoint", via.client) // refused until the member has caught up
+		muster(t, "remove", wrong.String(), "--endpoint", via.Client) // refused until the member has caught up
 		return via.roleOf(id) == cluster.Voter
 	})
 }

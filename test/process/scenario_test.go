@@ -16,10 +16,10 @@ func TestJoinerBootstrapsItself(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1", "--single")
-	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
+	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer)
 	n2.start()
 	eventually(t, "n2 says what it waits for", func() bool {
-		return strings.Contains(n2.why(), n1.peer)
+		return strings.Contains(n2.why(), n1.Peer)
 	})
 	time.Sleep(3 * time.Second) // three election timeouts in which it must not found
 	if s, err := n2.status(); err != nil || s.Stage != "blank" {
@@ -42,8 +42,8 @@ func TestThreeNodeFormationTimesOut(t *testing.T) {
 	for k, i := range order {
 		ms[i].start()
 		if k < 2 {
-			eventually(t, ms[i].name+" says for whom it waits", func() bool {
-				return strings.Contains(ms[i].why(), ms[order[2]].peer)
+			eventually(t, ms[i].Name+" says for whom it waits", func() bool {
+				return strings.Contains(ms[i].why(), ms[order[2]].Peer)
 			})
 			// A pause longer than an election timeout; nothing may form.
 			time.Sleep(1500 * time.Millisecond)
@@ -68,7 +68,7 @@ func TestFirstAppendLostConnectionNotUp(t *testing.T) {
 	n1 := startSingle(t, "n1")
 	ready(t, n1)
 	put(t, dial(t, n1), "a", "b")
-	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
+	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer)
 	n2.start()
 	ready(t, n2)
 	same(t, n1, n2)
@@ -81,14 +81,14 @@ func same(t *testing.T, a, b *member) {
 	t.Helper()
 	var committed uint64
 	for _, m := range []*member{a, b} {
-		eventually(t, m.name+" tells its status", func() bool {
+		eventually(t, m.Name+" tells its status", func() bool {
 			s, err := m.status()
 			committed = max(committed, s.Committed)
 			return err == nil
 		})
 	}
 	for _, m := range []*member{a, b} {
-		eventually(t, fmt.Sprintf("%s has applied entry %d", m.name, committed), func() bool {
+		eventually(t, fmt.Sprintf("%s has applied entry %d", m.Name, committed), func() bool {
 			s, err := m.status()
 			return err == nil && s.Applied >= committed
 		})
@@ -104,7 +104,7 @@ func TestEmptyLogJoiner(t *testing.T) {
 	for i := range 5 {
 		put(t, c, fmt.Sprint("k", i), "v")
 	}
-	n4 := newMember(t, "n4", "--join-only", "--seeds", ms[1].peer)
+	n4 := newMember(t, "n4", "--join-only", "--seeds", ms[1].Peer)
 	n4.start()
 	ready(t, n4)
 	if got := get(t, dial(t, n4), "k4"); got != "v" {
@@ -119,7 +119,7 @@ func TestLateNodeMeetsFormedCluster(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)
 	id := ready(t, ms...)
-	late := newMember(t, "n4", ms[0].args...)
+	late := newMember(t, "n4", ms[0].Flags...)
 	late.start()
 	if got := ready(t, late); got != id {
 		t.Fatalf("cluster %s, want %s", got, id)
@@ -136,7 +136,7 @@ func TestWrongClusterContact(t *testing.T) {
 	blue.start()
 	ready(t, red)
 	ready(t, blue)
-	lost := newMember(t, "lost", "--join-only", "--cluster", "red", "--seeds", blue.peer)
+	lost := newMember(t, "lost", "--join-only", "--cluster", "red", "--seeds", blue.Peer)
 	lost.start()
 	eventually(t, "lost says that the cluster is another", func() bool {
 		return strings.Contains(lost.why(), "cluster_name_differs")
@@ -147,7 +147,7 @@ func TestWrongClusterContact(t *testing.T) {
 	// The same name, but two clusters: a node that sees both joins neither.
 	red2 := startSingle(t, "red2", "--cluster", "red")
 	ready(t, red2)
-	torn := newMember(t, "torn", "--join-only", "--cluster", "red", "--seeds", red.peer+","+red2.peer)
+	torn := newMember(t, "torn", "--join-only", "--cluster", "red", "--seeds", red.Peer+","+red2.Peer)
 	torn.start()
 	eventually(t, "torn tells of the conflict", func() bool {
 		return strings.Contains(torn.why(), "conflict")
@@ -165,7 +165,7 @@ func TestRemovedNodeComesBack(t *testing.T) {
 	ms := formed(t)
 	l := leader(t, ms)
 	gone := follower(ms, l)
-	if out, code := muster(t, "remove", gone.name, "--below-floor", "--endpoint", l.client); code != 0 {
+	if out, code := muster(t, "remove", gone.Name, "--below-floor", "--endpoint", l.Client); code != 0 {
 		t.Fatalf("remove: exit %d\n%s", code, out)
 	}
 	if code := gone.exit(); code != exitRemoved {
@@ -176,7 +176,7 @@ func TestRemovedNodeComesBack(t *testing.T) {
 		t.Fatalf("started again: exit %d", code)
 	}
 	put(t, dial(t, l), "a", "b")
-	if err := os.RemoveAll(gone.dir); err != nil {
+	if err := os.RemoveAll(gone.Dir); err != nil {
 		t.Fatal(err)
 	}
 	gone.start()
@@ -193,7 +193,7 @@ func TestRemovedWhileDown(t *testing.T) {
 	l := leader(t, ms)
 	gone := follower(ms, l)
 	gone.Kill()
-	if out, code := muster(t, "remove", gone.name, "--below-floor", "--endpoint", l.client); code != 0 {
+	if out, code := muster(t, "remove", gone.Name, "--below-floor", "--endpoint", l.Client); code != 0 {
 		t.Fatalf("remove: exit %d\n%s", code, out)
 	}
 	gone.start()
@@ -225,10 +225,10 @@ func TestStopIsNotLeave(t *testing.T) {
 	put(t, dial(t, rest...), "a", "b")
 	l.start()
 	ready(t, l)
-	if out, code := muster(t, "leave", "--endpoint", l.client); code != 1 || !strings.Contains(out, "--below-floor") {
+	if out, code := muster(t, "leave", "--endpoint", l.Client); code != 1 || !strings.Contains(out, "--below-floor") {
 		t.Fatalf("leave, of three: exit %d\n%s", code, out)
 	}
-	if out, code := muster(t, "leave", "--below-floor", "--endpoint", l.client); code != 0 {
+	if out, code := muster(t, "leave", "--below-floor", "--endpoint", l.Client); code != 0 {
 		t.Fatalf("leave: exit %d\n%s", code, out)
 	}
 	if code := l.exit(); code != exitRemoved {
@@ -245,7 +245,7 @@ func TestRemoveLeaderSelfLastVoter(t *testing.T) {
 	t.Parallel()
 	n1 := startSingle(t, "n1")
 	ready(t, n1)
-	out, code := muster(t, "leave", "--endpoint", n1.client)
+	out, code := muster(t, "leave", "--endpoint", n1.Client)
 	if code == 0 || !strings.Contains(out, "only voter") {
 		t.Fatalf("exit %d:\n%s", code, out)
 	}

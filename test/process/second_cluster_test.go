@@ -19,7 +19,7 @@ import (
 
 // statusCode returns the status with which the member responds to a GET request.
 func (m *member) statusCode(path string) int {
-	resp, err := http.Get("http://" + m.client + path)
+	resp, err := http.Get("http://" + m.Client + path)
 	if err != nil {
 		return 0
 	}
@@ -33,14 +33,14 @@ func TestWipedSingleFounder(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1")
-	n2, n3 := newMember(t, "n2", "--join-only", "--seeds", n1.peer), newMember(t, "n3", "--join-only", "--seeds", n1.peer)
+	n2, n3 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer), newMember(t, "n3", "--join-only", "--seeds", n1.Peer)
 	n1.asEtcd("new", n1)
 	ready(t, n1)
 	for _, m := range []*member{n2, n3} {
-		if out, code := muster(t, "approve", m.peer, "--endpoint", n1.client); code != 0 {
+		if out, code := muster(t, "approve", m.Peer, "--endpoint", n1.Client); code != 0 {
 			t.Fatal(out)
 		}
-		m.args = append(m.args, "--cluster", "etcd-cluster")
+		m.Flags = append(m.Flags, "--cluster", "etcd-cluster")
 		m.start()
 	}
 	id := ready(t, n1, n2, n3)
@@ -93,15 +93,15 @@ func TestAddressOfMemberOfEarlierRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, m := range ms {
-		m.binary = testproc.V03.Muster(t)
+		m.Program = testproc.V03.Muster(t)
 		m.start("--join-token-file", token)
 	}
 	id, n1 := ready(t, ms...), ms[0]
-	n1.binary, n1.args = testproc.Muster(t), []string{"--single", "--join-token-file", token}
+	n1.Program, n1.Flags = testproc.Muster(t), []string{"--single", "--join-token-file", token}
 	joins := func(name string) bool {
 		n1.Kill()
 		n1.wipe()
-		n1.name = name
+		n1.Name = name
 		n1.start()
 		return ready(t, n1) == id
 	}
@@ -127,24 +127,24 @@ func TestRevokedTokenFoundsNoSecondCluster(t *testing.T) {
 	var next string
 	eventually(t, "a second token is added", func() bool {
 		var code int
-		next, code = muster(t, "token", "create", "--ttl", "0", "--endpoint", n1.client, "--token-file", file)
+		next, code = muster(t, "token", "create", "--ttl", "0", "--endpoint", n1.Client, "--token-file", file)
 		return code == 0
 	})
-	if out, code := muster(t, "token", "revoke", info.ID, "--endpoint", n1.client, "--token-file", file); code != 0 {
+	if out, code := muster(t, "token", "revoke", info.ID, "--endpoint", n1.Client, "--token-file", file); code != 0 {
 		t.Fatal(next, out)
 	}
 	for _, m := range late {
-		m.args = []string{"--expect", "2", "--seeds", strings.Join([]string{n1.peer, late[0].peer, late[1].peer}, ","), "--token-file", file}
+		m.Flags = []string{"--expect", "2", "--seeds", strings.Join([]string{n1.Peer, late[0].Peer, late[1].Peer}, ","), "--token-file", file}
 		m.start()
 	}
 	for _, m := range late {
-		eventually(t, m.name+" logs the refusal", func() bool { return strings.Contains(m.Output(), "founds no other") })
+		eventually(t, m.Name+" logs the refusal", func() bool { return strings.Contains(m.Output(), "founds no other") })
 	}
 	time.Sleep(3 * time.Second) // three election timeouts in which it must not happen
 	for _, m := range late {
-		out, _ := muster(t, "why", "--output", "json", "--endpoint", m.client, "--token-file", file)
+		out, _ := muster(t, "why", "--output", "json", "--endpoint", m.Client, "--token-file", file)
 		if !strings.Contains(out, `"cluster_exists"`) {
-			t.Fatalf("%s: %s", m.name, out)
+			t.Fatalf("%s: %s", m.Name, out)
 		}
 	}
 }

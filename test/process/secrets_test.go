@@ -36,7 +36,7 @@ func expectNoSecrets(t *testing.T, secrets []string, name string, content []byte
 
 // eachFile calls visit with the member's log, and with each file in its data directory.
 func (m *member) eachFile(visit func(path string, content []byte)) {
-	filepath.WalkDir(filepath.Dir(m.dir), func(path string, _ fs.DirEntry, _ error) error {
+	filepath.WalkDir(filepath.Dir(m.Dir), func(path string, _ fs.DirEntry, _ error) error {
 		content, _ := os.ReadFile(path) // the member may have removed the file
 		visit(path, content)
 		return nil
@@ -73,8 +73,8 @@ func (m *member) login(user, password string) string {
 func (m *member) accepts(token string) bool {
 	m.t.Helper()
 	code := 0
-	eventually(m.t, m.name+" decides about a token", func() bool {
-		req, _ := http.NewRequest(http.MethodPost, "http://"+m.client+"/v3/kv/range", strings.NewReader(`{"key":"aw=="}`))
+	eventually(m.t, m.Name+" decides about a token", func() bool {
+		req, _ := http.NewRequest(http.MethodPost, "http://"+m.Client+"/v3/kv/range", strings.NewReader(`{"key":"aw=="}`))
 		req.Header.Set("Authorization", token)
 		resp, err := (&http.Client{Timeout: attempt}).Do(req)
 		if err != nil {
@@ -142,9 +142,9 @@ func TestTokensAreHashedOnceAllMembersAreUpgraded(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 2)
 	old := ms[1]
-	old.binary = testproc.V02.Muster(t)
+	old.Program = testproc.V02.Muster(t)
 	for _, m := range ms {
-		m.args = append(m.args, "--bcrypt-cost", "4")
+		m.Flags = append(m.Flags, "--bcrypt-cost", "4")
 		m.start()
 	}
 	ready(t, ms...)
@@ -153,14 +153,14 @@ func TestTokensAreHashedOnceAllMembersAreUpgraded(t *testing.T) {
 		t.Helper()
 		for _, issuer := range ms {
 			if token := issuer.login("root", "root"); !ms[0].accepts(token) || !ms[1].accepts(token) {
-				t.Errorf("a token of %s is refused", issuer.name)
+				t.Errorf("a token of %s is refused", issuer.Name)
 			}
 		}
 	}
 	expectAccepted()
 
 	old.term()
-	old.binary = testproc.Muster(t)
+	old.Program = testproc.Muster(t)
 	old.start()
 	ready(t, ms...)
 	eventually(t, "a new token is not in the Raft log", func() bool {

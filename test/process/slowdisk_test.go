@@ -25,19 +25,8 @@ func TestSlowDiskCarriesABurstOfLargePuts(t *testing.T) {
 	}
 	ms := founders(t, 3)
 	for _, m := range ms {
-		args := []string{"serve", "--name", m.name, "--data-dir", m.dir, "--listen", m.client, "--peer-listen", m.peer}
-		err := disk.Syncs(func() (<-chan struct{}, error) {
-			err := m.Start(m.binary, append(args, m.args...)...)
-			return m.Done(), err
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if m.Kill(); t.Failed() {
-				t.Logf("--- %s\n%s", m.name, m.Output())
-			}
-		})
+		m.Wrap = disk.Syncs
+		m.start()
 	}
 	ready(t, ms...)
 	put := func(c *clientv3.Client, key, value string) {

@@ -13,7 +13,7 @@ func savedSnapshot(t *testing.T, name string) string {
 	t.Helper()
 	m, file := startSingle(t, "n1"), filepath.Join(t.TempDir(), name)
 	ready(t, m)
-	if out, code := muster(t, "snapshot", "save", file, "--endpoint", m.client); code != 0 {
+	if out, code := muster(t, "snapshot", "save", file, "--endpoint", m.Client); code != 0 {
 		t.Fatalf("exit code %d: %s", code, out)
 	}
 	m.Kill()
@@ -24,13 +24,13 @@ func savedSnapshot(t *testing.T, name string) string {
 func TestMemberStartsAfterARestoreWithoutAName(t *testing.T) {
 	t.Parallel()
 	m := newMember(t, "cp1")
-	if out, code := muster(t, "snapshot", "restore", savedSnapshot(t, "a.db.gz"), "--data-dir", m.dir); code != 0 {
+	if out, code := muster(t, "snapshot", "restore", savedSnapshot(t, "a.db.gz"), "--data-dir", m.Dir); code != 0 {
 		t.Fatalf("exit code %d: %s", code, out)
 	}
 	m.asEtcd("new", m)
 	ready(t, m)
 	m.term()
-	m.run("serve", "--data-dir", m.dir, "--listen", m.client, "--peer-listen", m.peer)
+	m.run("serve", "--data-dir", m.Dir, "--listen", m.Client, "--peer-listen", m.Peer)
 	ready(t, m)
 	m.term()
 	refused(t, m, exitData, `belongs to "default"`)
@@ -42,7 +42,7 @@ func TestInterruptedSnapshotCommandsLeaveNoFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tmp, program := t.TempDir(), newMember(t, "n1").binary
+	tmp, program := t.TempDir(), newMember(t, "n1").Program
 	for _, args := range [][]string{{"snapshot", "status", "-"}, {"restore", "-", "--data-dir", filepath.Join(tmp, "data")}} {
 		cmd := exec.Command(program, args...)
 		cmd.Env = append(os.Environ(), "TMPDIR="+tmp)

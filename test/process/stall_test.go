@@ -24,7 +24,7 @@ func stallDisk(t *testing.T, m *member) *testproc.Process {
 		t.Fatal(err)
 	}
 	t.Cleanup(tracer.Kill) // before the member, which could not end
-	eventually(t, "strace traces "+m.name, func() bool {
+	eventually(t, "strace traces "+m.Name, func() bool {
 		if !tracer.Running() {
 			t.Fatalf("strace ended: %s", tracer.Output())
 		}
@@ -59,21 +59,21 @@ func TestLeaderWhoseDiskStalls(t *testing.T) {
 	put(t, c, "k", "after")
 	says(t, "disk_stalled", old)
 	eventually(t, "the others say so, too", func() bool {
-		out, _ := muster(t, "status", "--endpoint", other.client)
+		out, _ := muster(t, "status", "--endpoint", other.Client)
 		return strings.Contains(out, "its disk has not responded for") && strings.Contains(leader(t, ms).why(), "has had a stalled disk")
 	})
 
 	old.Signal(syscall.SIGTERM)
-	eventually(t, old.name+" has stopped", func() bool { return strings.Contains(old.Output(), "muster: disk failed: the disk has stalled") })
+	eventually(t, old.Name+" has stopped", func() bool { return strings.Contains(old.Output(), "muster: disk failed: the disk has stalled") })
 	tracer.Kill() // it holds the thread that waits for the disk
 	if code := old.exit(); code != 6 {
-		t.Errorf("%s ended with %d, want 6", old.name, code)
+		t.Errorf("%s ended with %d, want 6", old.Name, code)
 	}
 	old.start()
 	ready(t, ms...)
 	same(t, old, other)
 	if v := get(t, dial(t, old), "k"); v != "after" {
-		t.Errorf("%s has %q, want what was written while its disk had stalled", old.name, v)
+		t.Errorf("%s has %q, want what was written while its disk had stalled", old.Name, v)
 	}
 }
 

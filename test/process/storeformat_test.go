@@ -21,8 +21,8 @@ func (m *member) awaitFormat2() {
 // expectBlobFiles checks whether m's store has blob files.
 func (m *member) expectBlobFiles(want bool) {
 	m.t.Helper()
-	if files, _ := filepath.Glob(filepath.Join(m.dir, "machine", "db-*", "*.blob")); len(files) > 0 != want {
-		m.t.Fatalf("%s has the blob files %q", m.name, files)
+	if files, _ := filepath.Glob(filepath.Join(m.Dir, "machine", "db-*", "*.blob")); len(files) > 0 != want {
+		m.t.Fatalf("%s has the blob files %q", m.Name, files)
 	}
 }
 
@@ -34,7 +34,7 @@ func TestStoreFormat2PreventsADowngrade(t *testing.T) {
 	t.Parallel()
 	m, text := newMember(t, "n1", "--single"), strings.Repeat("compressible ", 1000)
 	start := func(program string, flags ...string) {
-		m.binary = program
+		m.Program = program
 		m.start(flags...)
 		ready(t, m)
 	}
@@ -50,7 +50,7 @@ func TestStoreFormat2PreventsADowngrade(t *testing.T) {
 	expectValues := func(m *member) {
 		scanRandomValues(t, m)
 		if get(t, dial(t, m), "text") != text {
-			t.Errorf("%s has a wrong value", m.name)
+			t.Errorf("%s has a wrong value", m.Name)
 		}
 		m.term()
 	}
@@ -72,7 +72,7 @@ func TestStoreFormat2PreventsADowngrade(t *testing.T) {
 	plain, native := save(), save("--format=native")
 	m.term()
 	m.expectBlobFiles(true)
-	m.binary = released
+	m.Program = released
 	refused(t, m, exitData, "store-format-2")
 	start(today)
 	expectValues(m)

@@ -12,8 +12,8 @@ import (
 
 // certify gives a member the flags of a certificate.
 func (m *member) certify(ca *testcert.Authority) testcert.Pair {
-	p := ca.Issue(m.name, -time.Hour, time.Hour)
-	m.args = append(m.args[:len(m.args):len(m.args)], "--peer-tls-cert", p.Cert, "--peer-tls-key", p.Key, "--peer-tls-ca", ca.File)
+	p := ca.Issue(m.Name, -time.Hour, time.Hour)
+	m.Flags = append(m.Flags[:len(m.Flags):len(m.Flags)], "--peer-tls-cert", p.Cert, "--peer-tls-key", p.Key, "--peer-tls-ca", ca.File)
 	return p
 }
 
@@ -34,7 +34,7 @@ func TestCertificateExpiresDuringJoin(t *testing.T) {
 	c := dial(t, l)
 	put(t, c, "a", "1")
 
-	n4 := newMember(t, "n4", "--join-only", "--seeds", ms[0].peer)
+	n4 := newMember(t, "n4", "--join-only", "--seeds", ms[0].Peer)
 	p := n4.certify(ca)
 	n4.start()
 	eventually(t, "it was admitted", func() bool { s, err := l.status(); return err == nil && len(s.Members) == 4 })
@@ -60,13 +60,13 @@ func TestCertificateExpiresDuringJoin(t *testing.T) {
 	ready(t, n4)
 	same(t, l, n4)
 
-	n5 := newMember(t, "n5", "--join-only", "--seeds", l.peer)
+	n5 := newMember(t, "n5", "--join-only", "--seeds", l.Peer)
 	n5.certify(foreign)
-	n5.args[len(n5.args)-1] = ca.File
+	n5.Flags[len(n5.Flags)-1] = ca.File
 	n5.start()
 	eventually(t, "one of a foreign authority says so", func() bool { return strings.Contains(n5.why(), "tls_unknown_authority") })
 	eventually(t, "so does the member", func() bool { return strings.Contains(l.why(), "CN=foreign") })
-	n6 := newMember(t, "n6", "--join-only", "--seeds", l.peer)
+	n6 := newMember(t, "n6", "--join-only", "--seeds", l.Peer)
 	n6.start()
 	eventually(t, "one without TLS says so", func() bool { return strings.Contains(n6.why(), "tls_expected") })
 	eventually(t, "so does the member", func() bool { return strings.Contains(l.why(), "tls_expected") })

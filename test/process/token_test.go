@@ -18,18 +18,18 @@ func TestJoinTokenFile(t *testing.T) {
 	}
 	n1 := startSingle(t, "n1", "--join-token-file", file, "--log-level", "debug")
 	ready(t, n1)
-	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer, "--log-level", "debug")
+	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer, "--log-level", "debug")
 	n2.start()
 	eventually(t, "n2 says that it lacks the token", func() bool { return strings.Contains(n2.why(), "token") })
 	eventually(t, "n1 says whom it refuses", func() bool { return strings.Contains(n1.why(), "peer_refused") && strings.Contains(n1.why(), "n2") })
 	n2.Kill()
-	n2.args = append(n2.args, "--join-token-file", file)
+	n2.Flags = append(n2.Flags, "--join-token-file", file)
 	n2.start()
 	ready(t, n1, n2)
 	for _, m := range []*member{n1, n2} {
-		out, code := muster(t, "status", "--endpoint", m.client, "--output", "json")
+		out, code := muster(t, "status", "--endpoint", m.Client, "--output", "json")
 		if code != 0 || strings.Contains(out+m.Output()+m.why(), "secret") {
-			t.Errorf("%s tells the token, or nothing: code %d", m.name, code)
+			t.Errorf("%s tells the token, or nothing: code %d", m.Name, code)
 		}
 	}
 	if out, code := muster(t, "serve", "--data-dir", t.TempDir(), "--single", "--join-token-file", filepath.Join(t.TempDir(), "none")); code != 2 || !strings.Contains(out, "join-token-file") {

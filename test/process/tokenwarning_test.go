@@ -24,7 +24,7 @@ func TestTokenFromTheEnvironmentIsWarnedOf(t *testing.T) {
 	ms := formed(t)
 	m := ms[0]
 	m.term()
-	m.prefix = []string{"env", "MUSTER_TOKEN_FILE=" + file}
+	m.Prefix = []string{"env", "MUSTER_TOKEN_FILE=" + file}
 	m.start()
 	for _, warning := range []string{
 		"environment variable MUSTER_TOKEN_FILE.*for good.*restart this member without the token",
@@ -34,13 +34,13 @@ func TestTokenFromTheEnvironmentIsWarnedOf(t *testing.T) {
 	}
 	for mode, want := range map[os.FileMode]bool{0o644: true, 0o640: false} {
 		chmod(mode)
-		if out, _ := muster(t, "why", "--endpoint", m.client, "--token-file", file); strings.Contains(out, "other users can read") != want {
+		if out, _ := muster(t, "why", "--endpoint", m.Client, "--token-file", file); strings.Contains(out, "other users can read") != want {
 			t.Errorf("mode %o: %s", mode, out)
 		}
 	}
 
 	m.term() // the advice works
-	m.prefix = nil
+	m.Prefix = nil
 	m.start()
 	ready(t, ms...)
 }

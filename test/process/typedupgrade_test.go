@@ -5,14 +5,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	poll "github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -29,26 +27,23 @@ func TestTypedRollingUpgrade(t *testing.T) {
 
 func typedRollingUpgrade(t *testing.T, release testproc.Release, current string) {
 	t.Parallel()
-	dir, released := t.TempDir(), buildProgram(t, releasedSource(t, release), "typedmember")
-	clients, peers := loopback.Addrs(t, 3), loopback.Addrs(t, 3)
-	var members [3]*testproc.Process
+	released := buildProgram(t, releasedSource(t, release), "typedmember")
+	members := testproc.Founders(t, 3, testproc.Config{}).Members
 	run := func(binary string, indexes ...int) {
 		for _, i := range indexes {
-			if members[i] != nil {
-				members[i].Kill()
-			}
-			members[i] = &testproc.Process{Log: filepath.Join(dir, fmt.Sprint(i, ".log"))}
-			if err := members[i].Start(binary, filepath.Join(dir, fmt.Sprint("n", i)), clients[i], peers[i], strings.Join(peers, ",")); err != nil {
+			m := members[i]
+			m.Kill()
+			m.Program = binary
+			if err := m.Run(m.Dir, m.Client, m.Peer, testproc.Seeds(members)); err != nil {
 				t.Fatal(err)
 			}
-			t.Cleanup(members[i].Kill)
 		}
 	}
 	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	get := func(i int, path, want string) {
 		t.Helper()
 		poll.NoError(t, path, func() error {
-			resp, err := client.Get("http://" + clients[i] + path)
+			resp, err := client.Get(members[i].ClientURL() + path)
 			if err != nil {
 				return errors.Join(err, members[i].Alive())
 			}

@@ -70,10 +70,10 @@ func TestMixedVersions(t *testing.T) {
 		}
 	}
 	other.term()
-	other.binary = next
+	other.Program = next
 	other.start()
 	for _, m := range ms {
-		eventually(t, m.name+" says that the protocols differ", func() bool {
+		eventually(t, m.Name+" says that the protocols differ", func() bool {
 			why := m.why()
 			return strings.Contains(why, wire.OwnProtocols()) && strings.Contains(why, fmt.Sprintf("version %d", later)) && strings.Contains(why, "release")
 		})
@@ -91,8 +91,8 @@ func TestMixedVersions(t *testing.T) {
 	if s, err := rest[0].status(); err != nil || len(s.Members) != 3 {
 		t.Fatalf("the others were disturbed: %+v, %v", s, err)
 	}
-	lone := newMember(t, "n4", "--join-only", "--seeds", rest[0].peer)
-	lone.binary = next
+	lone := newMember(t, "n4", "--join-only", "--seeds", rest[0].Peer)
+	lone.Program = next
 	lone.start()
 	eventually(t, "one that is to join says it, too", func() bool { return strings.Contains(lone.why(), "protocol") })
 	eventually(t, "and so does the member that it asked", func() bool {
@@ -103,7 +103,7 @@ func TestMixedVersions(t *testing.T) {
 	if code := other.term(); code != 0 {
 		t.Fatalf("exit %d", code)
 	}
-	other.binary = testproc.Muster(t)
+	other.Program = testproc.Muster(t)
 	other.start()
 	ready(t, ms...)
 	same(t, leader(t, ms), other)
@@ -130,14 +130,14 @@ func rollingUpgrade(t *testing.T, release testproc.Release) {
 	t.Parallel() // now that the compiler has had all cores
 	ms := founders(t, 3)
 	for _, m := range ms {
-		m.args = append(m.args, "--bcrypt-cost", "4")
-		m.binary = released
+		m.Flags = append(m.Flags, "--bcrypt-cost", "4")
+		m.Program = released
 		m.start()
 	}
 	ready(t, ms...)
 	join := func(name, binary string) *member {
-		m := newMember(t, name, "--join-only", "--seeds", ms[0].peer, "--bcrypt-cost", "4")
-		m.binary = binary
+		m := newMember(t, name, "--join-only", "--seeds", ms[0].Peer, "--bcrypt-cost", "4")
+		m.Program = binary
 		m.start()
 		ready(t, m)
 		same(t, ms[0], m)
@@ -161,9 +161,9 @@ func rollingUpgrade(t *testing.T, release testproc.Release) {
 	for step, s := range steps {
 		m := ms[s.member]
 		if code := m.term(); code != 0 {
-			t.Fatalf("%s: exit %d", m.name, code)
+			t.Fatalf("%s: exit %d", m.Name, code)
 		}
-		m.binary = s.binary
+		m.Program = s.binary
 		m.start()
 		ready(t, ms...)
 		at := w.acked.Load()
@@ -173,7 +173,7 @@ func rollingUpgrade(t *testing.T, release testproc.Release) {
 		}
 		for i := range clients {
 			if got := get(t, clients[(i+1)%len(clients)], fmt.Sprint("through ", i)); got != fmt.Sprint(step) {
-				t.Fatalf("step %d: %s has %q of what was written through %s", step, ms[(i+1)%len(ms)].name, got, ms[i].name)
+				t.Fatalf("step %d: %s has %q of what was written through %s", step, ms[(i+1)%len(ms)].Name, got, ms[i].Name)
 			}
 		}
 		changeLargeValues(t, clients, step)
@@ -192,7 +192,7 @@ func rollingUpgrade(t *testing.T, release testproc.Release) {
 	want := strings.Split(content(t, old), "\n")
 	for _, m := range ms {
 		if line, ok := firstDifference(strings.Split(content(t, m), "\n"), want); ok {
-			t.Errorf("%s and %s differ: %s", m.name, old.name, line)
+			t.Errorf("%s and %s differ: %s", m.Name, old.Name, line)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func (o *observers) end() { o.stop(); o.wg.Wait() }
 func (o *observers) watch(ctx context.Context, i int, ms []*member) {
 	var endpoints []string
 	for j := range ms {
-		endpoints = append(endpoints, ms[(i+j)%len(ms)].client)
+		endpoints = append(endpoints, ms[(i+j)%len(ms)].Client)
 	}
 	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialTimeout: time.Second})
 	if err != nil {

@@ -26,7 +26,7 @@ import (
 // wipe empties the disk of a member that is down.
 func (m *member) wipe() {
 	m.t.Helper()
-	if err := os.RemoveAll(m.dir); err != nil {
+	if err := os.RemoveAll(m.Dir); err != nil {
 		m.t.Fatal(err)
 	}
 }
@@ -82,12 +82,12 @@ func TestTwoWipedWhileTheThirdIsDown(t *testing.T) {
 		m.start()
 	}
 	for _, m := range ms[1:] {
-		eventually(t, m.name+" says for whom it waits", func() bool { return strings.Contains(m.why(), third.peer) })
+		eventually(t, m.Name+" says for whom it waits", func() bool { return strings.Contains(m.why(), third.Peer) })
 	}
 	unavailable(t, ms[1:]...)
 	for _, m := range ms[1:] {
 		if s, err := m.status(); err != nil || s.Stage == "member" || !s.ClusterID.IsZero() {
-			t.Fatalf("%s: stage %q, cluster %s, %v", m.name, s.Stage, s.ClusterID, err)
+			t.Fatalf("%s: stage %q, cluster %s, %v", m.Name, s.Stage, s.ClusterID, err)
 		}
 	}
 	third.start()
@@ -96,13 +96,13 @@ func TestTwoWipedWhileTheThirdIsDown(t *testing.T) {
 		return err == nil && s.Stage == "member" && s.ClusterID == id
 	})
 	unavailable(t, ms...) // two of three disks are gone: nobody may guess
-	out, code := muster(t, "get", "--serializable", "a7", "--endpoint", third.client)
+	out, code := muster(t, "get", "--serializable", "a7", "--endpoint", third.Client)
 	if code != 0 || !strings.Contains(out, "value of a7") {
 		t.Fatalf("a serializable read of what the third holds: code %d\n%s", code, out)
 	}
 	for _, m := range ms[1:] {
 		if s, err := m.status(); err != nil || s.ClusterID != (cluster.ClusterID{}) && s.ClusterID != id {
-			t.Fatalf("%s is in cluster %s, %v", m.name, s.ClusterID, err)
+			t.Fatalf("%s is in cluster %s, %v", m.Name, s.ClusterID, err)
 		}
 	}
 }
@@ -195,14 +195,14 @@ func dialCounting(t *testing.T, m *member, key string) (*clientv3.Client, *atomi
 	}
 	written := new(atomic.Int32)
 	dialer := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", m.client)
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", m.Client)
 		if err != nil {
 			return nil, err
 		}
 		return countingConn{conn, request, written}, nil
 	})
 	c, err := clientv3.New(clientv3.Config{
-		Endpoints:   []string{m.client},
+		Endpoints:   []string{m.Client},
 		DialOptions: []grpc.DialOption{dialer},
 		Logger:      zap.NewNop(),
 	})

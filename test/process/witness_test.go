@@ -89,14 +89,14 @@ func TestWitnessThroughEachFailureAndPartition(t *testing.T) {
 	c := trio{lan: newLAN(t)}
 	seeds := fmt.Sprintf("--seeds=%s:2380,%s:2380", c.addr(1), c.addr(2))
 	c.members = []*member{c.member(seeds), c.member(seeds), c.member()}
-	data, witness, token := c.members[:2], c.members[2], outputOf(t, c.members[0].binary, "token", "new")
+	data, witness, token := c.members[:2], c.members[2], outputOf(t, c.members[0].Program, "token", "new")
 	for _, m := range data {
 		m.useToken(token)
 		m.start()
 	}
 	ready(t, data...)
 	c.forbidDialling(witness, data[0])
-	witness.useToken(data[0].commandWithToken("token", "witness", witness.name, witness.peer))
+	witness.useToken(data[0].commandWithToken("token", "witness", witness.Name, witness.Peer))
 	witness.start()
 	voters(t, data[0], 3)
 	writer, clients := newLightLoad(t, 2, data[0]), newCheckedClients(t, 2, data...)
@@ -171,7 +171,7 @@ func TestClientsThatListMembersSkipTheWitness(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	witness := ms[2]
-	witness.args = append(slices.Clip(witness.args), "--witness")
+	witness.Flags = append(slices.Clip(witness.Flags), "--witness")
 	for _, m := range ms {
 		m.start()
 	}
@@ -181,7 +181,7 @@ func TestClientsThatListMembersSkipTheWitness(t *testing.T) {
 		put(t, c, "key", fmt.Sprint(i))
 	}
 	retryUnavailable(t, "sync", c.Sync)
-	if got := c.Endpoints(); len(got) != 2 || slices.Contains(got, "http://"+witness.client) {
+	if got := c.Endpoints(); len(got) != 2 || slices.Contains(got, "http://"+witness.Client) {
 		t.Errorf("the client has the endpoints %v", got)
 	}
 }

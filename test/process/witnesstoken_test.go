@@ -18,8 +18,8 @@ import (
 // useToken makes the member start with a cluster token or a witness token. The test's clients show it the same token.
 func (m *member) useToken(token string) {
 	m.t.Helper()
-	if !slices.Contains(m.args, m.tokenFile()) {
-		m.args = append(slices.Clip(m.args), "--token-file", m.tokenFile())
+	if !slices.Contains(m.Flags, m.tokenFile()) {
+		m.Flags = append(slices.Clip(m.Flags), "--token-file", m.tokenFile())
 	}
 	err := os.WriteFile(m.tokenFile(), []byte(token), 0o600)
 	if err == nil {
@@ -30,7 +30,7 @@ func (m *member) useToken(token string) {
 	}
 }
 
-func (m *member) tokenFile() string { return filepath.Join(filepath.Dir(m.dir), "token") }
+func (m *member) tokenFile() string { return filepath.Join(filepath.Dir(m.Dir), "token") }
 
 // commandWithToken is like command, for a member that has a token.
 func (m *member) commandWithToken(args ...string) string {
@@ -43,11 +43,11 @@ func (m *member) commandWithToken(args ...string) string {
 func (c trio) forbidDialling(m, other *member) {
 	c.t.Helper()
 	ask := func() (string, error) {
-		words := slices.Concat(m.prefix, []string{m.binary, "status", "--endpoint", other.client, "--token-file", other.tokenFile()})
+		words := slices.Concat(m.Prefix, []string{m.Program, "status", "--endpoint", other.Client, "--token-file", other.tokenFile()})
 		out, err := exec.CommandContext(c.t.Context(), words[0], words[1:]...).CombinedOutput()
 		return string(out), err
 	}
-	eventually(c.t, m.name+" can open a connection", func() bool {
+	eventually(c.t, m.Name+" can open a connection", func() bool {
 		_, err := ask()
 		return err == nil
 	})
@@ -55,7 +55,7 @@ func (c trio) forbidDialling(m, other *member) {
 	run(c.t, "ip", "-n", ns, "rule", "add", "priority", "100", "ipproto", "tcp", "sport", "2379-2380", "lookup", "main")
 	run(c.t, "ip", "-n", ns, "rule", "add", "priority", "200", "ipproto", "tcp", "prohibit")
 	if out, err := ask(); err == nil || !strings.Contains(out, "permission denied") {
-		c.t.Fatalf("%s can still open a connection: %v\n%s", m.name, err, out)
+		c.t.Fatalf("%s can still open a connection: %v\n%s", m.Name, err, out)
 	}
 }
 
@@ -75,22 +75,22 @@ func TestUpgradeEndsTheSecretsOfAWitness(t *testing.T) {
 	restart := func(m *member, change func()) {
 		t.Helper()
 		if code := m.term(); code != 0 {
-			t.Fatalf("%s: exit %d", m.name, code)
+			t.Fatalf("%s: exit %d", m.Name, code)
 		}
-		put(t, dial(t, follower(data, m)), "while down", m.name)
+		put(t, dial(t, follower(data, m)), "while down", m.Name)
 		change()
 		m.start()
 		c.awaitHealthy(t)
 	}
 	for i, m := range c.members {
 		if i > 0 {
-			out, code := muster(t, "token", "witness", "w", "127.0.0.1:1", "--endpoint", n1.client, "--token-file", n1.tokenFile())
-			if code == 0 || !strings.Contains(out, m.name) || strings.Contains(out, "muster1-") {
-				t.Fatalf("a witness token while %s runs 0.4.0: exit %d\n%s", m.name, code, out)
+			out, code := muster(t, "token", "witness", "w", "127.0.0.1:1", "--endpoint", n1.Client, "--token-file", n1.tokenFile())
+			if code == 0 || !strings.Contains(out, m.Name) || strings.Contains(out, "muster1-") {
+				t.Fatalf("a witness token while %s runs 0.4.0: exit %d\n%s", m.Name, code, out)
 			}
 			t.Log(out)
 		}
-		restart(m, func() { m.binary = today })
+		restart(m, func() { m.Program = today })
 	}
 
 	var commands [][]string
@@ -117,7 +117,7 @@ func TestUpgradeEndsTheSecretsOfAWitness(t *testing.T) {
 	}
 	next("remove")
 	witness.Kill()
-	if err := os.RemoveAll(witness.dir); err != nil {
+	if err := os.RemoveAll(witness.Dir); err != nil {
 		t.Fatal(err)
 	}
 	newToken := next("token create")
@@ -131,19 +131,19 @@ func TestUpgradeEndsTheSecretsOfAWitness(t *testing.T) {
 	next("token revoke", old.ID)
 	next("cert rotate")
 	next("cert retire")
-	if out, code := muster(t, "get", "key", "--endpoint", n1.client, "--token-file", witness.tokenFile()); code == 0 {
+	if out, code := muster(t, "get", "key", "--endpoint", n1.Client, "--token-file", witness.tokenFile()); code == 0 {
 		t.Fatalf("the old token of the witness still works: %s", out)
 	}
-	witness.args = nil
+	witness.Flags = nil
 	witness.useToken(next("token witness"))
 	witness.start()
 	voters(t, n1, 3)
 	c.awaitHealthy(t)
 	for _, m := range c.members {
-		eventually(t, m.name+" reports nothing about the witness", func() bool { return !strings.Contains(m.why(), `"witness_`) })
+		eventually(t, m.Name+" reports nothing about the witness", func() bool { return !strings.Contains(m.why(), `"witness_`) })
 	}
 	n1.Kill()
-	put(t, dial(t, data[1]), "while down", n1.name)
+	put(t, dial(t, data[1]), "while down", n1.Name)
 	if got := get(t, dial(t, data[1]), "key"); got != "released" {
 		t.Errorf("the key has the value %q", got)
 	}

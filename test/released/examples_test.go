@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -44,20 +43,16 @@ func runCounter(t *testing.T, program string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	peers, clients, dir := loopback.Addrs(t, 3), loopback.Addrs(t, 3), t.TempDir()
-	processes := make([]*testproc.Process, 3)
-	for i := range processes {
-		p := &testproc.Process{Log: filepath.Join(dir, fmt.Sprint("log", i))}
-		if err := p.Start(program, "-dir", filepath.Join(dir, fmt.Sprint(i)), "-http", clients[i],
-			"-peer", peers[i], "-seeds", strings.Join(peers, ",")); err != nil {
+	c := testproc.Founders(t, 3, testproc.Config{Program: program})
+	for _, m := range c.Members {
+		if err := m.Run("-dir", m.Dir, "-http", m.Client, "-peer", m.Peer, "-seeds", testproc.Seeds(c.Members)); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(p.Kill)
-		processes[i] = p
 	}
+	clients := c.Endpoints()
 	await := func(method, addr, want string) {
 		t.Helper()
-		err := testproc.Await(ctx, func() error {
+		err := c.Await(ctx, func() error {
 			r, err := http.NewRequestWithContext(ctx, method, "http://"+addr, http.NoBody)
 			if err != nil {
 				return err
@@ -71,7 +66,7 @@ func runCounter(t *testing.T, program string) {
 				return fmt.Errorf("%s %s: %q (%w), want %s", method, addr, b, err, want)
 			}
 			return nil
-		}, processes...)
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,7 +80,7 @@ func runCounter(t *testing.T, program string) {
 	for _, addr := range clients {
 		await(http.MethodGet, addr, "3")
 	}
-	for _, p := range processes {
+	for _, p := range c.Members {
 		if err := p.Stop(30 * time.Second); err != nil || p.ExitCode() != 0 {
 			t.Errorf("exit code %d, %v", p.ExitCode(), err)
 		}

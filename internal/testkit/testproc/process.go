@@ -1,11 +1,3 @@
-// Package testproc runs servers as processes, for tests and benchmarks. It
-// builds muster, starts programs, waits until they are ready, reads their
-// output, and stops or kills them.
-//
-// It knows the flags for the addresses of muster and etcd. The caller decides
-// when a server is ready. Processes run on this machine and write their output
-// to files. They don't inherit environment variables that would configure them,
-// and on Linux they end when the test does.
 package testproc
 
 import (
@@ -119,11 +111,19 @@ func (p *Process) Stop(within time.Duration) error {
 		return nil
 	}
 	p.Signal(syscall.SIGTERM)
+	if err := p.Wait(within); err != nil {
+		return fmt.Errorf("after SIGTERM: %w", err)
+	}
+	return nil
+}
+
+// Wait waits until the process has ended. It returns an error if that takes longer than the given duration.
+func (p *Process) Wait(within time.Duration) error {
 	select {
 	case <-p.done:
 		return nil
 	case <-time.After(within):
-		return fmt.Errorf("process %d is still running %v after SIGTERM", p.PID(), within)
+		return fmt.Errorf("the process of %s has not ended within %v", p.Log, within)
 	}
 }
 

@@ -31,27 +31,24 @@ type cluster struct {
 
 // startCluster starts the members and the control plane. If the third member gets flags, the API server doesn't use it.
 func startCluster(t *testing.T, third ...string) *cluster {
-	dir, addrs := t.TempDir(), loopback.Addrs(t, 7)
-	c := &cluster{t: t, program: filepath.Join(dir, "muster")}
+	c := &cluster{t: t, program: filepath.Join(t.TempDir(), "muster")}
 	check(t, testproc.Build(t.Context(), "../../..", c.program, "./cmd/muster"))
-	c.members = testproc.Members(dir, addrs[:6], "n1", "n2", "n3")
-	for i, m := range c.members {
-		args := m.MusterArgs(c.members)
-		if i == 2 && len(third) > 0 {
-			args = append(args, third...)
-		} else {
-			c.store = append(c.store, "http://"+m.Client)
+	c.members = testproc.Founders(t, 3, testproc.Config{Program: c.program}).Members
+	c.members[2].Flags = third
+	for _, m := range c.members {
+		if len(m.Flags) == 0 {
+			c.store = append(c.store, m.ClientURL())
 		}
-		c.start(m, c.program, args...)
+		c.start(m)
 	}
-	_, port, _ := strings.Cut(addrs[6], ":")
+	_, port, _ := strings.Cut(loopback.Addrs(t, 1)[0], ":")
 	c.startControlPlane(port, false)
 	return c
 }
 
-// start starts the process of a member, and kills it when the test ends.
-func (c *cluster) start(m *testproc.Member, program string, args ...string) {
-	check(c.t, m.Start(program, args...))
+// start starts a member, which must still run when the test ends.
+func (c *cluster) start(m *testproc.Member, flags ...string) {
+	check(c.t, m.Start(flags...))
 	c.t.Cleanup(func() {
 		defer m.Kill()
 		check(c.t, m.Alive())

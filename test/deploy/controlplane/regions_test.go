@@ -11,7 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strconv"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -61,21 +61,24 @@ func inRegions(t *testing.T, test func(r *regions)) {
 
 	r := &regions{cluster: &cluster{t: t, program: program}}
 	r.connect()
-	var addrs []string
-	for _, ip := range []string{eastIP, westIP} {
-		for i := range 6 {
-			addrs = append(addrs, net.JoinHostPort(ip, strconv.Itoa(2379+i)))
+	add := func(letter, ip string, config testproc.Config) (members []*testproc.Member) {
+		for i := range 3 {
+			client, peer := fmt.Sprint(ip, ":", 2379+2*i), fmt.Sprint(ip, ":", 2380+2*i)
+			members = append(members, testproc.MemberAt(dir, fmt.Sprint(letter, i+1), client, peer, config))
 		}
+		return members
 	}
-	r.members = testproc.Members(dir, addrs, "e1", "e2", "e3", "w1", "w2", "w3")
-	r.east, r.west = r.members[:3], r.members[3:]
-	t.Cleanup(func() {
-		for _, m := range r.members {
-			if t.Failed() {
-				t.Logf("the log of %s ends with:\n%s", m.Name, m.LastLines(20))
-			}
-		}
+	r.east = add("e", eastIP, testproc.Config{Program: program, Flags: []string{"--zone=east"}})
+	r.west = add("w", westIP, testproc.Config{
+		Program: program,
+		Prefix:  []string{"nsenter", "--net=" + r.westNet},
+		Flags:   []string{"--zone=west", "--join-only"},
 	})
+	r.members = slices.Concat(r.east, r.west)
+	for _, m := range r.members {
+		m.Founders = r.east
+		m.KillAtEnd(t)
+	}
 	test(r)
 }
 
@@ -115,7 +118,7 @@ func (r *regions) connect() {
 // startEast founds the cluster, and keeps the votes in the east.
 func (r *regions) startEast(flags ...string) {
 	for _, m := range r.east {
-		r.start(m, r.program, append(append(m.MusterArgs(r.east), "--zone=east"), flags...)...)
+		r.start(m, flags...)
 		r.store = append(r.store, "http://"+m.Client)
 	}
 	r.awaitReady(r.east)
@@ -125,8 +128,7 @@ func (r *regions) startEast(flags ...string) {
 // startWest adds the western members, and waits until they have caught up.
 func (r *regions) startWest(flags ...string) {
 	for _, m := range r.west {
-		args := append([]string{"--net=" + r.westNet, r.program}, m.MusterArgs(r.east)...)
-		r.start(m, "nsenter", append(append(args, "--zone=west", "--join-only"), flags...)...)
+		r.start(m, flags...)
 	}
 	r.awaitReady(r.west)
 }

@@ -34,7 +34,7 @@ func TestControlPlaneSurvivesEitherMemberBesideAWitness(t *testing.T) {
 				t.Errorf("without %s, the lease of %s has changed from %+v to %+v", m.Name, name, before, after)
 			}
 		}
-		check(t, m.Start(c.program, m.MusterArgs(c.members)...))
+		check(t, m.Start())
 		c.await(m.Name+" is ready", func(context.Context) error { return errorOf(c.get(c.store[i] + "/readyz")) })
 	}
 	for _, name := range created {

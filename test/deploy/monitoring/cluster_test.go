@@ -32,7 +32,6 @@ const firing = `ALERTS{alertname!~".*Slow|.*Durations|.*LeaderChanges|MusterDisk
 
 // cluster is three members that use every feature with metrics of its own.
 type cluster struct {
-	program string
 	backups string // the directory
 	ca      *testcert.Authority
 	cert    testcert.Pair
@@ -41,26 +40,23 @@ type cluster struct {
 }
 
 func startCluster(t *testing.T) *cluster {
-	dir, addrs := t.TempDir(), loopback.Addrs(t, 9)
-	c := &cluster{
-		program: filepath.Join(dir, "muster"), backups: t.TempDir(), ca: testcert.New(t, "ca"),
-		members: testproc.Members(dir, addrs[:6], "n1", "n2", "n3"), metrics: addrs[6:],
-	}
+	c := &cluster{backups: t.TempDir(), ca: testcert.New(t, "ca"), metrics: loopback.Addrs(t, 3)}
 	c.cert = c.ca.Issue("member", -time.Hour, 30*24*time.Hour)
-	check(t, testproc.Build(t.Context(), root, c.program, "./cmd/muster"))
+	program := filepath.Join(t.TempDir(), "muster")
+	check(t, testproc.Build(t.Context(), root, program, "./cmd/muster"))
+	c.members = testproc.Founders(t, 3, testproc.Config{
+		Program: program,
+		PeerTLS: &testproc.TLSFiles{CA: c.ca.File, Cert: c.cert.Cert, Key: c.cert.Key},
+		Flags: []string{
+			"--metrics", "extensive", "--quota-backend-bytes", "8000000000",
+			"--audit-log", os.DevNull, "--backup-to", c.backups, "--zone", "east",
+		},
+	}).Members
 	for i, m := range c.members {
-		c.start(t, i)
-		t.Cleanup(m.Kill)
+		m.Flags = append(m.Flags, "--listen-metrics", c.metrics[i])
+		check(t, m.Start())
 	}
 	return c
-}
-
-func (c *cluster) start(t *testing.T, i int) {
-	m := c.members[i]
-	check(t, m.Start(c.program, append(m.MusterArgs(c.members),
-		"--listen-metrics", c.metrics[i], "--metrics", "extensive", "--quota-backend-bytes", "8000000000",
-		"--audit-log", os.DevNull, "--backup-to", c.backups, "--zone", "east",
-		"--peer-tls-cert", c.cert.Cert, "--peer-tls-key", c.cert.Key, "--peer-tls-ca", c.ca.File)...))
 }
 
 // sendRequests writes to and reads from the first member until the test ends.
@@ -162,8 +158,8 @@ func TestAlertsAndDashboardsFollowTheCluster(t *testing.T) {
 	etcdFires("etcdInsufficientMembers")
 
 	t.Log("the alerts end when the members are back")
-	c.start(t, 1)
-	c.start(t, 2)
+	check(t, c.members[1].Start())
+	check(t, c.members[2].Start())
 	shows("Failures tolerated", 1)
 	p.findsNothing(t, firing)
 

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -55,7 +56,7 @@ func (r *trial) configureLogins(kind system.Kind) system.Kind {
 			r.tls[user] = &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: roots}
 		}
 		server := ca.Issue(rootUser, -time.Hour, time.Hour)
-		return kind.TLS(system.Files{CA: ca.File, Cert: server.Cert, Key: server.Key})
+		return kind.TLS(testproc.TLSFiles{CA: ca.File, Cert: server.Cert, Key: server.Key})
 	}
 	return kind
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -209,7 +210,7 @@ func (r *trial) retry(what string, f func(context.Context) error) {
 }
 
 // after returns the member that follows m in the list of members.
-func (r *trial) after(m *system.Member) *system.Member {
+func (r *trial) after(m *testproc.Member) *testproc.Member {
 	all := r.cluster.Members
 	return all[(slices.Index(all, m)+1)%len(all)]
 }
@@ -242,22 +243,22 @@ func (r *trial) outage() {
 	r.countAlerts("while a member is down")
 }
 
-func (r *trial) crash(m *system.Member) {
+func (r *trial) crash(m *testproc.Member) {
 	r.strike()
 	m.Kill()
 	r.outage()
 	r.restart(m)
 }
 
-func (r *trial) stop(m *system.Member) {
+func (r *trial) stop(m *testproc.Member) {
 	r.strike()
-	r.must(m.Stop())
+	r.must(m.Stop(system.Patience))
 	r.outage()
 	r.restart(m)
 }
 
 // freeze pauses a member for five seconds. That is longer than an election, and too short for a lease to expire.
-func (r *trial) freeze(m *system.Member) {
+func (r *trial) freeze(m *testproc.Member) {
 	r.strike()
 	m.Signal(syscall.SIGSTOP)
 	r.pause(5 * time.Second)
@@ -266,13 +267,13 @@ func (r *trial) freeze(m *system.Member) {
 }
 
 // replace follows etcd's guide for a member that has lost its disk: remove it, add a new one, and start that.
-func (r *trial) replace(m *system.Member) {
+func (r *trial) replace(m *testproc.Member) {
 	r.join(m, r.loseDisk(m))
 }
 
 // replaceAfterMistake replaces a follower, but first starts the new member in a way that keeps it from joining. Its
 // address is among the clients' endpoints. The mistake lasts long enough for a request that hangs to time out.
-func (r *trial) replaceAfterMistake(start func(*system.Member) error) {
+func (r *trial) replaceAfterMistake(start func(*testproc.Member) error) {
 	m := r.after(r.leader())
 	id := r.loseDisk(m)
 	r.must(start(m))
@@ -291,33 +292,51 @@ func (r *trial) replaceAfterMistake(start func(*system.Member) error) {
 		<-ctx.Done()
 	})
 	m.Kill()
-	r.must(m.Wipe())
+	r.wipe(m)
 	r.join(m, id)
 }
 
 // startUnreachable starts a member that can connect to the others, while they can't connect to it.
-func (r *trial) startUnreachable(m *system.Member) error {
-	return m.StartUnreachable(loopback.Addrs(r.t, 1)[0])
+func (r *trial) startUnreachable(m *testproc.Member) error {
+	m.PeerListen = loopback.Addrs(r.t, 1)[0]
+	defer func() { m.PeerListen = "" }()
+	return m.Start()
 }
 
 // startWithStaleSeeds starts a member that has no contact with the others, as behind a firewall.
-func (r *trial) startWithStaleSeeds(m *system.Member) error {
-	return m.StartWithPeers(loopback.Addrs(r.t, len(r.cluster.Members)))
+func (r *trial) startWithStaleSeeds(m *testproc.Member) error {
+	stale := *m
+	stale.Founders = nil
+	for i, addr := range loopback.Addrs(r.t, len(m.Founders)) {
+		stale.Founders = append(stale.Founders, &testproc.Member{Name: m.Founders[i].Name, Peer: addr})
+		if m.Founders[i] == m {
+			stale.Peer = addr
+		}
+	}
+	return m.Run(stale.Args()...)
+}
+
+// wipe deletes the data directory of a member that doesn't run. At its next start, the member joins the cluster.
+func (r *trial) wipe(m *testproc.Member) {
+	r.must(m.Wipe())
+	if m.Kind == testproc.KindEtcd {
+		m.Flags = append(m.Flags, "--initial-cluster-state=existing")
+	}
 }
 
 // loseDisk kills a member and wipes its disk. It returns the ID that the member had.
-func (r *trial) loseDisk(m *system.Member) (id uint64) {
+func (r *trial) loseDisk(m *testproc.Member) (id uint64) {
 	status, err := memberStatus(m)
 	r.must(err)
 	r.strike()
 	m.Kill()
 	r.outage()
-	r.must(m.Wipe())
+	r.wipe(m)
 	return status.Header.MemberId
 }
 
 // join removes the member with the given ID, adds and starts m in its place, and waits until m votes.
-func (r *trial) join(m *system.Member, id uint64) {
+func (r *trial) join(m *testproc.Member, id uint64) {
 	c, peer := r.newGoClient(), "http://"+m.Peer
 	c.SetEndpoints(r.after(m).Client)
 	// A change may have happened although its request has failed, so the list of members decides.
@@ -348,7 +367,7 @@ func (r *trial) rollingRestart() {
 	for range r.cluster.Members {
 		m = r.after(m)
 		r.strike()
-		r.must(m.Stop())
+		r.must(m.Stop(system.Patience))
 		r.restart(m)
 		r.pause(window)
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/test/etcd/internal/system"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // A series is a metric with its labels, in the form `name{label="value",...}`.
@@ -48,7 +48,7 @@ func (s samples) sum(name string) (sum float64) {
 }
 
 // monitor follows the metrics of the members across restarts, as Prometheus does.
-type monitor map[*system.Member]*target
+type monitor map[*testproc.Member]*target
 
 // target holds the metrics of one member.
 type target struct {

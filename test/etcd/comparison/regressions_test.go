@@ -179,7 +179,7 @@ func stopsUnderLoad(r *trial) {
 		r.pause(time.Second)
 		m = r.after(m)
 		r.scrape()
-		r.must(m.Stop())
+		r.must(m.Stop(system.Patience))
 		r.restart(m)
 	}
 }

@@ -72,14 +72,7 @@ func startTrial(t *testing.T, s scenario, kind system.Kind, seen *counts, awaitO
 		}
 	}
 	r.ctx, r.cancel = context.WithCancel(t.Context())
-	t.Cleanup(func() {
-		r.clients.Wait()
-		for _, m := range r.cluster.Members {
-			if t.Failed() {
-				t.Logf("--- %s\n%s", m.Name, m.LastLines(20))
-			}
-		}
-	})
+	t.Cleanup(r.clients.Wait)
 	r.admin = r.connect(rootUser, r.endpoints)
 	if s.conditions.login != anonymous {
 		r.addUsers()
@@ -173,9 +166,9 @@ func (r *trial) must(err error) {
 }
 
 // leader waits until a running member says that it leads, and returns that member.
-func (r *trial) leader() (leader *system.Member) {
+func (r *trial) leader() (leader *testproc.Member) {
 	eventually.NoError(r.t, "a member leads", func() error {
-		i := slices.IndexFunc(r.cluster.Members, func(m *system.Member) bool {
+		i := slices.IndexFunc(r.cluster.Members, func(m *testproc.Member) bool {
 			s, err := memberStatus(m)
 			return err == nil && s.Leader == s.Header.MemberId
 		})
@@ -188,7 +181,7 @@ func (r *trial) leader() (leader *system.Member) {
 	return leader
 }
 
-func memberStatus(m *system.Member) (*pb.StatusResponse, error) {
+func memberStatus(m *testproc.Member) (*pb.StatusResponse, error) {
 	conn, err := m.Dial()
 	if err != nil {
 		return nil, err
@@ -200,7 +193,7 @@ func memberStatus(m *system.Member) (*pb.StatusResponse, error) {
 }
 
 // restart starts a member that has ended, and waits until it serves.
-func (r *trial) restart(m *system.Member) {
+func (r *trial) restart(m *testproc.Member) {
 	r.must(m.Start())
 	r.must(m.WaitReady())
 }

@@ -17,12 +17,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
 // subject is one system, and what the commands refer to.
 type subject struct {
-	member *system.Member
+	member *testproc.Member
 	ctl    string // the program
 	named  map[string]string
 	scheme string // of its URL; "" is plain text

@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -29,10 +28,10 @@ func TestRestore(t *testing.T) {
 		before = append(before, out)
 	}
 	s.member.Kill()
-	if err := os.RemoveAll(s.member.Dir); err != nil {
+	if err := s.member.Wipe(); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(s.member.Binary(), "restore", s.named["{dir}"]+"/snapshot", "--data-dir="+s.member.Dir, "--name="+s.member.Name)
+	cmd := exec.Command(s.member.Program, s.member.RestoreArgs(s.named["{dir}"]+"/snapshot")...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("muster restore: %v: %s", err, out)
 	}

@@ -16,7 +16,7 @@ func TestSwappedProgram(t *testing.T) {
 		t.Fatal(err)
 	}
 	etcd, muster := newSubject(t, ctl, system.Etcd), newSubject(t, "", system.Muster)
-	muster.ctl, muster.env = muster.member.Binary(), []string{"ETCDCTL_WRITE_OUT=simple"}
+	muster.ctl, muster.env = muster.member.Program, []string{"ETCDCTL_WRITE_OUT=simple"}
 	etcd.resultsOnly, muster.resultsOnly = true, true
 	own := []string{"put", "get", "del", "txn", "compaction", "watch", "lease", "lock", "alarm", "user", "role", "auth"}
 	lines := slices.DeleteFunc(slices.Clone(script), func(line string) bool {

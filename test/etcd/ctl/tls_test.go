@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -40,7 +41,7 @@ func TestTLS(t *testing.T) {
 	server := ca.Issue("root", -time.Hour, time.Hour)
 	var subjects []*subject
 	for _, kind := range system.Kinds() {
-		s := newSubject(t, ctl, kind.TLS(system.Files{CA: ca.File, Cert: server.Cert, Key: server.Key}))
+		s := newSubject(t, ctl, kind.TLS(testproc.TLSFiles{CA: ca.File, Cert: server.Cert, Key: server.Key}))
 		s.scheme = "https://"
 		s.named["{ca}"] = ca.File
 		subjects = append(subjects, s)

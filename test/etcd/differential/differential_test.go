@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -45,7 +46,7 @@ func TestCluster(t *testing.T) { run(t, clusterProgram) }
 func TestCertificates(t *testing.T) {
 	ca := testcert.New(t, "ca")
 	user := ca.Issue("u1", -time.Hour, time.Hour)
-	files := system.Files{CA: ca.File, Cert: user.Cert, Key: user.Key}
+	files := testproc.TLSFiles{CA: ca.File, Cert: user.Cert, Key: user.Key}
 	kinds := [2]system.Kind{system.Etcd.TLS(files), kindOf(t).TLS(files)}
 	newPairOf(t, kinds, 1).run(t, (*seeds+4)/5, certificateProgram)
 }

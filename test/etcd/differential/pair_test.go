@@ -40,9 +40,7 @@ func (p *pair) renew() {
 	for i, kind := range p.kinds {
 		p.hangUp(i)
 		if p.clusters[i] != nil {
-			for _, m := range p.clusters[i].Members {
-				m.Kill()
-			}
+			p.clusters[i].Close()
 		}
 		p.clusters[i] = system.Start(p.t, kind, p.size)
 		if err := p.dial(i); err != nil {
@@ -145,19 +143,15 @@ func (p *pair) restart(sessions [2]*session, atOnce bool) error {
 		for _, m := range c.Members {
 			if atOnce {
 				m.Kill()
-			} else if err := m.Stop(); err != nil {
+			} else if err := m.Stop(system.Patience); err != nil {
 				return err
 			}
 		}
-		for _, m := range c.Members {
-			if err := m.Start(); err != nil {
-				return err
-			}
+		if err := c.Start(); err != nil {
+			return err
 		}
-		for _, m := range c.Members {
-			if err := m.WaitReady(); err != nil {
-				return err
-			}
+		if err := c.WaitReady(); err != nil {
+			return err
 		}
 		if err := p.dial(i); err != nil {
 			return err

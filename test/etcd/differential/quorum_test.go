@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -236,7 +237,7 @@ func (p *pair) compareHealth(sessions [2]*session) {
 
 var healthCheck = regexp.MustCompile(`\[[-+]\](data_corruption|serializable_read|linearizable_read)|"health":"(true|false)"`)
 
-func health(m *system.Member, path string) string {
+func health(m *testproc.Member, path string) string {
 	resp, err := http.Get("http://" + m.Client + path)
 	if err != nil {
 		return err.Error()

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os/exec"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -33,7 +32,6 @@ type drill struct {
 
 type member struct {
 	*testproc.Member
-	front   string      // the advertised peer address, at the firewall
 	damaged []time.Time // when files in its present data directory were damaged
 }
 
@@ -44,16 +42,12 @@ func newDrill(t *testing.T, seed uint64) *drill {
 	d.must(err)
 	d.etcdctl, err = system.Build("etcdctl", "test/etcd/tools", "go.etcd.io/etcd/etcdctl/v3")
 	d.must(err)
-	for _, p := range testproc.Members(t.TempDir(), loopback.Addrs(t, 8), "n1", "n2", "n3", "n4") {
-		m := &member{Member: p, front: loopback.Addrs(t, 1)[0]}
-		d.firewall.listen(t, m.front, m.Name, m.Peer)
-		d.members = append(d.members, m)
-		t.Cleanup(func() {
-			m.Kill()
-			if t.Failed() {
-				t.Logf("--- %s\n%s", m.Name, m.LastLines(40))
-			}
-		})
+	// The log is compacted often, so that the members have tables and snapshots.
+	c := testproc.Founders(t, 4, testproc.Config{Flags: []string{"--snapshot-log-bytes=262144"}})
+	for _, m := range c.Members {
+		m.Founders, m.PeerListen = c.Members[:3], loopback.Addrs(t, 1)[0]
+		d.firewall.listen(t, m.Peer, m.Name, m.PeerListen)
+		d.members = append(d.members, &member{Member: m})
 	}
 	for _, m := range d.members {
 		d.start(m, d.muster)
@@ -74,15 +68,10 @@ func (d *drill) must(err error) {
 	}
 }
 
-// start starts a member. The log is compacted often, so that the members have tables and snapshots.
+// start starts a member with the given program.
 func (d *drill) start(m *member, program string) {
-	seeds := strings.Join([]string{d.members[0].front, d.members[1].front, d.members[2].front}, ",")
-	args := []string{
-		"serve", "--name", m.Name, "--data-dir", m.Dir, "--listen", m.Client,
-		"--peer-listen", m.Peer, "--peer-advertise", m.front, "--seeds", seeds, "--snapshot-log-bytes", "262144",
-		fmt.Sprint("--store-format=", d.storeFormat),
-	}
-	d.must(m.Start(program, args...))
+	m.Program = program
+	d.must(m.Start(fmt.Sprint("--store-format=", d.storeFormat)))
 }
 
 // others returns all members but m.

@@ -107,9 +107,9 @@ func (d *drill) replace(m *member) {
 	etcdctl("member not found", "member", "remove", fmt.Sprintf("%x", uint64(s.Self.KnownAs())))
 	m.Kill()
 	d.awaitReplaced(m)
-	d.must(os.RemoveAll(m.Dir))
+	d.must(m.Wipe())
 	m.damaged = nil
-	etcdctl("Peer URLs already exists", "member", "add", m.Name, "--peer-urls", "http://"+m.front)
+	etcdctl("Peer URLs already exists", "member", "add", m.Name, "--peer-urls", m.PeerURL())
 	d.start(m, d.muster)
 }
 

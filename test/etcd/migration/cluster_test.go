@@ -4,7 +4,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -99,15 +99,7 @@ func start(t *testing.T, kind system.Kind, n int) cluster {
 	if kind.Name == system.Muster.Name {
 		kind = kind.Program(*musterProgram)
 	}
-	c := cluster{system.Start(t, kind, n), t}
-	t.Cleanup(func() {
-		for _, m := range c.Members {
-			if t.Failed() {
-				t.Logf("%s %s:\n%s", kind.Name, m.Name, m.LastLines(12))
-			}
-		}
-	})
-	return c
+	return cluster{system.Start(t, kind, n), t}
 }
 
 func (c cluster) list() string { return strings.Join(c.Endpoints(), ",") }
@@ -115,7 +107,7 @@ func (c cluster) list() string { return strings.Join(c.Endpoints(), ",") }
 // muster runs a command against the cluster, which must be a muster.
 func (c cluster) muster(args ...string) string {
 	c.t.Helper()
-	return run(c.t, c.Members[0].Binary(), append(args, "--endpoint="+c.list(), "--timeout=30s", login)...)
+	return run(c.t, c.Members[0].Program, append(args, "--endpoint="+c.list(), "--timeout=30s", login)...)
 }
 
 // client returns a client. All users have the same password.
@@ -131,7 +123,7 @@ func (c cluster) client(user string) *clientv3.Client {
 // killLeader kills the leader, and starts it again when the others have elected one.
 func (c cluster) killLeader() {
 	client := c.client("")
-	leader := func() (found *system.Member) {
+	leader := func() (found *testproc.Member) {
 		await(c.t, func(ctx context.Context) error {
 			for _, found = range c.Members {
 				if !found.Running() {
@@ -163,19 +155,13 @@ func (c cluster) restore(file string, flags ...string) {
 func (c cluster) restoreStopped(file string, flags ...string) {
 	c.t.Helper()
 	c.kill()
-	var peers []string
 	for _, m := range c.Members {
-		peers = append(peers, m.Name+"=http://"+m.Peer)
-	}
-	for _, m := range c.Members {
-		must(c.t, os.RemoveAll(m.Dir))
-		args := append([]string{"snapshot", "restore", file, "--data-dir=" + m.Dir, "--name=" + m.Name}, flags...)
-		if c.Kind.Name == system.Muster.Name {
-			run(c.t, m.Binary(), args[1:]...)
-			continue
+		must(c.t, m.Wipe())
+		program := m.Program
+		if m.Kind == testproc.KindEtcd {
+			program = etcdutl(c.t)
 		}
-		args = append(args, "--initial-cluster="+strings.Join(peers, ","), "--initial-advertise-peer-urls=http://"+m.Peer)
-		run(c.t, etcdutl(c.t), args...)
+		run(c.t, program, append(m.RestoreArgs(file), flags...)...)
 	}
 }
 

@@ -23,7 +23,7 @@ func (c cluster) migrate(args ...string) *command {
 	dir := c.t.TempDir()
 	cmd := &command{testproc.Process{Log: filepath.Join(dir, "log"), Env: []string{"TMPDIR=" + dir}}, c}
 	args = append(append([]string{"migrate"}, args...), "--endpoint="+c.list(), "--timeout=30s", login)
-	must(c.t, cmd.Start(c.Members[0].Binary(), args...))
+	must(c.t, cmd.Start(c.Members[0].Program, args...))
 	c.t.Cleanup(cmd.Kill)
 	return cmd
 }

@@ -48,7 +48,7 @@ func (c cluster) expectKeys(want int64) {
 
 // measure runs a command of muster, and logs its duration and the peak memory use.
 func (c cluster) measure(args ...string) {
-	cmd, start := exec.Command(c.Members[0].Binary(), args...), time.Now()
+	cmd, start := exec.Command(c.Members[0].Program, args...), time.Now()
 	out, err := cmd.CombinedOutput()
 	if c.t.Logf("muster %s took %s\n%s", args, time.Since(start), out); err != nil {
 		c.t.Fatal(err)

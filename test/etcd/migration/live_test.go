@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -91,7 +92,7 @@ func putMany(t *testing.T, client *clientv3.Client, format string, n int, opts .
 func (c cluster) retry(args ...string) {
 	c.t.Helper()
 	await(c.t, func(context.Context) error {
-		if out, err := exec.Command(c.Members[0].Binary(), append(args, "--endpoint="+c.list())...).CombinedOutput(); err != nil {
+		if out, err := exec.Command(c.Members[0].Program, append(args, "--endpoint="+c.list())...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil
@@ -208,8 +209,8 @@ func TestFailedFinishResumesWrites(t *testing.T) {
 	etcd, muster := start(t, etcdKind(), 1), start(t, system.Muster, 1)
 	muster.muster("migrate", "--from="+etcd.list())
 	etcd.raiseAlarm(etcdsnap.MigrationAlarm, pb.AlarmType_CORRUPT) // as the switch does
-	must(t, etcd.Members[0].Stop())
-	out, err := exec.Command(muster.Members[0].Binary(), "migrate", "finish", "--stop-writes", "--wait=1s", "--endpoint="+muster.list()).CombinedOutput()
+	must(t, etcd.Members[0].Stop(system.Patience))
+	out, err := exec.Command(muster.Members[0].Program, "migrate", "finish", "--stop-writes", "--wait=1s", "--endpoint="+muster.list()).CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "timed out") {
 		t.Fatalf("finish without etcd: %v\n%s", err, out)
 	}
@@ -222,14 +223,14 @@ func TestLiveMoveOverTLS(t *testing.T) {
 	t.Parallel()
 	ca := testcert.New(t, "etcd")
 	pair := ca.Issue("client", -time.Hour, time.Hour)
-	etcd, muster := start(t, etcdKind().TLS(system.Files{CA: ca.File, Cert: pair.Cert, Key: pair.Key}), 1), start(t, system.Muster, 1)
+	etcd, muster := start(t, etcdKind().TLS(testproc.TLSFiles{CA: ca.File, Cert: pair.Cert, Key: pair.Key}), 1), start(t, system.Muster, 1)
 	tls := []string{"--cacert=" + ca.File, "--cert=" + pair.Cert, "--key=" + pair.Key}
-	run(t, muster.Members[0].Binary(), append(tls, "put", "k", "over TLS", "--endpoint="+etcd.list())...)
+	run(t, muster.Members[0].Program, append(tls, "put", "k", "over TLS", "--endpoint="+etcd.list())...)
 	muster.muster(append([]string{"migrate", "--from=https://" + etcd.list()}, tls...)...)
 	if out := muster.muster("get", "k"); !strings.Contains(out, "over TLS") {
 		t.Errorf("muster get: %s", out)
 	}
-	run(t, muster.Members[0].Binary(), append(tls, "put", "k", "by the watch", "--endpoint="+etcd.list())...)
+	run(t, muster.Members[0].Program, append(tls, "put", "k", "by the watch", "--endpoint="+etcd.list())...)
 	muster.migrate("finish", "--stop-writes").expect(0, "yes, compared at revision 3")
 }
 
@@ -237,12 +238,12 @@ func TestLiveMoveBackOverTLS(t *testing.T) {
 	t.Parallel()
 	ca := testcert.New(t, "both")
 	pair := ca.Issue("client", -time.Hour, time.Hour)
-	files := system.Files{CA: ca.File, Cert: pair.Cert, Key: pair.Key}
+	files := testproc.TLSFiles{CA: ca.File, Cert: pair.Cert, Key: pair.Key}
 	etcd, muster := start(t, etcdKind().TLS(files), 1), start(t, system.Muster.TLS(files), 1)
 	flags := []string{"--cacert=" + ca.File, "--cert=" + pair.Cert, "--key=" + pair.Key, "--endpoint=https://" + muster.list()}
-	run(t, muster.Members[0].Binary(), append([]string{"put", "k", "v"}, flags...)...)
+	run(t, muster.Members[0].Program, append([]string{"put", "k", "v"}, flags...)...)
 	back := []string{"migrate", "back", "--to=https://" + etcd.list(), "--stop-writes", "--wait=1m"}
-	if out := run(t, muster.Members[0].Binary(), append(back, flags...)...); !strings.Contains(out, "at revision 2") {
+	if out := run(t, muster.Members[0].Program, append(back, flags...)...); !strings.Contains(out, "at revision 2") {
 		t.Error(out)
 	}
 }

@@ -45,7 +45,7 @@ func TestMusterRestoresEtcd(t *testing.T) {
 	same(t, muster.describe(compacted), want)
 	muster.expectAlarm()
 
-	must(t, etcd.Members[0].Stop())
+	must(t, etcd.Members[0].Stop(system.Patience))
 	muster.restore(filepath.Join(etcd.Members[0].Dir, "member/snap/db"), "--skip-hash-check")
 	same(t, muster.describe(compacted), want)
 }

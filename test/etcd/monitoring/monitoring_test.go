@@ -19,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -29,7 +30,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func get(m *system.Member, path string) (body string, found bool) {
+func get(m *testproc.Member, path string) (body string, found bool) {
 	resp, err := http.Get("http://" + m.Client + path)
 	if err != nil {
 		panic(err)
@@ -46,7 +47,7 @@ func find(pattern, text string) (groups []string) {
 	return groups
 }
 
-func metrics(m *system.Member, pattern string) []string {
+func metrics(m *testproc.Member, pattern string) []string {
 	page, _ := get(m, "/metrics")
 	return find(pattern, page)
 }
@@ -103,10 +104,10 @@ func TestMetricsAndHealthRoutes(t *testing.T) {
 }
 
 // startAndUse starts two members, and uses keys, leases and watches. It returns the leader and the follower.
-func startAndUse(t *testing.T, kind system.Kind) []*system.Member {
+func startAndUse(t *testing.T, kind system.Kind) []*testproc.Member {
 	members := system.Start(t, kind.With("--metrics=extensive"), 2).Members
 	if metrics(members[0], `^etcd_server_is_leader (1)`) == nil {
-		members = []*system.Member{members[1], members[0]}
+		members = []*testproc.Member{members[1], members[0]}
 	}
 	ctx := t.Context()
 	var clients []*clientv3.Client
@@ -139,7 +140,7 @@ func startAndUse(t *testing.T, kind system.Kind) []*system.Member {
 }
 
 // lackingRoutes returns the health routes that only etcd has, sorted.
-func lackingRoutes(etcd, muster *system.Member) []string {
+func lackingRoutes(etcd, muster *testproc.Member) []string {
 	routes := []string{"/debug/vars", "/health", "/livez", "/readyz", "/version"}
 	for _, probe := range []string{"/livez", "/readyz"} {
 		body, _ := get(etcd, probe+"?verbose")
@@ -156,7 +157,7 @@ func lackingRoutes(etcd, muster *system.Member) []string {
 }
 
 // types returns the type of each metric that m serves now.
-func types(m *system.Member) map[string]string {
+func types(m *testproc.Member) map[string]string {
 	all := map[string]string{}
 	for _, line := range metrics(m, `^# TYPE (.*)`) {
 		name, kind, _ := strings.Cut(line, " ")

@@ -83,7 +83,7 @@ func (c *cluster) etcdutlRestore(args ...string) {
 func (m *member) restoreTo(dir, file string, all []*member, flags ...string) {
 	m.c.Helper()
 	m.c.etcdutlRestore(slices.Concat([]string{
-		file, "--data-dir=" + dir, "--name=" + m.Name, "--initial-advertise-peer-urls=" + m.peerURL(), initialCluster(all...),
+		file, "--data-dir=" + dir, "--name=" + m.Name, "--initial-advertise-peer-urls=" + m.PeerURL(), initialCluster(all...),
 	}, flags)...)
 }
 

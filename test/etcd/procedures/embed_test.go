@@ -26,7 +26,7 @@ func (m *member) fileConfig(all ...*member) server.Config {
 	m.c.Helper()
 	file := fmt.Sprintf("name: %s\r\ndata-dir: %s\r\nsnapshot-count: 10000\r\ninitial-cluster: %s\r\n"+
 		"listen-client-urls: %s\r\nadvertise-client-urls: %[4]s\r\nlisten-peer-urls: %s\r\ninitial-advertise-peer-urls: %[5]s\r\n",
-		m.Name, m.Dir, strings.TrimPrefix(initialCluster(all...), "--initial-cluster="), m.clientURL(), m.peerURL())
+		m.Name, m.Dir, strings.TrimPrefix(initialCluster(all...), "--initial-cluster="), m.ClientURL(), m.PeerURL())
 	m.c.check(os.WriteFile(m.Dir+".yml", []byte(file), 0o600))
 	cfg, err := server.ConfigFromEtcdFile(m.c.Context(), m.Dir+".yml")
 	m.c.check(err)

@@ -11,11 +11,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
@@ -94,14 +92,8 @@ func (c *cluster) check(err error) {
 // members are named m1, m2 and so on.
 func (c *cluster) newMember() *member {
 	name := fmt.Sprint("m", len(c.members)+1)
-	m := &member{Member: testproc.Members(c.dir, loopback.Addrs(c, 2), name)[0], c: c, kind: c.kind}
+	m := &member{Member: testproc.NewMember(c, c.dir, name, testproc.Config{}), c: c, kind: c.kind}
 	c.members = append(c.members, m)
-	c.Cleanup(func() {
-		m.Kill()
-		if c.Failed() {
-			c.Logf("the log of %s ends with:\n%s", name, m.LastLines(25))
-		}
-	})
 	return m
 }
 
@@ -138,37 +130,25 @@ func (c *cluster) startAll(all ...*member) {
 
 // initialCluster returns the flag --initial-cluster that lists the members.
 func initialCluster(all ...*member) string {
-	var list []string
+	var list []*testproc.Member
 	for _, m := range all {
-		list = append(list, m.Name+"="+m.peerURL())
+		list = append(list, m.Member)
 	}
-	return "--initial-cluster=" + strings.Join(list, ",")
+	return "--initial-cluster=" + testproc.InitialCluster(list)
 }
-
-func (m *member) peerURL() string   { return "http://" + m.Peer }
-func (m *member) clientURL() string { return "http://" + m.Client }
 
 // start starts the member with its usual flags, m.initial and the given flags. It does not wait.
 func (m *member) start(flags ...string) {
 	m.c.Helper()
-	m.startWith(slices.Concat([]string{
-		"--name=" + m.Name, "--data-dir=" + m.Dir,
-		"--listen-client-urls=" + m.clientURL(), "--advertise-client-urls=" + m.clientURL(),
-		"--listen-peer-urls=" + m.peerURL(), "--initial-advertise-peer-urls=" + m.peerURL(),
-		// A shorter election timeout lets a busy machine cause elections, which interrupt the steps.
-		"--heartbeat-interval=50", "--election-timeout=1000",
-	}, m.c.flags, m.initial, flags)...)
-}
-
-// startWith starts the member with exactly the given flags of etcd. It does not wait.
-func (m *member) startWith(flags ...string) {
-	m.c.Helper()
 	program, err := m.kind.Build()
 	m.c.check(err)
+	m.Program, m.Kind = program, testproc.KindEtcd
 	if m.kind.Name == system.Muster.Name {
-		flags = slices.Concat([]string{"serve", "--etcd-flags"}, flags)
+		m.Kind = testproc.KindMusterAsEtcd
 	}
-	m.c.check(m.Start(program, flags...))
+	// A shorter election timeout lets a busy machine cause elections, which interrupt the steps.
+	timing := []string{"--heartbeat-interval=50", "--election-timeout=1000"}
+	m.c.check(m.Start(slices.Concat(timing, m.c.flags, m.initial, flags)...))
 }
 
 // stop sends SIGTERM and waits until the process has ended.
@@ -180,7 +160,7 @@ func (m *member) stop() {
 // wipe removes the data directory of a member that does not run.
 func (m *member) wipe() {
 	m.c.Helper()
-	m.c.check(os.RemoveAll(m.Dir))
+	m.c.check(m.Wipe())
 }
 
 // awaitReady waits until the member serves linearizable reads. A learner of etcd never does.
@@ -194,11 +174,7 @@ func (m *member) awaitReady() {
 // awaitExit waits until the process ends by itself, and returns its exit code.
 func (m *member) awaitExit() int {
 	m.c.Helper()
-	select {
-	case <-m.Done():
-	case <-time.After(system.Patience):
-		m.c.Fatalf("%s is still running", m.Name)
-	}
+	m.c.check(m.Wait(system.Patience))
 	return m.ExitCode()
 }
 
@@ -229,7 +205,7 @@ func (m *member) ctl(args ...string) string {
 
 // tryCtl is like ctl, but returns an error that includes what etcdctl has printed.
 func (m *member) tryCtl(args ...string) (string, error) {
-	flags := []string{"--endpoints=" + m.clientURL(), "--dial-timeout=20s", "--command-timeout=20s"}
+	flags := []string{"--endpoints=" + m.ClientURL(), "--dial-timeout=20s", "--command-timeout=20s"}
 	return m.c.tool("etcdctl", slices.Concat(flags, args)...)
 }
 

@@ -39,7 +39,7 @@ func TestInitialFlags(t *testing.T) {
 				{"--initial-cluster-token=other", "--initial-cluster-state=existing"},
 				{initialCluster(m)},
 				{initialCluster(all[1], gone)},
-				{initialCluster(all...), "--initial-advertise-peer-urls=" + gone.peerURL()},
+				{initialCluster(all...), "--initial-advertise-peer-urls=" + gone.PeerURL()},
 				{"--initial-cluster=nonsense", "--initial-advertise-peer-urls="},
 			} {
 				m.restart(initial...)
@@ -80,9 +80,9 @@ func TestInitialFlags(t *testing.T) {
 		}},
 		{name: "move with an outdated advertised URL", members: 3, steps: func(c *cluster) {
 			m := c.members[0]
-			id, outdated := m.idOf(m), "--initial-advertise-peer-urls="+m.peerURL()
+			id, outdated := m.idOf(m), "--initial-advertise-peer-urls="+m.PeerURL()
 			m.Peer = loopback.Addrs(c, 1)[0]
-			m.reconfigure("member", "update", id, "--peer-urls="+m.peerURL())
+			m.reconfigure("member", "update", id, "--peer-urls="+m.PeerURL())
 			m.idOf(m) // the member has applied the change
 			for range 2 {
 				m.restart(outdated)
@@ -94,7 +94,7 @@ func TestInitialFlags(t *testing.T) {
 			service.put("/_etcd/registry/token/_config/size", "2")
 			all := []*member{c.newMember(), c.newMember(), c.newMember()}
 			for _, m := range all {
-				m.initial = []string{"--discovery-token=token", "--discovery-endpoints=" + service.clientURL()}
+				m.initial = []string{"--discovery-token=token", "--discovery-endpoints=" + service.ClientURL()}
 			}
 			c.startAll(all[:2]...)
 			if all[2].start(); all[2].awaitExit() == 0 {

@@ -53,13 +53,13 @@ func kubeadmJoin(through, added *member) *member {
 	var resp *pb.MemberAddResponse
 	c.await(added.Name+" is added", func() error {
 		return through.call(func(ctx context.Context, api api) (err error) {
-			resp, err = api.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{added.peerURL()}, IsLearner: true})
+			resp, err = api.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{added.PeerURL()}, IsLearner: true})
 			return err
 		})
 	})
 	var list []string
 	for _, e := range resp.Members {
-		if e.PeerURLs[0] == added.peerURL() {
+		if e.PeerURLs[0] == added.PeerURL() {
 			if e.Name != "" || !e.IsLearner || e.ID != resp.Member.ID {
 				c.Fatalf("the new member is listed as %v", e)
 			}

@@ -79,7 +79,7 @@ func requestsDuringFounding(c *cluster) {
 		})
 	}
 	requests.Go(func() error {
-		resp, err := http.Post(m1.clientURL()+"/v3/kv/put", "application/json", strings.NewReader(`{"key":"anNvbg==","value":"eWVz"}`))
+		resp, err := http.Post(m1.ClientURL()+"/v3/kv/put", "application/json", strings.NewReader(`{"key":"anNvbg==","value":"eWVz"}`))
 		if err == nil {
 			resp.Body.Close()
 		}

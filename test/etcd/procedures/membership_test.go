@@ -83,10 +83,10 @@ func replaceOnlyMember(c *cluster) {
 
 func updatePeerURLs(c *cluster) {
 	m1, moved := c.members[0], c.members[2]
-	id, old, addrs := m1.idOf(moved), moved.peerURL(), loopback.Addrs(c, 2)
+	id, old, addrs := m1.idOf(moved), moved.PeerURL(), loopback.Addrs(c, 2)
 	moved.Peer = addrs[0]
-	m1.ctl("member", "update", id, "--peer-urls="+old+","+moved.peerURL())
-	m1.ctl("member", "update", id, "--peer-urls="+moved.peerURL())
+	m1.ctl("member", "update", id, "--peer-urls="+old+","+moved.PeerURL())
+	m1.ctl("member", "update", id, "--peer-urls="+moved.PeerURL())
 	moved.stop()
 	moved.Client = addrs[1] // client URLs need only a restart
 	moved.initial = []string{initialCluster(c.members...)}
@@ -127,11 +127,11 @@ func mistakes(c *cluster) {
 	m1, wrong := c.members[0], c.newMember()
 	m1.add(wrong, "--learner")
 	id := m1.idOf(wrong)
-	if list := m1.ctl("member", "list"); !strings.Contains(list, id+", unstarted, , "+wrong.peerURL()+", , true") {
+	if list := m1.ctl("member", "list"); !strings.Contains(list, id+", unstarted, , "+wrong.PeerURL()+", , true") {
 		c.Errorf("the list is:\n%s", list)
 	}
 	// etcd derives the ID from the URL and the time. Within the same second it complains about the ID instead of the URL.
-	m1.refuses("already exist", "member", "add", "again", "--learner", "--peer-urls="+wrong.peerURL())
+	m1.refuses("already exist", "member", "add", "again", "--learner", "--peer-urls="+wrong.PeerURL())
 	m1.refuses("can only promote a learner member which is in sync with leader", "member", "promote", id)
 	m1.refuses("bad leader transferee", "move-leader", id)
 	m1.refuses("can only promote a learner member", "member", "promote", m1.idOf(m1))

@@ -73,7 +73,7 @@ func TestSettings(t *testing.T) {
 			" --client-cert-allowed-hostname=a --peer-auto-tls"),
 		{name: "TLS and plain text on one port", steps: func(c *cluster) {
 			m := c.founders(1)[0]
-			m.start("--auto-tls", "--listen-client-urls="+m.clientURL()+",https://"+m.Client,
+			m.start("--auto-tls", "--listen-client-urls="+m.ClientURL()+",https://"+m.Client,
 				"--cipher-suites=TLS_RSA_WITH_AES_256_GCM_SHA384,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_RSA_WITH_3DES_EDE_CBC_SHA")
 			m.awaitReady()
 			m.ctl("put", "key", "value")
@@ -128,12 +128,12 @@ func TestPeerPort(t *testing.T) {
 					ID: e.ID, Name: e.Name, PeerURLs: e.PeerURLs, ClientURLs: e.ClientURLs, IsLearner: e.IsLearner,
 				})
 			}
-			header := c.getJSON(m.peerURL()+"/members", nil, &got)
+			header := c.getJSON(m.PeerURL()+"/members", nil, &got)
 			if !reflect.DeepEqual(got, want) || header.Get("X-Etcd-Cluster-ID") != strconv.FormatUint(m.status().Header.ClusterId, 16) {
 				c.Errorf("got %v with %v, want %v", got, header, want)
 			}
 			var version map[string]string
-			if c.getJSON(m.peerURL()+"/version", nil, &version); version["etcdserver"] != m.status().Version {
+			if c.getJSON(m.PeerURL()+"/version", nil, &version); version["etcdserver"] != m.status().Version {
 				c.Errorf("got %v", version)
 			}
 		}},

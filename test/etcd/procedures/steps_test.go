@@ -13,8 +13,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 )
 
 // This file has the steps that procedures share. Changes are made with etcdctl. Polling uses
@@ -34,7 +32,7 @@ func (a api) read(ctx context.Context) error {
 
 // call calls f with a new connection to the member, and a context that ends after ten seconds.
 func (m *member) call(f func(context.Context, api) error) error {
-	conn, err := grpc.NewClient("passthrough:///"+m.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := m.Dial()
 	if err != nil {
 		return err
 	}
@@ -73,7 +71,7 @@ func (m *member) list() (list []*pb.Member) {
 func (m *member) entry(other *member) *pb.Member {
 	m.c.Helper()
 	for _, e := range m.list() {
-		if slices.Contains(e.PeerURLs, other.peerURL()) {
+		if slices.Contains(e.PeerURLs, other.PeerURL()) {
 			return e
 		}
 	}
@@ -85,7 +83,7 @@ func (m *member) idOf(other *member) string {
 	m.c.Helper()
 	e := m.entry(other)
 	if e == nil {
-		m.c.Fatalf("%s does not list %s: %v", m.Name, other.peerURL(), m.list())
+		m.c.Fatalf("%s does not list %s: %v", m.Name, other.PeerURL(), m.list())
 	}
 	return strconv.FormatUint(e.ID, 16)
 }
@@ -141,7 +139,7 @@ func (m *member) reconfigure(args ...string) (out string) {
 func (m *member) awaitClusterVersion() {
 	m.c.Helper()
 	m.c.await(m.Name+" has a cluster version", func() error {
-		resp, err := http.Get(m.clientURL() + "/version")
+		resp, err := http.Get(m.ClientURL() + "/version")
 		if err != nil {
 			return nil // the port needs TLS, or is a Unix socket
 		}
@@ -158,7 +156,7 @@ func (m *member) awaitClusterVersion() {
 func (m *member) add(added *member, flags ...string) {
 	m.c.Helper()
 	m.awaitClusterVersion()
-	out := m.reconfigure(slices.Concat([]string{"member", "add", added.Name, "--peer-urls=" + added.peerURL()}, flags)...)
+	out := m.reconfigure(slices.Concat([]string{"member", "add", added.Name, "--peer-urls=" + added.PeerURL()}, flags)...)
 	added.initial = nil
 	for _, v := range regexp.MustCompile(`(?m)^ETCD_(INITIAL_CLUSTER\w*)="(.*)"$`).FindAllStringSubmatch(out, -1) {
 		added.initial = append(added.initial, "--"+strings.ReplaceAll(strings.ToLower(v[1]), "_", "-")+"="+v[2])
@@ -229,7 +227,7 @@ func (c *cluster) expectCluster(all ...*member) {
 	c.Helper()
 	var want []string
 	for _, m := range all {
-		want = append(want, fmt.Sprint(m.Name, []string{m.peerURL()}, []string{m.clientURL()}, " learner=false"))
+		want = append(want, fmt.Sprint(m.Name, []string{m.PeerURL()}, []string{m.ClientURL()}, " learner=false"))
 	}
 	slices.Sort(want)
 	for i, m := range all {

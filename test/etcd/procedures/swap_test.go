@@ -71,7 +71,7 @@ func swapShrunkCluster(c *cluster) {
 	m.remove(all[1])
 	all[1].awaitExit()
 	m.put("key", "last")
-	if _, err := m.tryCtl("member", "add", "twin", "--peer-urls="+m.peerURL()); err == nil {
+	if _, err := m.tryCtl("member", "add", "twin", "--peer-urls="+m.PeerURL()); err == nil {
 		c.Fatal("etcd has added a member with an existing address")
 	}
 	m.Kill()
