@@ -150,8 +150,7 @@ func (p *picker) testSteps() []step {
 			if module == "test/etcd" {
 				c.args = append(c.args, "-p=1") // as in `make compat`
 			}
-			_, hasTarget := moduleTargets[module]
-			c.inFull = hasTarget || module == "."
+			c.inFull = module == "." || moduleTargets[module].inFull
 			return c
 		}
 	}

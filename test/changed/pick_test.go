@@ -54,6 +54,7 @@ func TestFilesSelectTheirChecks(t *testing.T) {
 		"internal/core/replica/a.go":          {`^make older-programs$`, `^make mutants-fast$`, `!go test.* ./test/process`},
 		"typed/a_test.go":                     {`ReleasedLibrary`},
 		"go.mod":                              {`^make check$`, `hashicorp mod tidy -diff`, `^make module$`, `arm-test`},
+		"unknown bench/lib/a.go":              {`^make check$`, `cd bench .* go test.* ./lib`},
 		"kv/unknown.txt":                      {`^make check$`},
 		"internal/deleted/a.go":               {`^make check$`},
 		"unknown contrib/helm/a.yaml kv/a.go": {`^make check$`, `^make chart-test$`, `!make compat$|test/repo`},

@@ -200,7 +200,7 @@ var rules = []rule{
 	{suite: "test/etcd/apiserver", run: []check{secondTier("compat-apiserver")}},
 	{code: "statemachine", files: "hashicorp", run: []check{moduleTargets["hashicorp"]}},
 	{code: "typed", files: "test/containers", run: []check{moduleTargets["test/containers"]}},
-	{files: "bench/go.* bench/Makefile bench/etcdserver", run: []check{moduleTargets["bench"]}},
+	{files: "go.* bench/go.* bench/Makefile bench/etcdserver", run: []check{moduleTargets["bench"]}},
 	{files: "bench/results bench/README.md docs/*.svg", tests: "bench/figures"},
 	{
 		files: "go.* hashicorp/go.* test/containers/go.*",
@@ -258,7 +258,7 @@ func asRoot(line, programs string) check {
 
 // testsOf returns a check that runs those tests of the package in dir that match pattern, including slow ones.
 func testsOf(dir, pattern string) check {
-	c := partOfFull("TEST_SLOW=1 " + goTest + " -run=" + pattern + " .")
-	c.dir = dir
+	c := command("TEST_SLOW=1 " + goTest + " -run=" + pattern + " .")
+	c.dir, c.inFull = dir, !match("bench", dir)
 	return c
 }
