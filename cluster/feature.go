@@ -51,3 +51,12 @@ func (s Features) AppVersion() int {
 func (s Features) Without(other Features) Features {
 	return slices.DeleteFunc(slices.Clone(s), other.Has)
 }
+
+// Guarantees reports whether the cluster refuses every program without f, so that even the members that are down
+// support it. That is so if the cluster requires f, or a feature that implies f.
+func (s *Status) Guarantees(f Feature) bool {
+	// A standby region may be unreachable for days, and can't confirm a feature meanwhile. But every release with the
+	// setting voter-zones has these older features too.
+	older := f == featureNodeRoles || f == "muster/typed-format-2"
+	return s.Features.Has(f) || older && s.Features.Has("muster/voter-zones")
+}

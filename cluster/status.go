@@ -34,6 +34,10 @@ type Status struct {
 	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires
 	Degraded  *Degraded   `json:"degraded,omitempty"`  // nil unless writes are on fewer disks than usual, or are refused
 
+	// Supported has the features of Self's program, and those that each connected member announced when it connected.
+	// A member may restart with fewer features, so only [Status.Guarantees] makes a feature safe to use in the log.
+	Supported map[NodeID]Features `json:"-"`
+
 	// AvoidWrites advises the program to postpone non-urgent periodic commands, so that an absent voter stays up to
 	// date. If the leader fails, that voter can then return and be elected with the witness's vote.
 	//

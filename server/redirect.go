@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -178,9 +177,10 @@ func (r *redirect) watchCommits(st *cluster.Status) {
 
 // askServing reports whether one of the members can serve clients, and returns the applied index of that member.
 func askServing(ctx context.Context, m *service.Member, members []cluster.NodeID) (applied uint64, ok bool) {
+	st := m.Node.Status()
 	for a := range m.AskEach(ctx, members, service.ServingRequest) {
 		var resp servingResponse
-		if errors.Is(a.Err, muster.ErrRefused) {
+		if peer, _ := st.Member(a.From); a.Err != nil && service.AnyLacks(st, service.Release04, peer) {
 			resp = askEarlierRelease(ctx, m, a.From)
 		} else if a.Err != nil || json.Unmarshal(a.Body, &resp) != nil {
 			continue

@@ -17,6 +17,10 @@ type earlierPeers struct {
 	status string
 }
 
+func (earlierPeers) Status() *cluster.Status {
+	return &cluster.Status{Members: []cluster.MemberStatus{{Member: cluster.Member{ID: 2}, Connected: true}}}
+}
+
 func (n earlierPeers) Ask(_ context.Context, _ cluster.NodeID, request []byte) ([]byte, error) {
 	if string(request) != "v/v1/status" || n.status == "" {
 		return nil, muster.ErrRefused

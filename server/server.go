@@ -42,7 +42,6 @@ import (
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 	"github.com/musterhq/muster/server/internal/service/reserve"
 	"github.com/musterhq/muster/server/internal/service/storequota"
-	"github.com/musterhq/muster/server/internal/service/tokenhash"
 	"github.com/musterhq/muster/server/internal/tracing"
 )
 
@@ -248,7 +247,7 @@ func newServer(
 	if auth.JWT != nil {
 		auth.JWT.Clock = s.services.Clock
 	}
-	auth.MayHashTokens = tokenhash.NewSurvey(dataNode{s.node}).AllAccept
+	auth.MayHashTokens = s.mayHashTokens
 	s.intake = budget.NewIntake(cfg.waitingBytes(), debug.SetMemoryLimit(-1)/2)
 	api := etcdapi.Config{
 		Node: s.node, Store: reads, Size: store.Size, Compress: store.Compress,

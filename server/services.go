@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/server/internal/service/recovery"
 	"github.com/musterhq/muster/server/internal/service/storeformat"
 	"github.com/musterhq/muster/server/internal/service/storequota"
-	"github.com/musterhq/muster/server/internal/service/tokenhash"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
@@ -42,12 +41,12 @@ func (s *Server) listServices(leases *lessor.Keeper, space *storequota.Quota) []
 		migration.Service(m),
 		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
 		recovery.Service(m, s.node, s.stopThen),
-		tokenhash.Service(),
 		top.Service(m, s.api.Activity()),
 		s.tracer.Service(),
 		s.audit.Service(),
 		{Requests: map[byte]muster.RequestHandler{service.AdminRequest: s.admin.Answer}},
 		{Requests: map[byte]muster.RequestHandler{service.CredentialsRequest: s.answerCredentials}},
+		{Requests: map[byte]muster.RequestHandler{service.TokenHashRequest: acceptHashedTokens}},
 		{Run: s.awaitReady},
 		{Run: s.gate.Run},
 		{Run: s.followUsers},

@@ -32,14 +32,9 @@ type formatChoice struct {
 
 // isRequired reports whether the cluster requires [Feature], which guarantees that all members support the binary
 // encoding. It is too slow to call for each command.
-//
-// It also returns true if the policy sets VoterZones, because every release with that setting supports Feature. This
-// saves commands from waiting for a remote region to confirm its support.
 func (f *formatChoice) isRequired() bool {
-	if node := f.node.Load(); node != nil && !f.required.Load() {
-		if st := node.Status(); st.Features.Has(Feature) || len(st.Policy.VoterZones) > 0 {
-			f.required.Store(true)
-		}
+	if node := f.node.Load(); node != nil && !f.required.Load() && node.Status().Guarantees(Feature) {
+		f.required.Store(true)
 	}
 	return f.required.Load()
 }

@@ -29,8 +29,11 @@ func (n *Node) Status() *cluster.Status {
 		}
 	}
 	links := map[cluster.NodeID]transport.PeerStatus{}
+	s.Supported = map[cluster.NodeID]cluster.Features{s.Self.ID: slices.Clone(n.cfg.Features)}
 	for _, p := range n.tr.Peers() {
-		links[p.ID] = p
+		if links[p.ID] = p; p.Connected {
+			s.Supported[p.ID] = slices.Clone(p.Features)
+		}
 	}
 	for i := range s.Members {
 		m := &s.Members[i]

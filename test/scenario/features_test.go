@@ -111,3 +111,22 @@ func TestRequireDuringChanges(t *testing.T) {
 		})
 	}
 }
+
+// The status follows a member through an upgrade and a downgrade, and claims nothing while the member is down.
+func TestStatusHasTheFeaturesOfConnectedMembers(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, old := t.Context(), map[string]bool{}
+		c := startCluster(t, supportExcept(old))
+		n1, id := c.Member("n1"), c.Member("n3").Status().Self.ID
+		for _, old["n3"] = range []bool{true, false, true} {
+			c.Crash("n3")
+			c.Until(ctx, "the features of n3 are unknown", func() bool { return n1.Status().Supported[id] == nil })
+			c.Restart("n3")
+			c.Until(ctx, "the features of n3 are known", func() bool { return n1.Status().Supported[id] != nil })
+			st := n1.Status()
+			if st.Supported[id].Has(feature) == old["n3"] || !st.Supported[st.Self.ID].Has(feature) || st.Guarantees(feature) {
+				t.Fatalf("n3 is old: %t; the members support %v, and the cluster requires %v", old["n3"], st.Supported, st.Features)
+			}
+		}
+	})
+}

@@ -43,13 +43,12 @@ type peer struct {
 	addr      string
 	queue     queue
 	connected bool
-	protocol  int       // version of the connection; 0: not connected
-	release   string    // of the peer's program; empty: not connected
-	since     time.Time // of the last change of connected
-	began     time.Time // when it became a peer
-	heard     time.Time // when data arrived last on the connection that the peer dialled
-	err       error     // of the last attempt or connection; nil: connected
-	reported  string    // the refusal that Handler.Refused was called with
+	hello     wire.Hello // the peer's, on that connection; zero: not connected
+	since     time.Time  // of the last change of connected
+	began     time.Time  // when it became a peer
+	heard     time.Time  // when data arrived last on the connection that the peer dialled
+	err       error      // of the last attempt or connection; nil: connected
+	reported  string     // the refusal that Handler.Refused was called with
 }
 
 func newPeer(t *Transport, id cluster.NodeID, addr string) *peer {
@@ -91,8 +90,8 @@ func (p *peer) status() PeerStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := PeerStatus{
-		ID: p.id, Addr: p.addr, Connected: p.connected, Protocol: p.protocol, Since: p.since, Began: p.began, Heard: p.heard,
-		Release:    p.release,
+		ID: p.id, Addr: p.addr, Connected: p.connected, Protocol: p.hello.Agreed(), Since: p.since, Began: p.began, Heard: p.heard,
+		Release: p.hello.Version, Features: p.hello.Features,
 		QueueBytes: p.queue.bytes, Dropped: p.queue.dropped, Sent: p.traffic.sent.Load(), Received: p.traffic.received.Load(),
 	}
 	if p.err != nil {
@@ -115,7 +114,7 @@ func (p *peer) run() {
 		var lasted time.Duration
 		if err == nil {
 			start := time.Now()
-			p.setConnected(start, hello.Agreed(), hello.Version)
+			p.setConnected(start, hello)
 			err = p.sendMessages(c, addr, hello.Agreed())
 			broke = time.Now()
 			lasted = broke.Sub(start)
@@ -149,9 +148,9 @@ func (p *peer) run() {
 	}
 }
 
-func (p *peer) setConnected(now time.Time, protocol int, release string) {
+func (p *peer) setConnected(now time.Time, hello wire.Hello) {
 	p.mu.Lock()
-	p.connected, p.protocol, p.release, p.since, p.err, p.reported = true, protocol, release, now, nil, ""
+	p.connected, p.hello, p.since, p.err, p.reported = true, hello, now, nil, ""
 	p.mu.Unlock()
 	p.t.cfg.OnLink(p.id, wire.DialAnswered)
 	p.t.cfg.Logger.Debug("connected to peer", "peer", p.id.String(), "addr", p.address())
@@ -167,7 +166,7 @@ func (p *peer) setDisconnected(addr string, err error) {
 	if wasConnected {
 		p.since = now
 	}
-	p.connected, p.protocol, p.release, p.err = false, 0, "", err
+	p.connected, p.hello, p.err = false, wire.Hello{}, err
 	expired := p.queue.expire(now.Add(-p.t.cfg.MaxQueueAge))
 	unreachable := wasConnected || expired || p.queue.bytes > 0
 	report := refused && !own && refusal.Error() != p.reported

@@ -276,19 +276,20 @@ func (t *Transport) Send(to cluster.NodeID, b *wire.Batch) {
 type PeerStatus struct {
 	ID         cluster.NodeID
 	Addr       string
-	Connected  bool          // this node has a connection to send messages
-	Protocol   int           // protocol version of that connection; 0: not connected
-	Release    string        // the peer's release, from its Hello on that connection; empty: not connected
-	Since      time.Time     // when Connected changed last; zero: never
-	Began      time.Time     // when it became a peer
-	Heard      time.Time     // when messages arrived last from the peer, with an accuracy of KeepAlive/2; zero: never
-	QueueBytes int           // approximate size of the queued messages
-	Dropped    uint64        // batches dropped since it became a peer
-	Sent       uint64        // bytes since it became a peer, on all connections
-	Received   uint64        // likewise
-	Err        string        // why there is no connection; empty while connected
-	Refusal    *wire.Refusal // the reason, if the peer or this node refused the connection
-	OwnRefusal bool          // this node refused the connection
+	Connected  bool             // this node has a connection to send messages
+	Protocol   int              // protocol version of that connection; 0: not connected
+	Release    string           // the peer's release, from its Hello on that connection; empty: not connected
+	Features   cluster.Features // likewise
+	Since      time.Time        // when Connected changed last; zero: never
+	Began      time.Time        // when it became a peer
+	Heard      time.Time        // when messages arrived last from the peer, with an accuracy of KeepAlive/2; zero: never
+	QueueBytes int              // approximate size of the queued messages
+	Dropped    uint64           // batches dropped since it became a peer
+	Sent       uint64           // bytes since it became a peer, on all connections
+	Received   uint64           // likewise
+	Err        string           // why there is no connection; empty while connected
+	Refusal    *wire.Refusal    // the reason, if the peer or this node refused the connection
+	OwnRefusal bool             // this node refused the connection
 }
 
 // Peers returns the status of all peers, sorted by ID.

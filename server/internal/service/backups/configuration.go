@@ -58,7 +58,7 @@ func (s *backups) tryConfiguration(ctx context.Context, given Settings) error {
 		self, _ := members.Known(s.Node.Glance().Self)
 		p, err := e.configure(self.Name, given, members, s.Clock.Now())
 		if err == nil {
-			err = s.checkRetention(ctx, &before, p)
+			err = s.checkRetention(&before, p)
 		}
 		if err != nil {
 			return err

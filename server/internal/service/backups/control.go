@@ -70,7 +70,7 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	if err := s.allowed.CheckOnDisk(p.Config); err != nil {
 		return nil, refusal("nothing was changed: " + err.Error())
 	}
-	if err := s.checkRetention(ctx, old.backupRecord, p); err != nil {
+	if err := s.checkRetention(old.backupRecord, p); err != nil {
 		return nil, err
 	}
 	series := old.seriesFor(members)

@@ -3,10 +3,10 @@ package backups
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/target"
 )
 
@@ -61,31 +61,17 @@ func (r *backupRecord) leavePrevious(needsKey bool) {
 
 // checkRetention rejects the new settings p if they could make a member on an older release delete too many backups. If
 // the target changes, release 0.4.0 drops the named restore points missing from the new target. If the retention is
-// shortened, 0.3.0 deletes expired files without a grace period. The first check is unnecessary when voter-zones is
-// set, because that setting requires a newer release on every member.
-func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy) error {
-	old := r.Settings
-	if len(r.Holds) > 0 && !p.HasAddressOf(old) && len(s.Node.Status().Policy.VoterZones) == 0 {
-		if _, err := askEach[any](ctx, s, reachableOthers(s.Node.Status()), request{KeepsHolds: true}); err != nil {
-			return refusal("nothing was changed: a member doesn't respond, or runs a release that forgets holds when the " +
-				"target changes; upgrade all members, or release the holds")
-		}
+// shortened, 0.3.0 deletes expired files without a grace period.
+func (s *backups) checkRetention(r *backupRecord, p policy) error {
+	old, st := r.Settings, s.Node.Status()
+	if len(r.Holds) > 0 && !p.HasAddressOf(old) && !service.AllSupport(st, service.Release05, reachableOthers(st)...) {
+		return refusal("nothing was changed: a member doesn't respond, or runs a release that forgets holds when the " +
+			"target changes; upgrade all members, or release the holds")
 	}
 	before, err := old.parse()
-	if err == nil && !p.keep.Covers(before.keep) && p.HasAddressOf(old) && !s.allSupportFeature2(ctx, true) {
+	if err == nil && !p.keep.Covers(before.keep) && p.HasAddressOf(old) && service.AnyLacks(st, service.Release04, st.Members...) {
 		return refusal("nothing was changed: a member runs a release that deletes expired backups without a grace period; " +
 			"upgrade all members before you shorten the retention")
 	}
 	return nil
-}
-
-// allSupportFeature2 reports whether all members support [Feature2]. The ifSilent argument is the answer to assume for
-// members that don't respond.
-func (s *backups) allSupportFeature2(ctx context.Context, ifSilent bool) bool {
-	members := s.Node.Status()
-	if members.Features.Has(Feature2) || len(members.Policy.VoterZones) > 0 { // that setting is newer than Feature2
-		return true
-	}
-	_, err := askEach[diskID](ctx, s, members.Members, request{Disk: true}) // an earlier release refuses this request
-	return err == nil || ifSilent && !errors.As(err, new(refusal))
 }

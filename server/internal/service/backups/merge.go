@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // merge combines small incremental backups into larger files. deleteDue removes the small files only after the merged
@@ -15,7 +16,9 @@ func (m *maintainer) merge(ctx context.Context) error {
 	// Merge only if all members run a release that can read merged files. A member that doesn't respond is assumed to
 	// be too old, unless these backups already include a merged file.
 	begun := slices.ContainsFunc(m.files.Changes, func(f archive.File) bool { return f.Merged })
-	if len(groups) == 0 || !m.allSupportFeature2(ctx, begun) {
+	st := m.Node.Status()
+	known := begun || st.Features.Has(Feature2) || service.AllSupport(st, service.Release04, st.Members...)
+	if len(groups) == 0 || !known || service.AnyLacks(st, service.Release04, st.Members...) {
 		return nil
 	}
 	began := time.Now()

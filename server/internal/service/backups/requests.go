@@ -34,7 +34,7 @@ type request struct {
 	File  *fileRequest  `json:"file,omitempty"`  // chunk
 
 	TaskCodes  bool `json:"task_codes,omitempty"`  // null; release 0.4.0 asks whether all members know the codes
-	KeepsHolds bool `json:"keeps_holds,omitempty"` // null; see checkRetention
+	KeepsHolds bool `json:"keeps_holds,omitempty"` // null; release 0.5.0 asks whether all members keep holds
 	Catalog    bool `json:"catalog,omitempty"`     // null; see storeLastCatalog
 
 	// Outage may be set with List, Files and File. It asks for an [outage] response if the target is unavailable.
