@@ -170,14 +170,7 @@ func (s *Server) isServing() bool {
 }
 
 // isCaughtUp reports whether this member has caught up with a leader since it was started.
-func (s *Server) isCaughtUp() bool {
-	select {
-	case <-s.begun:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Server) isCaughtUp() bool { return wait.IsClosed(s.begun) }
 
 // keepConnections keeps connections to the members in other zones open, if the policy restricts voters to some zones.
 // If the leadership moves to another region, lease renewals can then be forwarded at once. A new connection would take

@@ -105,10 +105,7 @@ func (p *Port) addPending(c net.Conn) {
 			p.pending.Remove(e)
 			p.mu.Unlock()
 		}
-		select {
-		case p.routed <- struct{}{}:
-		default:
-		}
+		wait.Notify(p.routed)
 	})
 }
 

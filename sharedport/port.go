@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/socket"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Port is a peer port that several Raft groups share. Its methods may be called concurrently.
@@ -124,11 +125,4 @@ func (p *Port) shutDown() error {
 	return p.listener.Close()
 }
 
-func (p *Port) isClosed() bool {
-	select {
-	case <-p.closed:
-		return true
-	default:
-		return false
-	}
-}
+func (p *Port) isClosed() bool { return wait.IsClosed(p.closed) }

@@ -57,14 +57,7 @@ func (h *heldEntry) wait(ctx context.Context, node *muster.Node) (statemachine.R
 	return h.result, h.err
 }
 
-func (h *heldEntry) isDone() bool {
-	select {
-	case <-h.done:
-		return true
-	default:
-		return false
-	}
-}
+func (h *heldEntry) isDone() bool { return wait.IsClosed(h.done) }
 
 func (m *machine[S, C, R]) isPaused() bool { return m.disputed.Load() != nil }
 

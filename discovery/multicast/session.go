@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
 
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -53,10 +54,7 @@ func (s *session) query(ctx context.Context, progress func([]string)) ([]string,
 			return
 		}
 		found = append(found, text(e.Instance, keyPeer))
-		select {
-		case more <- struct{}{}:
-		default:
-		}
+		wait.Notify(more)
 	})
 	ctx, cancel := context.WithTimeout(ctx, s.listen)
 	defer cancel()

@@ -49,3 +49,13 @@ func Notify(c chan<- struct{}) {
 	default:
 	}
 }
+
+// IsClosed reports whether c is closed. Nothing may be sent to c.
+func IsClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // The state machine takes its time from the commands' timestamps, and that time never goes back. One command from a
@@ -46,14 +47,7 @@ type clockPoll struct {
 	ended  time.Time
 }
 
-func (p *clockPoll) isDone() bool {
-	select {
-	case <-p.done:
-		return true
-	default:
-		return false
-	}
-}
+func (p *clockPoll) isDone() bool { return wait.IsClosed(p.done) }
 
 // replicatedTime returns the time of the state machine, or the zero time if it has none.
 func (c *Monitor) replicatedTime() time.Time {

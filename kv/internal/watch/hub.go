@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -64,10 +65,7 @@ func NewHub(e *engine.Engine) *Hub {
 // passed to Stage. If there are no watches, Publish only takes one uncontended lock.
 func (h *Hub) Publish(changes []mvcc.Change, current int64) {
 	if h.queue.put(changes, current, h.Limits.Queue, &h.index) && !h.tryDispatch() {
-		select {
-		case h.queued <- struct{}{}:
-		default:
-		}
+		wait.Notify(h.queued)
 	}
 }
 
@@ -235,10 +233,7 @@ func (h *Hub) unlock() {
 	}
 	h.mu.Unlock()
 	for _, g := range groups {
-		select {
-		case g.wake <- struct{}{}:
-		default:
-		}
+		wait.Notify(g.wake)
 	}
 }
 

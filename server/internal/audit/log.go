@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -160,18 +161,11 @@ func (l *Log) add(r *recordBuilder, limit int) {
 		}
 		l.stats.PendingBytes += size
 		l.queue = append(l.queue, batch{lines: make([]byte, 0, size), first: r.time})
-		l.wakeWriter()
+		wait.Notify(l.wake)
 	}
 	b := &l.queue[len(l.queue)-1]
 	b.lines, b.last = append(b.lines, line...), r.time
 	l.queued++
-}
-
-func (l *Log) wakeWriter() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
 }
 
 // lose counts lost audit records. The caller holds l.mu.
@@ -305,7 +299,7 @@ func (l *Log) close() {
 	l.mu.Lock()
 	l.closing = true
 	l.mu.Unlock()
-	l.wakeWriter()
+	wait.Notify(l.wake)
 	select {
 	case <-l.done:
 	case <-time.After(closeTimeout):

@@ -87,11 +87,4 @@ func (s *Server) awaitAuth(ctx context.Context) error {
 }
 
 // hasEnabledAuth reports whether EnableAuth has succeeded. Root may have disabled authentication since then.
-func (s *Server) hasEnabledAuth() bool {
-	select {
-	case <-s.authEnabled:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Server) hasEnabledAuth() bool { return wait.IsClosed(s.authEnabled) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
@@ -44,10 +45,7 @@ func stopSignals(p *process.Process, late func()) (signals <-chan struct{}, igno
 				if timeout == nil && late != nil {
 					timeout = time.After(stopTime + closeTime)
 				}
-				select {
-				case out <- struct{}{}:
-				default: // nobody waits for a third signal
-				}
+				wait.Notify(out) // nobody waits for a third signal
 			case <-timeout:
 				late()
 			case <-done:
