@@ -3,10 +3,12 @@ package fsys
 import (
 	"cmp"
 	"crypto/rand"
+	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/musterhq/muster/internal/descriptors"
 )
@@ -100,4 +102,16 @@ func Lstat(fsys FS, name string) (fs.FileInfo, error) {
 // compares the pointers returned by Sys.
 func SameFile(a, b fs.FileInfo) bool {
 	return a != nil && b != nil && (os.SameFile(a, b) || a.Sys() != nil && a.Sys() == b.Sys())
+}
+
+// SamePath reports whether two paths of the operating system lead to the same existing file.
+func SamePath(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+// IsMissing reports whether err says that a file doesn't exist, or that one of its parents is not a directory.
+func IsMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }

@@ -63,13 +63,13 @@ func (r *memberRecord) swapMember(dir string) error {
 		return err
 	}
 	switch _, err := os.Lstat(filepath.Join(in, "member")); {
-	case isMissing(err) && !r.describes(now): // both were moved before a crash
-	case err != nil && !isMissing(err):
+	case fsys.IsMissing(err) && !r.describes(now): // both were moved before a crash
+	case err != nil && !fsys.IsMissing(err):
 		return err
 	case err != nil, now.Content != nothing && !r.describes(now): // the next one was deleted, or etcd has run
 		return r.save(dir)
 	default:
-		if err := moveMember(dir, out); err != nil && !isMissing(err) {
+		if err := moveMember(dir, out); err != nil && !fsys.IsMissing(err) {
 			_ = os.Remove(out) // only if it is empty
 			return unfenced(dir, err)
 		}

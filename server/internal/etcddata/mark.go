@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
 
@@ -63,7 +64,7 @@ type mark struct {
 func loadMark(dir string, now memberDir) (m mark, err error) {
 	b, err := os.ReadFile(filepath.Join(dir, markFile))
 	switch {
-	case isMissing(err):
+	case fsys.IsMissing(err):
 		return mark{}, nil
 	case err != nil:
 		return mark{}, err

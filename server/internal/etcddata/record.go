@@ -5,13 +5,11 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -175,7 +173,7 @@ func load(dir string) (memberRecord, memberDir, error) {
 func loadRecord(dir string) (r memberRecord, err error) {
 	path := filepath.Join(dir, recordFile)
 	b, err := os.ReadFile(path)
-	if isMissing(err) {
+	if fsys.IsMissing(err) {
 		return r, nil
 	}
 	if err != nil {
@@ -243,7 +241,7 @@ func inspectContent(dir string) (m memberDir, err error) {
 		m.Created, err = created(db.Name())
 		return m, cmp.Or(readErr, err)
 	}
-	if !isMissing(err) {
+	if !fsys.IsMissing(err) {
 		return m, err
 	}
 	walDir := filepath.Join(dir, "member", "wal")
@@ -251,14 +249,9 @@ func inspectContent(dir string) (m memberDir, err error) {
 		return m, refuse(fmt.Errorf("%s has etcd's log, but its database %s is missing", walDir, etcddir.Database(dir)),
 			"Put the database back. To start without etcd's data, move "+filepath.Dir(walDir)+" away.")
 	}
-	if m.Created, err = created(filepath.Join(dir, placeholderFile)); isMissing(err) {
+	if m.Created, err = created(filepath.Join(dir, placeholderFile)); fsys.IsMissing(err) {
 		return memberDir{}, nil
 	}
 	m.Content = placeholder
 	return m, err
-}
-
-// isMissing reports whether err says that a file doesn't exist.
-func isMissing(err error) bool {
-	return errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }

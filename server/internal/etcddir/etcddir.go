@@ -26,6 +26,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 var (
@@ -107,7 +108,7 @@ func openDatabase(path string) (*bolt.DB, error) {
 }
 
 // IsAt reports whether path refers to the same directory as d.
-func (d *Dir) IsAt(path string) bool { return sameFile(d.path, path) }
+func (d *Dir) IsAt(path string) bool { return fsys.SamePath(d.path, path) }
 
 // Close releases the directory.
 func (d *Dir) Close() error {

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // findSegments returns the paths of the WAL segment files, in order.
@@ -28,7 +30,7 @@ func findSegments(dir, walDir string) ([]string, error) {
 		return nil, fmt.Errorf("it is neither in %s nor in %s", walDir, usual)
 	case len(inGiven) == 0:
 		return inUsual, nil
-	case len(inUsual) > 0 && !sameFile(usual, walDir):
+	case len(inUsual) > 0 && !fsys.SamePath(usual, walDir):
 		return nil, fmt.Errorf("there is one in %s and another in %s; move away the one that doesn't belong to the database", walDir, usual)
 	}
 	return inGiven, nil
@@ -52,12 +54,6 @@ func listSegments(dir string) (paths []string, err error) {
 		}
 	}
 	return paths, err
-}
-
-func sameFile(a, b string) bool {
-	x, errX := os.Stat(a)
-	y, errY := os.Stat(b)
-	return errX == nil && errY == nil && os.SameFile(x, y)
 }
 
 // readSegments calls visit for each record of the files. Like etcd, it ignores a record at the

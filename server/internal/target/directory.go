@@ -307,7 +307,7 @@ func (d *directory) walk(
 	return d.wrap(d.disk.run(ctx, func(progress func() error) error {
 		for pending := []string{start}; len(pending) > 0; pending = pending[1:] {
 			names, err := d.fs.List(d.path(pending[0]))
-			if err != nil && !isMissing(err) {
+			if err != nil && !fsys.IsMissing(err) {
 				return err
 			}
 			slices.Sort(names)
@@ -320,7 +320,7 @@ func (d *directory) walk(
 					err = visit(name, info)
 				}
 				switch {
-				case isMissing(err), errors.Is(err, fs.SkipDir): // files may vanish during the walk
+				case fsys.IsMissing(err), errors.Is(err, fs.SkipDir): // files may vanish during the walk
 				case err != nil:
 					return err
 				case info.IsDir():
@@ -330,8 +330,4 @@ func (d *directory) walk(
 		}
 		return d.checkRoot() // checked last: if the root has vanished during the walk, the result is incomplete
 	}))
-}
-
-func isMissing(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/textfile"
 )
 
@@ -43,7 +44,7 @@ func readProfiles(ctx context.Context) (profiles, error) {
 	all := profiles{}
 	for _, path := range profileFiles() {
 		text, err := readText(ctx, path)
-		if err != nil && !isMissing(err) && !errors.Is(err, fs.ErrPermission) {
+		if err != nil && !fsys.IsMissing(err) && !errors.Is(err, fs.ErrPermission) {
 			return all, fmt.Errorf("read the settings for S3: %w", err)
 		}
 		all.parse(text, path)

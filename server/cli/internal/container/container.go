@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/etcdflags"
 )
@@ -104,7 +105,7 @@ func FindMembers() []Member {
 	for _, proc := range processes {
 		// Compare program names, because during an upgrade the member runs a different binary of the same name.
 		sameName := readStrings(proc + "/comm")[0] == readStrings("/proc/self/comm")[0]
-		if !sameName && !sameFile(proc+"/exe", "/proc/self/exe") || !sameFile(proc+"/root", "/") {
+		if !sameName && !fsys.SamePath(proc+"/exe", "/proc/self/exe") || !fsys.SamePath(proc+"/root", "/") {
 			continue
 		}
 		line, env := readStrings(proc+"/cmdline"), config.Environment(readStrings(proc+"/environ"))
@@ -113,12 +114,6 @@ func FindMembers() []Member {
 		}
 	}
 	return members
-}
-
-func sameFile(a, b string) bool {
-	infoA, errA := os.Stat(a)
-	infoB, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 // readStrings returns the NUL-terminated strings in a file. It returns one empty string if

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/server/internal/etcdflags"
 )
@@ -57,7 +58,7 @@ func EtcdSettings(env map[string]string, mounted func(dir string) bool) (*Settin
 	// etcd's default data directory is relative to the working directory. Choose a working directory that puts the data
 	// in the volume that the user has mounted.
 	switch {
-	case !sameFile(".", home): // the user has chosen a working directory
+	case !fsys.SamePath(".", home): // the user has chosen a working directory
 	case mounted(bitnamiVolume):
 		s.WorkDir = bitnamiVolume
 	case mounted("/var/lib/etcd"):
