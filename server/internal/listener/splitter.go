@@ -20,6 +20,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/memconn"
 )
 
 // preface is how every HTTP/2 connection begins. No HTTP/1 request begins like this.
@@ -50,8 +51,8 @@ type ByteCounts struct{ Received, Sent atomic.Uint64 }
 // per connection does the TLS handshake and finds out the protocol, so a silent client
 // delays no other client.
 type Splitter struct {
-	GRPC *queue // connections of gRPC clients
-	HTTP *queue // all others, with HTTP/1 or HTTP/2
+	GRPC *memconn.Queue // connections of gRPC clients
+	HTTP *memconn.Queue // all others, with HTTP/1 or HTTP/2
 
 	cfg    Config
 	errors clientErrors
@@ -67,7 +68,7 @@ type Splitter struct {
 func Split(cfg Config, ports ...net.Listener) *Splitter {
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Splitter{
-		GRPC: newQueue(ctx, ports[0].Addr()), HTTP: newQueue(ctx, ports[0].Addr()),
+		GRPC: memconn.NewQueue(ctx, ports[0].Addr()), HTTP: memconn.NewQueue(ctx, ports[0].Addr()),
 		cfg: cfg, errors: newClientErrors(cfg), ports: ports, stop: stop,
 	}
 	for _, p := range ports {
@@ -135,13 +136,15 @@ func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
 	default:
 		out.addr, out.host = c.RemoteAddr().String(), host
 		context.AfterFunc(out.closed, func() { closed(nil) })
-		to.add(out)
+		if to.Add(ctx, out) != nil {
+			out.Close()
+		}
 	}
 }
 
 // identify reads just enough of a connection to decide which server gets it. The
 // connection that it returns begins with the bytes that were read.
-func (s *Splitter) identify(c net.Conn) (out *conn, to *queue, err error) {
+func (s *Splitter) identify(c net.Conn) (out *conn, to *memconn.Queue, err error) {
 	read, isHTTP2, err := readPreface(c)
 	if err != nil {
 		return nil, nil, err
@@ -184,45 +187,3 @@ func readPreface(c net.Conn) (read []byte, isHTTP2 bool, err error) {
 	}
 	return buf, string(buf) == preface, c.SetReadDeadline(time.Time{})
 }
-
-// queue is a [net.Listener] for connections that were accepted elsewhere.
-type queue struct {
-	addr  net.Addr
-	conns chan net.Conn
-	stop  <-chan struct{}
-	close context.CancelFunc
-}
-
-// newQueue returns a queue that is closed when ctx ends.
-func newQueue(ctx context.Context, addr net.Addr) *queue {
-	ctx, cancel := context.WithCancel(ctx)
-	return &queue{addr: addr, conns: make(chan net.Conn), stop: ctx.Done(), close: cancel}
-}
-
-// add passes c to a caller of Accept, and blocks until there is one. If q is closed, add closes c instead.
-func (q *queue) add(c net.Conn) {
-	select {
-	case q.conns <- c:
-	case <-q.stop:
-		c.Close()
-	}
-}
-
-// Accept implements net.Listener.
-func (q *queue) Accept() (net.Conn, error) {
-	select {
-	case c := <-q.conns:
-		return c, nil
-	case <-q.stop:
-		return nil, net.ErrClosed
-	}
-}
-
-// Close implements net.Listener.
-func (q *queue) Close() error {
-	q.close()
-	return nil
-}
-
-// Addr implements net.Listener.
-func (q *queue) Addr() net.Addr { return q.addr }

@@ -7,7 +7,6 @@ package memconn
 import (
 	"context"
 	"net"
-	"sync"
 )
 
 // Address is the address of every listener, and of both ends of every connection.
@@ -21,48 +20,68 @@ func (addr) Network() string { return "in-process" }
 // String implements net.Addr.
 func (addr) String() string { return Address }
 
+// Queue is a [net.Listener] for connections that were made elsewhere.
+type Queue struct {
+	addr  net.Addr
+	conns chan net.Conn
+	stop  <-chan struct{}
+	close context.CancelFunc
+}
+
+// NewQueue returns a queue that is closed when ctx ends.
+func NewQueue(ctx context.Context, addr net.Addr) *Queue {
+	ctx, cancel := context.WithCancel(ctx)
+	return &Queue{addr: addr, conns: make(chan net.Conn), stop: ctx.Done(), close: cancel}
+}
+
+// Add passes c to a caller of Accept, and blocks until there is one. If q is closed, Add returns [net.ErrClosed].
+func (q *Queue) Add(ctx context.Context, c net.Conn) error {
+	select {
+	case q.conns <- c:
+		return nil
+	case <-q.stop:
+		return net.ErrClosed
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Accept implements net.Listener.
+func (q *Queue) Accept() (net.Conn, error) {
+	select {
+	case c := <-q.conns:
+		return c, nil
+	case <-q.stop:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener. Connections that were accepted stay open.
+func (q *Queue) Close() error {
+	q.close()
+	return nil
+}
+
+// Addr implements net.Listener.
+func (q *Queue) Addr() net.Addr { return q.addr }
+
 // Listener is a [net.Listener] for the connections that its method Dial opens.
 type Listener struct {
+	*Queue
 	bufferBytes int
-	conns       chan net.Conn
-	closed      chan struct{}
-	once        sync.Once
 }
 
 // Listen returns a listener whose connections buffer up to bufferBytes in each direction.
 func Listen(bufferBytes int) *Listener {
-	return &Listener{bufferBytes: bufferBytes, conns: make(chan net.Conn), closed: make(chan struct{})}
+	return &Listener{NewQueue(context.Background(), addr{}), bufferBytes}
 }
 
 // Dial returns a new connection once the listener has accepted it. If the listener is closed, Dial
 // returns [net.ErrClosed].
 func (l *Listener) Dial(ctx context.Context) (net.Conn, error) {
 	up, down := newPipe(l.bufferBytes), newPipe(l.bufferBytes)
-	select {
-	case l.conns <- &conn{in: up, out: down}:
-		return &conn{in: down, out: up}, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := l.Add(ctx, &conn{in: up, out: down}); err != nil {
+		return nil, err
 	}
+	return &conn{in: down, out: up}, nil
 }
-
-// Accept implements net.Listener.
-func (l *Listener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-// Close implements net.Listener. Connections that were accepted stay open.
-func (l *Listener) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return nil
-}
-
-// Addr implements net.Listener.
-func (*Listener) Addr() net.Addr { return addr{} }
