@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/gate"
 	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/memconn"
@@ -47,19 +48,7 @@ var errNoCluster = status.Error(codes.Unavailable, "muster: this node is in no c
 // noClusterOptions returns the interceptors that apply [Server.awaitCluster]. They must precede those of the gate,
 // which can't check a password before the node has the cluster's users.
 func (s *Server) noClusterOptions() []grpc.ServerOption {
-	unary := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		if err := s.awaitCluster(ctx, info.FullMethod); err != nil {
-			return nil, err
-		}
-		return next(ctx, req)
-	}
-	stream := func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		if err := s.awaitCluster(stream.Context(), info.FullMethod); err != nil {
-			return refuseStream(stream, err)
-		}
-		return next(srv, stream)
-	}
-	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
+	return gate.Interceptors(s.awaitCluster, refuseStream)
 }
 
 func (s *Server) isMember() bool { return !s.node.Glance().ClusterID.IsZero() }

@@ -9,21 +9,13 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
 // user is the caller of a web console request, with the auth state against which its permissions are checked.
 type user struct {
 	auth   *kv.Auth
 	caller kv.Caller
-}
-
-// permitted returns the keys that u may read, and the keys that u may write.
-func (u user) permitted() (read, write keyrange.Spans) {
-	if u.auth.MayAdminister(u.caller) == nil {
-		return keyrange.Spans{{}}, keyrange.Spans{{}}
-	}
-	account, _ := u.auth.User(u.caller.Name)
-	return keyrange.Granted(account, u.auth.Role)
 }
 
 // quorumTimeout is how long a read waits for a read index.
@@ -71,7 +63,7 @@ func spansOf(keys keyrange.Spans) []span {
 // session returns the sender's name and permissions.
 func (c *Console) session(ctx context.Context, _ struct{}) (resp sessionResponse, err error) {
 	_, err = c.read(ctx, func(u user) error {
-		read, write := u.permitted()
+		read, write := prefixes.Permitted(u.auth, u.caller.Name)
 		resp = sessionResponse{u.caller.Name, spansOf(read), spansOf(write)}
 		return nil
 	})

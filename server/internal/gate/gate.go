@@ -283,15 +283,23 @@ func (g *Gate) Options() []grpc.ServerOption {
 	if g == nil {
 		return nil
 	}
+	return Interceptors(g.AdmitCall, func(_ grpc.ServerStream, err error) error { return err })
+}
+
+// Interceptors returns the interceptors that call admit before each gRPC call, and fail the call with its error. A
+// stream fails with the result of refuse for that error.
+func Interceptors(
+	admit func(ctx context.Context, method string) error, refuse func(grpc.ServerStream, error) error,
+) []grpc.ServerOption {
 	unary := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		if err := g.AdmitCall(ctx, info.FullMethod); err != nil {
+		if err := admit(ctx, info.FullMethod); err != nil {
 			return nil, err
 		}
 		return next(ctx, req)
 	}
 	stream := func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		if err := g.AdmitCall(stream.Context(), info.FullMethod); err != nil {
-			return err
+		if err := admit(stream.Context(), info.FullMethod); err != nil {
+			return refuse(stream, err)
 		}
 		return next(srv, stream)
 	}

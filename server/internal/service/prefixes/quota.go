@@ -79,20 +79,19 @@ func (c Client) DeleteQuota(ctx context.Context, prefix string) (admin.Done, err
 	return c.Admin.Post(ctx, "/v1/quotas/delete?prefix="+url.QueryEscape(prefix), nil)
 }
 
-// permitted returns the key ranges that a user may read, and the ranges in which the user has any permission.
-func permitted(auth *kv.Auth, name string) (readable, usable keyrange.Spans) {
-	if !auth.Enabled() || auth.HasRole(name, "root") {
+// Permitted returns the keys that a user may read, and the keys that the user may write.
+func Permitted(auth *kv.Auth, name string) (read, write keyrange.Spans) {
+	if auth.MayAdminister(kv.Caller{Name: name}) == nil {
 		return keyrange.Spans{{}}, keyrange.Spans{{}}
 	}
 	user, _ := auth.User(name)
-	readable, writable := keyrange.Granted(user, auth.Role)
-	return readable, readable.With(writable...)
+	return keyrange.Granted(user, auth.Role)
 }
 
 func (h handler) listQuotas(_ context.Context, r *http.Request) (any, error) {
 	caller, _ := admin.CallerOf(r.Context())
-	readable, usable := permitted(h.Store.Auth(), caller.User)
-	list := []Quota{}
+	readable, writable := Permitted(h.Store.Auth(), caller.User)
+	usable, list := readable.With(writable...), []Quota{}
 	for _, q := range h.Store.Quotas() {
 		keys := keyrange.Prefix([]byte(q.Prefix))
 		if len(usable.Intersect(keyrange.Spans{keys})) == 0 {
