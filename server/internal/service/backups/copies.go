@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/server/internal/archive"
 )
@@ -48,7 +49,14 @@ func (s *backups) ownDisk() diskID {
 // doesn't write into the backups of the original.
 func (u *uploader) checkDisks(ctx context.Context) error {
 	known, members := u.current().Disks, u.Node.Status()
-	disks, _ := askEach[diskID](ctx, u.backups, withoutRemote(members.Members, members.Policy), request{Disk: true})
+	disks := map[cluster.NodeID]diskID{}
+	for _, m := range withoutRemote(members.Members, members.Policy) {
+		asking, cancel := context.WithTimeout(ctx, u.ElectionTimeout/2)
+		if d, err := ask[diskID](asking, u.backups, m.ID, request{Disk: true}); err == nil {
+			disks[m.ID] = d
+		}
+		cancel()
+	}
 	copies, originals := 0, 0
 	for id, d := range disks {
 		if old, ok := known[id]; ok && d.isCopyOf(old) {

@@ -81,22 +81,6 @@ func ask[Response any](ctx context.Context, s *backups, to cluster.NodeID, req r
 	return resp, err
 }
 
-// askEach sends a request to members. It returns the responses that arrive in time, and the errors of the other members.
-func askEach[Response any](
-	ctx context.Context, s *backups, members []cluster.MemberStatus, req request,
-) (responses map[cluster.NodeID]Response, errs error) {
-	responses = map[cluster.NodeID]Response{}
-	for _, m := range members {
-		asking, cancel := context.WithTimeout(ctx, s.ElectionTimeout/2)
-		resp, err := ask[Response](asking, s, m.ID, req)
-		if errs = errors.Join(errs, err); err == nil {
-			responses[m.ID] = resp
-		}
-		cancel()
-	}
-	return responses, errs
-}
-
 // respond handles a request of another member.
 func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte) ([]byte, error) {
 	var req request
