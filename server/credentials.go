@@ -65,7 +65,7 @@ func (s *Server) followUsers(ctx context.Context) {
 	}
 }
 
-// mayHashTokens reports whether all connected members accept hashed login tokens. Release 0.3.0 accepts a token only if
+// mayHashTokens reports whether all connected members accept hashed login tokens. Release 0.2.0 accepts a token only if
 // the log holds it in plain text. A member that is down does not count, because clients can't rely on their tokens
 // after its restart anyway.
 //
@@ -73,7 +73,7 @@ func (s *Server) followUsers(ctx context.Context) {
 // little harm: tokens are not part of the replicated state, and a client whose token is refused logs in again.
 func (s *Server) mayHashTokens() bool {
 	st := s.services.Node.Status()
-	return !service.AnyLacks(st, service.Release04, st.Members...)
+	return !service.AnyLacks(st, service.Release03, st.Members...)
 }
 
 // acceptHashedTokens handles a [service.TokenHashRequest].

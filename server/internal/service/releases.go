@@ -9,7 +9,9 @@ import (
 // Releases announce no feature for the abilities below, so a feature of the same release stands for them. It is one of
 // the library's, because a program that embeds the server can't announce those by itself.
 const (
-	// Release04 stands for hashed login tokens, [ServingRequest], and merged backups with a grace period.
+	// Release03 stands for hashed login tokens.
+	Release03 cluster.Feature = "muster/join-policy"
+	// Release04 stands for [ServingRequest], and merged backups with a grace period.
 	Release04 cluster.Feature = "muster/node-roles"
 	// Release05 stands for holds that outlast a change of the backup target.
 	Release05 cluster.Feature = "muster/voter-zones"

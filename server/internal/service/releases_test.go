@@ -17,23 +17,23 @@ func TestSupportFollowsUpgradeAndDowngrade(t *testing.T) {
 	}, v04...)
 	const lacks, unknown, supports = "lacks it", "is unknown", "supports it"
 	for _, c := range []struct {
-		peer                string
-		down                bool
-		announced, required cluster.Features
-		want04, want05      string
+		peer                   string
+		down                   bool
+		announced, required    cluster.Features
+		want03, want04, want05 string
 	}{
-		{"runs 0.2.0", false, nil, nil, lacks, lacks},
-		{"runs 0.3.0", false, v03, nil, lacks, lacks},
-		{"embeds 0.3.0, and has features of its own", false, append(cluster.Features{"backup-2"}, v03...), nil, lacks, lacks},
-		{"runs 0.4.0", false, v04, nil, supports, lacks},
-		{"runs 0.5.0", false, v05, nil, supports, supports},
-		{"is down", true, nil, nil, unknown, unknown},
-		{"is down, in a cluster with a witness", true, nil, cluster.Features{"muster/node-roles"}, supports, unknown},
-		{"is down, in a cluster with voter-zones", true, nil, cluster.Features{"muster/voter-zones"}, supports, supports},
+		{"runs 0.2.0", false, nil, nil, lacks, lacks, lacks},
+		{"runs 0.3.0", false, v03, nil, supports, lacks, lacks},
+		{"embeds 0.3.0, and has features of its own", false, append(cluster.Features{"backup-2"}, v03...), nil, supports, lacks, lacks},
+		{"runs 0.4.0", false, v04, nil, supports, supports, lacks},
+		{"runs 0.5.0", false, v05, nil, supports, supports, supports},
+		{"is down", true, nil, nil, unknown, unknown, unknown},
+		{"is down, in a cluster with a witness", true, nil, cluster.Features{"muster/node-roles"}, unknown, supports, unknown},
+		{"is down, in a cluster with voter-zones", true, nil, cluster.Features{"muster/voter-zones"}, unknown, supports, supports},
 	} {
 		peer := cluster.MemberStatus{Member: cluster.Member{ID: 2}, Connected: !c.down}
 		st := &cluster.Status{Features: c.required, Supported: map[cluster.NodeID]cluster.Features{2: c.announced}}
-		for f, want := range map[cluster.Feature]string{Release04: c.want04, Release05: c.want05} {
+		for f, want := range map[cluster.Feature]string{Release03: c.want03, Release04: c.want04, Release05: c.want05} {
 			if l, s := AnyLacks(st, f, peer), AllSupport(st, f, peer); l != (want == lacks) || s != (want == supports) {
 				t.Errorf("the peer %s: for %s, AnyLacks = %t and AllSupport = %t; want that it %s", c.peer, f, l, s, want)
 			}

@@ -41,7 +41,7 @@ const (
 	OutagesRequest      = 'o' // recent failures; see package outages
 	RoomRequest         = 'r' // whether the disk has room; see package reserve
 	ServingRequest      = 's' // whether the member can serve clients
-	TokenHashRequest    = '#' // releases 0.4.0 and 0.5.0 ask whether the member accepts hashed login tokens
+	TokenHashRequest    = '#' // releases 0.3.0 to 0.5.0 ask whether the member accepts hashed login tokens
 	TopRequest          = 'T' // the accounts of clients; see package top
 	TraceRequest        = 't'
 )
