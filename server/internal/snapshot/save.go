@@ -21,7 +21,6 @@ import (
 	"io"
 
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/fastsha"
 )
 
 // ChecksumLen is the length of the checksum at the end of a snapshot, in bytes.
@@ -89,7 +88,7 @@ func (c content) withChecksum(w io.Writer) error {
 		queue.free <- nil
 	}
 	go func() {
-		h := fastsha.New()
+		h := sha256.New()
 		for b := range queue.full {
 			_, _ = h.Write(b)
 			queue.free <- b

@@ -4,13 +4,14 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
-	"github.com/musterhq/muster/server/internal/fastsha"
 )
 
 // ErrNoChecksum means that a snapshot file has no checksum after its database.
@@ -39,7 +40,7 @@ func withName(r io.Reader, err error) error {
 type digest struct {
 	native bool
 	size   int64
-	sum    fastsha.Hash // of all bytes before tail
+	sum    hash.Hash // of all bytes before tail
 	tail   []byte
 }
 
@@ -54,7 +55,7 @@ func (d *digest) Write(b []byte) (int, error) {
 
 // scan reads a plain snapshot to its end, and verifies its checksums.
 func scan(ctx context.Context, r io.Reader, skipHashCheck bool) (*digest, error) {
-	d := &digest{sum: fastsha.New()}
+	d := &digest{sum: sha256.New()}
 	in := bufio.NewReaderSize(io.TeeReader(contextReader{ctx, r}, d), bufferSize)
 	start, err := in.Peek(blockLen)
 	switch d.native = snapshotv1.Detect(start); {
