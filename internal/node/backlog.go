@@ -21,7 +21,6 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
-	"github.com/musterhq/muster/internal/wait"
 )
 
 // A command that is in the log must be applied, even if its caller has given up, and nothing can overtake it. So a
@@ -216,7 +215,6 @@ func (b *backlog) await(ctx context.Context, c *caller, patience time.Duration) 
 		late = time.After(patience)
 	}
 	for stuck := b.callbacks.alarm.Load().rung; ; {
-		ctxDone, recheckCtx := wait.Done(ctx)
 		select {
 		case <-c.admitted:
 			return nil
@@ -226,8 +224,7 @@ func (b *backlog) await(ctx context.Context, c *caller, patience time.Duration) 
 			}
 		case <-late:
 			late, err = b.checkLate(c)
-		case <-recheckCtx:
-		case <-ctxDone:
+		case <-ctx.Done():
 			err = b.notProposed(ctx)
 		case <-b.live.Context().Done():
 			err = b.live.StoppedErr()

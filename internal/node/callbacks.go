@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
-	"github.com/musterhq/muster/internal/wait"
 )
 
 // The node calls the program's callbacks on goroutines that it waits for. If a callback in turn waited for the node,
@@ -62,13 +61,11 @@ func (c *callbacks) checkApplier() {
 // or if it was called from within the state machine, where waiting would deadlock.
 func (c *callbacks) awaitRequest(ctx context.Context, done <-chan struct{}) bool {
 	for wake := c.alarm.Load().rung; ; {
-		ctxDone, recheck := wait.Done(ctx)
 		select {
 		case <-done:
 			return true
-		case <-ctxDone:
+		case <-ctx.Done():
 			return false
-		case <-recheck:
 		case <-wake:
 			if c.ended.Err() != nil || c.inApplier() {
 				return false

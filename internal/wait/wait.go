@@ -1,4 +1,4 @@
-// Package wait provides cancellable sleeps, backoff between retries, cheap timeouts, and non-blocking notifications.
+// Package wait provides cancellable sleeps, backoff between retries, and non-blocking notifications.
 package wait
 
 import (

@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
-	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/service/top"
@@ -184,7 +183,6 @@ type Server struct {
 	repairs        *rate.Limiter    // see goesFirst
 	rootHash       func() []byte    // returns the hash of Authentication.RootPassword
 	firstLeaderDue func() time.Time // returns when the calls stop waiting for the first leader
-	timeouts       wait.Timeouts
 	ledCalls       ledCalls
 	ledRenewals    ledCalls                      // the keep-alive streams; see KnowsLeader
 	lastEvents     atomic.Pointer[encodedEvents] // sent last on any watch stream
@@ -237,7 +235,6 @@ func New(cfg Config) *Server {
 		codec: newCodec(), refusalLines: rate.Sometimes{Interval: time.Second},
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
-		timeouts:      wait.Timeouts{Timeout: cfg.RequestTimeout},
 	}
 	s.recorder = top.NewRecorder(accountSource{s})
 	s.recheck.Store(new(make(chan struct{})))
@@ -283,7 +280,10 @@ func (s *Server) EndStreams() {
 // etcd, the timeout applies even if the client's deadline is later, so that the client
 // can try another member.
 func (s *Server) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return s.timeouts.With(ctx)
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= s.cfg.RequestTimeout {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, s.cfg.RequestTimeout)
 }
 
 // maxResponseTime caps the margin that is left before a client's deadline, so that the response arrives in time.
