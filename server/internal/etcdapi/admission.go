@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
-	"runtime"
 	"slices"
 	"time"
 
@@ -46,7 +45,6 @@ func (s *Server) withIntake(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 	desc.Methods = slices.Clone(desc.Methods)
 	for i, m := range desc.Methods {
 		desc.Methods[i].Handler = func(srv any, ctx context.Context, decode func(any) error, chain grpc.UnaryServerInterceptor) (any, error) {
-			growStack(false)
 			var inbound budget.Inbound
 			var refusal error
 			defer inbound.End()
@@ -64,17 +62,6 @@ func (s *Server) withIntake(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 		}
 	}
 	return &desc
-}
-
-// growStack makes the goroutine's stack large enough for a request. The garbage collector shrinks the stacks of idle
-// workers, and it is cheaper to grow a stack once, while it has few frames. The argument must be false.
-//
-//go:noinline
-func growStack(use bool) {
-	if use {
-		var frame [8 << 10]byte
-		runtime.KeepAlive(&frame)
-	}
 }
 
 type refusalKey struct{}
