@@ -117,8 +117,8 @@ func DecodeBatch(b []byte) (*Batch, error) {
 func (out *Batch) add(tag byte, item []byte) error {
 	switch tag {
 	case itemRaft:
-		m, err := decodeMessage(item)
-		if err != nil {
+		m := &raftpb.Message{}
+		if err := proto.Unmarshal(item, m); err != nil {
 			return fmt.Errorf("%w: raft message: %w", ErrCorruptBatch, err)
 		}
 		out.Raft = append(out.Raft, m)
