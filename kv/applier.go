@@ -36,7 +36,7 @@ type applier struct {
 	recent      recent.Cache
 	putKeys     prefetched // of the puts of the current Apply call
 	txnKeys     prefetched // of the current transaction
-	expanded    expansions // of the current Apply call
+	expanded    expansions // of the current command
 	cached      *cachedState
 	hub         *watch.Hub
 	counters    *opCounters
@@ -144,7 +144,6 @@ func (a *applier) start() error {
 // commands' bytes, which the caller of Apply may then reuse.
 func (a *applier) finish() error {
 	a.pending.Reset()
-	a.expanded.reset()
 	a.putKeys.reset()
 	a.txnKeys.reset()
 	a.unversioned.reset()
@@ -225,14 +224,14 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 	if err := a.checkPermission(&c); err != nil {
 		return nil, err
 	}
-	if a.onExecute != nil && c.request != nil {
+	if a.onExecute != nil && c.op != opPut {
 		if done := a.onExecute(c.caller, c.request); done != nil {
 			defer done()
 		}
 	}
 	switch r := c.request.(type) {
-	case nil: // a put, which is decoded into c.put without protobuf
-		return a.runPut(c.put)
+	case *pb.PutRequest:
+		return a.runPut(r)
 	case *pb.DeleteRangeRequest:
 		return a.runDelete(r)
 	case *pb.TxnRequest:

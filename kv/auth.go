@@ -83,8 +83,8 @@ func (a *applier) checkPermission(c *command) error {
 	}
 	check := users.Check(c.caller, a.attached)
 	switch r := c.request.(type) {
-	case nil:
-		return check.Put(c.put.key, c.put.lease, c.put.prevKV)
+	case *pb.PutRequest:
+		return check.Put(r.GetKey(), r.GetLease(), r.GetPrevKv())
 	case *pb.DeleteRangeRequest:
 		return check.DeleteRange(r)
 	case *pb.TxnRequest:

@@ -228,7 +228,6 @@ type command struct {
 	stamp     int64 // 0: none
 	caller    Caller
 	op        byte
-	put       put                  // the request, if op is opPut
 	step      *migrationstate.Step // the request, if op is opMigration
 	journal   *journal.Command     // the request, if op is opJournal
 	quota     *prefixquota.Record  // the request, if op is opQuota or opQuotaCount
@@ -239,7 +238,7 @@ type command struct {
 
 // decodeCommand decodes the command of a log entry. It returns [ErrBadCommand] if the
 // command is damaged, and another error if a newer version has written it. alloc provides the
-// memory for a compressed command, to which the result then refers.
+// memory in which a command is decompressed.
 func decodeCommand(e statemachine.Entry, alloc func(n int) []byte) (c command, err error) {
 	stamp, b := splitStamp(e.Command)
 	caller, b, ok := splitCaller(b)
@@ -252,18 +251,6 @@ func decodeCommand(e statemachine.Entry, alloc func(n int) []byte) (c command, e
 		}
 	}
 	c.stamp, c.caller, c.op, b = stamp, caller, b[0], b[1:]
-	if c.op == opPut {
-		if c.put, ok = decodePut(b); !ok {
-			return c, ErrBadCommand
-		}
-		return c, nil
-	}
-	if c.op == opTxn {
-		if c.request, ok = decodeTxn(b); !ok {
-			return c, ErrBadCommand
-		}
-		return c, nil
-	}
 	if c.op == opBump {
 		if len(b) != 8 {
 			return c, ErrBadCommand

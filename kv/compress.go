@@ -2,6 +2,7 @@ package kv
 
 import (
 	"encoding/binary"
+	"slices"
 	"sync"
 
 	"github.com/klauspost/compress/s2"
@@ -64,7 +65,7 @@ func decompress(b []byte, alloc func(n int) []byte) (command []byte, ok bool) {
 	return command, err == nil && (command[0] == opPut || command[0] == opTxn)
 }
 
-// expansions provides the memory for the decompressed commands of one Apply call, and reuses it for the next.
+// expansions provides the memory for one decompressed command, and reuses it for the next.
 type expansions struct{ block []byte }
 
 // maxKeptExpansions is the size in bytes of the largest block that is reused.
@@ -74,12 +75,6 @@ func (x *expansions) alloc(n int) []byte {
 	if n > maxKeptExpansions {
 		return make([]byte, n)
 	}
-	if cap(x.block)-len(x.block) < n {
-		x.block = make([]byte, 0, max(n, min(2*cap(x.block), maxKeptExpansions)))
-	}
-	start := len(x.block)
-	x.block = x.block[:start+n]
-	return x.block[start : start+n : start+n]
+	x.block = slices.Grow(x.block[:0], n)[:n]
+	return x.block
 }
-
-func (x *expansions) reset() { x.block = x.block[:0] }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/recent"
@@ -19,6 +20,9 @@ type prefetched struct {
 	metas []recent.Entry
 }
 
+// putKeyTag is the protobuf tag of a PutRequest's key, which is encoded first.
+const putKeyTag = 1<<3 | byte(protowire.BytesType)
+
 // prefetchPuts looks up the keys of the puts among entries.
 func (a *applier) prefetchPuts(entries []statemachine.Entry) error {
 	if len(entries) < 2 {
@@ -27,9 +31,9 @@ func (a *applier) prefetchPuts(entries []statemachine.Entry) error {
 	p := &a.putKeys
 	for _, e := range entries {
 		_, command := splitStamp(e.Command)
-		if _, b, _ := splitCaller(command); len(b) > 0 && b[0] == opPut {
-			if put, ok := decodePlainPut(b[1:]); ok {
-				p.keys = append(p.keys, put.key)
+		if _, b, _ := splitCaller(command); len(b) > 1 && b[0] == opPut && b[1] == putKeyTag {
+			if key, n := protowire.ConsumeBytes(b[2:]); n > 0 {
+				p.keys = append(p.keys, key)
 			}
 		}
 	}

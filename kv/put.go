@@ -13,11 +13,11 @@ type putReply struct {
 	header pb.ResponseHeader
 }
 
-func (a *applier) runPut(p put) (*pb.PutResponse, error) {
-	if err := a.checkLease(p.lease); err != nil {
+func (a *applier) runPut(p *pb.PutRequest) (*pb.PutResponse, error) {
+	if err := a.checkLease(p.GetLease()); err != nil {
 		return nil, err
 	}
-	if err := a.checkPutQuotas(&p); err != nil {
+	if err := a.checkPutQuotas(p); err != nil {
 		return nil, err
 	}
 	return a.put(p)
@@ -26,28 +26,28 @@ func (a *applier) runPut(p put) (*pb.PutResponse, error) {
 // put writes a new version of a key. It returns [ErrKeyNotFound], and writes nothing, if
 // the request sets ignore_value or ignore_lease and the key does not exist. resp is nil
 // if no caller on this member waits for it.
-func (a *applier) put(p put) (resp *pb.PutResponse, err error) {
-	refers := p.ignoreValue || p.ignoreLease
-	prev, exists, err := a.latest(p.key, refers || p.prevKV && a.wanted)
+func (a *applier) put(p *pb.PutRequest) (resp *pb.PutResponse, err error) {
+	refers := p.GetIgnoreValue() || p.GetIgnoreLease()
+	prev, exists, err := a.latest(p.GetKey(), refers || p.GetPrevKv() && a.wanted)
 	if err != nil {
 		return nil, err
 	}
 	if refers && !exists {
 		return nil, ErrKeyNotFound
 	}
-	value, lease := p.value, p.lease
-	if p.ignoreValue {
+	value, lease := p.GetValue(), p.GetLease()
+	if p.GetIgnoreValue() {
 		value = a.pending.Arena.Clone(prev.Value)
 		a.pending.ExtraBytes += len(value)
 	}
-	if p.ignoreLease {
+	if p.GetIgnoreLease() {
 		lease = prev.Lease
 	}
 	if a.wanted {
 		r := &putReply{}
 		r.header.Revision = a.baseRevision + 1
 		r.resp.Header = &r.header
-		if p.prevKV && exists {
+		if p.GetPrevKv() && exists {
 			r.resp.PrevKv = prev.KeyValue()
 		}
 		resp = &r.resp
@@ -56,11 +56,11 @@ func (a *applier) put(p put) (resp *pb.PutResponse, err error) {
 	if exists {
 		m.Create, m.Version = prev.Create, prev.Version+1
 	}
-	a.moveAttachment(p.key, prev.Lease, lease)
-	a.quotas.noteChange(p.key, amountOf(p.key, &prev), prefixquota.OfKey(p.key, len(value)))
+	a.moveAttachment(p.GetKey(), prev.Lease, lease)
+	a.quotas.noteChange(p.GetKey(), amountOf(p.GetKey(), &prev), prefixquota.OfKey(p.GetKey(), len(value)))
 	a.counters.puts.Add(1)
-	a.counters.putBytes.Add(uint64(len(p.key) + len(value)))
-	if err := a.write(p.key, value, m); err != nil {
+	a.counters.putBytes.Add(uint64(len(p.GetKey()) + len(value)))
+	if err := a.write(p.GetKey(), value, m); err != nil {
 		return nil, err
 	}
 	a.pending.Changes[len(a.pending.Changes)-1].Replaced = prev.Revision

@@ -59,17 +59,17 @@ func (a *applier) currentAmount(key []byte) (prefixquota.Amount, error) {
 }
 
 // checkPutQuotas returns an error if a quota forbids a put that is not part of a transaction.
-func (a *applier) checkPutQuotas(p *put) error {
-	if p.ignoreValue || !a.quotas.Covers(p.key) {
+func (a *applier) checkPutQuotas(p *pb.PutRequest) error {
+	if p.GetIgnoreValue() || !a.quotas.Covers(p.GetKey()) {
 		return nil
 	}
-	before, err := a.currentAmount(p.key)
-	if p.ignoreLease && before.Keys == 0 {
+	before, err := a.currentAmount(p.GetKey())
+	if p.GetIgnoreLease() && before.Keys == 0 {
 		return cmp.Or(err, ErrKeyNotFound)
 	}
 	for i := 0; i < len(a.quotas.List) && err == nil; i++ {
-		if r := &a.quotas.List[i]; r.Covers(p.key) {
-			err = checkGrowth(r, prefixquota.OfKey(p.key, len(p.value)).Minus(before))
+		if r := &a.quotas.List[i]; r.Covers(p.GetKey()) {
+			err = checkGrowth(r, prefixquota.OfKey(p.GetKey(), len(p.GetValue())).Minus(before))
 		}
 	}
 	return err

@@ -280,7 +280,7 @@ func (a *applier) runOperation(op *pb.RequestOp, resp *pb.ResponseOp) (err error
 		}
 	case *pb.RequestOp_RequestPut:
 		r := &pb.ResponseOp_ResponsePut{}
-		r.ResponsePut, err = a.put(putOf(o.RequestPut))
+		r.ResponsePut, err = a.put(o.RequestPut)
 		resp.Response = r
 	case *pb.RequestOp_RequestDeleteRange:
 		r := &pb.ResponseOp_ResponseDeleteRange{}
