@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"runtime"
 	"strings"
 	"syscall"
 
@@ -30,22 +29,6 @@ type Process struct {
 	Network  muster.Network // if not nil, replaces the network of the operating system
 	// OwnsRuntime is set if the command is alone in its process, and so may change the settings of the Go runtime.
 	OwnsRuntime bool
-}
-
-// TuneForLoading reduces the CPU time of loading a snapshot file, until undo is called.
-//
-// Pebble passes each block to another goroutine; setting GOMAXPROCS to 1 avoids waking a thread each time. The garbage
-// collector runs very often on a small heap; allocating 32 MiB of unused memory makes it run less often.
-func (p *Process) TuneForLoading() (undo func()) {
-	if !p.OwnsRuntime {
-		return func() {}
-	}
-	RaiseTimerSlack()
-	procs, padding := runtime.GOMAXPROCS(1), make([]byte, 32<<20) // unlike a higher GOGC, padding has a fixed cost
-	return func() {
-		runtime.GOMAXPROCS(procs)
-		runtime.KeepAlive(padding)
-	}
 }
 
 // PrintError prints an error, and the hint that belongs to it.

@@ -241,7 +241,6 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 }
 
 func (c *restoreCall) fromSnapshot(ctx context.Context, path string) (r restore.Result, err error) {
-	defer c.proc.TuneForLoading()()
 	err = snapshotfile.Read(ctx, c.proc, path, func(ctx context.Context, file io.Reader) (err error) {
 		r, err = etcddata.Restore(ctx, restore.Snapshot{File: file, Read: c.read}, c.dir, c.opt, c.hasEtcdLayout(), c.log)
 		return err
