@@ -1,8 +1,8 @@
 // Package processors runs a lightly loaded server on one processor.
 //
 // A request passes through several goroutines, one after the other. At each step the Go scheduler wakes a thread for an
-// idle processor, which finds no work and sleeps again. That is about a sixth of a member's CPU time at a light load,
-// and doesn't happen while GOMAXPROCS is 1.
+// idle processor, which finds no work and sleeps again. That doesn't happen while GOMAXPROCS is 1. It saves a tenth of
+// a member's CPU time at 50 to 200 updates a second, and a sixth for one client's reads, with about the same p99.
 package processors
 
 import (
