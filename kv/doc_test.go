@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// go doc shows neither the fields nor the methods of an alias, so its comment must list them.
+// go doc shows neither the fields nor the methods of an alias, nor the methods that Watches embeds. The type's comment
+// must list them.
 func TestCommentsOfAliasesListAllMembers(t *testing.T) {
 	aliases := map[string]any{
 		"Auth": &Auth{}, "Caller": &Caller{},
@@ -25,13 +26,14 @@ func TestCommentsOfAliasesListAllMembers(t *testing.T) {
 		must(t, err)
 		for _, decl := range f.Decls {
 			d, ok := decl.(*ast.GenDecl)
-			if !ok || d.Tok != token.TYPE || !d.Specs[0].(*ast.TypeSpec).Assign.IsValid() {
+			if !ok || d.Tok != token.TYPE {
 				continue
 			}
-			if strings.Contains(d.Doc.Text(), "is the former name of") {
+			spec := d.Specs[0].(*ast.TypeSpec)
+			alias := spec.Name.Name
+			if !spec.Assign.IsValid() && aliases[alias] == nil || strings.Contains(d.Doc.Text(), "is the former name of") {
 				continue
 			}
-			alias := d.Specs[0].(*ast.TypeSpec).Name.Name
 			if aliases[alias] == nil {
 				t.Fatalf("add the alias %s to this test", alias)
 			}
