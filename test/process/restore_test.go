@@ -121,12 +121,21 @@ func TestRestoreOnEveryMachine(t *testing.T) {
 	serveOneHistory(t, "friday", ms...)
 	for _, m := range ms {
 		m.Kill()
-		m.Program = testproc.V02.Muster(t)
+		m.Program = earlierMuster(t)
 		m.start()
 	}
 	if serveOneHistory(t, "friday", ms...) != id {
 		t.Error("the cluster has another ID")
 	}
+}
+
+// earlierMuster returns the program of release 0.2.0 if older programs run, and otherwise that of the last release.
+func earlierMuster(t *testing.T) string {
+	t.Helper()
+	if testproc.RunsOlder() {
+		return testproc.V02.Muster(t)
+	}
+	return testproc.LastRelease.Muster(t)
 }
 
 func TestRestoreWhileOldMembersRun(t *testing.T) {
@@ -171,7 +180,7 @@ func TestRestoreOnOneSeed(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	id := ms[0].restore(snapshotsOf(t, "monday")[0])
-	ms[1].Program = testproc.V02.Muster(t)
+	ms[1].Program = earlierMuster(t)
 	ms[1].start()
 	says(t, "seed_unreachable", ms[1])
 	ms[0].start()
