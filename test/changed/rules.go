@@ -73,6 +73,7 @@ var rules = []rule{
 			"server/internal/middleware server/internal/metrics server/internal/etcdapi server/internal/service/lessor " +
 			"internal/node/close.go internal/node/handover.go " +
 			"internal/core/replica/election.go internal/core/replica/failover.go internal/core/replica/transfer.go",
+		files: "go.*",
 		suite: "test/etcd/comparison",
 		run:   []check{secondTier("comparison")},
 	},
@@ -87,8 +88,8 @@ var rules = []rule{
 	},
 	{ // released names and formats
 		code: "*.go admin cluster discovery event hashicorp kv metrics mustertest pki server sharedport statemachine " +
-			"typed internal/core internal/kvshared internal/network internal/node internal/storage",
-		files: "test/released test/process/*_test.go test/process/testdata internal/testkit/testproc " +
+			"typed internal/core internal/kvshared internal/network internal/node internal/repair internal/storage",
+		files: "go.* test/released test/process/*_test.go test/process/testdata internal/testkit/testproc " +
 			"test/etcd/procedures/export_test.go",
 		tests: olderProgramTests,
 		run:   []check{olderPrograms},
@@ -111,7 +112,7 @@ var rules = []rule{
 		code: "internal/kvshared/*snap* internal/kvshared/migrationstate server/internal/etcddata " +
 			"server/internal/etcddir server/internal/snapshot server/internal/service/migration " +
 			"server/cli/internal/migratecmd server/cli/internal/snapshot*",
-		files: "test/etcd/build-release",
+		files: "test/etcd/build-release test/etcd/migration test/etcd/procedures",
 		tests: "test/etcd/migration",
 		run:   []check{secondTier("compat-releases")},
 	},
