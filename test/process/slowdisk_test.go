@@ -26,7 +26,8 @@ func TestSlowDiskCarriesABurstOfLargePuts(t *testing.T) {
 	ms := founders(t, 3)
 	for _, m := range ms {
 		m.Wrap = disk.Syncs
-		m.start()
+		// A log write that starts a segment needs four syncs. With the default timeout it would count as a stall.
+		m.start("--election-timeout", "2s")
 	}
 	ready(t, ms...)
 	put := func(c *clientv3.Client, key, value string) {
