@@ -12,10 +12,10 @@ import (
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wait"
 	nodemetrics "github.com/musterhq/muster/metrics"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/metrics"
-	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/compaction"
 	"github.com/musterhq/muster/server/internal/service/storeformat"
 )
@@ -27,7 +27,7 @@ const firstProgramRequest = 0x80
 // callbacks holds the state that the node's and the store's callbacks use. They can run before the Server exists.
 type callbacks struct {
 	requests    muster.RequestMux
-	changes     service.Changes
+	changes     wait.Changes
 	events      admin.Recorder
 	metrics     *metrics.Metrics
 	guard       *compare.Guard

@@ -57,7 +57,7 @@ const usersInterval = 250 * time.Millisecond
 // might not know whether it was committed, and would allow only what is valid both before and after it. After a change
 // of root's password, for example, neither password would work.
 func (s *Server) followUsers(ctx context.Context) {
-	for seen := s.store.Auth(); s.services.Changes.Await(ctx, service.NoTimeout, func() bool { return s.store.Auth() != seen }); {
+	for seen := s.store.Auth(); s.services.Changes.Await(ctx, wait.NoTimeout, func() bool { return s.store.Auth() != seen }); {
 		seen = s.store.Auth()
 		s.api.RecheckStreams()
 		_ = s.store.Prepare() // if it fails, the log still has the change

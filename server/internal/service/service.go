@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -98,7 +99,7 @@ type Member struct {
 	Context         context.Context // ends when the node has stopped
 	Node            Node
 	Store           *kv.Store
-	Changes         *Changes       // of Store
+	Changes         *wait.Changes  // notified after each change of Store
 	Guard           *compare.Guard // of the node
 	DataDir         string
 	FS              fsys.FS     // holds DataDir and the other files of services; nil: fsys.OS

@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/target"
 )
 
@@ -58,7 +57,7 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 	var last journal.State
 	done := false // nothing is left to do until the journal differs from last
 	isOn := func() bool { return s.journal.State().On }
-	for s.Changes.Await(ctx, service.NoTimeout, isOn) && wait.Sleep(ctx, s.ElectionTimeout) == nil {
+	for s.Changes.Await(ctx, wait.NoTimeout, isOn) && wait.Sleep(ctx, s.ElectionTimeout) == nil {
 		st, j := s.current(), s.journal.State()
 		if j.Version != last.Version || j.End != last.End {
 			last, done, retry = *j, false, backoff{}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // assigner chooses the member that uploads the backups, during one term of this leader.
@@ -22,7 +22,7 @@ type assigner struct {
 func (s *backups) assign(ctx context.Context, _ uint64) {
 	a := assigner{backups: s}
 	for ctx.Err() == nil {
-		st, timeout := s.current(), service.NoTimeout
+		st, timeout := s.current(), wait.NoTimeout
 		if st.On {
 			if err := a.step(ctx, st); err != nil {
 				s.Log.Debug("the uploading member could not be chosen", "err", err) // the next step tries again

@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/service"
 )
 
 // configurations records the backup settings that each member was last started with, so that a restarted member can
@@ -84,7 +83,7 @@ func (s *backups) warnOfOverrides(ctx context.Context, given Settings) {
 	for ctx.Err() == nil {
 		st := s.current()
 		if st.err != nil || st.Settings.Equal(checked) {
-			s.awaitChange(ctx, st, service.NoTimeout)
+			s.awaitChange(ctx, st, wait.NoTimeout)
 			continue
 		}
 		stored := st.Settings.normalized()

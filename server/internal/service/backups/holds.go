@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/service"
 )
 
 // maxHolds is the maximum number of named restore points. They are stored in the backup service's state, which must
@@ -74,7 +74,7 @@ func (s *backups) awaitUploader(ctx context.Context) *uploader {
 			return u
 		}
 		changed := func() bool { return isReady(s.uploader.Load()) || s.changedSince(st) }
-		if st.hasFailed(taskOpen) || !s.Changes.Await(ctx, service.NoTimeout, changed) {
+		if st.hasFailed(taskOpen) || !s.Changes.Await(ctx, wait.NoTimeout, changed) {
 			return nil
 		}
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/service"
 )
 
 // lowDiskWait is how long a member that is low on disk space tolerates stalled backup uploads. After that, it drops the
@@ -23,7 +22,7 @@ func (s *backups) limitPending(ctx context.Context) {
 	var start journal.Position
 	var heldSince time.Time // since when the journal has held compacted history without a change of its start
 	isOn := func() bool { return s.journal.State().On }
-	for s.Changes.Await(ctx, service.NoTimeout, isOn) && wait.Sleep(ctx, diskCheckInterval) == nil {
+	for s.Changes.Await(ctx, wait.NoTimeout, isOn) && wait.Sleep(ctx, diskCheckInterval) == nil {
 		j := s.journal.State()
 		_, compacted := s.Store.Revision()
 		if !j.Holds(compacted) || j.Start != start {

@@ -114,7 +114,7 @@ func (s *backups) uploadWhileChosen(ctx context.Context) {
 	for ctx.Err() == nil {
 		switch st := s.current(); {
 		case !st.On || st.err != nil || st.Uploader != s.Node.Glance().Self:
-			s.awaitChange(ctx, st, service.NoTimeout)
+			s.awaitChange(ctx, st, wait.NoTimeout)
 		case st.Owner != ownerOf(s.Node.Status()): // the node's status may lag behind its store
 			s.awaitChange(ctx, st, s.ElectionTimeout)
 		default:
@@ -133,7 +133,7 @@ func (s *backups) runWhile(ctx context.Context, valid func(*state) bool, work fu
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watching.Go(func() {
-		for st := s.current(); valid(st) && s.awaitChange(ctx, st, service.NoTimeout); {
+		for st := s.current(); valid(st) && s.awaitChange(ctx, st, wait.NoTimeout); {
 			st = s.current()
 		}
 		cancel()

@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/service"
 )
 
 const (
@@ -199,7 +198,7 @@ func (u *uploader) awaitShipped(ctx context.Context, at journal.Position) error 
 		if f, failed := st.Failures[taskShip]; failed {
 			return fmt.Errorf("%s can't %s: %s", f.Member, taskShip, f.Error)
 		}
-		if !u.awaitChange(ctx, st, service.NoTimeout) {
+		if !u.awaitChange(ctx, st, wait.NoTimeout) {
 			return ctx.Err()
 		}
 	}

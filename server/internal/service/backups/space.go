@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/service"
 )
 
 // Disk is the backup service's interface to a member's disk.
@@ -91,7 +90,7 @@ func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context
 // trackHeld measures the compacted history that is held for backups, and reclaims its space once it is released. Both
 // steps scan the whole store, so trackHeld limits the load by sleeping 20 times as long as it worked.
 func (s *backups) trackHeld(ctx context.Context) {
-	if !s.Changes.Await(ctx, service.NoTimeout, s.Store.JournalSpace().WasEverOn) {
+	if !s.Changes.Await(ctx, wait.NoTimeout, s.Store.JournalSpace().WasEverOn) {
 		return
 	}
 	var measured, reclaimed int64 // the compacted revision at the last of each step

@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/target"
 )
 
@@ -87,7 +86,7 @@ func (u *uploader) takeFulls(ctx context.Context) {
 			requests, fullRetry.until, verifyRetry.until = n, now, now
 		}
 		untilFull := max(st.nextFull(u.policy.every, wall).Sub(wall), fullRetry.remaining())
-		untilVerify := service.NoTimeout
+		untilVerify := wait.NoTimeout
 		if st.Uploaded != nil {
 			untilVerify = verifyRetry.remaining()
 		}

@@ -66,7 +66,7 @@ func (m *Migrator) lead(ctx context.Context, _ uint64) {
 
 // awaitRecord waits until ok returns true for the migration's replicated state. It returns false if ctx has ended.
 func (m *Migrator) awaitRecord(ctx context.Context, ok func(*migrationstate.Record) bool) bool {
-	return m.Changes.Await(ctx, service.NoTimeout, func() bool { return ok(m.Store.Migration()) })
+	return m.Changes.Await(ctx, wait.NoTimeout, func() bool { return ok(m.Store.Migration()) })
 }
 
 // require makes the feature f mandatory for all members, unless it already is.

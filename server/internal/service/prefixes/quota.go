@@ -204,7 +204,7 @@ func (h handler) propose(ctx context.Context, prefix string, maxKeys, maxBytes i
 // countQuotas counts the keys of new quotas while this member leads. The next leader repeats an unfinished count.
 func (h handler) countQuotas(ctx context.Context, _ uint64) {
 	var command []byte // kept after a failed proposal, because the scan is expensive
-	for h.Changes.Await(ctx, service.NoTimeout, h.Store.NeedsQuotaCount) {
+	for h.Changes.Await(ctx, wait.NoTimeout, h.Store.NeedsQuotaCount) {
 		// Make sure that the cluster has enabled the feature for prefix quotas. It may not have, if a program that
 		// embeds the server has restored a store that already had quotas.
 		err := h.Node.Require(ctx, Feature)

@@ -50,7 +50,7 @@ type switcher struct {
 }
 
 func (s *switcher) run(ctx context.Context) {
-	if s.want != 2 && !s.m.Changes.Await(ctx, service.NoTimeout, s.m.Store.HasLargeValue) || !s.awaitFeature(ctx) {
+	if s.want != 2 && !s.m.Changes.Await(ctx, wait.NoTimeout, s.m.Store.HasLargeValue) || !s.awaitFeature(ctx) {
 		return
 	}
 	s.refusal.Store(nil)

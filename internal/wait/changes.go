@@ -1,4 +1,4 @@
-package service
+package wait
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 // NoTimeout makes [Changes.Await] wait without a time limit.
 const NoTimeout = time.Duration(math.MaxInt64)
 
-// Changes lets services wait for a state of the store without polling. The zero value is ready for use.
+// Changes lets goroutines wait for a condition without polling. The zero value is ready for use.
 type Changes struct {
 	mu      sync.Mutex
 	waiters []*waiter
@@ -22,8 +22,8 @@ type waiter struct {
 	done  chan struct{}
 }
 
-// Notify wakes the callers of Await whose condition holds now. The store calls it after each change. A service must
-// call it when it has changed anything else that a condition reads.
+// Notify wakes the callers of Await whose condition holds now. Call it after each change of anything
+// that a condition reads.
 func (c *Changes) Notify() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
