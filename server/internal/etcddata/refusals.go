@@ -28,6 +28,9 @@ type Refusal struct {
 // Error returns the text of r.Err, and the advice on further lines.
 func (r *Refusal) Error() string { return r.Err.Error() + "\n" + r.Advice }
 
+// Split returns the two parts of the error's text, which the commands print differently.
+func (r *Refusal) Split() (cause, advice string) { return r.Err.Error(), r.Advice }
+
 // Unwrap returns r.Kind and r.Err.
 func (r *Refusal) Unwrap() []error { return []error{r.Kind, r.Err} }
 

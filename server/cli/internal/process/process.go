@@ -16,7 +16,6 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/internal/config"
-	"github.com/musterhq/muster/server/internal/etcddata"
 )
 
 // Process is the input, output and environment of a command. Tests replace them.
@@ -31,11 +30,18 @@ type Process struct {
 	OwnsRuntime bool
 }
 
+// advised is an error whose text consists of a cause, and advice for the operator.
+type advised interface {
+	error
+	Split() (cause, advice string)
+}
+
 // PrintError prints an error, and the hint that belongs to it.
 func (p *Process) PrintError(err error) {
 	text, hint := err.Error(), ""
-	if r, ok := errors.AsType[*etcddata.Refusal](err); ok {
-		text, hint = strings.Replace(text, r.Error(), r.Err.Error(), 1), r.Advice
+	if r, ok := errors.AsType[advised](err); ok {
+		cause, advice := r.Split()
+		text, hint = strings.Replace(text, r.Error(), cause, 1), advice
 	}
 	if e, ok := errors.AsType[*exit.Error](err); ok && e.Hint != "" {
 		hint = e.Hint
