@@ -1,4 +1,4 @@
-package mustertest_test
+package scenario_test
 
 import (
 	"context"

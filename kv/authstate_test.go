@@ -1,4 +1,4 @@
-package auth
+package kv
 
 import (
 	"errors"
@@ -8,13 +8,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/kv/internal/auth"
 )
 
-// newState returns a state with authentication enabled. The user ann may read and write
+// newAuthState returns a state with authentication enabled. The user ann may read and write
 // the keys a and b.
-func newState(t *testing.T) *State {
+func newAuthState(t *testing.T) *auth.State {
 	t.Helper()
-	s := New()
+	s := auth.New()
 	for i, r := range []proto.Message{
 		&pb.AuthUserAddRequest{Name: "root", HashedPassword: "eA=="},
 		&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"},
@@ -39,8 +41,8 @@ func newState(t *testing.T) *State {
 // lease once, regardless of how many of its puts use the lease. A lease may have
 // very many keys.
 func TestLeasePermissionIsCheckedOnce(t *testing.T) {
-	s, visits := newState(t), map[int64]int{}
-	c := s.Check(Caller{Name: "ann", Revision: s.Revision()}, func(id int64, visit func(key []byte) error) error {
+	s, visits := newAuthState(t), map[int64]int{}
+	c := s.Check(auth.Caller{Name: "ann", Revision: s.Revision()}, func(id int64, visit func(key []byte) error) error {
 		visits[id]++
 		for _, key := range map[int64][]string{7: {"a"}, 8: {"a", "x"}}[id] {
 			if err := visit([]byte(key)); err != nil {
@@ -65,14 +67,14 @@ func TestLeasePermissionIsCheckedOnce(t *testing.T) {
 	}
 }
 
-// TestLoad checks that the records of all changes contain the whole state.
-func TestLoad(t *testing.T) {
-	s := newState(t)
+// TestAuthRecordsHoldTheState checks that the records of all changes contain the whole state.
+func TestAuthRecordsHoldTheState(t *testing.T) {
+	s := newAuthState(t)
 	_, records, _, err := s.Apply(&pb.AuthRoleRevokePermissionRequest{Role: "ab", Key: []byte("a"), RangeEnd: []byte("c")}, 9, nil)
 	if err != nil || len(records) != 2 {
 		t.Fatalf("%d records, want the role and the settings: %v", len(records), err)
 	}
-	loaded, err := Load(func(lower, upper []byte, visit func(key, value []byte) error) error {
+	loaded, err := auth.Load(func(lower, upper []byte, visit func(key, value []byte) error) error {
 		for _, r := range records {
 			if string(r.Key) >= string(lower) && string(r.Key) < string(upper) {
 				if err := visit(r.Key, r.Value); err != nil {

@@ -1,9 +1,10 @@
-package service
+package backups
 
 import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 func TestSupportFollowsUpgradeAndDowngrade(t *testing.T) {
@@ -33,8 +34,8 @@ func TestSupportFollowsUpgradeAndDowngrade(t *testing.T) {
 	} {
 		peer := cluster.MemberStatus{Member: cluster.Member{ID: 2}, Connected: !c.down}
 		st := &cluster.Status{Features: c.required, Supported: map[cluster.NodeID]cluster.Features{2: c.announced}}
-		for f, want := range map[cluster.Feature]string{Release03: c.want03, Release04: c.want04, Release05: c.want05} {
-			if l, s := AnyLacks(st, f, peer), AllSupport(st, f, peer); l != (want == lacks) || s != (want == supports) {
+		for f, want := range map[cluster.Feature]string{service.Release03: c.want03, service.Release04: c.want04, service.Release05: c.want05} {
+			if l, s := service.AnyLacks(st, f, peer), service.AllSupport(st, f, peer); l != (want == lacks) || s != (want == supports) {
 				t.Errorf("the peer %s: for %s, AnyLacks = %t and AllSupport = %t; want that it %s", c.peer, f, l, s, want)
 			}
 		}

@@ -1,4 +1,4 @@
-package bulk
+package kv
 
 import (
 	"errors"
@@ -8,12 +8,13 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/kv/internal/bulk"
 )
 
 func TestSorterOrdersKeysWithLongPrefixesAndZeros(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	for _, fileBytes := range []int{1000, 50_000, 1 << 20} {
-		s := Sorter{Scratch: Scratch{FS: crashfs.New(), Dir: "/", FileBytes: fileBytes}}
+		s := bulk.Sorter{Scratch: bulk.Scratch{FS: crashfs.New(), Dir: "/", FileBytes: fileBytes}}
 		var got, want []string
 		var err error
 		for range 3000 {
