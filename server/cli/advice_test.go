@@ -15,8 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 var printedCommand = regexp.MustCompile("`([^`]+)`")
@@ -54,7 +53,7 @@ func TestMigrationAdvice(t *testing.T) {
 	run := func(addr, args string) string {
 		t.Helper()
 		code, out, stderr := runMuster(nil, append(strings.Fields(args), "--endpoint", addr, "--timeout", "30s")...)
-		if code != exit.OK {
+		if code != cmdline.ExitOK {
 			t.Fatalf("muster %s: %s", args, stderr)
 		}
 		return out
@@ -129,7 +128,7 @@ func TestAdvisedCommandsExist(t *testing.T) {
 	for _, m := range all {
 		texts[m.Name] = m.WayOut
 	}
-	root, flag := rootCommand(new(process.Process)), regexp.MustCompile(`\s--([a-z][a-z-]+)`)
+	root, flag := rootCommand(new(cmdline.Process)), regexp.MustCompile(`\s--([a-z][a-z-]+)`)
 	root.InitDefaultHelpCmd()
 	hasFlag := func(name string, command ...string) bool {
 		cmd, _, _ := root.Find(command)

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/s3test"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/target"
@@ -35,12 +35,12 @@ const commandTime = 10 * time.Millisecond
 
 // run runs a command line. In real time a busy machine may delay a shipment, and the backups are then overdue
 // for a moment; run waits for that to end.
-func (o backupUser) run(line string) (code exit.Code, stdout, stderr string) {
+func (o backupUser) run(line string) (code cmdline.ExitCode, stdout, stderr string) {
 	env := []string{"MUSTER_ENDPOINT=" + o.endpoint, "ETCDCTL_COMMAND_TIMEOUT=1m"}
 	time.Sleep(commandTime)
 	_ = eventually.Within(time.Minute, func() error { // the caller checks the result
 		code, stdout, stderr = runCommand(o, env, strings.Fields(line)...)
-		if code == exit.Failed && strings.Contains(stdout, "any changes since") {
+		if code == cmdline.ExitFailed && strings.Contains(stdout, "any changes since") {
 			return errors.New(stdout)
 		}
 		return nil
@@ -49,7 +49,7 @@ func (o backupUser) run(line string) (code exit.Code, stdout, stderr string) {
 }
 
 // try runs a command line, checks its exit code and that it prints each text, and returns its standard output.
-func (o backupUser) try(want exit.Code, line string, says ...string) string {
+func (o backupUser) try(want cmdline.ExitCode, line string, says ...string) string {
 	o.Helper()
 	code, out, stderr := o.run(line)
 	for _, text := range append(says, "") {
@@ -61,7 +61,7 @@ func (o backupUser) try(want exit.Code, line string, says ...string) string {
 }
 
 // decode runs a command line with --output json, and decodes its output.
-func (o backupUser) decode(want exit.Code, line string, v any) {
+func (o backupUser) decode(want cmdline.ExitCode, line string, v any) {
 	o.Helper()
 	if out := o.try(want, line+" --output json"); json.Unmarshal([]byte(out), v) != nil {
 		o.Fatalf("muster %s prints no JSON: %s", line, out)
@@ -71,7 +71,7 @@ func (o backupUser) decode(want exit.Code, line string, v any) {
 // has checks all keys and values of the cluster.
 func (o backupUser) has(want string) {
 	o.Helper()
-	if got := strings.Join(strings.Fields(o.try(exit.OK, "get / --prefix -w simple")), " "); got != want {
+	if got := strings.Join(strings.Fields(o.try(cmdline.ExitOK, "get / --prefix -w simple")), " "); got != want {
 		o.Fatalf("the cluster has %q, want %q", got, want)
 	}
 }
@@ -91,8 +91,8 @@ func backedUp(t testing.TB, to, flags string) (o backupUser, stop func()) {
 	t.Helper()
 	o.TB = t
 	o.endpoint, stop = alone(t, "n1", filepath.Join(t.TempDir(), "n1"))
-	o.try(exit.OK, "backup set --max-loss 200ms --to "+to+" "+flags, to)
-	o.try(exit.OK, "backup now")
+	o.try(cmdline.ExitOK, "backup set --max-loss 200ms --to "+to+" "+flags, to)
+	o.try(cmdline.ExitOK, "backup now")
 	return o, stop
 }
 
@@ -107,7 +107,7 @@ func TestWrongUsageOfBackupCommands(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		o, dir := backupUser{t, nobody(t)}, t.TempDir()
 		key, empty := filepath.Join(dir, "key"), filepath.Join(dir, "empty")
-		o.try(exit.OK, "backup keygen "+key)
+		o.try(cmdline.ExitOK, "backup keygen "+key)
 		if err := os.WriteFile(empty, []byte("# no key\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -137,7 +137,7 @@ func TestWrongUsageOfBackupCommands(t *testing.T) {
 			"restore --from " + dir + " --bump-revision -1":  "can't decrease",
 			"snapshot restore " + dir + " --data-dir " + key: "muster restore --from",
 		} {
-			o.try(exit.Usage, line, says)
+			o.try(cmdline.ExitUsage, line, says)
 		}
 		content, err := os.ReadFile(key)
 		if info, _ := os.Stat(key); err != nil || info.Mode() != 0o600 {
@@ -145,7 +145,7 @@ func TestWrongUsageOfBackupCommands(t *testing.T) {
 		}
 		private := o.find(`(AGE-SECRET-KEY-\w+)`, string(content))
 		for _, line := range []string{"set --encrypt-to " + key, "set --encrypt-to " + private, "verify --identity " + private} {
-			if code, _, stderr := runCommand(t, nil, strings.Fields("backup "+line)...); code != exit.Usage || strings.Contains(stderr, private[15:30]) {
+			if code, _, stderr := runCommand(t, nil, strings.Fields("backup "+line)...); code != cmdline.ExitUsage || strings.Contains(stderr, private[15:30]) {
 				t.Errorf("a private key in the wrong place: exit %d, %s", code, stderr)
 			}
 		}
@@ -184,14 +184,14 @@ func TestBackupSetKeepsTheSettingsThatAreNotGiven(t *testing.T) {
 			stored.Store(&s)
 			return backups.Changed{Done: "set", Warnings: []string{"b\x1b can't write"}}
 		})}
-		o.try(exit.Usage, "backup set --every 1h", "--to is missing")
+		o.try(cmdline.ExitUsage, "backup set --every 1h", "--to is missing")
 		want := backups.Settings{
 			Config: target.Config{Location: "s3://bucket/p", Region: "north", PathStyle: true},
 			Every:  "1h", Keep: "2d", MaxLoss: "10s", MaxPending: 1 << 20, Recipients: []string{public},
 		}
 		set := func(flags string, says ...string) {
 			t.Helper()
-			if o.try(exit.OK, "backup set "+flags, says...); !reflect.DeepEqual(*stored.Load(), want) {
+			if o.try(cmdline.ExitOK, "backup set "+flags, says...); !reflect.DeepEqual(*stored.Load(), want) {
 				t.Fatalf("after %s: %+v, want %+v", flags, *stored.Load(), want)
 			}
 		}
@@ -204,8 +204,8 @@ func TestBackupSetKeepsTheSettingsThatAreNotGiven(t *testing.T) {
 		set("--to relative", absolute)
 		want.Recipients = nil
 		set("--encrypt-to none")
-		o.try(exit.Usage, "backup set --s3-region north")
-		o.try(exit.Usage, "backup set --every soon")
+		o.try(cmdline.ExitUsage, "backup set --s3-region north")
+		o.try(cmdline.ExitUsage, "backup set --every soon")
 	})
 }
 
@@ -217,14 +217,14 @@ func TestBackupCommandsFailUnlessAllIsWell(t *testing.T) {
 		for _, tt := range []struct {
 			status backups.Status
 			lines  string
-			code   exit.Code
+			code   cmdline.ExitCode
 			says   string
 		}{
-			{backups.Status{}, "status verify", exit.Failed, "backups are off"},
-			{backups.Status{On: true}, "status", exit.Failed, "no full backup has been verified"},
-			{backups.Status{On: true, Problems: overdue, VerifyJob: done}, "status verify", exit.Failed, "it is late"},
-			{backups.Status{On: true, OK: true, NowJob: failed, VerifyJob: failed}, "now verify", exit.Failed, "disk full"},
-			{backups.Status{On: true, OK: true, NowJob: done, VerifyJob: done}, "now verify", exit.OK, "fine"},
+			{backups.Status{}, "status verify", cmdline.ExitFailed, "backups are off"},
+			{backups.Status{On: true}, "status", cmdline.ExitFailed, "no full backup has been verified"},
+			{backups.Status{On: true, Problems: overdue, VerifyJob: done}, "status verify", cmdline.ExitFailed, "it is late"},
+			{backups.Status{On: true, OK: true, NowJob: failed, VerifyJob: failed}, "now verify", cmdline.ExitFailed, "disk full"},
+			{backups.Status{On: true, OK: true, NowJob: done, VerifyJob: done}, "now verify", cmdline.ExitOK, "fine"},
 		} {
 			o := backupUser{t, servingJSON(t, func(r *http.Request) any {
 				if r.Method == http.MethodPost {
@@ -261,7 +261,7 @@ func TestBackupNowOutlastsTheTimeoutAndItsMember(t *testing.T) {
 			}
 			return backups.Status{On: true, NowJob: backups.Job{Requested: 7, Done: 7, Result: "backed up"}}
 		})
-		backupUser{t, first + "," + second}.try(exit.OK, "backup now --timeout 3s", "backed up")
+		backupUser{t, first + "," + second}.try(cmdline.ExitOK, "backup now --timeout 3s", "backed up")
 	})
 }
 
@@ -272,31 +272,31 @@ func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
 		tmp := t.TempDir()
 		to, key, scratch := filepath.Join(tmp, "to"), filepath.Join(tmp, "key"), t.TempDir()
 		away := backupUser{t, nobody(t)}
-		o, stop := backedUp(t, to, "--encrypt-to "+away.try(exit.OK, "backup keygen "+key))
+		o, stop := backedUp(t, to, "--encrypt-to "+away.try(cmdline.ExitOK, "backup keygen "+key))
 		identity, temp := " --identity "+key, " --temp-dir "+scratch
-		o.try(exit.OK, "put /a 1")
+		o.try(cmdline.ExitOK, "put /a 1")
 		at := instant()
-		o.try(exit.OK, "put /a 2")
-		o.try(exit.OK, "backup export "+tmp+"/pending.db"+identity+temp, "revision     3")
-		o.try(exit.OK, "backup export "+tmp+"/newest.db --at "+instant()+identity+temp, "revision     3")
-		o.try(exit.OK, "backup status", "last full")
-		o.try(exit.OK, "backup verify", "can't decrypt", "--identity KEYFILE")
-		if out := o.try(exit.OK, "backup verify"+identity+temp, "revision 3", "have the cluster's hash"); strings.Contains(out, "--identity") {
+		o.try(cmdline.ExitOK, "put /a 2")
+		o.try(cmdline.ExitOK, "backup export "+tmp+"/pending.db"+identity+temp, "revision     3")
+		o.try(cmdline.ExitOK, "backup export "+tmp+"/newest.db --at "+instant()+identity+temp, "revision     3")
+		o.try(cmdline.ExitOK, "backup status", "last full")
+		o.try(cmdline.ExitOK, "backup verify", "can't decrypt", "--identity KEYFILE")
+		if out := o.try(cmdline.ExitOK, "backup verify"+identity+temp, "revision 3", "have the cluster's hash"); strings.Contains(out, "--identity") {
 			t.Errorf("the command advises to run itself:\n%s", out)
 		}
-		listed := o.find(`(?m)^(\S+) +\S+ +1 to 3$`, o.try(exit.OK, "backup list"))
-		o.try(exit.OK, "backup off")
+		listed := o.find(`(?m)^(\S+) +\S+ +1 to 3$`, o.try(cmdline.ExitOK, "backup list"))
+		o.try(cmdline.ExitOK, "backup off")
 		stop()
 
 		from := " --from " + to
-		away.try(exit.OK, "backup verify"+from, "only checksums")
-		away.try(exit.OK, "backup verify"+from+identity+temp, "revision 3", "has 1 key")
-		away.try(exit.Failed, "backup export "+tmp+"/x.db"+from+temp, "--identity FILE")
-		away.try(exit.OK, "backup export "+tmp+"/listed.db --at "+listed+from+identity)
-		away.try(exit.OK, "backup export "+tmp+"/old.db.gz --at "+at+from+identity+temp)
-		away.try(exit.OK, "snapshot status -w json "+tmp+"/old.db.gz", `"revision":2,"totalKey":1`)
+		away.try(cmdline.ExitOK, "backup verify"+from, "only checksums")
+		away.try(cmdline.ExitOK, "backup verify"+from+identity+temp, "revision 3", "has 1 key")
+		away.try(cmdline.ExitFailed, "backup export "+tmp+"/x.db"+from+temp, "--identity FILE")
+		away.try(cmdline.ExitOK, "backup export "+tmp+"/listed.db --at "+listed+from+identity)
+		away.try(cmdline.ExitOK, "backup export "+tmp+"/old.db.gz --at "+at+from+identity+temp)
+		away.try(cmdline.ExitOK, "snapshot status -w json "+tmp+"/old.db.gz", `"revision":2,"totalKey":1`)
 		plain, _ := os.ReadFile(tmp + "/newest.db")
-		if streamed := away.try(exit.OK, "backup export -"+from+identity); len(streamed) != len(plain) {
+		if streamed := away.try(cmdline.ExitOK, "backup export -"+from+identity); len(streamed) != len(plain) {
 			t.Errorf("%d bytes were written to standard output, but the file has %d", len(streamed), len(plain))
 		}
 		if left, _ := os.ReadDir(scratch); len(left) > 0 {
@@ -306,8 +306,8 @@ func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
 		// Nodes found a cluster together only if their field "backup" is equal.
 		for i, flags := range []string{"--at " + at, "--at-revision 2 --bump-revision 0", "--mark-compacted=false"} {
 			var first, second struct{ Backup, Command string }
-			away.decode(exit.OK, fmt.Sprintf("restore %s --name a --data-dir %s/a%d %s", to, tmp, i, flags+identity), &first)
-			away.decode(exit.OK, fmt.Sprintf("%s --data-dir %s/b%d", strings.TrimPrefix(first.Command, "muster"), tmp, i), &second)
+			away.decode(cmdline.ExitOK, fmt.Sprintf("restore %s --name a --data-dir %s/a%d %s", to, tmp, i, flags+identity), &first)
+			away.decode(cmdline.ExitOK, fmt.Sprintf("%s --data-dir %s/b%d", strings.TrimPrefix(first.Command, "muster"), tmp, i), &second)
 			if first.Backup == "" || first.Backup != second.Backup {
 				t.Errorf("restore %s: %+v, but its command gives %+v", flags, first, second)
 			}
@@ -316,12 +316,12 @@ func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
 		bumped.endpoint, _ = alone(t, "a", tmp+"/a0")
 		kept.endpoint, _ = alone(t, "a", tmp+"/a1")
 		bumped.has("/a 1")
-		bumped.try(exit.Failed, "get /a --rev 3", "compacted")
-		bumped.try(exit.Failed, "backup status", "backups are off")
+		bumped.try(cmdline.ExitFailed, "get /a --rev 3", "compacted")
+		bumped.try(cmdline.ExitFailed, "backup status", "backups are off")
 		kept.has("/a 1")
-		kept.try(exit.OK, "get /a --rev 1")
-		kept.try(exit.OK, "put /a 3", "revision 3")
-		kept.try(exit.OK, "backup undo --all --yes --at-revision 3"+from+identity, "can't be undone", "muster get --rev 3")
+		kept.try(cmdline.ExitOK, "get /a --rev 1")
+		kept.try(cmdline.ExitOK, "put /a 3", "revision 3")
+		kept.try(cmdline.ExitOK, "backup undo --all --yes --at-revision 3"+from+identity, "can't be undone", "muster get --rev 3")
 		kept.has("/a 2")
 	})
 }
@@ -330,12 +330,12 @@ func TestVerifyAfterACompactionComparesTheFullBackup(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		key := filepath.Join(t.TempDir(), "key")
-		o, _ := backedUp(t, t.TempDir(), "--max-loss off --encrypt-to "+backupUser{TB: t}.try(exit.OK, "backup keygen "+key))
-		o.try(exit.OK, "put /a 1")
-		o.try(exit.OK, "compact 2")
-		o.try(exit.OK, "backup verify --identity "+key, "the full backup of revision 1 was restored")
-		o.try(exit.OK, "backup keygen "+key+"2")
-		o.try(exit.Failed, "backup verify --identity "+key+"2", "another key")
+		o, _ := backedUp(t, t.TempDir(), "--max-loss off --encrypt-to "+backupUser{TB: t}.try(cmdline.ExitOK, "backup keygen "+key))
+		o.try(cmdline.ExitOK, "put /a 1")
+		o.try(cmdline.ExitOK, "compact 2")
+		o.try(cmdline.ExitOK, "backup verify --identity "+key, "the full backup of revision 1 was restored")
+		o.try(cmdline.ExitOK, "backup keygen "+key+"2")
+		o.try(cmdline.ExitFailed, "backup verify --identity "+key+"2", "another key")
 	})
 }
 
@@ -347,47 +347,47 @@ func TestRestoreFromS3(t *testing.T) {
 	o := backupUser{TB: t}
 	var stop func()
 	o.endpoint, stop = alone(t, "n1", t.TempDir())
-	o.try(exit.OK, "put /a 1")
-	o.try(exit.OK, "backup set --to "+to)
-	o.try(exit.OK, "backup now")
+	o.try(cmdline.ExitOK, "put /a 1")
+	o.try(cmdline.ExitOK, "backup set --to "+to)
+	o.try(cmdline.ExitOK, "backup now")
 	stop()
 	var first, second struct {
 		Revision        int64
 		Backup, Command string
 	}
-	o.decode(exit.OK, "restore --data-dir "+t.TempDir()+" --from "+to, &first)
+	o.decode(cmdline.ExitOK, "restore --data-dir "+t.TempDir()+" --from "+to, &first)
 	again := strings.ReplaceAll(strings.TrimPrefix(first.Command, "muster"), "'", "")
-	if o.decode(exit.OK, again+" --data-dir "+t.TempDir(), &second); first.Revision != 2 || first.Backup != second.Backup {
+	if o.decode(cmdline.ExitOK, again+" --data-dir "+t.TempDir(), &second); first.Revision != 2 || first.Backup != second.Backup {
 		t.Errorf("restored %+v, and then %+v", first, second)
 	}
 	s3.Write("a/restored/full/20991201T100000.104233017Z_r1000000009_731-9c1d52e07ab3f604.full", make([]byte, 200))
-	o.try(exit.Usage, strings.Replace(again, "--bump-revision 1000000000", "--data-dir "+t.TempDir(), 1), "--bump-revision 2000000000")
+	o.try(cmdline.ExitUsage, strings.Replace(again, "--bump-revision 1000000000", "--data-dir "+t.TempDir(), 1), "--bump-revision 2000000000")
 }
 
 func TestOfSeveralSeriesNoneIsGuessed(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		to, away := t.TempDir(), backupUser{t, nobody(t)}
-		away.try(exit.Failed, "backup list --from "+to, "there are no backups")
+		away.try(cmdline.ExitFailed, "backup list --from "+to, "there are no backups")
 		var series []string
 		for range 2 {
 			o, stop := backedUp(t, to, "")
 			var st backups.Status
-			o.decode(exit.OK, "backup status", &st)
+			o.decode(cmdline.ExitOK, "backup status", &st)
 			series = append(series, st.Series)
 			stop()
 		}
-		away.try(exit.OK, "backup list --from "+to, series...)
+		away.try(cmdline.ExitOK, "backup list --from "+to, series...)
 		for _, line := range []string{"backup verify", "backup export -", "restore --data-dir " + t.TempDir()} {
-			away.try(exit.Usage, line+" --from "+to, "--from "+to+"/"+series[0], "--from "+to+"/"+series[1])
+			away.try(cmdline.ExitUsage, line+" --from "+to, "--from "+to+"/"+series[0], "--from "+to+"/"+series[1])
 		}
 		one := to + "/" + series[0]
-		away.try(exit.OK, "backup verify --from "+one, "was restored")
+		away.try(cmdline.ExitOK, "backup verify --from "+one, "was restored")
 
 		var listed struct{ Series []backups.Listing }
-		away.decode(exit.OK, "backup list --from "+one, &listed)
+		away.decode(cmdline.ExitOK, "backup list --from "+one, &listed)
 		full := filepath.Join(one, listed.Series[0].Fulls[0].Name)
-		away.try(exit.Failed, "restore "+full+" --data-dir "+t.TempDir(), "muster restore --from "+one)
+		away.try(cmdline.ExitFailed, "restore "+full+" --data-dir "+t.TempDir(), "muster restore --from "+one)
 		content, err := os.ReadFile(full)
 		if err != nil {
 			t.Fatal(err)
@@ -396,6 +396,6 @@ func TestOfSeveralSeriesNoneIsGuessed(t *testing.T) {
 		if err := os.WriteFile(full, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		away.try(exit.Failed, "backup verify --from "+one, "FAILED", filepath.Base(full))
+		away.try(cmdline.ExitFailed, "backup verify --from "+one, "FAILED", filepath.Base(full))
 	})
 }

@@ -8,14 +8,14 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // putAndBackUp writes a key in a file of changes of its own, and takes a full backup after a pause.
 func (o backupUser) putAndBackUp(value string, pause time.Duration) {
-	o.try(exit.OK, "put /a "+value)
+	o.try(cmdline.ExitOK, "put /a "+value)
 	time.Sleep(pause)
-	o.try(exit.OK, "backup now")
+	o.try(cmdline.ExitOK, "backup now")
 }
 
 func TestAShorterRetentionShowsWhatExpiresAndSparesHolds(t *testing.T) {
@@ -24,31 +24,31 @@ func TestAShorterRetentionShowsWhatExpiresAndSparesHolds(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		to := t.TempDir()
 		o, stop := backedUp(t, to, "")
-		o.try(exit.OK, "put /a early")
-		o.try(exit.OK, "backup hold early --at "+instant(), "revision 2 is held")
-		o.try(exit.OK, "put /a held")
-		o.try(exit.OK, "backup hold before-upgrade", "revision 3 is held")
-		o.try(exit.Failed, "backup hold before-upgrade", "already holds revision 3")
-		o.try(exit.Usage, "backup hold now", "means a time")
+		o.try(cmdline.ExitOK, "put /a early")
+		o.try(cmdline.ExitOK, "backup hold early --at "+instant(), "revision 2 is held")
+		o.try(cmdline.ExitOK, "put /a held")
+		o.try(cmdline.ExitOK, "backup hold before-upgrade", "revision 3 is held")
+		o.try(cmdline.ExitFailed, "backup hold before-upgrade", "already holds revision 3")
+		o.try(cmdline.ExitUsage, "backup hold now", "means a time")
 		for range 5 {
 			o.putAndBackUp("later", 25*time.Second)
 		}
-		o.try(exit.OK, "backup set --keep 1m --dry-run", "nothing was changed", "EXPIRING FULL BACKUP", "write 1mo")
-		o.try(exit.OK, "backup set --keep 1m", "after 24h of running time", "muster backup set --keep ", "24h,7d,4w")
+		o.try(cmdline.ExitOK, "backup set --keep 1m --dry-run", "nothing was changed", "EXPIRING FULL BACKUP", "write 1mo")
+		o.try(cmdline.ExitOK, "backup set --keep 1m", "after 24h of running time", "muster backup set --keep ", "24h,7d,4w")
 		time.Sleep(time.Second)
 		for _, from := range []string{"", " --from " + to} {
-			o.try(exit.OK, "backup list"+from, "expired; will be deleted after 24h", "before-upgrade")
+			o.try(cmdline.ExitOK, "backup list"+from, "expired; will be deleted after 24h", "before-upgrade")
 		}
-		o.try(exit.OK, "backup set --grace 0s", "as soon as possible")
+		o.try(cmdline.ExitOK, "backup set --grace 0s", "as soon as possible")
 		time.Sleep(time.Second)
-		o.try(exit.Failed, "backup undo --all --yes --at-revision 4", "have expired")
-		o.try(exit.OK, "backup undo --all --yes --at-hold early")
+		o.try(cmdline.ExitFailed, "backup undo --all --yes --at-revision 4", "have expired")
+		o.try(cmdline.ExitOK, "backup undo --all --yes --at-hold early")
 		o.has("/a early")
-		o.try(exit.OK, "backup release early")
-		o.try(exit.Failed, "backup undo --all --at-hold early", "has no hold")
+		o.try(cmdline.ExitOK, "backup release early")
+		o.try(cmdline.ExitFailed, "backup undo --all --at-hold early", "has no hold")
 		stop()
-		o.try(exit.OK, "backup verify --from "+to)
-		o.try(exit.OK, "restore --at-hold before-upgrade --from "+to+" --data-dir "+t.TempDir(), "3, the state of")
+		o.try(cmdline.ExitOK, "backup verify --from "+to)
+		o.try(cmdline.ExitOK, "restore --at-hold before-upgrade --from "+to+" --data-dir "+t.TempDir(), "3, the state of")
 	})
 }
 
@@ -58,7 +58,7 @@ func TestUndoWaitsForATargetThatIsAway(t *testing.T) {
 		to := filepath.Join(t.TempDir(), "backups")
 		o, _ := backedUp(t, to, "")
 		o.putAndBackUp("1", time.Second)
-		o.try(exit.OK, "del /a")
+		o.try(cmdline.ExitOK, "del /a")
 		rename := func(from, to string) {
 			if err := os.Rename(from, to); err != nil {
 				t.Error(err)
@@ -66,7 +66,7 @@ func TestUndoWaitsForATargetThatIsAway(t *testing.T) {
 		}
 		rename(to, to+".away")
 		time.AfterFunc(45*time.Second, func() { rename(to+".away", to) })
-		o.try(exit.OK, "backup undo --all --yes --at-revision 2 --timeout 5s", "waiting up to")
+		o.try(cmdline.ExitOK, "backup undo --all --yes --at-revision 2 --timeout 5s", "waiting up to")
 		o.has("/a 1")
 	})
 }
@@ -77,13 +77,13 @@ func TestVerifyFromFailsForAGap(t *testing.T) {
 		to := t.TempDir()
 		o, stop := backedUp(t, to, "")
 		o.putAndBackUp("1", time.Second)
-		o.try(exit.OK, "backup off")
-		o.try(exit.OK, "put /a lost")
-		o.try(exit.OK, "backup set")
+		o.try(cmdline.ExitOK, "backup off")
+		o.try(cmdline.ExitOK, "put /a lost")
+		o.try(cmdline.ExitOK, "backup set")
 		o.putAndBackUp("2", time.Second)
-		o.try(exit.OK, "backup verify", "1 gap")
+		o.try(cmdline.ExitOK, "backup verify", "1 gap")
 		stop()
-		o.try(exit.Failed, "backup verify --from "+to, "have a gap", "was restored on this machine")
+		o.try(cmdline.ExitFailed, "backup verify --from "+to, "have a gap", "was restored on this machine")
 	})
 }
 
@@ -98,12 +98,12 @@ func TestASeriesThatContainsAnotherIsSelectedByItsPath(t *testing.T) {
 		}
 		outer := filepath.Join(to, entries[0].Name())
 		inner := filepath.Join(outer, entries[0].Name())
-		o.try(exit.OK, "backup set --to "+outer)
+		o.try(cmdline.ExitOK, "backup set --to "+outer)
 		o.putAndBackUp("1", time.Second)
-		o.try(exit.OK, "backup verify --from "+to, "may be newer", inner)
-		o.try(exit.OK, "backup list --from "+to, inner)
-		o.try(exit.OK, "backup verify --from "+outer, "revision 1 of", inner)
-		o.try(exit.OK, "backup verify --from "+inner, "revision 2 of")
+		o.try(cmdline.ExitOK, "backup verify --from "+to, "may be newer", inner)
+		o.try(cmdline.ExitOK, "backup list --from "+to, inner)
+		o.try(cmdline.ExitOK, "backup verify --from "+outer, "revision 1 of", inner)
+		o.try(cmdline.ExitOK, "backup verify --from "+inner, "revision 2 of")
 	})
 }
 
@@ -115,18 +115,18 @@ func TestScriptsCanTellThatTheNewestFilesAreMissing(t *testing.T) {
 		o.putAndBackUp("1", time.Second)
 		time.Sleep(time.Second) // for the catalog
 		stop()
-		commands := func() map[string]exit.Code {
-			return map[string]exit.Code{
-				"restore --data-dir " + t.TempDir():                 exit.Incomplete,
-				"restore --at-revision 1 --data-dir " + t.TempDir(): exit.Incomplete,
-				"backup export " + t.TempDir() + "/db":              exit.Incomplete,
-				"backup diff 1 newest":                              exit.Incomplete,
-				"backup log --all":                                  exit.Failed,
+		commands := func() map[string]cmdline.ExitCode {
+			return map[string]cmdline.ExitCode{
+				"restore --data-dir " + t.TempDir():                 cmdline.ExitIncomplete,
+				"restore --at-revision 1 --data-dir " + t.TempDir(): cmdline.ExitIncomplete,
+				"backup export " + t.TempDir() + "/db":              cmdline.ExitIncomplete,
+				"backup diff 1 newest":                              cmdline.ExitIncomplete,
+				"backup log --all":                                  cmdline.ExitFailed,
 			}
 		}
 		from := " -o json --from " + to
 		for command := range commands() {
-			o.find(`("missing": ?\[\])`, o.try(exit.OK, command+from))
+			o.find(`("missing": ?\[\])`, o.try(cmdline.ExitOK, command+from))
 		}
 		newest, _ := filepath.Glob(to + "/*/*/*_r2_*")
 		for _, path := range newest {
@@ -137,6 +137,6 @@ func TestScriptsCanTellThatTheNewestFilesAreMissing(t *testing.T) {
 		for command, code := range commands() {
 			o.find(`("missing": ?\[\s*")`, o.try(code, command+from))
 		}
-		o.try(exit.OK, "backup diff 1 1"+from) // the keys of that revision are exact
+		o.try(cmdline.ExitOK, "backup diff 1 1"+from) // the keys of that revision are exact
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestBackupLogLeadsToTheUndo(t *testing.T) {
@@ -21,31 +21,31 @@ func TestBackupLogLeadsToTheUndo(t *testing.T) {
 		dir := t.TempDir()
 		o, stop := backedUp(t, dir, "--max-loss 10m")
 		for i := range 12 {
-			o.try(exit.OK, fmt.Sprintf("put /app/%d v", i))
+			o.try(cmdline.ExitOK, fmt.Sprintf("put /app/%d v", i))
 		}
 		before := instant()
-		o.try(exit.OK, "del /app/ --prefix")
-		o.try(exit.OK, "put /app/new v")
+		o.try(cmdline.ExitOK, "del /app/ --prefix")
+		o.try(cmdline.ExitOK, "put /app/new v")
 		began := time.Now()
-		out := o.try(exit.OK, "backup log --prefix /", "14  delete  12 keys that begin with /app/\n", "/app/new  (new, 1 B)")
+		out := o.try(cmdline.ExitOK, "backup log --prefix /", "14  delete  12 keys that begin with /app/\n", "/app/new  (new, 1 B)")
 		if time.Since(began) > time.Minute {
 			t.Error("the command has waited for the regular shipment")
 		}
-		o.try(exit.OK, "backup diff "+before+" now", "1 created, 0 changed, 12 deleted")
-		o.try(exit.OK, o.find(`largest delete \(revision 14\): muster (.*)`, out)+" --yes")
-		o.try(exit.OK, "backup diff now 13", "0 created, 0 changed, 1 deleted, 12 unchanged")
+		o.try(cmdline.ExitOK, "backup diff "+before+" now", "1 created, 0 changed, 12 deleted")
+		o.try(cmdline.ExitOK, o.find(`largest delete \(revision 14\): muster (.*)`, out)+" --yes")
+		o.try(cmdline.ExitOK, "backup diff now 13", "0 created, 0 changed, 1 deleted, 12 unchanged")
 
-		o.try(exit.OK, "put /app/1 wrong")
-		o.try(exit.OK, "put /app/10 right")
-		out = o.try(exit.OK, "backup log /app/1 --values --since 14", `("wrong")`)
-		o.try(exit.OK, o.find(`last change .*: muster (.*)`, out)+" --yes", "Wrote 1 of 1 key", "undo /app/1 ")
-		o.try(exit.OK, "backup diff 13 newest --prefix /app/1 --values", `/app/10  ("v" -> "right"`, "1 changed")
+		o.try(cmdline.ExitOK, "put /app/1 wrong")
+		o.try(cmdline.ExitOK, "put /app/10 right")
+		out = o.try(cmdline.ExitOK, "backup log /app/1 --values --since 14", `("wrong")`)
+		o.try(cmdline.ExitOK, o.find(`last change .*: muster (.*)`, out)+" --yes", "Wrote 1 of 1 key", "undo /app/1 ")
+		o.try(cmdline.ExitOK, "backup diff 13 newest --prefix /app/1 --values", `/app/10  ("v" -> "right"`, "1 changed")
 
-		o.try(exit.OK, "put /\x1b'\xff \xff")
-		o.try(exit.OK, "backup log --all", `"/\x1b'\xff"`, `undo $'/\033\047\377'`)
+		o.try(cmdline.ExitOK, "put /\x1b'\xff \xff")
+		o.try(cmdline.ExitOK, "backup log --all", `"/\x1b'\xff"`, `undo $'/\033\047\377'`)
 		stop()
 		for _, command := range []string{"log --all", "diff 2 now"} {
-			out := o.try(exit.OK, "backup "+command+" --values --output json --from "+dir, `"key_base64"`, `"value_base64"`, `"end"`)
+			out := o.try(cmdline.ExitOK, "backup "+command+" --values --output json --from "+dir, `"key_base64"`, `"value_base64"`, `"end"`)
 			for line := range strings.Lines(out) {
 				if !json.Valid([]byte(line)) {
 					t.Errorf("%s prints %s", command, line)
@@ -53,7 +53,7 @@ func TestBackupLogLeadsToTheUndo(t *testing.T) {
 			}
 		}
 		for _, wrong := range []string{"log", "log a --all", "log a --since 9 --until 3", "log a --since=", "diff 0 2", "diff soon 2"} {
-			o.try(exit.Usage, "backup "+wrong+" --from "+dir)
+			o.try(cmdline.ExitUsage, "backup "+wrong+" --from "+dir)
 		}
 		first, _ := filepath.Glob(filepath.Join(dir, "*", "changes", "*_r15_*"))
 		for _, name := range first {
@@ -61,7 +61,7 @@ func TestBackupLogLeadsToTheUndo(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		o.try(exit.Failed, "backup log --all --from "+dir, "up to revision 15", "/app/10", "can't be restored")
+		o.try(cmdline.ExitFailed, "backup log --all --from "+dir, "up to revision 15", "/app/10", "can't be restored")
 	})
 }
 
@@ -72,13 +72,13 @@ func TestTheClusterKnowsOfALostEnd(t *testing.T) {
 		to := t.TempDir()
 		o, _ := backedUp(t, to, "--max-loss 10m")
 		time.Sleep(time.Second) // for the catalog
-		o.try(exit.OK, "put /a 1")
-		o.try(exit.OK, "backup log /a")
+		o.try(cmdline.ExitOK, "put /a 1")
+		o.try(cmdline.ExitOK, "backup log /a")
 		newest, _ := filepath.Glob(to + "/*/changes/*_r2_*")
 		for _, path := range newest {
 			os.Remove(path)
 		}
-		o.try(exit.Incomplete, "backup export "+t.TempDir()+"/db", "(revision 2)")
+		o.try(cmdline.ExitIncomplete, "backup export "+t.TempDir()+"/db", "(revision 2)")
 	})
 }
 
@@ -86,12 +86,12 @@ func TestBackupLogSaysWhatIsNotShipped(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o, _ := backedUp(t, t.TempDir(), "--max-loss off")
-		o.try(exit.OK, "put /a 1")
-		o.try(exit.OK, "backup now")
-		o.try(exit.OK, "put /a 2")
-		o.try(exit.OK, "backup log /a", "only full backups", "not on the target")
-		o.try(exit.OK, "backup diff newest now", "1 changed")
-		o.try(exit.Failed, "backup diff 2 99", "use the revision 2.")
-		o.try(exit.OK, "backup log /a --since 99", "in that period")
+		o.try(cmdline.ExitOK, "put /a 1")
+		o.try(cmdline.ExitOK, "backup now")
+		o.try(cmdline.ExitOK, "put /a 2")
+		o.try(cmdline.ExitOK, "backup log /a", "only full backups", "not on the target")
+		o.try(cmdline.ExitOK, "backup diff newest now", "1 changed")
+		o.try(cmdline.ExitFailed, "backup diff 2 99", "use the revision 2.")
+		o.try(cmdline.ExitOK, "backup log /a --since 99", "in that period")
 	})
 }

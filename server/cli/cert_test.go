@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/trustcmd"
+	"github.com/musterhq/muster/server/cli/internal/clustercmd"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // tokenNode is a running node with a token.
@@ -47,14 +47,14 @@ func startWithToken(t testing.TB, args ...string) tokenNode {
 func (n tokenNode) ok(want string, credentials []string, args ...string) string {
 	n.t.Helper()
 	code, out, stderr := runCommand(n.t, nil, slices.Concat(args, credentials, []string{"--endpoint", n.addr, "--timeout=30s"})...)
-	if code != exit.OK || !strings.Contains(out+stderr, want) {
+	if code != cmdline.ExitOK || !strings.Contains(out+stderr, want) {
 		n.t.Fatalf("muster %v: exit %d, %s%s; want %q", args, code, out, stderr, want)
 	}
 	return out
 }
 
 // fails runs a command that must exit with the code and print want.
-func (n tokenNode) fails(code exit.Code, want string, credentials []string, args ...string) {
+func (n tokenNode) fails(code cmdline.ExitCode, want string, credentials []string, args ...string) {
 	n.t.Helper()
 	got, out, stderr := runCommand(n.t, nil, slices.Concat(args, credentials, []string{"--endpoint", n.addr, "--timeout=30s"})...)
 	if got != code || !strings.Contains(stderr, want) {
@@ -67,7 +67,7 @@ func (n tokenNode) refused(want string, credentials ...string) {
 	n.t.Helper()
 	for _, args := range [][]string{{"status"}, {"put", "a", "b"}} {
 		code, _, stderr := runCommand(n.t, nil, slices.Concat(args, credentials, []string{"--endpoint", n.addr, "--timeout=30s"})...)
-		if code == exit.OK || code == exit.Unknown || !strings.Contains(stderr, want) {
+		if code == cmdline.ExitOK || code == cmdline.ExitUnknown || !strings.Contains(stderr, want) {
 			n.t.Errorf("muster %v %v: exit %d, %s; want %q", args, credentials, code, stderr, want)
 		}
 	}
@@ -76,7 +76,7 @@ func (n tokenNode) refused(want string, credentials ...string) {
 // issue runs `muster cert client`, and returns the flags for using its files.
 func (n tokenNode) issue(dir string, args ...string) []string {
 	n.t.Helper()
-	var f trustcmd.ClientFiles
+	var f clustercmd.ClientFiles
 	out := n.ok("", n.token, append([]string{"cert", "client", "--dir", dir, "-o", "json"}, args...)...)
 	if err := json.Unmarshal([]byte(out), &f); err != nil {
 		n.t.Fatal(err)
@@ -101,7 +101,7 @@ func TestCertificatesThroughARotation(t *testing.T) {
 
 		n.ok("nothing was changed", old, "cert", "retire")
 		n.ok("a new authority signs", old, "cert", "rotate")
-		n.fails(exit.Failed, "earlier rotation is unfinished", old, "cert", "rotate")
+		n.fails(cmdline.ExitFailed, "earlier rotation is unfinished", old, "cert", "rotate")
 		n.ok("being replaced", old, "cert", "status")
 		renewed := n.issue(t.TempDir(), "alice")
 		n.ok("stay valid (1 listed)", old, "cert", "retire")
@@ -148,14 +148,14 @@ func TestCertificateRenewsItselfWithoutRoot(t *testing.T) {
 			t.Errorf("the renewals have their own lines:\n%s", list)
 		}
 
-		n.fails(exit.Failed, "", ann, "cert", "list")
-		n.fails(exit.Failed, "", ann, "cert", "revoke", ann[3])
-		n.fails(exit.Usage, "cert client", n.token, "cert", "renew")
-		n.fails(exit.Usage, "give NAME", nil, "cert", "renew")
+		n.fails(cmdline.ExitFailed, "", ann, "cert", "list")
+		n.fails(cmdline.ExitFailed, "", ann, "cert", "revoke", ann[3])
+		n.fails(cmdline.ExitUsage, "cert client", n.token, "cert", "renew")
+		n.fails(cmdline.ExitUsage, "give NAME", nil, "cert", "renew")
 		n.ok("", n.token, "user", "delete", "ann")
 		before := read(ann[3])
-		n.fails(exit.Failed, "does not exist", ann, "cert", "renew")
-		n.fails(exit.Failed, "", append(ann, "--user=root:secret"), "cert", "renew")
+		n.fails(cmdline.ExitFailed, "does not exist", ann, "cert", "renew")
+		n.fails(cmdline.ExitFailed, "", append(ann, "--user=root:secret"), "cert", "renew")
 		if read(ann[3]) != before {
 			t.Error("the certificate of a deleted user was renewed")
 		}
@@ -169,15 +169,15 @@ func TestCertRevokeSaysOnlyWhatItHasDone(t *testing.T) {
 		n := startWithToken(t, "--single")
 		stolen, other := n.issue(t.TempDir(), "ann"), n.issue(t.TempDir(), "ann")
 		n.ok("", stolen, "cert", "client", "spare", "--dir", t.TempDir())
-		n.fails(exit.Failed, "--unlisted", n.token, "cert", "revoke", strings.Repeat("5A", 20))
-		n.fails(exit.Failed, "not a client certificate", n.token, "cert", "revoke", stolen[1])
-		n.fails(exit.Usage, "no certificate", n.token, "cert", "revoke", stolen[5])
-		n.fails(exit.Usage, "neither", n.token, "cert", "revoke", "ann")
-		n.fails(exit.Usage, "either", n.token, "cert", "revoke")
+		n.fails(cmdline.ExitFailed, "--unlisted", n.token, "cert", "revoke", strings.Repeat("5A", 20))
+		n.fails(cmdline.ExitFailed, "not a client certificate", n.token, "cert", "revoke", stolen[1])
+		n.fails(cmdline.ExitUsage, "no certificate", n.token, "cert", "revoke", stolen[5])
+		n.fails(cmdline.ExitUsage, "neither", n.token, "cert", "revoke", "ann")
+		n.fails(cmdline.ExitUsage, "either", n.token, "cert", "revoke")
 		n.ok("can't tell", n.token, "cert", "revoke", "--unlisted", "serial="+strings.Repeat("5a:", 19)+"5a")
 		n.ok("were issued with it, and stay valid", stolen, "cert", "revoke", stolen[3])
 		n.refused("was revoked", stolen...)
-		n.fails(exit.Failed, "was revoked", stolen, "cert", "renew")
+		n.fails(cmdline.ExitFailed, "was revoked", stolen, "cert", "renew")
 		n.ok("of ann was revoked", other, "cert", "revoke", stolen[3])
 		n.ok("all client certificates", other, "cert", "revoke", "--all")
 		n.refused("was revoked", other...)
@@ -201,7 +201,7 @@ func TestCertClientReplacesOnlyItsOwnFiles(t *testing.T) {
 		}
 		for _, user := range []string{"other", "a/b"} {
 			code, _, stderr := runCommand(t, nil, "cert", "client", user, "--dir", dir, "--endpoint", n.addr, "--token-file", n.file)
-			if code == exit.OK || !strings.Contains(stderr, "--force") {
+			if code == cmdline.ExitOK || !strings.Contains(stderr, "--force") {
 				t.Errorf("%s: exit %d, %s", user, code, stderr)
 			}
 		}
@@ -216,10 +216,10 @@ func TestCertClientWithoutAResponseChangesNothing(t *testing.T) {
 	defer member.Close()
 	connect, dir := []string{"--endpoint", member.URL, "--timeout=30s"}, t.TempDir()
 	code, _, stderr := runMuster(nil, append([]string{"cert", "client", "alice", "--dir", dir}, connect...)...)
-	if files, _ := os.ReadDir(dir); code != exit.Failed || strings.Contains(stderr, "unknown") || len(files) > 0 {
+	if files, _ := os.ReadDir(dir); code != cmdline.ExitFailed || strings.Contains(stderr, "unknown") || len(files) > 0 {
 		t.Errorf("cert client: exit %d, %d files, %s", code, len(files), stderr)
 	}
-	if code, _, stderr := runMuster(nil, append([]string{"cert", "revoke", "--all"}, connect...)...); code != exit.Unknown {
+	if code, _, stderr := runMuster(nil, append([]string{"cert", "revoke", "--all"}, connect...)...); code != cmdline.ExitUnknown {
 		t.Errorf("cert revoke: exit %d, %s", code, stderr)
 	}
 }
@@ -237,7 +237,7 @@ func TestTokensAreCreatedAndRevoked(t *testing.T) {
 		}
 		second := []string{"--token-file", fileWith(t, created)}
 		n.ok("written", second, "put", "a", "b")
-		if code, out, stderr := runCommand(t, []string{"MUSTER_TOKEN=" + created}, "get", "a", "--endpoint", n.addr); code != exit.OK {
+		if code, out, stderr := runCommand(t, []string{"MUSTER_TOKEN=" + created}, "get", "a", "--endpoint", n.addr); code != cmdline.ExitOK {
 			t.Errorf("with MUSTER_TOKEN: exit %d, %s%s", code, out, stderr)
 		}
 		n.ok(info.ID+" was revoked", second, "token", "revoke", created)
@@ -316,7 +316,7 @@ func TestLastTokenRevokesItselfOnlyWithForce(t *testing.T) {
 		info, _ := muster.ParseToken(string(first))
 		for _, id := range []string{info.ID, strings.ToUpper(info.ID), string(first)} {
 			code, _, stderr := runCommand(t, nil, "token", "revoke", id, "--endpoint", n.addr, "--token-file", n.file, "--timeout=30s")
-			if code != exit.Failed || !strings.Contains(stderr, "muster token create") {
+			if code != cmdline.ExitFailed || !strings.Contains(stderr, "muster token create") {
 				t.Fatalf("exit %d, %s", code, stderr)
 			}
 		}
@@ -342,7 +342,7 @@ func TestEveryUserGetsTheNewAuthority(t *testing.T) {
 		n.ok("", n.token, "cert", "retire")
 		n.ok("n1", ann, "members")
 		for _, credentials := range [][]string{ann, ann[1:]} {
-			if code, out, _ := runCommand(t, nil, slices.Concat([]string{"token", "list", "--endpoint", n.addr}, credentials)...); code == exit.OK {
+			if code, out, _ := runCommand(t, nil, slices.Concat([]string{"token", "list", "--endpoint", n.addr}, credentials)...); code == cmdline.ExitOK {
 				t.Errorf("%v may list the tokens: %s", credentials, out)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestCommandsOverTLS(t *testing.T) {
@@ -28,7 +28,7 @@ func TestCommandsOverTLS(t *testing.T) {
 		awaitOutput(t, "https://"+client, append([]string{"status"}, with...)...)
 		awaitOutput(t, "n1 at https://"+client, append([]string{"why"}, with...)...)
 		env := []string{"MUSTER_ENDPOINT=https://" + client, "MUSTER_CACERT=" + ca.File, "MUSTER_CERT=" + app.Cert, "MUSTER_KEY=" + app.Key}
-		if code, out, stderr := runCommand(t, env, "get", "a"); code != exit.OK || !strings.Contains(out, "b") {
+		if code, out, stderr := runCommand(t, env, "get", "a"); code != cmdline.ExitOK || !strings.Contains(out, "b") {
 			t.Errorf("by the environment: exit %d, %s%s", code, out, stderr)
 		}
 
@@ -43,12 +43,12 @@ func TestCommandsOverTLS(t *testing.T) {
 			{"holds no certificate", []string{"--endpoint", client, "--cacert", app.Key}},
 		} {
 			for _, what := range [][]string{{"get", "a"}, {"status"}} {
-				if code, _, stderr := runCommand(t, nil, append(what, tt.args...)...); code == exit.OK || !strings.Contains(stderr, tt.want) {
+				if code, _, stderr := runCommand(t, nil, append(what, tt.args...)...); code == cmdline.ExitOK || !strings.Contains(stderr, tt.want) {
 					t.Errorf("%s %s: exit %d, %s; want something with %q", what, tt.args, code, stderr, tt.want)
 				}
 			}
 		}
-		if code, _, stderr := runCommand(t, nil, "get", "a", "--endpoint", "https://"+client, "--insecure-skip-tls-verify", "--cert", app.Cert, "--key", app.Key); code != exit.OK {
+		if code, _, stderr := runCommand(t, nil, "get", "a", "--endpoint", "https://"+client, "--insecure-skip-tls-verify", "--cert", app.Cert, "--key", app.Key); code != cmdline.ExitOK {
 			t.Errorf("without a look at the certificate: exit %d, %s", code, stderr)
 		}
 	})
@@ -93,7 +93,7 @@ func TestTLSToAPlainPort(t *testing.T) {
 		startServe(t, client, "--name", "n1", "--single", "--data-dir", filepath.Join(t.TempDir(), "d"), "--peer-listen", nobody(t))
 		awaitOutput(t, "written", "put", "a", "b", "--endpoint", client)
 		for _, what := range [][]string{{"get", "a"}, {"status"}} {
-			if code, _, stderr := runCommand(t, nil, append(what, "--endpoint", "https://"+client)...); code == exit.OK || !strings.Contains(stderr, "does not use TLS") {
+			if code, _, stderr := runCommand(t, nil, append(what, "--endpoint", "https://"+client)...); code == cmdline.ExitOK || !strings.Contains(stderr, "does not use TLS") {
 				t.Errorf("%s: exit %d, %s", what, code, stderr)
 			}
 		}
@@ -119,7 +119,7 @@ func TestErrorNamesTheVariableThatSetsTLS(t *testing.T) {
 			for _, endpoint := range []string{plain, nobody(t), nobody(t) + "," + plain} {
 				for _, command := range []string{"get a", "put a b", "status"} {
 					code, _, stderr := runCommand(t, env, strings.Fields(command+" --timeout 1s --endpoint "+endpoint)...)
-					if code == exit.OK || !strings.Contains(stderr, variable) {
+					if code == cmdline.ExitOK || !strings.Contains(stderr, variable) {
 						t.Errorf("%s muster %s at %s: exit %d, %s", variable, command, endpoint, code, stderr)
 					}
 				}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 	"github.com/musterhq/muster/server/internal/service/top"
@@ -93,7 +93,7 @@ var settingValues = map[string]string{
 }
 
 // addCompletions lets the shell complete the flags and arguments of cmd.
-func addCompletions(p *process.Process, cmd *cobra.Command) {
+func addCompletions(p *cmdline.Process, cmd *cobra.Command) {
 	path := strings.TrimPrefix(cmd.CommandPath(), "muster ")
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if values := cmp.Or(flagValues[path+" --"+f.Name], flagValues["--"+f.Name]); values != "" {
@@ -123,7 +123,7 @@ func addCompletions(p *process.Process, cmd *cobra.Command) {
 }
 
 // complete returns shell completions for the word being typed. It completes only the part after the last "," or "=".
-func complete(p *process.Process, cmd *cobra.Command, values, typed string) (words []string, then cobra.ShellCompDirective) {
+func complete(p *cmdline.Process, cmd *cobra.Command, values, typed string) (words []string, then cobra.ShellCompDirective) {
 	// Offer only names without shell metacharacters: other users choose the names, and the shell may expand them.
 	plain := regexp.MustCompile(`^[\pL\pN_./:@+=,-]+$`)
 	before := typed[:strings.LastIndexAny(typed, ",=")+1]
@@ -145,7 +145,7 @@ func complete(p *process.Process, cmd *cobra.Command, values, typed string) (wor
 }
 
 // listValues expands a word of [flagValues] into shell completions. It ignores errors, and asks for no password.
-func listValues(p *process.Process, cmd *cobra.Command, word string) (values []string) {
+func listValues(p *cmdline.Process, cmd *cobra.Command, word string) (values []string) {
 	switch {
 	case word == "<ciphers>":
 		for _, suite := range tls.CipherSuites() {

@@ -13,15 +13,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestCompletionOffersValues(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		s := shell{t, servingAlone(t)}
-		s.run(exit.OK, "", "role add app")
-		s.run(exit.OK, "", "role add $HOME")
+		s.run(cmdline.ExitOK, "", "role add app")
+		s.run(cmdline.ExitOK, "", "role add $HOME")
 		guard(t, s.endpoint)
 		for line, want := range map[string]string{
 			"status -o ''":          "json table :4",
@@ -49,7 +48,7 @@ func TestCompletionOffersValues(t *testing.T) {
 func TestCompletionAgreesWithTheHelp(t *testing.T) {
 	choices := regexp.MustCompile(`(^|: )[\w.]+((, [\w.-]+)*,? or [\w.:-]+|(, [\w.-]+){2,})($|[;,])`)
 	var known []string
-	eachCommand(rootCommand(new(process.Process)), func(cmd *cobra.Command) {
+	eachCommand(rootCommand(new(cmdline.Process)), func(cmd *cobra.Command) {
 		path := strings.TrimPrefix(cmd.CommandPath(), "muster ")
 		known = append(known, path)
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {

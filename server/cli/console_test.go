@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestConsoleKeepsItsUserLoggedIn(t *testing.T) {
@@ -19,7 +19,7 @@ func TestConsoleKeepsItsUserLoggedIn(t *testing.T) {
 		e := servingAlone(t)
 		guard(t, e)
 		code, _, stderr := runCommand(t, nil, "console", "--endpoint", e, "--user", "ann:wrong")
-		if code != exit.Failed || !strings.Contains(stderr, "authentication failed") {
+		if code != cmdline.ExitFailed || !strings.Contains(stderr, "authentication failed") {
 			t.Errorf("with a wrong password: exit %d, %s", code, stderr)
 		}
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)

@@ -10,8 +10,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testkit/loopback"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestDemoKeepsKeysWhenAMemberIsWiped(t *testing.T) {
@@ -19,7 +18,7 @@ func TestDemoKeepsKeysWhenAMemberIsWiped(t *testing.T) {
 	in, keyboard := io.Pipe()
 	defer keyboard.Close()
 	screen, out := io.Pipe()
-	dir, code := t.TempDir(), make(chan exit.Code, 1)
+	dir, code := t.TempDir(), make(chan cmdline.ExitCode, 1)
 	// The members of an earlier demo keep this one away from the usual ports.
 	var reserved loopback.Ports
 	ports, err := reserved.ReserveAny(6)
@@ -36,7 +35,7 @@ func TestDemoKeepsKeysWhenAMemberIsWiped(t *testing.T) {
 	go func() {
 		reserved.Release()
 		defer out.Close()
-		code <- run(&process.Process{In: in, Out: out, Err: out}, []string{"demo", "--data-dir", dir})
+		code <- run(&cmdline.Process{In: in, Out: out, Err: out}, []string{"demo", "--data-dir", dir})
 	}()
 	lines := bufio.NewScanner(screen)
 	step := func(typed, want string) {
@@ -63,7 +62,7 @@ func TestDemoKeepsKeysWhenAMemberIsWiped(t *testing.T) {
 	step("why n2", `is a member of "demo"`)
 	go fmt.Fprintln(keyboard, "quit")
 	io.Copy(io.Discard, screen)
-	if got := <-code; got != exit.OK {
+	if got := <-code; got != cmdline.ExitOK {
 		t.Errorf("exit %d", got)
 	}
 }

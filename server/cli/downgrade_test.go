@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 const noDowngrade = "prevents a downgrade below "
@@ -27,13 +27,13 @@ func TestBackupSetSaysWhenItPreventsADowngrade(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		endpoint, _ := alone(t, "a", t.TempDir())
 		o, set := backupUser{t, endpoint}, "backup set --to "+t.TempDir()
-		o.try(exit.OK, set+" --dry-run", noDowngrade+"0.3.0")
-		o.try(exit.OK, set, noDowngrade+"0.3.0")
+		o.try(cmdline.ExitOK, set+" --dry-run", noDowngrade+"0.3.0")
+		o.try(cmdline.ExitOK, set, noDowngrade+"0.3.0")
 		for _, flags := range []string{" --every 2h", " --grace 1440m --dry-run", " --grace 1440m"} {
-			if out := o.try(exit.OK, set+flags); strings.Contains(out, noDowngrade) {
+			if out := o.try(cmdline.ExitOK, set+flags); strings.Contains(out, noDowngrade) {
 				t.Errorf("%s requires nothing new:\n%s", flags, out)
 			}
 		}
-		o.try(exit.OK, set+" --grace 1h", noDowngrade+"0.4.0")
+		o.try(cmdline.ExitOK, set+" --grace 1h", noDowngrade+"0.4.0")
 	})
 }

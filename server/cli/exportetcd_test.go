@@ -12,14 +12,14 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
 
 // test/etcd/procedures starts a real etcd on fenced and exported directories.
 
 // export runs `muster export-etcd`, and checks its exit code and that its output contains text.
-func (m *etcdMember) export(want exit.Code, text string, flags ...string) (stderr string) {
+func (m *etcdMember) export(want cmdline.ExitCode, text string, flags ...string) (stderr string) {
 	m.t.Helper()
 	time.Sleep(time.Second) // the directories for previous files are named after the time
 	code, out, stderr := runCommand(m.t, nil, append([]string{"export-etcd", "--data-dir", m.dir}, flags...)...)
@@ -52,7 +52,7 @@ func (m *etcdMember) editRecord(edit func(record map[string]any)) {
 }
 
 // importInPlace imports etcd's files without a start, which leaves them unfenced.
-func (m *etcdMember) importInPlace(want exit.Code) {
+func (m *etcdMember) importInPlace(want cmdline.ExitCode) {
 	m.t.Helper()
 	time.Sleep(time.Second)
 	if code, _, stderr := runCommand(m.t, nil, "restore", m.dir, "--data-dir", m.dir, "--name", m.name); code != want {
@@ -65,7 +65,7 @@ func TestEveryKindOfDirectoryIsFencedAndCanBeExported(t *testing.T) {
 	t.Parallel()
 	origins := map[string]func(*etcdMember){
 		"restored beside etcd's files": func(m *etcdMember) { m.restore(); m.restoreSnapshot(emptySnapshot(m.t)) },
-		"imported before the start":    func(m *etcdMember) { m.restore(); m.importInPlace(exit.OK) },
+		"imported before the start":    func(m *etcdMember) { m.restore(); m.importInPlace(cmdline.ExitOK) },
 	}
 	for name, origin := range memberOrigins {
 		origins[name] = origin
@@ -79,9 +79,9 @@ func TestEveryKindOfDirectoryIsFencedAndCanBeExported(t *testing.T) {
 				m.serveAlone()
 				for range 2 {
 					m.expectFenced(true)
-					m.export(exit.OK, "is now the data directory of the etcd member a")
+					m.export(cmdline.ExitOK, "is now the data directory of the etcd member a")
 					m.expectFenced(false)
-					m.export(exit.OK, "already")
+					m.export(cmdline.ExitOK, "already")
 					m.expectData()
 				}
 			})
@@ -102,7 +102,7 @@ func TestStartContinuesAnInterruptedFence(t *testing.T) {
 			m, fenced := newEtcdMember(t, "a"), newEtcdMember(t, "a")
 			fenced.serveAlone()
 			m.restore()
-			m.importInPlace(exit.OK)
+			m.importInPlace(cmdline.ExitOK)
 			m.editRecord(func(r map[string]any) {
 				r["swap"] = map[string]any{"in": "etcd-fence.tmp", "out": "etcd-before-crash"}
 			})
@@ -122,7 +122,7 @@ func TestFencedFilesAreNotImportedAgainByMistake(t *testing.T) {
 		m := newEtcdMember(t, "a")
 		m.restore()
 		m.serveAlone()
-		m.importInPlace(exit.Data)
+		m.importInPlace(cmdline.ExitData)
 
 		alone := newEtcdMember(t, "a")
 		alone.shell("cp -r " + m.dir + "/etcd-before-*/member .")
@@ -131,7 +131,7 @@ func TestFencedFilesAreNotImportedAgainByMistake(t *testing.T) {
 		alone.expectEmpty()
 
 		m.shell("rm -r member && cp -r etcd-before-*/member .")
-		m.export(exit.Data, "after muster's last start")
+		m.export(cmdline.ExitData, "after muster's last start")
 		m.start()
 		m.follow(m.refusal("both muster and etcd"), "mv")
 		m.expectData()
@@ -146,15 +146,15 @@ func TestImportCanBeRepeatedUntilTheClusterIsFounded(t *testing.T) {
 		m.restore()
 		code, _, stderr := runCommand(t, nil, "restore", m.dir, "--data-dir", m.dir, "--name", m.name, "--cluster", "etcd-cluster",
 			"--initial-cluster", "a=http://"+m.peer+",b=http://"+nobody(t))
-		if code != exit.OK {
+		if code != cmdline.ExitOK {
 			t.Fatalf("exit %d, %s", code, stderr)
 		}
 		m.start()
 		m.await("stage", "why", "--output=json")
 		m.stop()
 		m.expectFenced(true)
-		m.importInPlace(exit.OK)
-		m.export(exit.OK, "etcd's own files again")
+		m.importInPlace(cmdline.ExitOK)
+		m.export(cmdline.ExitOK, "etcd's own files again")
 		m.expectFenced(false)
 		m.serveAlone()
 	})
@@ -165,20 +165,20 @@ func TestExportRefusals(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		m := newEtcdMember(t, "a")
-		m.export(exit.Data, m.dir)
+		m.export(cmdline.ExitData, m.dir)
 		m.startPlain()
 		m.await("written", "put", "key", "value")
-		m.export(exit.Data, "in use")
+		m.export(cmdline.ExitData, "in use")
 		m.stop()
-		m.export(exit.Data, "--initial-cluster a=http://"+m.peer)
-		m.export(exit.Data, "exactly the voters", "--initial-cluster=b=http://"+m.peer)
-		m.export(exit.Usage, "want NAME=", "--initial-cluster=http://"+m.peer)
+		m.export(cmdline.ExitData, "--initial-cluster a=http://"+m.peer)
+		m.export(cmdline.ExitData, "exactly the voters", "--initial-cluster=b=http://"+m.peer)
+		m.export(cmdline.ExitUsage, "want NAME=", "--initial-cluster=http://"+m.peer)
 		own := "--initial-cluster=a=http://" + m.peer
-		m.export(exit.Data, "--wal-dir", own, "--wal-dir", filepath.Join(m.dir, "missing", "wal"))
+		m.export(cmdline.ExitData, "--wal-dir", own, "--wal-dir", filepath.Join(m.dir, "missing", "wal"))
 		m.shell("mkdir etcd-export.tmp")
 		lock, err := fsys.OS.Lock(m.path("etcd-export.tmp/LOCK"))
 		m.check(err)
-		m.export(exit.Data, "is running", own)
+		m.export(cmdline.ExitData, "is running", own)
 		m.start()
 		m.refusal("is running")
 		m.check(lock.Close())
@@ -186,14 +186,14 @@ func TestExportRefusals(t *testing.T) {
 		m.shell("test ! -e etcd-export.tmp")
 
 		m.shell("rm -r member") // etcd's error about the stub suggests that
-		m.follow(m.export(exit.Data, "removed"), "rm -f")
+		m.follow(m.export(cmdline.ExitData, "removed"), "rm -f")
 		m.expectData()
 
 		m.shell("cp -a . ../intact && rm -r log machine")
-		m.export(exit.Data, "", own)
+		m.export(cmdline.ExitData, "", own)
 		m.expectFenced(true)
 		m.dir = filepath.Join(m.dir, "..", "intact")
-		m.export(exit.OK, "is now", own)
+		m.export(cmdline.ExitOK, "is now", own)
 		m.expectData()
 	})
 }

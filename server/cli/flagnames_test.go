@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // TestErrorsNameFlags: the library's errors name fields of Config, which a user of the command
@@ -32,7 +32,7 @@ func TestErrorsNameFlags(t *testing.T) {
 	} {
 		line := append([]string{"serve", "--data-dir", dir, "--listen", "127.0.0.1:0"}, strings.Fields(args)...)
 		code, _, stderr := runMuster(nil, line...)
-		if code != exit.Usage || !strings.Contains(stderr, want) || goName.MatchString(stderr) {
+		if code != cmdline.ExitUsage || !strings.Contains(stderr, want) || goName.MatchString(stderr) {
 			t.Errorf("muster serve %s: exit %d, %s; want %q", args, code, stderr, want)
 		}
 	}

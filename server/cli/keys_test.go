@@ -20,8 +20,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // shell runs commands against one endpoint.
@@ -31,10 +30,10 @@ type shell struct {
 }
 
 // run runs a command line with input, and returns its output. It fails the test if the exit code differs.
-func (s shell) run(want exit.Code, input, line string) string {
+func (s shell) run(want cmdline.ExitCode, input, line string) string {
 	s.t.Helper()
 	var out, stderr bytes.Buffer
-	p := &process.Process{In: strings.NewReader(input), Out: &out, Err: &stderr, Network: bubble.Network(s.t)}
+	p := &cmdline.Process{In: strings.NewReader(input), Out: &out, Err: &stderr, Network: bubble.Network(s.t)}
 	p.Env = map[string]string{"ETCDCTL_ENDPOINTS": s.endpoint, "ETCDCTL_COMMAND_TIMEOUT": "1m"}
 	args := strings.Fields(line)
 	for i := range args {
@@ -48,7 +47,7 @@ func (s shell) run(want exit.Code, input, line string) string {
 
 func (s shell) want(input, line, want string) {
 	s.t.Helper()
-	if got := s.run(exit.OK, input, line); got != want {
+	if got := s.run(cmdline.ExitOK, input, line); got != want {
 		s.t.Errorf("muster %s: printed %.200q, want %q", line, got, want)
 	}
 }
@@ -67,16 +66,16 @@ func TestValuesAreEscapedUnlessAskedForRaw(t *testing.T) {
 	s.want("", "get "+key+" --print-value-only", value+"\n")
 	s.want("", "get k --prefix --keys-only", `"k\x1b"`+"\n")
 	s.want("", "get k --prefix --count-only", "1\n")
-	if got, want := s.run(exit.Failed, "", "watch k --prefix --rev 1 -- false"), "PUT\n"+`"k\x1b"`+"\n"+`"\x00\xff\r\n"`+"\n"; got != want {
+	if got, want := s.run(cmdline.ExitFailed, "", "watch k --prefix --rev 1 -- false"), "PUT\n"+`"k\x1b"`+"\n"+`"\x00\xff\r\n"`+"\n"; got != want {
 		t.Errorf("watch has printed %q, want %q", got, want)
 	}
 	s.want("", "role add r\x1b", `Role r\x1b created`+"\n")
-	s.run(exit.Failed, "", "get missing --raw")
+	s.run(cmdline.ExitFailed, "", "get missing --raw")
 	for _, line := range []string{
 		"put k", "put k v --ttl 0", "put k v --ttl 1.5s", "put k v --ttl 5 --lease 1", "put k v --lease x", "del '' --prefix",
 		"get k --prefix --raw", "get k -o json -w simple", "watch", "watch k --", "user add u", "user add u:", "lock ''",
 	} {
-		s.run(exit.Usage, "", line)
+		s.run(cmdline.ExitUsage, "", line)
 	}
 	s.want("", "get '' --from-key --count-only", "1\n")
 }
@@ -85,10 +84,10 @@ func TestPutWithTTLLeavesOneLease(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		s := shell{t, servingAlone(t)}
-		s.run(exit.Failed, "", "put missing --ignore-value --ttl 600")
+		s.run(cmdline.ExitFailed, "", "put missing --ignore-value --ttl 600")
 		s.want("", "lease list", "found 0 leases\n")
-		lease := strings.Fields(s.run(exit.OK, "", "put k v --ttl 10m"))[6]
-		if out := s.run(exit.OK, "", "lease timetolive --keys "+lease); !strings.Contains(out, "TTL(600s)") || !strings.Contains(out, "[k]") {
+		lease := strings.Fields(s.run(cmdline.ExitOK, "", "put k v --ttl 10m"))[6]
+		if out := s.run(cmdline.ExitOK, "", "lease timetolive --keys "+lease); !strings.Contains(out, "TTL(600s)") || !strings.Contains(out, "[k]") {
 			t.Errorf("timetolive has printed %q", out)
 		}
 		s.want(`lease("k") = "`+lease+"\"\n\n\n\n", "txn", "SUCCESS\n")
@@ -106,14 +105,14 @@ func TestLargeListsAreStreamedAtOneRevision(t *testing.T) {
 			if i < large {
 				value = strings.Repeat("v", size)
 			}
-			s.run(exit.OK, value, fmt.Sprintf("put k%02d", i))
+			s.run(cmdline.ExitOK, value, fmt.Sprintf("put k%02d", i))
 		}
-		if n := len(s.run(exit.OK, "", "get k --prefix")); n > large*size+100*(large+small) {
+		if n := len(s.run(cmdline.ExitOK, "", "get k --prefix")); n > large*size+100*(large+small) {
 			t.Errorf("the table has %d bytes", n)
 		}
 		for i, format := range []string{"-o", "-w"} {
 			var out bytes.Buffer
-			p := &process.Process{Network: bubble.Network(t), Err: io.Discard, Out: writerFunc(func(b []byte) (int, error) {
+			p := &cmdline.Process{Network: bubble.Network(t), Err: io.Discard, Out: writerFunc(func(b []byte) (int, error) {
 				if out.Len() == 0 {
 					s.want("", fmt.Sprint("del k2", i), "1 deleted\n")
 				}
@@ -125,7 +124,7 @@ func TestLargeListsAreStreamedAtOneRevision(t *testing.T) {
 				KVs   []json.RawMessage
 			}
 			err := json.Unmarshal(out.Bytes(), &got)
-			if code != exit.OK || err != nil || got.Count != large+small-i || len(got.KVs) != got.Count {
+			if code != cmdline.ExitOK || err != nil || got.Count != large+small-i || len(got.KVs) != got.Count {
 				t.Errorf("%s json: exit %d, %d of %d keys, %v", format, code, len(got.KVs), got.Count, err)
 			}
 		}
@@ -201,8 +200,8 @@ func TestBrokenStreamsContinueWhereTheyWere(t *testing.T) {
 		s := shell{t, new(breakingKV).serve(t)}
 		s.want("", "get a z --keys-only", "a\nb\nc\n")
 		s.want("", "get a z --keys-only --limit 2", "a\nb\n")
-		s.run(exit.Failed, "", "get a z --order descend")
-		if got, want := s.run(exit.Failed, "", "watch k"), "PUT\nk\n10\nPUT\nk\n11\nPUT\nk\n21\n"; got != want {
+		s.run(cmdline.ExitFailed, "", "get a z --order descend")
+		if got, want := s.run(cmdline.ExitFailed, "", "watch k"), "PUT\nk\n10\nPUT\nk\n11\nPUT\nk\n21\n"; got != want {
 			t.Errorf("watch has printed %q, want %q", got, want)
 		}
 	})
@@ -213,9 +212,9 @@ func TestOnlyARefusedWriteGoesToTheNextEndpoint(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		for _, tt := range []struct {
 			err  error
-			code exit.Code
+			code cmdline.ExitCode
 			next int32
-		}{{rpctypes.ErrGRPCNoLeader, exit.OK, 1}, {rpctypes.ErrGRPCTimeout, exit.Unknown, 0}, {errBroken, exit.Unknown, 0}} {
+		}{{rpctypes.ErrGRPCNoLeader, cmdline.ExitOK, 1}, {rpctypes.ErrGRPCTimeout, cmdline.ExitUnknown, 0}, {errBroken, cmdline.ExitUnknown, 0}} {
 			first, next := &breakingKV{putErr: tt.err}, &breakingKV{}
 			shell{t, first.serve(t) + "," + next.serve(t)}.run(tt.code, "", "put k v")
 			if first.puts.Load() != 1 || next.puts.Load() != tt.next {
@@ -238,7 +237,7 @@ func TestWriteIsNotRepeatedWithoutALeader(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		kv := &breakingKV{putErr: rpctypes.ErrGRPCNoLeader}
 		endpoint := serveGRPC(t, func(s *grpc.Server) { pb.RegisterKVServer(s, kv); pb.RegisterAuthServer(s, leaderlessAuth{}) })
-		shell{t, endpoint}.run(exit.Failed, "", "put k v --timeout 4s")
+		shell{t, endpoint}.run(cmdline.ExitFailed, "", "put k v --timeout 4s")
 		if n := kv.puts.Load(); n != 1 {
 			t.Errorf("the put was sent %d times", n)
 		}
@@ -252,21 +251,21 @@ func TestVariablesOfEtcdctl(t *testing.T) {
 		guard(t, e)
 		for _, tt := range []struct {
 			env, line string
-			code      exit.Code
+			code      cmdline.ExitCode
 			says      string
 		}{
-			{"ETCDCTL_USER=root ETCDCTL_PASSWORD=root", "user list", exit.OK, "ann\nroot\n"},
-			{"ETCDCTL_PASSWORD=root", "--user root user get ann", exit.OK, "User: ann"},
-			{"ETCDCTL_USER=ann ETCDCTL_PASSWORD=ann", "user list --user root:root", exit.OK, "ann"},
-			{"ETCDCTL_USER=ann ETCDCTL_PASSWORD=ann MUSTER_USER=root:root", "user list", exit.OK, "ann"},
-			{"ETCDCTL_USER=ann:ann", "watch k", exit.Failed, "muster: etcdserver: permission denied"},
-			{"ETCDCTL_ENDPOINTS=" + gone + " MUSTER_ENDPOINT=" + e, "status", exit.OK, "leader"},
-			{"ETCDCTL_ENDPOINTS=" + gone, "--debug --endpoints " + e + " status", exit.OK, "leader"},
-			{"ETCDCTL_WRITE_OUT=json", "status", exit.OK, `"members"`},
-			{"ETCDCTL_WRITE_OUT=json", "status -o table", exit.OK, "NAME"},
-			{"ETCDCTL_DIAL_TIMEOUT=soon", "status", exit.Usage, "ETCDCTL_DIAL_TIMEOUT"},
-			{"ETCDCTL_CACERT=/no/such/file", "status", exit.Usage, "/no/such/file"},
-			{"ETCDCTL_CACERT=/no/such/file", "version", exit.OK, "muster"},
+			{"ETCDCTL_USER=root ETCDCTL_PASSWORD=root", "user list", cmdline.ExitOK, "ann\nroot\n"},
+			{"ETCDCTL_PASSWORD=root", "--user root user get ann", cmdline.ExitOK, "User: ann"},
+			{"ETCDCTL_USER=ann ETCDCTL_PASSWORD=ann", "user list --user root:root", cmdline.ExitOK, "ann"},
+			{"ETCDCTL_USER=ann ETCDCTL_PASSWORD=ann MUSTER_USER=root:root", "user list", cmdline.ExitOK, "ann"},
+			{"ETCDCTL_USER=ann:ann", "watch k", cmdline.ExitFailed, "muster: etcdserver: permission denied"},
+			{"ETCDCTL_ENDPOINTS=" + gone + " MUSTER_ENDPOINT=" + e, "status", cmdline.ExitOK, "leader"},
+			{"ETCDCTL_ENDPOINTS=" + gone, "--debug --endpoints " + e + " status", cmdline.ExitOK, "leader"},
+			{"ETCDCTL_WRITE_OUT=json", "status", cmdline.ExitOK, `"members"`},
+			{"ETCDCTL_WRITE_OUT=json", "status -o table", cmdline.ExitOK, "NAME"},
+			{"ETCDCTL_DIAL_TIMEOUT=soon", "status", cmdline.ExitUsage, "ETCDCTL_DIAL_TIMEOUT"},
+			{"ETCDCTL_CACERT=/no/such/file", "status", cmdline.ExitUsage, "/no/such/file"},
+			{"ETCDCTL_CACERT=/no/such/file", "version", cmdline.ExitOK, "muster"},
 		} {
 			env := append([]string{"ETCDCTL_API=3", "ETCDCTL_ENDPOINTS=http://" + e, "ETCDCTL_COMMAND_TIMEOUT=1m"}, strings.Fields(tt.env)...)
 			if code, out, stderr := runCommand(t, env, strings.Fields(tt.line)...); code != tt.code || !strings.Contains(out+stderr, tt.says) {
@@ -280,14 +279,14 @@ func TestVariablesOfEtcdctl(t *testing.T) {
 func TestUsersAndRolesAsDocumented(t *testing.T) {
 	t.Parallel()
 	s := shell{t, servingAlone(t)}
-	s.run(exit.Failed, "", "auth enable")
+	s.run(cmdline.ExitFailed, "", "auth enable")
 	s.want("\ufeffsecret\r\n", "user add root", "User root created\n")
 	s.want("", "auth enable", "Authentication Enabled\n")
 	s.want("", "--user root:secret role add app", "Role app created\n")
 	s.want("", "--user root:secret role grant-permission app --prefix readwrite app/", "Role app updated\n")
 	s.want("pw", "--user root:secret user add ann", "User ann created\n")
 	s.want("", "--user root:secret user grant-role ann app", "Role app is granted to user ann\n")
-	s.run(exit.OK, "", "--user ann:pw put app/color green")
-	s.run(exit.Failed, "", "--user ann:pw put color green")
-	s.run(exit.OK, "", "--user ann:pw lock app/lock true")
+	s.run(cmdline.ExitOK, "", "--user ann:pw put app/color green")
+	s.run(cmdline.ExitFailed, "", "--user ann:pw put color green")
+	s.run(cmdline.ExitOK, "", "--user ann:pw lock app/lock true")
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestCommandsAgainstAProgramThatEmbedsTheLibrary(t *testing.T) {
@@ -33,22 +33,22 @@ func TestCommandsAgainstAProgramThatEmbedsTheLibrary(t *testing.T) {
 		defer web.Close()
 		for _, x := range []struct {
 			command string
-			code    exit.Code
+			code    cmdline.ExitCode
 			want    string
 		}{
-			{"status", exit.OK, mustertest.Addr("n3")},
-			{"members -o json", exit.OK, `"name": "n2"`},
-			{"why", exit.OK, "n1 at "},
-			{"why --route-prefix n2/", exit.OK, "n2 at "},
-			{"why --route-prefix http://a/b", exit.Usage, "want only a path"},
-			{"policy set dead-after=7m", exit.Failed, "read-only"},
-			{"policy set dead-after=7m --route-prefix /n3", exit.OK, "dead-after"},
-			{"get k", exit.Failed, noServer},
-			{"put k v", exit.Failed, noServer},
-			{"del k --route-prefix /n2", exit.Failed, noServer},
-			{"snapshot save " + filepath.Join(t.TempDir(), "file"), exit.Failed, noServer},
-			{"migrate status", exit.Failed, noServer},
-			{"version", exit.Failed, noServer},
+			{"status", cmdline.ExitOK, mustertest.Addr("n3")},
+			{"members -o json", cmdline.ExitOK, `"name": "n2"`},
+			{"why", cmdline.ExitOK, "n1 at "},
+			{"why --route-prefix n2/", cmdline.ExitOK, "n2 at "},
+			{"why --route-prefix http://a/b", cmdline.ExitUsage, "want only a path"},
+			{"policy set dead-after=7m", cmdline.ExitFailed, "read-only"},
+			{"policy set dead-after=7m --route-prefix /n3", cmdline.ExitOK, "dead-after"},
+			{"get k", cmdline.ExitFailed, noServer},
+			{"put k v", cmdline.ExitFailed, noServer},
+			{"del k --route-prefix /n2", cmdline.ExitFailed, noServer},
+			{"snapshot save " + filepath.Join(t.TempDir(), "file"), cmdline.ExitFailed, noServer},
+			{"migrate status", cmdline.ExitFailed, noServer},
+			{"version", cmdline.ExitFailed, noServer},
 		} {
 			code, stdout, stderr := runMuster(nil, append(strings.Fields(x.command), "--endpoint", web.URL, "--timeout", "30s")...)
 			if code != x.code || !strings.Contains(stdout+stderr, x.want) {

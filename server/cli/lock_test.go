@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // losingResponse starts a proxy to member, and returns its address. The proxy replaces the first response of the
@@ -54,7 +54,7 @@ func TestLockSurvivesALostResponse(t *testing.T) {
 	defer member.Close()
 	for _, method := range []string{"LeaseGrant", "Txn", "LeaseRevoke"} {
 		var lost atomic.Bool
-		shell{t, losingResponse(t, member, method, &lost)}.run(exit.OK, "", "lock l --ttl 600 true")
+		shell{t, losingResponse(t, member, method, &lost)}.run(cmdline.ExitOK, "", "lock l --ttl 600 true")
 		if !lost.Load() {
 			t.Errorf("%s was not called", method)
 		}

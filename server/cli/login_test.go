@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // servingAlone starts a cluster of one, and returns its client address.
@@ -46,33 +46,33 @@ func guard(t testing.TB, endpoint string) {
 func TestLogin(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		e := servingAlone(t)
-		run := func(line string, wantCode exit.Code, want string, env ...string) {
+		run := func(line string, wantCode cmdline.ExitCode, want string, env ...string) {
 			t.Helper()
 			code, out, stderr := runCommand(t, append(env, "MUSTER_ENDPOINT="+e), strings.Fields(line)...)
 			if code != wantCode || !strings.Contains(out+stderr, want) || strings.Contains(out+stderr, "secret") {
 				t.Errorf("muster %s: exit %d, %s%s; want %d, %q", line, code, out, stderr, wantCode, want)
 			}
 		}
-		run("put k 1", exit.OK, "written")
-		run("put k 2 --user root:root", exit.OK, "written") // there is nobody to tell apart yet
+		run("put k 1", cmdline.ExitOK, "written")
+		run("put k 2 --user root:root", cmdline.ExitOK, "written") // there is nobody to tell apart yet
 		guard(t, e)
-		run("get k", exit.Failed, "no user was given\nUse --user NAME")
-		run("put k 3", exit.Failed, "no user was given")
-		run("get k --user root:root", exit.OK, "2")
-		run("get k", exit.OK, "2", "MUSTER_USER=root:root")
-		run("get k --user ann:ann", exit.Failed, "permission denied", "MUSTER_USER=root:root")
-		run("get k --user root:secret", exit.Failed, "authentication failed")
-		run("get k --user root", exit.Usage, "no terminal")
+		run("get k", cmdline.ExitFailed, "no user was given\nUse --user NAME")
+		run("put k 3", cmdline.ExitFailed, "no user was given")
+		run("get k --user root:root", cmdline.ExitOK, "2")
+		run("get k", cmdline.ExitOK, "2", "MUSTER_USER=root:root")
+		run("get k --user ann:ann", cmdline.ExitFailed, "permission denied", "MUSTER_USER=root:root")
+		run("get k --user root:secret", cmdline.ExitFailed, "authentication failed")
+		run("get k --user root", cmdline.ExitUsage, "no terminal")
 		file := filepath.Join(t.TempDir(), "snapshot")
-		run("snapshot save "+file, exit.Failed, "no user was given")
-		run("snapshot save --user ann:ann "+file, exit.Failed, "permission denied")
-		run("snapshot save --user root:root "+file, exit.OK, "")
-		run("status", exit.OK, "a") // who only asks need not say who
-		run("why", exit.OK, "")
-		run("policy set target-voters=3", exit.Failed, "give --user root")
-		run("policy set target-voters=3 --user ann:ann", exit.Failed, "only root may change the cluster")
-		run("policy set target-voters=3 --user root:secret", exit.Failed, "authentication failed")
-		run("policy set target-voters=3 --user root:root", exit.OK, "")
-		run("policy", exit.OK, "3")
+		run("snapshot save "+file, cmdline.ExitFailed, "no user was given")
+		run("snapshot save --user ann:ann "+file, cmdline.ExitFailed, "permission denied")
+		run("snapshot save --user root:root "+file, cmdline.ExitOK, "")
+		run("status", cmdline.ExitOK, "a") // who only asks need not say who
+		run("why", cmdline.ExitOK, "")
+		run("policy set target-voters=3", cmdline.ExitFailed, "give --user root")
+		run("policy set target-voters=3 --user ann:ann", cmdline.ExitFailed, "only root may change the cluster")
+		run("policy set target-voters=3 --user root:secret", cmdline.ExitFailed, "authentication failed")
+		run("policy set target-voters=3 --user root:root", cmdline.ExitOK, "")
+		run("policy", cmdline.ExitOK, "3")
 	})
 }

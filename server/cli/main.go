@@ -18,12 +18,10 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server/cli/internal/backupcmd"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/container"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/servecmd"
-	"github.com/musterhq/muster/server/cli/internal/snapshotcmd"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -33,15 +31,15 @@ func Main() {
 		// Discard gRPC's own log, which has a line for each client that disconnects.
 		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	}
-	p := &process.Process{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: config.Environment(os.Environ()), Exit: os.Exit}
+	p := &cmdline.Process{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: config.Environment(os.Environ()), Exit: os.Exit}
 	p.OwnsRuntime = true
-	args, _ := container.Command(os.Args[0], os.Args[1:], p.Env)
+	args, _ := servecmd.ContainerCommand(os.Args[0], os.Args[1:], p.Env)
 	wording.SetProgram(servecmd.Program(args))
 	os.Exit(int(runAs(p, os.Args[0], os.Args[1:])))
 }
 
 // run executes a command line of muster.
-func run(p *process.Process, args []string) exit.Code {
+func run(p *cmdline.Process, args []string) cmdline.ExitCode {
 	if len(args) > 0 && args[0] == "serve" {
 		return execute(p, serveRoot, args)
 	}
@@ -49,10 +47,10 @@ func run(p *process.Process, args []string) exit.Code {
 }
 
 // execute builds a root command with newRoot and runs it with args.
-func execute(p *process.Process, newRoot func(*process.Process) *cobra.Command, args []string) exit.Code {
+func execute(p *cmdline.Process, newRoot func(*cmdline.Process) *cobra.Command, args []string) cmdline.ExitCode {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	out, ctx := process.NewCheckedOutput(ctx, process.Unchecked(p.Out))
+	out, ctx := cmdline.NewCheckedOutput(ctx, cmdline.Unchecked(p.Out))
 	p.Out, args = out, client.WithSwitchValues(servecmd.EtcdArgs(args))
 	root := newRoot(p)
 	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
@@ -69,23 +67,23 @@ func execute(p *process.Process, newRoot func(*process.Process) *cobra.Command, 
 		cmd, err = root.ExecuteContextC(ctx)
 	}
 	if err = out.Check(err); err == nil {
-		return exit.OK
+		return cmdline.ExitOK
 	}
 	p.PrintError(err)
-	if parsed || exit.CodeOf(err) == exit.Output {
-		return exit.CodeOf(err)
+	if parsed || cmdline.ExitCodeOf(err) == cmdline.ExitOutput {
+		return cmdline.ExitCodeOf(err)
 	}
 	fmt.Fprintf(p.Err, "Run `%s --help` for the usage.\n", cmd.CommandPath())
-	return exit.Usage
+	return cmdline.ExitUsage
 }
 
 // runAs executes a command line whose meaning depends on the name of the program. For
 // example, a link named etcd runs `muster serve --etcd-flags`.
-func runAs(p *process.Process, program string, args []string) exit.Code {
-	if container.Name(program) == "etcdutl" {
-		return execute(p, snapshotcmd.Etcdutl, args)
+func runAs(p *cmdline.Process, program string, args []string) cmdline.ExitCode {
+	if servecmd.ContainerName(program) == "etcdutl" {
+		return execute(p, backupcmd.Etcdutl, args)
 	}
-	args, external := container.Command(program, args, p.Env)
+	args, external := servecmd.ContainerCommand(program, args, p.Env)
 	if !external {
 		return run(p, args)
 	}
@@ -93,6 +91,6 @@ func runAs(p *process.Process, program string, args []string) exit.Code {
 	if err == nil {
 		err = syscall.Exec(path, args, os.Environ())
 	}
-	p.PrintError(exit.WithHint(err, "The image contains muster, etcd, etcdctl and etcdutl, but no shell."))
-	return exit.Usage
+	p.PrintError(cmdline.WithHint(err, "The image contains muster, etcd, etcdctl and etcdutl, but no shell."))
+	return cmdline.ExitUsage
 }

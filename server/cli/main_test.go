@@ -26,8 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/listener"
 )
@@ -40,18 +39,18 @@ func TestMain(m *testing.M) {
 }
 
 // runMuster carries out one command line in this process, on the system's network.
-func runMuster(env []string, args ...string) (code exit.Code, stdout, stderr string) {
+func runMuster(env []string, args ...string) (code cmdline.ExitCode, stdout, stderr string) {
 	return runOnNetwork(nil, env, args)
 }
 
 // runCommand is like runMuster, on the network of the test.
-func runCommand(t testing.TB, env []string, args ...string) (code exit.Code, stdout, stderr string) {
+func runCommand(t testing.TB, env []string, args ...string) (code cmdline.ExitCode, stdout, stderr string) {
 	return runOnNetwork(bubble.Network(t), env, args)
 }
 
-func runOnNetwork(network muster.Network, env, args []string) (code exit.Code, stdout, stderr string) {
+func runOnNetwork(network muster.Network, env, args []string) (code cmdline.ExitCode, stdout, stderr string) {
 	var out, err bytes.Buffer
-	p := &process.Process{In: strings.NewReader("from standard input"), Out: &out, Err: &err, Env: environment(env), Network: network}
+	p := &cmdline.Process{In: strings.NewReader("from standard input"), Out: &out, Err: &err, Env: environment(env), Network: network}
 	code = run(p, args)
 	return code, out.String(), err.String()
 }
@@ -98,7 +97,7 @@ func nobody(t testing.TB) string {
 
 // A member keeps the commands that it has built in memory for as long as it runs.
 func TestServeBuildsNoOtherCommands(t *testing.T) {
-	all := testing.AllocsPerRun(1, func() { rootCommand(new(process.Process)) })
+	all := testing.AllocsPerRun(1, func() { rootCommand(new(cmdline.Process)) })
 	serve := testing.AllocsPerRun(1, func() { runMuster(nil, "serve", "extra") })
 	if serve > all/2 {
 		t.Errorf("parsing `muster serve` takes %v allocations, want at most half of the %v for all commands", serve, all)
@@ -106,7 +105,7 @@ func TestServeBuildsNoOtherCommands(t *testing.T) {
 }
 
 func TestDamagedEndpointVariable(t *testing.T) {
-	if code, _, stderr := runMuster([]string{"MUSTER_ENDPOINT=10.0.0.1:2379\""}, "get", "k"); code != exit.Usage || !strings.Contains(stderr, "MUSTER_ENDPOINT") {
+	if code, _, stderr := runMuster([]string{"MUSTER_ENDPOINT=10.0.0.1:2379\""}, "get", "k"); code != cmdline.ExitUsage || !strings.Contains(stderr, "MUSTER_ENDPOINT") {
 		t.Errorf("exit %d, %s", code, stderr)
 	}
 }
@@ -135,7 +134,7 @@ func TestWrongUsageExits2AndSaysHow(t *testing.T) {
 		{"demo --members 0", "must be from 1 to 9"},
 	} {
 		code, _, stderr := runMuster(nil, strings.Fields(tt.line)...)
-		if code != exit.Usage || !strings.Contains(stderr, tt.says) || strings.Contains(stderr, "goroutine") {
+		if code != cmdline.ExitUsage || !strings.Contains(stderr, tt.says) || strings.Contains(stderr, "goroutine") {
 			t.Errorf("muster %s: exit %d, %s; want 2 and %q", tt.line, code, stderr, tt.says)
 		}
 	}
@@ -143,7 +142,7 @@ func TestWrongUsageExits2AndSaysHow(t *testing.T) {
 
 func TestExitCodesAreDocumented(t *testing.T) {
 	_, out, _ := runMuster(nil, "help", "exit-codes")
-	for code, meaning := range exit.Meanings {
+	for code, meaning := range cmdline.ExitMeanings {
 		if !strings.Contains(out, fmt.Sprintf("  %d  %s\n", code, meaning)) {
 			t.Errorf("exit code %d is not in %q", code, out)
 		}
@@ -156,7 +155,7 @@ func TestUnreachableEndpointSaysWhereAndWhatToDo(t *testing.T) {
 		for _, line := range []string{"status", "members", "why", "leave", "abandon-genesis --gone b", "remove x", "promote x", "transfer", "get k", "put k v", "del k"} {
 			args := append(strings.Fields(line), "--endpoint", gone, "--timeout", "300ms")
 			code, out, stderr := runCommand(t, nil, args...)
-			if code != exit.Failed || out != "" || !strings.Contains(stderr, "can't connect to a member at "+gone) || !strings.Contains(stderr, "muster serve") {
+			if code != cmdline.ExitFailed || out != "" || !strings.Contains(stderr, "can't connect to a member at "+gone) || !strings.Contains(stderr, "muster serve") {
 				t.Errorf("muster %s: exit %d, %q, %q", line, code, out, stderr)
 			}
 		}
@@ -172,19 +171,19 @@ func TestEndpointsAreTriedInTurn(t *testing.T) {
 			"GET /v1/why?cluster=1":      `{"node":"a","cluster":"c","stage":"member"}`,
 		})
 		code, out, stderr := runCommand(t, nil, "remove", "b", "--endpoint", gone, "--endpoint", live)
-		if code != exit.OK || out != "b was removed\n" {
+		if code != cmdline.ExitOK || out != "b was removed\n" {
 			t.Errorf("exit %d, %q, %q", code, out, stderr)
 		}
-		if code, out, stderr := runCommand(t, nil, "promote", "b", "--endpoint", live); code != exit.OK || out != "b may vote\n" {
+		if code, out, stderr := runCommand(t, nil, "promote", "b", "--endpoint", live); code != cmdline.ExitOK || out != "b may vote\n" {
 			t.Errorf("promote: exit %d, %q, %q", code, out, stderr)
 		}
-		if code, _, stderr := runCommand(t, []string{"MUSTER_ENDPOINT=" + gone + "," + live}, "why"); code != exit.OK {
+		if code, _, stderr := runCommand(t, []string{"MUSTER_ENDPOINT=" + gone + "," + live}, "why"); code != cmdline.ExitOK {
 			t.Errorf("from the environment: exit %d, %q", code, stderr)
 		}
 		// A refusal is an answer: nobody else is asked.
 		refusing := answering(t, map[string]string{"POST /v1/leave": `409|{"code":"refused","error":"leave: refused: no quorum would be left","outcome":"did_not_happen"}`})
 		code, _, stderr = runCommand(t, nil, "leave", "--endpoint", refusing)
-		if code != exit.Failed || stderr != "muster: leave: refused: no quorum would be left\n" {
+		if code != cmdline.ExitFailed || stderr != "muster: leave: refused: no quorum would be left\n" {
 			t.Errorf("exit %d, %q", code, stderr)
 		}
 	})
@@ -192,7 +191,7 @@ func TestEndpointsAreTriedInTurn(t *testing.T) {
 
 func TestUnknownOutcomeExits4(t *testing.T) {
 	e := answering(t, map[string]string{"POST /v1/transfer?to=b": `504|{"code":"unknown_outcome","error":"transfer: outcome unknown","outcome":"unknown"}`})
-	if code, _, stderr := runMuster(nil, "transfer", "b", "--endpoint", e); code != exit.Unknown {
+	if code, _, stderr := runMuster(nil, "transfer", "b", "--endpoint", e); code != cmdline.ExitUnknown {
 		t.Errorf("told so: exit %d, %q", code, stderr)
 	}
 	// A connection that breaks after the request was sent.
@@ -209,7 +208,7 @@ func TestUnknownOutcomeExits4(t *testing.T) {
 		}
 	}()
 	code, _, stderr := runMuster(nil, "transfer", "--endpoint", l.Addr().String())
-	if code != exit.Unknown || !strings.Contains(stderr, "it is unknown whether") {
+	if code != cmdline.ExitUnknown || !strings.Contains(stderr, "it is unknown whether") {
 		t.Errorf("broken off: exit %d, %q", code, stderr)
 	}
 	l.Close()
@@ -222,7 +221,7 @@ func TestPlainTextAtAPortThatSpeaksTLS(t *testing.T) {
 	}))
 	defer s.Close()
 	addr := s.Listener.Addr().String()
-	if code, _, stderr := runMuster(nil, "status", "--endpoint", addr); code != exit.Failed || !strings.Contains(stderr, "--endpoint https://"+addr) {
+	if code, _, stderr := runMuster(nil, "status", "--endpoint", addr); code != cmdline.ExitFailed || !strings.Contains(stderr, "--endpoint https://"+addr) {
 		t.Errorf("exit %d, %q", code, stderr)
 	}
 }
@@ -230,13 +229,13 @@ func TestPlainTextAtAPortThatSpeaksTLS(t *testing.T) {
 func TestSomethingElseAtTheEndpoint(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		e := answering(t, map[string]string{"GET /v1/why?cluster=1": "<html>"})
-		if code, _, stderr := runCommand(t, nil, "why", "--endpoint", e); code != exit.Failed || !strings.Contains(stderr, "is not the client port of a member") {
+		if code, _, stderr := runCommand(t, nil, "why", "--endpoint", e); code != cmdline.ExitFailed || !strings.Contains(stderr, "is not the client port of a member") {
 			t.Errorf("exit %d, %q", code, stderr)
 		}
-		if code, _, stderr := runCommand(t, nil, "status", "--endpoint", e); code != exit.Failed || !strings.Contains(stderr, "is not the client port of a member") {
+		if code, _, stderr := runCommand(t, nil, "status", "--endpoint", e); code != cmdline.ExitFailed || !strings.Contains(stderr, "is not the client port of a member") {
 			t.Errorf("exit %d, %q", code, stderr)
 		}
-		if code, _, stderr := runCommand(t, nil, "get", "k", "--endpoint", e, "--timeout", "2s"); code != exit.Failed || !strings.Contains(stderr, "is not the client port of a member") {
+		if code, _, stderr := runCommand(t, nil, "get", "k", "--endpoint", e, "--timeout", "2s"); code != cmdline.ExitFailed || !strings.Contains(stderr, "is not the client port of a member") {
 			t.Errorf("exit %d, %q", code, stderr)
 		}
 	})
@@ -326,7 +325,7 @@ k        a value              7        3
 `, ""},
 		} {
 			code, out, stderr := runCommand(t, nil, append(strings.Fields(tt.line), "--endpoint", e)...)
-			if code != exit.OK || out != tt.out || stderr != tt.err {
+			if code != cmdline.ExitOK || out != tt.out || stderr != tt.err {
 				t.Errorf("muster %s: exit %d\n%s%s\nwant\n%s%s", tt.line, code, out, stderr, tt.out, tt.err)
 			}
 		}
@@ -352,7 +351,7 @@ func TestPutWaitsForAMember(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		k, e := servingKV(t)
 		k.err, k.errUntil = status.Error(codes.Unavailable, "muster: this node is in no cluster yet"), 3
-		if code, out, stderr := runCommand(t, nil, "put", "k", "v", "--endpoint", e); code != exit.OK || k.puts != 4 {
+		if code, out, stderr := runCommand(t, nil, "put", "k", "v", "--endpoint", e); code != cmdline.ExitOK || k.puts != 4 {
 			t.Errorf("exit %d after %d puts: %s%s", code, k.puts, out, stderr)
 		}
 	})
@@ -363,18 +362,18 @@ func TestFailedWritesAreToldApart(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		for _, tt := range []struct {
 			err    error
-			code   exit.Code
+			code   cmdline.ExitCode
 			says   string
 			repeat bool // until --timeout ends
 		}{
-			{rpctypes.ErrGRPCTimeout, exit.Unknown, "it is unknown whether", false},
-			{status.Error(codes.Unavailable, "error reading from server: EOF"), exit.Unknown, "it is unknown whether", false},
-			{status.Error(codes.DeadlineExceeded, "context deadline exceeded"), exit.Unknown, "it is unknown whether", false},
-			{status.Error(codes.Internal, "muster: applied, but"), exit.Unknown, "it is unknown whether", false},
-			{rpctypes.ErrGRPCNoLeader, exit.Failed, "no leader", true},
-			{rpctypes.ErrGRPCRequestTooManyRequests, exit.Failed, "too many requests", false},
-			{rpctypes.ErrGRPCRequestTooLarge, exit.Failed, "too large", false},
-			{status.Error(codes.Unavailable, "muster: this node is in no cluster yet: waiting for c"), exit.Failed, "muster: this node is in no cluster yet: waiting for c", true},
+			{rpctypes.ErrGRPCTimeout, cmdline.ExitUnknown, "it is unknown whether", false},
+			{status.Error(codes.Unavailable, "error reading from server: EOF"), cmdline.ExitUnknown, "it is unknown whether", false},
+			{status.Error(codes.DeadlineExceeded, "context deadline exceeded"), cmdline.ExitUnknown, "it is unknown whether", false},
+			{status.Error(codes.Internal, "muster: applied, but"), cmdline.ExitUnknown, "it is unknown whether", false},
+			{rpctypes.ErrGRPCNoLeader, cmdline.ExitFailed, "no leader", true},
+			{rpctypes.ErrGRPCRequestTooManyRequests, cmdline.ExitFailed, "too many requests", false},
+			{rpctypes.ErrGRPCRequestTooLarge, cmdline.ExitFailed, "too large", false},
+			{status.Error(codes.Unavailable, "muster: this node is in no cluster yet: waiting for c"), cmdline.ExitFailed, "muster: this node is in no cluster yet: waiting for c", true},
 		} {
 			k, e := servingKV(t)
 			k.err = tt.err
@@ -382,7 +381,7 @@ func TestFailedWritesAreToldApart(t *testing.T) {
 			if code != tt.code || !strings.Contains(stderr, tt.says) || k.puts > 1 != tt.repeat {
 				t.Errorf("%v: exit %d after %d puts, %q; want %d and %q, repeated: %v", tt.err, code, k.puts, stderr, tt.code, tt.says, tt.repeat)
 			}
-			if code, _, stderr := runCommand(t, nil, "get", "k", "--endpoint", e, "--timeout", "500ms"); code != exit.Failed || strings.Contains(stderr, "muster: muster:") {
+			if code, _, stderr := runCommand(t, nil, "get", "k", "--endpoint", e, "--timeout", "500ms"); code != cmdline.ExitFailed || strings.Contains(stderr, "muster: muster:") {
 				t.Errorf("%v: get: exit %d, %q", tt.err, code, stderr)
 			}
 		}
@@ -429,7 +428,7 @@ func TestPutWaitsForAPortThatOpensLate(t *testing.T) {
 	s.Config.ConnState = func(c net.Conn, _ http.ConnState) { first.Do(func() { c.Close() }) }
 	s.Start()
 	defer s.Close()
-	if code, _, stderr := runMuster(nil, "put", "k", "v", "--endpoint", s.URL, "--timeout", "1m"); code != exit.OK {
+	if code, _, stderr := runMuster(nil, "put", "k", "v", "--endpoint", s.URL, "--timeout", "1m"); code != cmdline.ExitOK {
 		t.Errorf("exit %d: %s", code, stderr)
 	}
 }
@@ -446,8 +445,8 @@ func TestPutTimeoutStartsAfterTheValueIsRead(t *testing.T) {
 			w.Close()
 		}()
 		var out bytes.Buffer
-		p := &process.Process{In: in, Out: &out, Err: &out, Network: bubble.Network(t)}
-		if code := run(p, []string{"put", "k", "-", "--endpoint", e, "--timeout", timeout.String()}); code != exit.OK {
+		p := &cmdline.Process{In: in, Out: &out, Err: &out, Network: bubble.Network(t)}
+		if code := run(p, []string{"put", "k", "-", "--endpoint", e, "--timeout", timeout.String()}); code != cmdline.ExitOK {
 			t.Errorf("exit %d: %s", code, &out)
 		}
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func manCommand() *cobra.Command {
@@ -19,7 +19,7 @@ func manCommand() *cobra.Command {
 		Use:    "man DIRECTORY",
 		Short:  "Write a manual page for each command",
 		Hidden: true,
-		Args:   usage.Args(1, 1),
+		Args:   cmdline.Args(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := os.MkdirAll(args[0], 0o755); err != nil {
 				return err

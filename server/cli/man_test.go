@@ -6,12 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestManPages(t *testing.T) {
 	dir := t.TempDir()
-	if code, _, stderr := runMuster(nil, "man", dir); code != exit.OK {
+	if code, _, stderr := runMuster(nil, "man", dir); code != cmdline.ExitOK {
 		t.Fatal(stderr)
 	}
 	for page, want := range map[string]string{

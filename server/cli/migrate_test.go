@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // The source is another muster here. test/etcd/migration uses real etcd.
@@ -17,40 +17,40 @@ func TestMigrate(t *testing.T) {
 	target, _ := alone(t, "target", t.TempDir())
 	other, _ := alone(t, "other", t.TempDir())
 	runMigration(t, []migrationCommand{
-		{source, "put a 1", exit.OK, ""},
-		{target, "migrate status", exit.OK, "none"},
-		{target, "migrate finish", exit.Failed, "no migration is running"},
-		{target, "migrate", exit.Usage, "set --from"},
-		{target, "migrate --from " + target, exit.Failed, "this cluster itself"},
-		{target, "migrate --from " + nobody(t), exit.Failed, "can't read from"},
-		{source, "migrate --from " + target, exit.Failed, "needs a new cluster"},
-		{target, "migrate --from http://" + source + "/", exit.OK, "following"},
-		{target, "get a -o json", exit.OK, `"value": "1"`},
-		{target, "put a 2", exit.Failed, "read-only while it follows etcd"},
-		{target, "why", exit.OK, "the cluster follows etcd"},
-		{target, "migrate finish --wait 1ms --quiet-period 1h", exit.Failed, "timed out"},
-		{target, "migrate abort", exit.OK, "aborted"},
-		{target, "put a 2", exit.Failed, "was aborted"},
-		{source, "put a 2", exit.OK, ""},
-		{target, "migrate --from " + other, exit.Failed, "the migration began with cluster"},
-		{target, "migrate --from " + source, exit.OK, "following"},
-		{target, "migrate finish --stop-writes", exit.OK, "yes, compared at revision 3"},
-		{source, "put a 3", exit.Failed, "corrupt"},
-		{source, "why", exit.OK, "a migration to another cluster"},
-		{target, "put a 3 -o json", exit.OK, `"revision": 4`},
-		{target, "migrate finish", exit.OK, "finished"},
-		{target, "migrate abort", exit.Failed, "the migration is finished"},
-		{target, "migrate back --stop-writes --to " + source, exit.Failed, "it has an alarm"},
-		{other, "put unrelated 1", exit.OK, ""},
-		{target, "migrate back --stop-writes --to " + other, exit.Failed, "etcd and muster differ"},
-		{target, "put a 4", exit.OK, ""},
+		{source, "put a 1", cmdline.ExitOK, ""},
+		{target, "migrate status", cmdline.ExitOK, "none"},
+		{target, "migrate finish", cmdline.ExitFailed, "no migration is running"},
+		{target, "migrate", cmdline.ExitUsage, "set --from"},
+		{target, "migrate --from " + target, cmdline.ExitFailed, "this cluster itself"},
+		{target, "migrate --from " + nobody(t), cmdline.ExitFailed, "can't read from"},
+		{source, "migrate --from " + target, cmdline.ExitFailed, "needs a new cluster"},
+		{target, "migrate --from http://" + source + "/", cmdline.ExitOK, "following"},
+		{target, "get a -o json", cmdline.ExitOK, `"value": "1"`},
+		{target, "put a 2", cmdline.ExitFailed, "read-only while it follows etcd"},
+		{target, "why", cmdline.ExitOK, "the cluster follows etcd"},
+		{target, "migrate finish --wait 1ms --quiet-period 1h", cmdline.ExitFailed, "timed out"},
+		{target, "migrate abort", cmdline.ExitOK, "aborted"},
+		{target, "put a 2", cmdline.ExitFailed, "was aborted"},
+		{source, "put a 2", cmdline.ExitOK, ""},
+		{target, "migrate --from " + other, cmdline.ExitFailed, "the migration began with cluster"},
+		{target, "migrate --from " + source, cmdline.ExitOK, "following"},
+		{target, "migrate finish --stop-writes", cmdline.ExitOK, "yes, compared at revision 3"},
+		{source, "put a 3", cmdline.ExitFailed, "corrupt"},
+		{source, "why", cmdline.ExitOK, "a migration to another cluster"},
+		{target, "put a 3 -o json", cmdline.ExitOK, `"revision": 4`},
+		{target, "migrate finish", cmdline.ExitOK, "finished"},
+		{target, "migrate abort", cmdline.ExitFailed, "the migration is finished"},
+		{target, "migrate back --stop-writes --to " + source, cmdline.ExitFailed, "it has an alarm"},
+		{other, "put unrelated 1", cmdline.ExitOK, ""},
+		{target, "migrate back --stop-writes --to " + other, cmdline.ExitFailed, "etcd and muster differ"},
+		{target, "put a 4", cmdline.ExitOK, ""},
 	})
 }
 
 // migrationCommand is a command line, with the exit code and a part of the output that it must have.
 type migrationCommand struct {
 	endpoint, line string
-	code           exit.Code
+	code           cmdline.ExitCode
 	want           string
 }
 
@@ -83,32 +83,32 @@ func TestMigrateLosesNoQuota(t *testing.T) {
 	target, _ := alone(t, "target", t.TempDir())
 	const lacks = "has prefix quotas that the new cluster lacks"
 	runMigration(t, []migrationCommand{
-		{source, "put a/1 1", exit.OK, ""},
-		{source, "quota set a/ --keys 1", exit.OK, ""},
-		{target, "migrate --from " + source, exit.Failed, "muster quota set a/ --keys 1 --bytes 0"},
-		{target, "migrate status", exit.OK, "none"},
-		{target, "quota set a/ --keys 2", exit.OK, ""},
-		{target, "migrate --from " + source, exit.Failed, lacks},
-		{target, "quota set a/ --keys 1 --bytes 0", exit.OK, ""},
-		{target, "quota set own/ --keys 1", exit.OK, ""},
-		{target, "migrate --from " + source, exit.OK, "following"},
-		{target, "migrate status -o json", exit.OK, `"agrees": true`},
+		{source, "put a/1 1", cmdline.ExitOK, ""},
+		{source, "quota set a/ --keys 1", cmdline.ExitOK, ""},
+		{target, "migrate --from " + source, cmdline.ExitFailed, "muster quota set a/ --keys 1 --bytes 0"},
+		{target, "migrate status", cmdline.ExitOK, "none"},
+		{target, "quota set a/ --keys 2", cmdline.ExitOK, ""},
+		{target, "migrate --from " + source, cmdline.ExitFailed, lacks},
+		{target, "quota set a/ --keys 1 --bytes 0", cmdline.ExitOK, ""},
+		{target, "quota set own/ --keys 1", cmdline.ExitOK, ""},
+		{target, "migrate --from " + source, cmdline.ExitOK, "following"},
+		{target, "migrate status -o json", cmdline.ExitOK, `"agrees": true`},
 
-		{source, "quota set b/ --bytes 1MiB", exit.OK, ""},
-		{target, "migrate status", exit.OK, lacks},
-		{target, "migrate status -o json", exit.OK, `"agrees": false`},
-		{target, "migrate finish --stop-writes", exit.Failed, "remove the new ones there"},
-		{source, "put c 1", exit.OK, ""},
-		{source, "quota delete b/", exit.OK, ""},
-		{target, "migrate finish --stop-writes", exit.OK, "yes, compared at revision 3"},
-		{target, "quota set a/ --keys 1", exit.OK, "100% is used"},
-		{target, "put a/2 1", exit.Failed, "exceed its quota"},
+		{source, "quota set b/ --bytes 1MiB", cmdline.ExitOK, ""},
+		{target, "migrate status", cmdline.ExitOK, lacks},
+		{target, "migrate status -o json", cmdline.ExitOK, `"agrees": false`},
+		{target, "migrate finish --stop-writes", cmdline.ExitFailed, "remove the new ones there"},
+		{source, "put c 1", cmdline.ExitOK, ""},
+		{source, "quota delete b/", cmdline.ExitOK, ""},
+		{target, "migrate finish --stop-writes", cmdline.ExitOK, "yes, compared at revision 3"},
+		{target, "quota set a/ --keys 1", cmdline.ExitOK, "100% is used"},
+		{target, "put a/2 1", cmdline.ExitFailed, "exceed its quota"},
 
-		{source, "alarm disarm", exit.OK, ""},
-		{source, "quota set late/ --keys 1", exit.OK, ""},
-		{target, "migrate status", exit.OK, lacks},
-		{target, "migrate back --stop-writes --to " + source, exit.Failed, "set them there"},
-		{source, "quota set own/ --keys 1", exit.OK, ""},
-		{target, "migrate back --stop-writes --to " + source, exit.OK, "hold the same data"},
+		{source, "alarm disarm", cmdline.ExitOK, ""},
+		{source, "quota set late/ --keys 1", cmdline.ExitOK, ""},
+		{target, "migrate status", cmdline.ExitOK, lacks},
+		{target, "migrate back --stop-writes --to " + source, cmdline.ExitFailed, "set them there"},
+		{source, "quota set own/ --keys 1", cmdline.ExitOK, ""},
+		{target, "migrate back --stop-writes --to " + source, cmdline.ExitOK, "hold the same data"},
 	})
 }

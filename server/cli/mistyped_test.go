@@ -11,13 +11,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // allCommands returns every command, with those that package cobra adds, by its arguments.
 func allCommands(t *testing.T) map[string]*cobra.Command {
-	root := rootCommand(&process.Process{})
+	root := rootCommand(&cmdline.Process{})
 	if _, err := checkCommand(root, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -40,22 +39,22 @@ func TestMistypedCommandsFail(t *testing.T) {
 			lines = append(lines, path)
 		}
 		for _, line := range lines {
-			if code, out, stderr := runMuster(nil, strings.Fields(line)...); code != exit.Usage || out != "" {
-				t.Errorf("muster %s: exit %d, want %d\n%s%s", line, code, exit.Usage, out, stderr)
+			if code, out, stderr := runMuster(nil, strings.Fields(line)...); code != cmdline.ExitUsage || out != "" {
+				t.Errorf("muster %s: exit %d, want %d\n%s%s", line, code, cmdline.ExitUsage, out, stderr)
 			}
 		}
 		if cmd.HasSubCommands() {
-			if code, _, _ := runMuster(nil, append(strings.Fields(path), "")...); code != exit.Usage {
+			if code, _, _ := runMuster(nil, append(strings.Fields(path), "")...); code != cmdline.ExitUsage {
 				t.Errorf("muster%s with an empty argument: exit %d", path, code)
 			}
 		}
 		for _, line := range []string{"help" + path, path + " --help"} {
-			if code, out, stderr := runMuster(nil, strings.Fields(line)...); code != exit.OK || out == "" {
+			if code, out, stderr := runMuster(nil, strings.Fields(line)...); code != cmdline.ExitOK || out == "" {
 				t.Errorf("muster %s: exit %d\n%s%s", line, code, out, stderr)
 			}
 		}
 	}
-	if code, out, stderr := runMuster(nil, cobra.ShellCompRequestCmd, "snapshot", "sa"); code != exit.OK || !strings.HasPrefix(out, "save") {
+	if code, out, stderr := runMuster(nil, cobra.ShellCompRequestCmd, "snapshot", "sa"); code != cmdline.ExitOK || !strings.HasPrefix(out, "save") {
 		t.Errorf("completion: exit %d\n%s%s", code, out, stderr)
 	}
 }
@@ -86,7 +85,7 @@ func TestCommandsOfEtcdctlNameTheirReplacement(t *testing.T) {
 		"move-leader 1f":                  "`muster help transfer`",
 		"defrag --cluster":                "by itself",
 	} {
-		if code, _, stderr := runMuster(nil, strings.Fields(line)...); code != exit.Usage || !strings.Contains(stderr, want) {
+		if code, _, stderr := runMuster(nil, strings.Fields(line)...); code != cmdline.ExitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("muster %s: exit %d, want %q\n%s", line, code, want, stderr)
 		}
 	}
@@ -116,8 +115,8 @@ func TestFailedOutputFailsTheCommand(t *testing.T) {
 	}
 	for _, line := range lines {
 		var stderr bytes.Buffer
-		code := run(&process.Process{Out: fullDisk{}, Err: &stderr}, append([]string{}, strings.Fields(line)...))
-		if code != exit.Output || strings.Count(stderr.String(), syscall.ENOSPC.Error()) != 1 {
+		code := run(&cmdline.Process{Out: fullDisk{}, Err: &stderr}, append([]string{}, strings.Fields(line)...))
+		if code != cmdline.ExitOutput || strings.Count(stderr.String(), syscall.ENOSPC.Error()) != 1 {
 			t.Errorf("muster %s: exit %d, %q", line, code, &stderr)
 		}
 	}

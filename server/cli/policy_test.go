@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestPolicyShow(t *testing.T) {
 	e := answering(t, map[string]string{"GET /v1/policy": `{"settings":{"target-voters":"3","paused":""},"index":7}`})
 	code, out, stderr := runMuster(nil, "policy", "--endpoint", e)
 	for _, part := range []string{"target-voters  3\n", "floor          default: target-voters, or the number of founders, but at least 3\n", "paused         default: not paused\n"} {
-		if code != exit.OK || !strings.Contains(out, part) {
+		if code != cmdline.ExitOK || !strings.Contains(out, part) {
 			t.Errorf("exit %d, no %q in\n%s%s", code, part, out, stderr)
 		}
 	}
@@ -20,7 +20,7 @@ func TestPolicyShow(t *testing.T) {
 func TestPolicySet(t *testing.T) {
 	e := answering(t, map[string]string{"POST /v1/policy": `{"done":"the policy was changed: target-voters to \"3\""}`})
 	code, out, stderr := runMuster(nil, "policy", "set", "target-voters=3", "floor=", "--endpoint", e)
-	if code != exit.OK || out != "the policy was changed: target-voters to \"3\"\n" {
+	if code != cmdline.ExitOK || out != "the policy was changed: target-voters to \"3\"\n" {
 		t.Errorf("exit %d: %s%s", code, out, stderr)
 	}
 	for _, c := range []struct {
@@ -32,7 +32,7 @@ func TestPolicySet(t *testing.T) {
 		{"pause --because=", "give a reason"},
 	} {
 		code, _, stderr := runMuster(nil, append(strings.Fields(c.args), "--endpoint", e)...)
-		if code != exit.Usage || !strings.Contains(stderr, c.says) {
+		if code != cmdline.ExitUsage || !strings.Contains(stderr, c.says) {
 			t.Errorf("%s: exit %d: %s", c.args, code, stderr)
 		}
 	}
@@ -41,7 +41,7 @@ func TestPolicySet(t *testing.T) {
 func TestPauseAndResume(t *testing.T) {
 	e := answering(t, map[string]string{"POST /v1/policy": `{"done":"done"}`})
 	for _, args := range [][]string{{"pause"}, {"pause", "--because", "a move"}, {"resume"}} {
-		if code, out, stderr := runMuster(nil, append(args, "--endpoint", e)...); code != exit.OK || out != "done\n" {
+		if code, out, stderr := runMuster(nil, append(args, "--endpoint", e)...); code != cmdline.ExitOK || out != "done\n" {
 			t.Errorf("%v: exit %d: %s%s", args, code, out, stderr)
 		}
 	}
@@ -71,7 +71,7 @@ The cluster would wait for:
   - b doesn't answer
       way out: start it
 `
-	if code != exit.OK || out != want {
+	if code != cmdline.ExitOK || out != want {
 		t.Errorf("exit %d\n%s%s\nwant\n%s", code, out, stderr, want)
 	}
 	_, out, _ = runMuster(nil, "plan", "--endpoint", e)
@@ -85,7 +85,7 @@ The cluster would wait for:
 	if _, out, _ = runMuster(nil, "plan", "--if", "fail b", "--output", "json", "--endpoint", e); !strings.Contains(out, `"survives": 1`) {
 		t.Errorf("as JSON:\n%s", out)
 	}
-	if code, _, stderr := runMuster(nil, "plan", "--if", "explode them", "--endpoint", e); code != exit.Usage || !strings.Contains(stderr, "explode is not understood") {
+	if code, _, stderr := runMuster(nil, "plan", "--if", "explode them", "--endpoint", e); code != cmdline.ExitUsage || !strings.Contains(stderr, "explode is not understood") {
 		t.Errorf("exit %d: %s", code, stderr)
 	}
 }

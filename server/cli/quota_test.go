@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
@@ -20,24 +20,24 @@ func TestQuotaAndDuCommands(t *testing.T) {
 		o := backupUser{TB: t}
 		o.endpoint, _ = alone(t, "n1", t.TempDir())
 		const prefix, escaped = "/\x1b[2J\xff&/", `/\x1b[2J\xff&/`
-		o.try(exit.OK, "quota list", "no prefix has a quota")
-		o.try(exit.Usage, "quota set /a", "--keys, --bytes or both")
-		o.try(exit.Usage, "quota set /a --keys 0", "a limit above 0")
-		o.try(exit.Usage, "quota set --keys 1 "+strings.Repeat("a", 257), "1 to 256 bytes")
-		o.try(exit.Failed, "quota delete /a", "has no quota")
+		o.try(cmdline.ExitOK, "quota list", "no prefix has a quota")
+		o.try(cmdline.ExitUsage, "quota set /a", "--keys, --bytes or both")
+		o.try(cmdline.ExitUsage, "quota set /a --keys 0", "a limit above 0")
+		o.try(cmdline.ExitUsage, "quota set --keys 1 "+strings.Repeat("a", 257), "1 to 256 bytes")
+		o.try(cmdline.ExitFailed, "quota delete /a", "has no quota")
 
-		o.try(exit.OK, "put "+prefix+"a 1")
-		o.try(exit.OK, "quota set --keys 1 "+prefix, escaped, "100% is used")
-		o.try(exit.OK, "quota set --bytes 1KiB "+prefix, "1 key and 1")
-		o.try(exit.Failed, "put "+prefix+"b 1", escaped, "would exceed its quota")
-		o.try(exit.OK, "put "+prefix+"a 22")
-		o.try(exit.OK, "put /b 1")
-		o.try(exit.OK, "quota list", "11 B", "100%  "+escaped)
-		o.try(exit.OK, "du / --limit 1", "11 B", "10 B  "+escaped, "(1 more)")
-		o.try(exit.OK, "du / --output json", `"name_base64": "LxtbMkr/Ji8="`)
-		o.try(exit.OK, "quota set --keys 010 "+prefix, "10 keys")
-		o.try(exit.OK, "quota delete "+prefix)
-		o.try(exit.OK, "put "+prefix+"b 1")
+		o.try(cmdline.ExitOK, "put "+prefix+"a 1")
+		o.try(cmdline.ExitOK, "quota set --keys 1 "+prefix, escaped, "100% is used")
+		o.try(cmdline.ExitOK, "quota set --bytes 1KiB "+prefix, "1 key and 1")
+		o.try(cmdline.ExitFailed, "put "+prefix+"b 1", escaped, "would exceed its quota")
+		o.try(cmdline.ExitOK, "put "+prefix+"a 22")
+		o.try(cmdline.ExitOK, "put /b 1")
+		o.try(cmdline.ExitOK, "quota list", "11 B", "100%  "+escaped)
+		o.try(cmdline.ExitOK, "du / --limit 1", "11 B", "10 B  "+escaped, "(1 more)")
+		o.try(cmdline.ExitOK, "du / --output json", `"name_base64": "LxtbMkr/Ji8="`)
+		o.try(cmdline.ExitOK, "quota set --keys 010 "+prefix, "10 keys")
+		o.try(cmdline.ExitOK, "quota delete "+prefix)
+		o.try(cmdline.ExitOK, "put "+prefix+"b 1")
 	})
 }
 
@@ -47,13 +47,13 @@ func TestRestoredClusterHasTheQuotasOfThatMoment(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		to, file := t.TempDir(), filepath.Join(t.TempDir(), "saved.db")
 		o, stop := backedUp(t, to, "")
-		o.try(exit.OK, "put /a/1 x")
+		o.try(cmdline.ExitOK, "put /a/1 x")
 		before := instant()
-		o.try(exit.OK, "quota set /a/ --keys 2")
+		o.try(cmdline.ExitOK, "quota set /a/ --keys 2")
 		between := instant()
-		o.try(exit.OK, "quota set /a/ --keys 4")
-		o.try(exit.OK, "snapshot save "+file)
-		o.try(exit.OK, "backup now")
+		o.try(cmdline.ExitOK, "quota set /a/ --keys 4")
+		o.try(cmdline.ExitOK, "snapshot save "+file)
+		o.try(cmdline.ExitOK, "backup now")
 		stop()
 		expectBothVersions(t, filepath.Join(to, "*", "full", "*.full"))
 		for source, want := range map[string]string{
@@ -63,7 +63,7 @@ func TestRestoredClusterHasTheQuotasOfThatMoment(t *testing.T) {
 			file:                                "25%",
 		} {
 			dir := t.TempDir()
-			o.try(exit.OK, "restore --name n1 --data-dir "+dir+" "+source)
+			o.try(cmdline.ExitOK, "restore --name n1 --data-dir "+dir+" "+source)
 			remains, err := muster.OpenRemains(t.Context(), dir)
 			if err != nil {
 				t.Fatal(err)
@@ -73,10 +73,10 @@ func TestRestoredClusterHasTheQuotasOfThatMoment(t *testing.T) {
 			}
 			remains.Close()
 			o.endpoint, stop = alone(t, "n1", dir)
-			for strings.Contains(o.try(exit.OK, "quota list"), "counting") {
+			for strings.Contains(o.try(cmdline.ExitOK, "quota list"), "counting") {
 				time.Sleep(commandTime)
 			}
-			o.try(exit.OK, "quota list", want)
+			o.try(cmdline.ExitOK, "quota list", want)
 			stop()
 		}
 	})
@@ -99,10 +99,10 @@ func TestUndoStopsAtAFullQuota(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o, _ := backedUp(t, t.TempDir(), "")
-		o.try(exit.OK, "put /a long")
-		o.try(exit.OK, "put /a x")
-		o.try(exit.OK, "quota set /a --bytes 3")
-		o.try(exit.Failed, "backup undo --all --yes --at-revision 2", "would exceed its quota")
+		o.try(cmdline.ExitOK, "put /a long")
+		o.try(cmdline.ExitOK, "put /a x")
+		o.try(cmdline.ExitOK, "quota set /a --bytes 3")
+		o.try(cmdline.ExitFailed, "backup undo --all --yes --at-revision 2", "would exceed its quota")
 	})
 }
 
@@ -111,11 +111,11 @@ func TestUndoFreesAQuotaBeforeItFillsIt(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		o, _ := backedUp(t, t.TempDir(), "")
 		value := strings.Repeat("x", 300<<10) // an undo writes such a key in a transaction of its own
-		o.try(exit.OK, "put /a/1 "+value)
-		o.try(exit.OK, "del /a/1")
-		o.try(exit.OK, "put /a/2 x")
-		o.try(exit.OK, "quota set /a/ --keys 1")
-		o.try(exit.OK, "backup undo --all --yes --at-revision 2", "Wrote 2 of 2 keys")
+		o.try(cmdline.ExitOK, "put /a/1 "+value)
+		o.try(cmdline.ExitOK, "del /a/1")
+		o.try(cmdline.ExitOK, "put /a/2 x")
+		o.try(cmdline.ExitOK, "quota set /a/ --keys 1")
+		o.try(cmdline.ExitOK, "backup undo --all --yes --at-revision 2", "Wrote 2 of 2 keys")
 	})
 }
 
@@ -128,19 +128,19 @@ func TestPrefixesWorkAsTheyArePrinted(t *testing.T) {
 		for prefix, printed := range map[string]string{
 			"\xff\x00/": `\xff\x00/`, `\xff\x00/`: `\\xff\\x00/`, `"a"/`: `\"a\"/`, `a\b/`: `a\\b/`, "a\b/": `a\b/`, "é/": "é/",
 		} {
-			o.try(exit.OK, "put "+prefix+"k 1")
-			o.try(exit.OK, "du", "  "+printed+"\n")
-			o.try(exit.OK, "du "+printed, "  "+printed+"k\n")
-			o.try(exit.OK, "quota set --keys 1 "+printed, `"`+printed+`"`, "100% is used")
-			o.try(exit.OK, `quota delete "`+printed+`"`)
+			o.try(cmdline.ExitOK, "put "+prefix+"k 1")
+			o.try(cmdline.ExitOK, "du", "  "+printed+"\n")
+			o.try(cmdline.ExitOK, "du "+printed, "  "+printed+"k\n")
+			o.try(cmdline.ExitOK, "quota set --keys 1 "+printed, `"`+printed+`"`, "100% is used")
+			o.try(cmdline.ExitOK, `quota delete "`+printed+`"`)
 		}
 		// These prefixes have no keys. Scripts for release 0.4.0 pass backslashes literally.
 		for arg, printed := range map[string]string{
 			`CORP\tom`: `CORP\\tom`, `a\x2db`: `a\\x2db`, `"CORP\tim"`: `CORP\tim`, `"-a\x20"`: `\x2da\x20`, `\xfe`: `\xfe`,
 		} {
-			o.try(exit.OK, "quota set --keys 1 "+arg)
-			o.try(exit.OK, "quota list", "  "+printed+"\n")
-			o.try(exit.OK, "quota delete "+printed)
+			o.try(cmdline.ExitOK, "quota set --keys 1 "+arg)
+			o.try(cmdline.ExitOK, "quota list", "  "+printed+"\n")
+			o.try(cmdline.ExitOK, "quota delete "+printed)
 		}
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // force-new changes nothing without a confirmation.
@@ -25,7 +25,7 @@ func TestRecover(t *testing.T) {
 	if err := node.Ready(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	try := func(want exit.Code, says string, args ...string) string {
+	try := func(want cmdline.ExitCode, says string, args ...string) string {
 		t.Helper()
 		code, out, errs := runMuster(nil, append([]string{"recover"}, args...)...)
 		if code != want || !strings.Contains(out+errs, says) {
@@ -33,26 +33,26 @@ func TestRecover(t *testing.T) {
 		}
 		return out
 	}
-	try(exit.Data, "in use", "inspect", "--data-dir", dir)
-	try(exit.Data, "in use", "force-new", "--data-dir", dir, "--yes")
+	try(cmdline.ExitData, "in use", "inspect", "--data-dir", dir)
+	try(cmdline.ExitData, "in use", "force-new", "--data-dir", dir, "--yes")
 	if err := node.Close(); err != nil {
 		t.Fatal(err)
 	}
-	try(exit.Usage, "--data-dir", "inspect")
-	try(exit.Usage, "table or json", "inspect", "--data-dir", dir, "-o", "xml")
-	try(exit.Failed, "no such file", "inspect", "--data-dir", dir+"2")
-	try(exit.Data, "not a muster", "inspect", "--data-dir", t.TempDir())
-	try(exit.OK, "generation 0, last term", "inspect", "--data-dir", dir)
-	try(exit.Usage, "nothing was changed", "force-new", "--data-dir", dir)
-	try(exit.Data, `"c", not "d"`, "force-new", "--data-dir", dir, "--cluster", "d")
+	try(cmdline.ExitUsage, "--data-dir", "inspect")
+	try(cmdline.ExitUsage, "table or json", "inspect", "--data-dir", dir, "-o", "xml")
+	try(cmdline.ExitFailed, "no such file", "inspect", "--data-dir", dir+"2")
+	try(cmdline.ExitData, "not a muster", "inspect", "--data-dir", t.TempDir())
+	try(cmdline.ExitOK, "generation 0, last term", "inspect", "--data-dir", dir)
+	try(cmdline.ExitUsage, "nothing was changed", "force-new", "--data-dir", dir)
+	try(cmdline.ExitData, `"c", not "d"`, "force-new", "--data-dir", dir, "--cluster", "d")
 	var r muster.Inspection
-	if err := json.Unmarshal([]byte(try(exit.OK, `"generation": 0`, "inspect", "--data-dir", dir, "-o", "json")), &r); err != nil || r.Name != "n1" || r.Cluster != "c" || len(r.Members) != 1 {
+	if err := json.Unmarshal([]byte(try(cmdline.ExitOK, `"generation": 0`, "inspect", "--data-dir", dir, "-o", "json")), &r); err != nil || r.Name != "n1" || r.Cluster != "c" || len(r.Members) != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	try(exit.OK, "Next:", "force-new", "--data-dir", dir, "--cluster", "c")
-	try(exit.OK, "was re-formed earlier", "force-new", "--data-dir", dir, "--yes")
-	try(exit.OK, "generation 1", "inspect", "--data-dir", dir)
-	if code, out, _ := runMuster(nil, "recover", "--help"); code != exit.OK || !strings.Contains(out, "force-new") {
+	try(cmdline.ExitOK, "Next:", "force-new", "--data-dir", dir, "--cluster", "c")
+	try(cmdline.ExitOK, "was re-formed earlier", "force-new", "--data-dir", dir, "--yes")
+	try(cmdline.ExitOK, "generation 1", "inspect", "--data-dir", dir)
+	if code, out, _ := runMuster(nil, "recover", "--help"); code != cmdline.ExitOK || !strings.Contains(out, "force-new") {
 		t.Errorf("help: code %d\n%s", code, out)
 	}
 }
@@ -77,7 +77,7 @@ func TestForceNewRefusesAMemberThatCannotStart(t *testing.T) {
 	if err := errors.Join(err, readErr, os.WriteFile(segment, damaged, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errs := runMuster(nil, "recover", "force-new", "--data-dir", dir, "--yes"); code != exit.Data {
+	if code, _, errs := runMuster(nil, "recover", "force-new", "--data-dir", dir, "--yes"); code != cmdline.ExitData {
 		t.Errorf("force-new: code %d\n%s", code, errs)
 	}
 	_, out, _ := runMuster(nil, "recover", "inspect", "--data-dir", dir)

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/s3test"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/restorecmd"
-	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/cli/internal/backupcmd"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 )
 
 // laggingSurvivor returns the data directory of a member at revision 2. The target also has the result of the
@@ -26,7 +26,7 @@ func laggingSurvivor(t testing.TB, to string, later ...string) (o backupUser, su
 		var stop func()
 		o.endpoint, stop = alone(t, "n1", newestDir)
 		for _, line := range append(lines, "backup now") {
-			o.try(exit.OK, line)
+			o.try(cmdline.ExitOK, line)
 		}
 		stop()
 	}
@@ -47,19 +47,19 @@ func TestRecoverSaysThatTheBackupsAreNewer(t *testing.T) {
 		if err := os.RemoveAll(filepath.Join(newest, "machine")); err != nil {
 			t.Fatal(err)
 		}
-		o.try(exit.OK, "recover inspect --data-dir "+newest, "nothing that this member lacks", "this member at revision 4")
+		o.try(cmdline.ExitOK, "recover inspect --data-dir "+newest, "nothing that this member lacks", "this member at revision 4")
 
 		says := []string{"newer state than this member: revision 4", "ends at revision 2", "muster restore --from"}
-		o.try(exit.OK, "recover inspect --data-dir "+dir, says...)
-		o.try(exit.Usage, "recover force-new --data-dir "+dir, says...)
-		o.try(exit.OK, "recover force-new --yes --data-dir "+dir, says...)
+		o.try(cmdline.ExitOK, "recover inspect --data-dir "+dir, says...)
+		o.try(cmdline.ExitUsage, "recover force-new --data-dir "+dir, says...)
+		o.try(cmdline.ExitOK, "recover force-new --yes --data-dir "+dir, says...)
 		var got struct {
 			Generation int
-			Backups    survivor.BackupReport
+			Backups    recovercmd.BackupReport
 		}
-		o.decode(exit.OK, "recover force-new --yes --data-dir "+dir, &got)
-		var restored restorecmd.BackupResult
-		o.decode(exit.OK, strings.Replace(o.find("^muster (.*)", got.Backups.Command), "NEW-DIR", t.TempDir(), 1), &restored)
+		o.decode(cmdline.ExitOK, "recover force-new --yes --data-dir "+dir, &got)
+		var restored backupcmd.BackupResult
+		o.decode(cmdline.ExitOK, strings.Replace(o.find("^muster (.*)", got.Backups.Command), "NEW-DIR", t.TempDir(), 1), &restored)
 		if got.Generation != 1 || restored.Revision != 4 {
 			t.Errorf("force-new printed %+v, and its command restores revision %d", got, restored.Revision)
 		}
@@ -67,9 +67,9 @@ func TestRecoverSaysThatTheBackupsAreNewer(t *testing.T) {
 		// The writes that were given up are no reason to warn at the next recovery.
 		var stop func()
 		o.endpoint, stop = alone(t, "n1", dir)
-		o.try(exit.OK, "backup now")
+		o.try(cmdline.ExitOK, "backup now")
 		stop()
-		o.try(exit.OK, "recover inspect --data-dir "+dir, "nothing that this member lacks")
+		o.try(cmdline.ExitOK, "recover inspect --data-dir "+dir, "nothing that this member lacks")
 	})
 }
 
@@ -77,7 +77,7 @@ func TestRecoverNoticesAChangeWithoutARevision(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o, dir, _ := laggingSurvivor(t, t.TempDir(), "role add reader")
-		o.try(exit.OK, "recover inspect --data-dir "+dir, "newer state", "changes without a revision")
+		o.try(cmdline.ExitOK, "recover inspect --data-dir "+dir, "newer state", "changes without a revision")
 	})
 }
 
@@ -92,15 +92,15 @@ func TestRecoverNoticesOtherWritesAtTheSameRevisions(t *testing.T) {
 		}
 		var stop func()
 		o.endpoint, stop = alone(t, "n1", dir)
-		o.try(exit.OK, "put /b 1")
-		o.try(exit.OK, "put /b 2")
-		o.try(exit.Failed, "backup now", "mount its disk")
+		o.try(cmdline.ExitOK, "put /b 1")
+		o.try(cmdline.ExitOK, "put /b 2")
+		o.try(cmdline.ExitFailed, "backup now", "mount its disk")
 		stop()
-		o.try(exit.OK, "recover inspect --data-dir "+dir, "Can't check", "muster backup list --from")
+		o.try(cmdline.ExitOK, "recover inspect --data-dir "+dir, "Can't check", "muster backup list --from")
 		if err := os.Rename(to+".away", to); err != nil {
 			t.Fatal(err)
 		}
-		o.try(exit.OK, "recover inspect --data-dir "+dir, "newer state than this member: revision 3", "ends at revision 4")
+		o.try(cmdline.ExitOK, "recover inspect --data-dir "+dir, "newer state than this member: revision 3", "ends at revision 4")
 	})
 }
 
@@ -111,7 +111,7 @@ func TestRecoverSendsNothingToAnExcludedTargetAndOutlastsAHungOne(t *testing.T) 
 	bucket := "s3://" + s3test.Bucket
 	o, dir, _ := laggingSurvivor(t, bucket+"/a --s3-path-style", "put /a 2")
 	inspect := "recover inspect --backup-timeout 5m --data-dir " + dir
-	o.try(exit.OK, inspect+" --backup-allow "+bucket, "newer state", "--s3-path-style")
+	o.try(cmdline.ExitOK, inspect+" --backup-allow "+bucket, "newer state", "--s3-path-style")
 
 	var requests atomic.Int64
 	hung := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -128,11 +128,11 @@ func TestRecoverSendsNothingToAnExcludedTargetAndOutlastsAHungOne(t *testing.T) 
 		"--config " + filepath.Join(dir, "missing"):     "missing",
 		"--backup-timeout 0":                            "is 0",
 	} {
-		o.try(exit.OK, inspect+" "+flags, "Can't check", says)
+		o.try(cmdline.ExitOK, inspect+" "+flags, "Can't check", says)
 	}
 	_, out, _ := runCommand(t, []string{"MUSTER_BACKUP_ALLOW=none"}, strings.Fields(inspect)...)
 	if !strings.Contains(out, "not allowed") || requests.Load() > 0 {
 		t.Errorf("an excluded target has received %d requests:\n%s", requests.Load(), out)
 	}
-	o.try(exit.OK, "recover force-new --yes --backup-timeout 300ms --data-dir "+dir, "Can't check", "is re-formed")
+	o.try(cmdline.ExitOK, "recover force-new --yes --backup-timeout 300ms --data-dir "+dir, "Can't check", "is re-formed")
 }

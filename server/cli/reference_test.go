@@ -11,22 +11,20 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/generated"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/memory"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
 func TestFlagsPageIsGenerated(t *testing.T) {
 	const page = "docs/reference/flags.md"
 	// Some defaults depend on the machine.
-	cgroup, own := memory.CgroupLimit, memory.ProcessLimit
-	defer func() { memory.CgroupLimit, memory.ProcessLimit = cgroup, own }()
-	memory.CgroupLimit = func() memory.Limit { return 0 }
-	memory.ProcessLimit = memory.CgroupLimit
+	cgroup, own := cmdline.CgroupLimit, cmdline.ProcessLimit
+	defer func() { cmdline.CgroupLimit, cmdline.ProcessLimit = cgroup, own }()
+	cmdline.CgroupLimit = func() cmdline.MemoryLimit { return 0 }
+	cmdline.ProcessLimit = cmdline.CgroupLimit
 
-	p := new(process.Process)
-	common := session.Command(p, &cobra.Command{}, nil).Flags()
+	p := new(cmdline.Process)
+	common := client.Command(p, &cobra.Command{}, nil).Flags()
 	table := generated.Header("flag", "variables", "meaning")
 	common.VisitAll(func(f *pflag.Flag) {
 		table += generated.Row(flagSyntax(f), generated.Code(client.Variables(f.Name)...), flagMeaning(f))

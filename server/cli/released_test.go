@@ -21,10 +21,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/keycmd"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/statuscmd"
+	"github.com/musterhq/muster/server/cli/internal/clustercmd"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/etcdflags"
 )
@@ -72,16 +70,16 @@ var includedTypes = map[string][]string{
 // Where a command or path prints a map, test/process looks at the output.
 var jsonOutputs = map[string]any{
 	"muster status":            admin.ClusterStatus{},
-	"muster members":           []statuscmd.MemberRow{},
+	"muster members":           []clustercmd.MemberRow{},
 	"muster why":               admin.WhyAnswer{},
 	"muster plan":              event.Forecast{},
 	"muster policy":            admin.PolicyAnswer{},
 	"muster version":           server.Versions{},
-	"muster get":               keycmd.GetResult{},
-	"muster put":               keycmd.PutResult{},
-	"muster del":               keycmd.DelResult{},
-	"muster txn":               keycmd.TxnResult{},
-	"muster watch":             keycmd.WatchEvent{},
+	"muster get":               clustercmd.GetResult{},
+	"muster put":               clustercmd.PutResult{},
+	"muster del":               clustercmd.DelResult{},
+	"muster txn":               clustercmd.TxnResult{},
+	"muster watch":             clustercmd.WatchEvent{},
 	"muster recover inspect":   result(muster.Inspect),
 	"muster recover force-new": result(muster.ForceNew),
 	"muster restore":           result(server.Restore),
@@ -127,14 +125,14 @@ func describeInterface(t *testing.T) []string {
 			walk(sub)
 		}
 	}
-	walk(rootCommand(&process.Process{}))
+	walk(rootCommand(&cmdline.Process{}))
 	for _, name := range config.ClientFlags {
 		add("variable %s", config.Variable(name))
 	}
 	for _, name := range etcdflags.Names() {
 		add("flag of etcd --%s", name)
 	}
-	for code := range exit.Meanings {
+	for code := range cmdline.ExitMeanings {
 		add("exit code %d", code)
 	}
 	reasons, err := os.ReadFile("../../docs/reference/why.md") // test/repo keeps it complete

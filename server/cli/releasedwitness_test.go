@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // releasedCluster is a directory with the data directories of a cluster that a release has written.
@@ -56,7 +56,7 @@ func TestReleasedWitnessDirectories(t *testing.T) {
 			c.serve(t, "n3", "--witness")
 			n2 := backupUser{t, c.serve(t, "n2").client}
 			awaitOutput(t, "n2 is behind the witness n3", "why", "--endpoint", n2.endpoint)
-			n2.try(exit.Failed, "get /both")
+			n2.try(cmdline.ExitFailed, "get /both")
 
 			n1 := c.serve(t, "n1")
 			awaitOutput(t, "written", "put", "/today", "3", "--endpoint", n2.endpoint)
@@ -79,7 +79,7 @@ func TestReleasedRegionDirectories(t *testing.T) {
 	t.Parallel()
 	for _, c := range releasedClusters(t, "regions.tar.gz") {
 		bubble.Loopback(t, func(t testing.TB) {
-			expectOutput(t, exit.OK, "has all writes acknowledged before", "recover inspect --data-dir "+c.path("n4"))
+			expectOutput(t, cmdline.ExitOK, "has all writes acknowledged before", "recover inspect --data-dir "+c.path("n4"))
 			serve := func(name, zone string) *serving {
 				return c.serve(t, name, "--zone", zone, "--token-file", c.path(name+".token"))
 			}

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/restorecmd"
+	"github.com/musterhq/muster/server/cli/internal/backupcmd"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/restore"
 )
 
@@ -30,7 +30,7 @@ func newRestoreInputs(t testing.TB) (backupUser, restoreInputs) {
 	defer stop()
 	o := backupUser{t, addr}
 	for _, line := range []string{"put /a 1", "backup set --to " + in.target, "backup now", "snapshot save " + in.snapshot} {
-		o.try(exit.OK, line)
+		o.try(cmdline.ExitOK, line)
 	}
 	return o, in
 }
@@ -51,10 +51,10 @@ func TestEveryRestoreReportsRevisionsAndBackups(t *testing.T) {
 			{"restore " + in.etcd, restore.KindEtcd, 1, 0},
 			{"restore --from " + in.target, restore.KindBackups, 2, 1e9},
 		} {
-			o.try(exit.OK, c.command+" --data-dir "+t.TempDir(),
+			o.try(cmdline.ExitOK, c.command+" --data-dir "+t.TempDir(),
 				fmt.Sprintf("from revision %d with", c.revision+c.bump), "muster backup set", "alarms")
 			var r restore.Result
-			o.decode(exit.OK, c.command+" --bump-revision 7 --data-dir "+t.TempDir(), &r)
+			o.decode(cmdline.ExitOK, c.command+" --bump-revision 7 --data-dir "+t.TempDir(), &r)
 			if r.Source != c.kind || r.Revision != c.revision || r.StartRevision != c.revision+7 ||
 				r.MarkCompacted != (c.bump > 0) || r.Backups != "off" {
 				t.Errorf("%s: %+v", c.command, r)
@@ -76,7 +76,7 @@ func TestRestoredNodesAgreeWithThoseOfEarlierReleases(t *testing.T) {
 			etcd.dir: "fae42d3e6dcd67d3bec3426b",
 		} {
 			var r restore.Result
-			backupUser{TB: t}.decode(exit.OK, "restore "+source+" --bump-revision 7 --mark-compacted --data-dir "+t.TempDir(), &r)
+			backupUser{TB: t}.decode(cmdline.ExitOK, "restore "+source+" --bump-revision 7 --mark-compacted --data-dir "+t.TempDir(), &r)
 			if r.Backup != want {
 				t.Errorf("%s has the ID %s, want %s", source, r.Backup, want)
 			}
@@ -93,7 +93,7 @@ func TestEveryReaderNamesEveryFormat(t *testing.T) {
 		series := filepath.Dir(filepath.Dir(fulls[0]))
 		full, _ := os.ReadFile(fulls[0])
 		key, dir := filepath.Join(t.TempDir(), "key"), filepath.Join(t.TempDir(), "new")
-		o.try(exit.OK, "backup keygen "+key)
+		o.try(cmdline.ExitOK, "backup keygen "+key)
 		readers := map[string]string{
 			"status":  "snapshot status",
 			"print":   "snapshot print",
@@ -123,7 +123,7 @@ func TestEveryReaderNamesEveryFormat(t *testing.T) {
 					continue
 				}
 				code, _, stderr := o.run(command + " " + c.path)
-				if code == exit.OK || !strings.Contains(stderr, c.says) || strings.Contains(stderr, "damaged") {
+				if code == cmdline.ExitOK || !strings.Contains(stderr, c.says) || strings.Contains(stderr, "damaged") {
 					t.Errorf("%s %s: exit %d, want %q: %s", command, c.path, code, c.says, stderr)
 				}
 			}
@@ -144,16 +144,16 @@ func TestASecondRestoreSeesASeriesInsideTheOriginal(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		o, in := newRestoreInputs(t)
-		var first restorecmd.BackupResult
-		o.decode(exit.OK, "restore --name a --from "+in.target+" --data-dir "+t.TempDir(), &first)
+		var first backupcmd.BackupResult
+		o.decode(cmdline.ExitOK, "restore --name a --from "+in.target+" --data-dir "+t.TempDir(), &first)
 		original := filepath.Join(in.target, first.Series)
 		var stop func()
 		o.endpoint, stop = alone(t, "a", first.Dir)
-		o.try(exit.OK, "backup set --to "+original)
-		o.try(exit.OK, "backup now")
+		o.try(cmdline.ExitOK, "backup set --to "+original)
+		o.try(cmdline.ExitOK, "backup now")
 		stop()
 		for _, from := range []string{original, in.target} {
-			o.try(exit.OK, "restore --from "+from+" --data-dir "+t.TempDir(), "restored to the same state")
+			o.try(cmdline.ExitOK, "restore --from "+from+" --data-dir "+t.TempDir(), "restored to the same state")
 		}
 	})
 }

@@ -10,22 +10,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server/cli/internal/authcmd"
 	"github.com/musterhq/muster/server/cli/internal/backupcmd"
-	"github.com/musterhq/muster/server/cli/internal/consolecmd"
-	"github.com/musterhq/muster/server/cli/internal/container"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/keycmd"
-	"github.com/musterhq/muster/server/cli/internal/membercmd"
-	"github.com/musterhq/muster/server/cli/internal/migratecmd"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/clustercmd"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
-	"github.com/musterhq/muster/server/cli/internal/restorecmd"
 	"github.com/musterhq/muster/server/cli/internal/servecmd"
-	"github.com/musterhq/muster/server/cli/internal/snapshotcmd"
-	"github.com/musterhq/muster/server/cli/internal/spacecmd"
-	"github.com/musterhq/muster/server/cli/internal/statuscmd"
-	"github.com/musterhq/muster/server/cli/internal/trustcmd"
 )
 
 // emptyRoot returns the command `muster` without subcommands.
@@ -51,17 +40,17 @@ find each other, form a cluster, and replace members that fail.
 
 // serveRoot returns the command `muster` with only the subcommands that run a member. The other subcommands and
 // their flags would take a fifth of an idle member's heap.
-func serveRoot(p *process.Process) *cobra.Command {
+func serveRoot(p *cmdline.Process) *cobra.Command {
 	root := emptyRoot()
 	root.AddCommand(servecmd.Serve(p), servecmd.ServeEtcd(p))
 	return root
 }
 
 // rootCommand returns the command `muster` with all subcommands.
-func rootCommand(p *process.Process) *cobra.Command {
-	root, restore := emptyRoot(), restorecmd.Restore(p)
-	if container.Inside(p.Env) {
-		_ = restore.Flag("data-dir").Value.Set(container.DataDir) // every string is valid
+func rootCommand(p *cmdline.Process) *cobra.Command {
+	root, restore := emptyRoot(), backupcmd.Restore(p)
+	if servecmd.InContainer(p.Env) {
+		_ = restore.Flag("data-dir").Value.Set(servecmd.ContainerDataDir) // every string is valid
 	}
 	for _, group := range []struct {
 		title    string
@@ -69,25 +58,25 @@ func rootCommand(p *process.Process) *cobra.Command {
 	}{
 		{"Run members:", []*cobra.Command{servecmd.Demo(p, runInDemo), servecmd.Serve(p), servecmd.ServeEtcd(p)}},
 		{"Read and write keys:", []*cobra.Command{
-			keycmd.Del(p), keycmd.Get(p), keycmd.History(p), keycmd.Lease(p), keycmd.Lock(p), keycmd.Put(p),
-			keycmd.Txn(p), keycmd.Watch(p),
+			clustercmd.Del(p), clustercmd.Get(p), clustercmd.History(p), clustercmd.Lease(p), clustercmd.Lock(p), clustercmd.Put(p),
+			clustercmd.Txn(p), clustercmd.Watch(p),
 		}},
 		{"Users and maintenance:", []*cobra.Command{
-			keycmd.Alarm(p), authcmd.Auth(p), keycmd.Compact(p), spacecmd.Du(p), spacecmd.Quota(p),
-			authcmd.Role(p), authcmd.User(p),
+			clustercmd.Alarm(p), clustercmd.Auth(p), clustercmd.Compact(p), clustercmd.Du(p), clustercmd.Quota(p),
+			clustercmd.Role(p), clustercmd.User(p),
 		}},
 		{"Inspect the cluster:", []*cobra.Command{
-			consolecmd.Console(p), servecmd.Healthcheck(p), statuscmd.Members(p), statuscmd.Plan(p), statuscmd.Status(p),
-			statuscmd.Top(p), versionCommand(p), statuscmd.Why(p),
+			clustercmd.Console(p), servecmd.Healthcheck(p), clustercmd.Members(p), clustercmd.Plan(p), clustercmd.Status(p),
+			clustercmd.Top(p), versionCommand(p), clustercmd.Why(p),
 		}},
 		{"Change the cluster:", []*cobra.Command{
-			membercmd.Approve(p), membercmd.Leave(p), membercmd.Pause(p), membercmd.Policy(p),
-			membercmd.Promote(p), membercmd.Remove(p), membercmd.Resume(p), membercmd.Transfer(p),
+			clustercmd.Approve(p), clustercmd.Leave(p), clustercmd.Pause(p), clustercmd.Policy(p),
+			clustercmd.Promote(p), clustercmd.Remove(p), clustercmd.Resume(p), clustercmd.Transfer(p),
 		}},
-		{"Cluster tokens and certificates:", []*cobra.Command{trustcmd.Cert(p), trustcmd.Token(p)}},
+		{"Cluster tokens and certificates:", []*cobra.Command{clustercmd.Cert(p), clustercmd.Token(p)}},
 		{"Backup, recovery and migration:", []*cobra.Command{
-			recovercmd.AbandonGenesis(p), backupcmd.Backup(p), restorecmd.ExportEtcd(p), migratecmd.Migrate(p),
-			recovercmd.Recover(p), restore, snapshotcmd.Snapshot(p),
+			recovercmd.AbandonGenesis(p), backupcmd.Backup(p), backupcmd.ExportEtcd(p), clustercmd.Migrate(p),
+			recovercmd.Recover(p), restore, backupcmd.Snapshot(p),
 		}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
@@ -102,7 +91,7 @@ func rootCommand(p *process.Process) *cobra.Command {
 
 func exitCodesTopic() *cobra.Command {
 	text := "The exit codes of muster, for scripts:\n"
-	for code, meaning := range exit.Meanings {
+	for code, meaning := range cmdline.ExitMeanings {
 		text += fmt.Sprintf("\n  %d  %s", code, meaning)
 	}
 	return &cobra.Command{Use: "exit-codes", Short: "List the exit codes, for scripts", Long: text}
@@ -132,7 +121,7 @@ func printUsage(cmd *cobra.Command) error {
 // endpoints and credentials are for another cluster.
 func runInDemo(ctx context.Context, out io.Writer, args []string) {
 	// `put KEY -` reads its value from standard input. Supply "-" there, so that it stores a literal dash.
-	p := &process.Process{In: strings.NewReader("-"), Out: out, Err: out}
+	p := &cmdline.Process{In: strings.NewReader("-"), Out: out, Err: out}
 	root := rootCommand(p)
 	root.SetArgs(args)
 	if err := root.ExecuteContext(ctx); err != nil {

@@ -12,8 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // serving is a `muster serve` in this process.
@@ -22,8 +21,8 @@ type serving struct {
 	client  string // address
 	signals chan os.Signal
 	exited  chan struct{}
-	code    exit.Code    // set when exited is closed
-	stderr  bytes.Buffer // read it after exited is closed
+	code    cmdline.ExitCode // set when exited is closed
+	stderr  bytes.Buffer     // read it after exited is closed
 }
 
 func startServe(t testing.TB, client string, args ...string) *serving {
@@ -37,7 +36,7 @@ func startServe(t testing.TB, client string, args ...string) *serving {
 func start(t testing.TB, args ...string) *serving {
 	t.Helper()
 	s := &serving{t: t, signals: make(chan os.Signal, 2), exited: make(chan struct{})}
-	p := &process.Process{In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: &s.stderr, Signals: s.signals, Network: bubble.Network(t)}
+	p := &cmdline.Process{In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: &s.stderr, Signals: s.signals, Network: bubble.Network(t)}
 	p.Env = environment(nil)
 	go func() {
 		defer close(s.exited)
@@ -51,7 +50,7 @@ func start(t testing.TB, args ...string) *serving {
 }
 
 // wait returns when serve has ended.
-func (s *serving) wait() exit.Code {
+func (s *serving) wait() cmdline.ExitCode {
 	s.t.Helper()
 	select {
 	case <-s.exited:
@@ -80,26 +79,26 @@ func TestServeStopRestart(t *testing.T) {
 		awaitOutput(t, "written", "put", "a", "b", "--endpoint", client)
 
 		code, _, stderr := runCommand(t, nil, "serve", "--name", "n1", "--data-dir", dir, "--listen", nobody(t), "--peer-listen", nobody(t))
-		if code != exit.Data || !strings.Contains(stderr, dir) {
+		if code != cmdline.ExitData || !strings.Contains(stderr, dir) {
 			t.Errorf("a second node in the same directory: exit %d, %s", code, stderr)
 		}
 		code, _, stderr = runCommand(t, nil, "serve", "--name", "n2", "--single", "--data-dir", dir+"2", "--listen", client, "--peer-listen", nobody(t))
-		if code != exit.Failed || !strings.Contains(stderr, client) || !strings.Contains(stderr, "--listen") {
+		if code != cmdline.ExitFailed || !strings.Contains(stderr, client) || !strings.Contains(stderr, "--listen") {
 			t.Errorf("a second node on the same port: exit %d, %s", code, stderr)
 		}
 
 		first.signals <- os.Interrupt
-		if code := first.wait(); code != exit.OK {
+		if code := first.wait(); code != cmdline.ExitOK {
 			t.Fatalf("stopped with exit %d: %s", code, first.stderr.String())
 		}
 		// A directory that is a member's needs neither --single nor --seeds.
 		again := startServe(t, client, "--name", "n1", "--data-dir", dir, "--peer-listen", peer, "--log-format", "json")
 		awaitOutput(t, `"value": "b"`, "get", "a", "--output", "json", "--endpoint", client)
-		if code, _, stderr := runCommand(t, nil, "leave", "--endpoint", client); code != exit.Failed {
+		if code, _, stderr := runCommand(t, nil, "leave", "--endpoint", client); code != cmdline.ExitFailed {
 			t.Errorf("the last member leaves: exit %d, %s", code, stderr)
 		}
 		again.signals <- os.Interrupt
-		if code := again.wait(); code != exit.OK || !strings.HasPrefix(again.stderr.String(), `{"time":`) {
+		if code := again.wait(); code != cmdline.ExitOK || !strings.HasPrefix(again.stderr.String(), `{"time":`) {
 			t.Errorf("exit %d, %s", code, again.stderr.String())
 		}
 	})
@@ -107,15 +106,15 @@ func TestServeStopRestart(t *testing.T) {
 
 func TestServeWithoutAWayToACluster(t *testing.T) {
 	code, _, stderr := runMuster(nil, "serve", "--data-dir", filepath.Join(t.TempDir(), "d"), "--listen", nobody(t))
-	if code != exit.Usage || !strings.Contains(stderr, "--seeds") || !strings.Contains(stderr, "--single") || !strings.Contains(stderr, "--join-only") {
+	if code != cmdline.ExitUsage || !strings.Contains(stderr, "--seeds") || !strings.Contains(stderr, "--single") || !strings.Contains(stderr, "--join-only") {
 		t.Errorf("exit %d, %s", code, stderr)
 	}
 	code, _, stderr = runMuster([]string{"MUSTER_EXPECT=1"}, "serve", "--seeds", nobody(t), "--data-dir", filepath.Join(t.TempDir(), "d"), "--listen", nobody(t))
-	if code != exit.Usage || !strings.Contains(stderr, "--single") {
+	if code != cmdline.ExitUsage || !strings.Contains(stderr, "--single") {
 		t.Errorf("exit %d, %s", code, stderr)
 	}
 	code, _, stderr = runMuster(nil, "serve", "--single", "--data-dir", filepath.Join(t.TempDir(), "d"), "--listen", "0.0.0.0:0")
-	if code != exit.Usage || !strings.Contains(stderr, "--advertise") {
+	if code != cmdline.ExitUsage || !strings.Contains(stderr, "--advertise") {
 		t.Errorf("exit %d, %s", code, stderr)
 	}
 }
@@ -129,10 +128,10 @@ func TestNodeThatLeftEndsWith3AndStaysOut(t *testing.T) {
 		second := startServe(t, c2, leaver...)
 		awaitOutput(t, `"name": "n2"`, "members", "--output", "json", "--endpoint", c1)
 		awaitOutput(t, "has left the cluster", "leave", "--endpoint", c2)
-		if code := second.wait(); code != exit.Removed || !strings.Contains(second.stderr.String(), "with an empty data directory") {
+		if code := second.wait(); code != cmdline.ExitRemoved || !strings.Contains(second.stderr.String(), "with an empty data directory") {
 			t.Errorf("exit %d, %s", code, second.stderr.String())
 		}
-		if code := startServe(t, c2, leaver...).wait(); code != exit.Removed {
+		if code := startServe(t, c2, leaver...).wait(); code != cmdline.ExitRemoved {
 			t.Errorf("started again: exit %d", code)
 		}
 	})
@@ -145,7 +144,7 @@ func TestDemoComesUpAndComesBack(t *testing.T) {
 		{one, "1"}, {one, "1"}, {one, "3"}, {one, "3"},
 	} {
 		code, out, stderr := runMuster(nil, "demo", "--exit-after-ready", "--data-dir", run.dir, "--members", run.members)
-		if code != exit.OK || !strings.Contains(out, "every member was ready") || strings.Contains(out, "Try next") {
+		if code != cmdline.ExitOK || !strings.Contains(out, "every member was ready") || strings.Contains(out, "Try next") {
 			t.Errorf("%s: exit %d, %s%s", run, code, out, stderr)
 		}
 	}

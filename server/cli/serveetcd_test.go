@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // Three members with etcd's flags, as in a manifest with TLS, form a cluster. One can
@@ -50,7 +50,7 @@ func TestClusterByEtcdsFlags(t *testing.T) {
 		}
 		awaitOutput(t, "written", ask(0, "put", "a", "b")...)
 		first.signals <- os.Interrupt
-		if code := first.wait(); code != exit.OK || !strings.Contains(first.stderr.String(), "no effect: --peer-client-cert-auth --snapshot-count") {
+		if code := first.wait(); code != cmdline.ExitOK || !strings.Contains(first.stderr.String(), "no effect: --peer-client-cert-auth --snapshot-count") {
 			t.Fatalf("exit %d, %s", code, first.stderr.String())
 		}
 		member(0, founders)
@@ -59,20 +59,20 @@ func TestClusterByEtcdsFlags(t *testing.T) {
 		fourth := member(3, "--initial-cluster="+strings.Join(list, ","), "--initial-cluster-state=existing")
 		awaitOutput(t, "b", ask(3, "get", "a")...)
 		fourth.signals <- os.Interrupt
-		if code := fourth.wait(); code != exit.OK || !strings.Contains(fourth.stderr.String(), "waits for a cluster") {
+		if code := fourth.wait(); code != cmdline.ExitOK || !strings.Contains(fourth.stderr.String(), "waits for a cluster") {
 			t.Fatalf("exit %d, %s", code, fourth.stderr.String())
 		}
 	})
 }
 
 func TestEtcdHelpAndVersion(t *testing.T) {
-	if code, out, _ := runMuster(nil, "serve", "--etcd-flags", "-h"); code != exit.OK || !strings.Contains(out, "--initial-cluster-state") {
+	if code, out, _ := runMuster(nil, "serve", "--etcd-flags", "-h"); code != cmdline.ExitOK || !strings.Contains(out, "--initial-cluster-state") {
 		t.Errorf("help: exit %d, %s", code, out)
 	}
-	if code, out, _ := runMuster(nil, "serve", "--etcd-flags", "--version"); code != exit.OK || out != "etcd Version: 3.7.3\nmuster Version: "+muster.Version+"\n" {
+	if code, out, _ := runMuster(nil, "serve", "--etcd-flags", "--version"); code != cmdline.ExitOK || out != "etcd Version: 3.7.3\nmuster Version: "+muster.Version+"\n" {
 		t.Errorf("version: exit %d, %s", code, out)
 	}
-	if code, _, stderr := runMuster([]string{"MUSTER_ETCD_FLAGS=true"}, "serve", "--single"); code != exit.Usage || !strings.Contains(stderr, "command line") {
+	if code, _, stderr := runMuster([]string{"MUSTER_ETCD_FLAGS=true"}, "serve", "--single"); code != cmdline.ExitUsage || !strings.Contains(stderr, "command line") {
 		t.Errorf("by the environment: exit %d, %s", code, stderr)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // memberOrigins are the ways in which a data directory gets its subdirectory member.
@@ -35,7 +35,7 @@ func emptySnapshot(t testing.TB) string {
 
 func (m *etcdMember) restoreSnapshot(file string) {
 	m.t.Helper()
-	if code, _, stderr := runMuster(nil, "snapshot", "restore", file, "--data-dir", m.dir, "--name", m.name); code != exit.OK {
+	if code, _, stderr := runMuster(nil, "snapshot", "restore", file, "--data-dir", m.dir, "--name", m.name); code != cmdline.ExitOK {
 		m.t.Fatalf("exit %d, %s", code, stderr)
 	}
 }
@@ -59,7 +59,7 @@ func (m *etcdMember) shell(line string) {
 func (m *etcdMember) refusal(cause string) string {
 	m.t.Helper()
 	code, message := m.running.wait(), m.running.stderr.String()
-	if code != exit.Data || !strings.Contains(message, cause) {
+	if code != cmdline.ExitData || !strings.Contains(message, cause) {
 		m.t.Fatalf("exit %d, want a refusal with %q: %s", code, cause, message)
 	}
 	return message

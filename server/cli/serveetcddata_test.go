@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // test/etcd/procedures has the tests with directories of a real etcd. These tests need states that
@@ -174,7 +174,7 @@ func TestImportIsRepeatedAfterACrashWhileFilesWereMoved(t *testing.T) {
 		for _, name := range []string{"identity", "state", "log"} {
 			m.check(os.Rename(m.path(name), m.path("retiring/"+name)))
 		}
-		if code, _, stderr := runCommand(t, nil, "restore", m.dir, "--data-dir", m.dir, "--name", m.name); code != exit.OK {
+		if code, _, stderr := runCommand(t, nil, "restore", m.dir, "--data-dir", m.dir, "--name", m.name); code != cmdline.ExitOK {
 			t.Fatalf("exit %d, %s", code, stderr)
 		}
 		m.expectEmpty()
@@ -202,27 +202,27 @@ func TestRestoreAfterMemberWasMovedAway(t *testing.T) {
 				m.await("saved", "snapshot", "save", file)
 				m.await("written", "put", "key", "value")
 				m.stop()
-				restore := func(file string, want exit.Code) {
+				restore := func(file string, want cmdline.ExitCode) {
 					t.Helper()
 					time.Sleep(time.Second) // the directory for the previous data is named after the time
 					if code, _, stderr := runCommand(t, nil, "snapshot", "restore", file, "--data-dir", m.dir, "--name", m.name); code != want {
 						t.Fatalf("exit %d, want %d: %s", code, want, stderr)
 					}
 				}
-				restore(file, exit.Data)
+				restore(file, cmdline.ExitData)
 				m.check(os.Rename(m.path("member"), m.path("member.bak")))
-				restore(m.path("identity"), exit.Failed) // not a snapshot
+				restore(m.path("identity"), cmdline.ExitFailed) // not a snapshot
 				_, err := muster.Inspect(m.dir)
 				m.check(err)
-				restore(file, exit.OK)
+				restore(file, cmdline.ExitOK)
 				earlier := m.retired()
 				m.check(os.RemoveAll(m.path("member"))) // the script is run again
-				restore(file, exit.OK)
+				restore(file, cmdline.ExitOK)
 				m.expectEmpty()
 
 				m.check(os.RemoveAll(m.path("member")), os.Rename(m.path("member.bak"), m.path("member")))
 				m.start()
-				if code := m.running.wait(); code != exit.Data || !strings.Contains(m.running.stderr.String(), "--data-dir "+earlier) {
+				if code := m.running.wait(); code != cmdline.ExitData || !strings.Contains(m.running.stderr.String(), "--data-dir "+earlier) {
 					t.Fatalf("after member was put back: exit %d, %s", code, &m.running.stderr)
 				}
 				m.start("--data-dir", earlier)
@@ -249,7 +249,7 @@ func TestForceNewClusterGuards(t *testing.T) {
 
 		// The directory is that of another member.
 		a.start(force, "--name=b")
-		if code := a.running.wait(); code != exit.Data {
+		if code := a.running.wait(); code != cmdline.ExitData {
 			t.Errorf("under another name: exit %d, %s", code, &a.running.stderr)
 		}
 		expectUnchanged(a.dir)
@@ -258,7 +258,7 @@ func TestForceNewClusterGuards(t *testing.T) {
 		a.start(force)
 		a.await("value", "get", "key")
 		b.start(force)
-		if code := b.running.wait(); code != exit.Usage || !strings.Contains(b.running.stderr.String(), "a runs without this member") {
+		if code := b.running.wait(); code != cmdline.ExitUsage || !strings.Contains(b.running.stderr.String(), "a runs without this member") {
 			t.Errorf("beside a re-formed member: exit %d, %s", code, &b.running.stderr)
 		}
 		expectUnchanged(b.dir)
@@ -301,7 +301,7 @@ func TestRestoreInPlaceEndsTheInitialRetention(t *testing.T) {
 		if !compacts() {
 			t.Fatal("the new cluster keeps all history")
 		}
-		m.importInPlace(exit.OK)
+		m.importInPlace(cmdline.ExitOK)
 		if compacts() {
 			t.Fatal("the restored cluster compacts")
 		}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // fileWith returns the name of a new file.
@@ -39,7 +39,7 @@ func TestServeNeverPrintsAToken(t *testing.T) {
 	} {
 		base := []string{"serve", "--single", "--data-dir", t.TempDir(), "--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0"}
 		code, _, stderr := runMuster(nil, append(base, tt.args...)...)
-		if code != exit.Usage || !strings.Contains(stderr, tt.want) || strings.Contains(stderr, token[10:30]) {
+		if code != cmdline.ExitUsage || !strings.Contains(stderr, tt.want) || strings.Contains(stderr, token[10:30]) {
 			t.Errorf("%v: exit %d, %s; want %q", tt.args, code, stderr, tt.want)
 		}
 	}

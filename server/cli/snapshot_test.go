@@ -14,8 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // alone is a cluster of one on a directory, and where it serves.
@@ -59,7 +58,7 @@ func TestSnapshotAndRestore(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		tmp := t.TempDir()
 		file := filepath.Join(tmp, "backup")
-		try := func(want exit.Code, says, line string) string {
+		try := func(want cmdline.ExitCode, says, line string) string {
 			t.Helper()
 			code, out, errs := runCommand(t, nil, strings.Fields(line)...)
 			if code != want || !strings.Contains(out+errs, says) {
@@ -68,35 +67,35 @@ func TestSnapshotAndRestore(t *testing.T) {
 			return out
 		}
 		addr, stop := alone(t, "n1", filepath.Join(tmp, "n1"))
-		try(exit.OK, "", "put a 1 --endpoint "+addr)
-		try(exit.OK, "", "put a 2 --endpoint "+addr)
-		try(exit.OK, "checksum verified", "snapshot save "+file+" --endpoint "+addr)
-		try(exit.Usage, "exists already", "snapshot save "+file+" --endpoint "+addr)
-		try(exit.Failed, "can't connect to a member", "snapshot save "+file+"2 --endpoint "+nobody(t))
+		try(cmdline.ExitOK, "", "put a 1 --endpoint "+addr)
+		try(cmdline.ExitOK, "", "put a 2 --endpoint "+addr)
+		try(cmdline.ExitOK, "checksum verified", "snapshot save "+file+" --endpoint "+addr)
+		try(cmdline.ExitUsage, "exists already", "snapshot save "+file+" --endpoint "+addr)
+		try(cmdline.ExitFailed, "can't connect to a member", "snapshot save "+file+"2 --endpoint "+nobody(t))
 		if left, err := filepath.Glob(file + "2*"); err != nil || len(left) != 0 {
 			t.Errorf("a snapshot that could not be saved left %v, %v", left, err)
 		}
-		try(exit.OK, "", "put b 3 --endpoint "+addr) // is not in it
+		try(cmdline.ExitOK, "", "put b 3 --endpoint "+addr) // is not in it
 		stop()
 
-		try(exit.OK, "REVISION", "snapshot status "+file)
+		try(cmdline.ExitOK, "REVISION", "snapshot status "+file)
 		var st server.SnapshotStatus
-		if err := json.Unmarshal([]byte(try(exit.OK, "", "snapshot status -o json "+file)), &st); err != nil || st.Revision != 3 || st.Keys != 1 || st.Versions != 2 {
+		if err := json.Unmarshal([]byte(try(cmdline.ExitOK, "", "snapshot status -o json "+file)), &st); err != nil || st.Revision != 3 || st.Keys != 1 || st.Versions != 2 {
 			t.Errorf("%+v, %v", st, err)
 		}
 		r1 := filepath.Join(tmp, "r1")
-		try(exit.Usage, `no member named "c"`, "restore "+file+" --data-dir "+r1+" --name c --initial-cluster a=http://a:1,b=http://b:1")
-		try(exit.Usage, "can't decrease", "restore "+file+" --data-dir "+r1+" --bump-revision -1")
-		try(exit.Failed, "no such file", "restore "+file+"9 --data-dir "+r1)
+		try(cmdline.ExitUsage, `no member named "c"`, "restore "+file+" --data-dir "+r1+" --name c --initial-cluster a=http://a:1,b=http://b:1")
+		try(cmdline.ExitUsage, "can't decrease", "restore "+file+" --data-dir "+r1+" --bump-revision -1")
+		try(cmdline.ExitFailed, "no such file", "restore "+file+"9 --data-dir "+r1)
 		damagedFile(t, file, file+"3")
-		try(exit.Failed, "damaged snapshot", "snapshot status "+file+"3")
-		try(exit.Failed, "damaged snapshot", "restore "+file+"3 --data-dir "+r1)
-		try(exit.OK, "add --token-file FILE", "restore "+file+" --data-dir "+r1+" --name r1")
-		try(exit.Data, "not empty", "restore "+file+" --data-dir "+r1+" --name r1")
+		try(cmdline.ExitFailed, "damaged snapshot", "snapshot status "+file+"3")
+		try(cmdline.ExitFailed, "damaged snapshot", "restore "+file+"3 --data-dir "+r1)
+		try(cmdline.ExitOK, "add --token-file FILE", "restore "+file+" --data-dir "+r1+" --name r1")
+		try(cmdline.ExitData, "not empty", "restore "+file+" --data-dir "+r1+" --name r1")
 
 		addr, _ = alone(t, "r1", r1)
-		try(exit.OK, `"value": "2"`, "get a --output json --endpoint "+addr)
-		try(exit.OK, `"revision": 4`, "put b 1 --output json --endpoint "+addr)
+		try(cmdline.ExitOK, `"value": "2"`, "get a --output json --endpoint "+addr)
+		try(cmdline.ExitOK, `"revision": 4`, "put b 1 --output json --endpoint "+addr)
 	})
 }
 
@@ -105,7 +104,7 @@ func TestSnapshotOfAStoppedMember(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		tmp := t.TempDir()
 		dir, file := filepath.Join(tmp, "n1"), filepath.Join(tmp, "saved.db")
-		try := func(want exit.Code, says, line string) {
+		try := func(want cmdline.ExitCode, says, line string) {
 			t.Helper()
 			if code, out, errs := runCommand(t, nil, strings.Fields(line)...); code != want || !strings.Contains(out+errs, says) {
 				t.Errorf("muster %s: code %d, want %d and %q\n%s%s", line, code, want, says, out, errs)
@@ -113,29 +112,29 @@ func TestSnapshotOfAStoppedMember(t *testing.T) {
 		}
 		save := "snapshot save " + file + " --data-dir " + dir
 		addr, stop := alone(t, "n1", dir)
-		try(exit.OK, "", "put a 1 --endpoint "+addr)
-		try(exit.Usage, "can't be used together", save+" --endpoint "+addr)
-		try(exit.Usage, "needs --data-dir", "snapshot save "+file+" --skip-lost-entries")
-		try(exit.Usage, "--data-dir is empty", "snapshot save "+file+" --data-dir=")
-		try(exit.Data, "in use", save)
+		try(cmdline.ExitOK, "", "put a 1 --endpoint "+addr)
+		try(cmdline.ExitUsage, "can't be used together", save+" --endpoint "+addr)
+		try(cmdline.ExitUsage, "needs --data-dir", "snapshot save "+file+" --skip-lost-entries")
+		try(cmdline.ExitUsage, "--data-dir is empty", "snapshot save "+file+" --data-dir=")
+		try(cmdline.ExitData, "in use", save)
 		stop()
-		try(exit.OK, "Nothing is missing", save)
-		try(exit.Usage, "exists already", save)
-		try(exit.OK, `"complete": true`, save+" --overwrite --skip-lost-entries -o json")
-		try(exit.OK, `"keys": 1`, "snapshot status -o json "+file)
-		try(exit.OK, `"missing": []`, "restore -o json "+dir+" --data-dir "+t.TempDir())
+		try(cmdline.ExitOK, "Nothing is missing", save)
+		try(cmdline.ExitUsage, "exists already", save)
+		try(cmdline.ExitOK, `"complete": true`, save+" --overwrite --skip-lost-entries -o json")
+		try(cmdline.ExitOK, `"keys": 1`, "snapshot status -o json "+file)
+		try(cmdline.ExitOK, `"missing": []`, "restore -o json "+dir+" --data-dir "+t.TempDir())
 
 		// Lose a write: keep the store from before it, and no log.
 		os.CopyFS(tmp+"/old", os.DirFS(dir+"/machine"))
 		addr, stop = alone(t, "n1", dir)
-		try(exit.OK, "", "put b 2 --endpoint "+addr)
+		try(cmdline.ExitOK, "", "put b 2 --endpoint "+addr)
 		stop()
 		for _, name := range []string{"/machine", "/snapshot", "/log"} {
 			os.RemoveAll(dir + name)
 		}
 		os.Rename(tmp+"/old", dir+"/machine")
-		try(exit.Incomplete, "writes after revision 2", save+" --overwrite")
-		try(exit.Incomplete, `"all writes after`, "restore -o json "+dir+" --data-dir "+t.TempDir())
+		try(cmdline.ExitIncomplete, "writes after revision 2", save+" --overwrite")
+		try(cmdline.ExitIncomplete, `"all writes after`, "restore -o json "+dir+" --data-dir "+t.TempDir())
 		if left, err := filepath.Glob(file + "?*"); err != nil || len(left) != 0 {
 			t.Errorf("the commands have left %v, %v", left, err)
 		}
@@ -163,8 +162,8 @@ func TestSnapshotFormatsAndPipes(t *testing.T) {
 		output := func(stdin string, args ...string) string {
 			t.Helper()
 			var out, stderr strings.Builder
-			p := &process.Process{In: strings.NewReader(stdin), Out: &out, Err: &stderr, Env: env, Network: bubble.Network(t)}
-			if code := run(p, args); code != exit.OK {
+			p := &cmdline.Process{In: strings.NewReader(stdin), Out: &out, Err: &stderr, Env: env, Network: bubble.Network(t)}
+			if code := run(p, args); code != cmdline.ExitOK {
 				t.Fatalf("muster %s: exit %d, %s", args, code, &stderr)
 			}
 			return out.String()
@@ -187,8 +186,8 @@ func TestSnapshotFormatsAndPipes(t *testing.T) {
 			}
 		}
 		var stderr strings.Builder
-		full := &process.Process{Out: fullDisk{}, Err: &stderr, Env: env, Network: bubble.Network(t)}
-		if code := run(full, []string{"snapshot", "save", "-", "--endpoint", addr}); code != exit.Output {
+		full := &cmdline.Process{Out: fullDisk{}, Err: &stderr, Env: env, Network: bubble.Network(t)}
+		if code := run(full, []string{"snapshot", "save", "-", "--endpoint", addr}); code != cmdline.ExitOutput {
 			t.Errorf("saved to a full disk: exit %d, %s", code, &stderr)
 		}
 		out := output(plain, "snapshot", "restore", "-", "--data-dir", filepath.Join(tmp, "r"), "--name", "m1", "--wal-dir", "w",
@@ -211,18 +210,18 @@ func TestUnderTheNameEtcdutl(t *testing.T) {
 		runCommand(t, nil, "snapshot", "save", file, "--endpoint", addr)
 		for _, tt := range []struct {
 			line, says string
-			code       exit.Code
+			code       cmdline.ExitCode
 		}{
-			{"snapshot status " + file, ", 2, 1, ", exit.OK},
-			{"--write-out=table snapshot status " + file, "REVISION", exit.OK},
-			{"-w json snapshot status " + file, `"revision":2`, exit.OK},
-			{"--data-dir " + dir + " snapshot restore " + file, "revision", exit.OK},
-			{"version", "etcdutl version: " + server.EtcdVersion, exit.OK},
-			{"defrag --data-dir " + dir, "muster frees the space", exit.Usage},
-			{"migrate --data-dir " + dir, `unknown command "migrate" for "etcdutl"`, exit.Usage},
+			{"snapshot status " + file, ", 2, 1, ", cmdline.ExitOK},
+			{"--write-out=table snapshot status " + file, "REVISION", cmdline.ExitOK},
+			{"-w json snapshot status " + file, `"revision":2`, cmdline.ExitOK},
+			{"--data-dir " + dir + " snapshot restore " + file, "revision", cmdline.ExitOK},
+			{"version", "etcdutl version: " + server.EtcdVersion, cmdline.ExitOK},
+			{"defrag --data-dir " + dir, "muster frees the space", cmdline.ExitUsage},
+			{"migrate --data-dir " + dir, `unknown command "migrate" for "etcdutl"`, cmdline.ExitUsage},
 		} {
 			var out strings.Builder
-			code := runAs(&process.Process{Out: &out, Err: &out}, "/usr/local/bin/etcdutl", strings.Fields(tt.line))
+			code := runAs(&cmdline.Process{Out: &out, Err: &out}, "/usr/local/bin/etcdutl", strings.Fields(tt.line))
 			if code != tt.code || !strings.Contains(out.String(), tt.says) {
 				t.Errorf("etcdutl %s: code %d, want %d and %q\n%s", tt.line, code, tt.code, tt.says, &out)
 			}

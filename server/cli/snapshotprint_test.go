@@ -9,27 +9,27 @@ import (
 	"testing/synctest"
 
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
 )
 
 // expectPrint checks the output of `snapshot print`. A failure must print nothing to standard output.
-func expectPrint(t *testing.T, path string, want exit.Code, says string) {
+func expectPrint(t *testing.T, path string, want cmdline.ExitCode, says string) {
 	t.Helper()
 	code, out, errs := runOnNetwork(nil, nil, []string{"snapshot", "print", path})
-	if code != want || !strings.Contains(out+errs, says) || code == exit.OK && !json.Valid([]byte(out)) || code != exit.OK && out != "" {
+	if code != want || !strings.Contains(out+errs, says) || code == cmdline.ExitOK && !json.Valid([]byte(out)) || code != cmdline.ExitOK && out != "" {
 		t.Errorf("%s: exit %d, want %d and %q\n%s%s", path, code, want, says, out, errs)
 	}
 }
 
 func TestSnapshotPrintReadsOnlyIntactFiles(t *testing.T) {
-	expectPrint(t, releasedFiles+"a3e23442/typed.backup", exit.OK, `{"format":1,`)
-	expectPrint(t, releasedFiles+"cba57176/typed.backup", exit.OK, `{"format":2,`)
+	expectPrint(t, releasedFiles+"a3e23442/typed.backup", cmdline.ExitOK, `{"format":1,`)
+	expectPrint(t, releasedFiles+"cba57176/typed.backup", cmdline.ExitOK, `{"format":2,`)
 	data, _ := os.ReadFile(releasedFiles + "cba57176/typed.backup")
-	expectPrint(t, fileWith(t, string(data[:len(data)-1])), exit.Failed, "truncated")
+	expectPrint(t, fileWith(t, string(data[:len(data)-1])), cmdline.ExitFailed, "truncated")
 	data[len(data)-10]++
-	expectPrint(t, fileWith(t, string(data)), exit.Failed, "damaged")
+	expectPrint(t, fileWith(t, string(data)), cmdline.ExitFailed, "damaged")
 }
 
 func TestSnapshotPrintReadsTheDirectoryOfARunningMember(t *testing.T) {
@@ -39,17 +39,17 @@ func TestSnapshotPrintReadsTheDirectoryOfARunningMember(t *testing.T) {
 		c.Start()
 		r.Attach(c.Leader(t.Context()).Node)
 		dir := c.Config("n1").DataDir
-		expectPrint(t, dir, exit.Failed, "has no snapshot")
+		expectPrint(t, dir, cmdline.ExitFailed, "has no snapshot")
 		for range 2 {
 			r.Submit(t.Context(), 7)
 			r.Node().TakeSnapshot(t.Context())
 		}
 		r.Submit(t.Context(), 1)
-		expectPrint(t, dir, exit.OK, "\"state\":14}\nThis is the snapshot at log index")
+		expectPrint(t, dir, cmdline.ExitOK, "\"state\":14}\nThis is the snapshot at log index")
 		c.Crash("n1")
 		files, _ := filepath.Glob(filepath.Join(dir, "snapshot", "image-*", "data", "memory"))
 		os.Truncate(files[len(files)-1], 30)
-		expectPrint(t, dir, exit.Failed, "damaged")
+		expectPrint(t, dir, cmdline.ExitFailed, "damaged")
 	})
 }
 
@@ -60,5 +60,5 @@ func TestSnapshotPrintRefusesOtherMachines(t *testing.T) {
 		c.Start()
 		c.SaveSnapshot(t.Context(), file)
 	})
-	expectPrint(t, file, exit.Failed, "doesn't use package typed")
+	expectPrint(t, file, cmdline.ExitFailed, "doesn't use package typed")
 }

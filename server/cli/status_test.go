@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 const statusJSON = `{"cluster":"c","cluster_id":"00000000000000090000000000000000","leader":"0000000000000001","leader_name":"a","term":3,"joint":true,"from":"0000000000000002","stage":"member","members":[
@@ -25,7 +25,7 @@ ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED
 0000000000000002  bb    voter    h2:2379  h2:2380      4          -        -  dial tcp: refused
 0000000000000003  c     learner  -        h3:2380      -          -        -  receives a snapshot: 2.0 KiB of 3.0 MiB
 `
-	if code != exit.OK || out != want || stderr != "" {
+	if code != cmdline.ExitOK || out != want || stderr != "" {
 		t.Errorf("exit %d\n%s%s\nwant\n%s", code, out, stderr, want)
 	}
 }
@@ -48,7 +48,7 @@ ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED
 0000000000000002  b     voter    -        h2:2380      -          -        -  lost its disk; 0000000000000001 replaces it; no answer
 0000000000000001  b     learner  -        h2:2380      -          -        -  new disk; replaces 0000000000000002
 `
-	if code != exit.OK || out != want || stderr != "" {
+	if code != cmdline.ExitOK || out != want || stderr != "" {
 		t.Errorf("exit %d\n%s%s\nwant\n%s", code, out, stderr, want)
 	}
 }
@@ -97,7 +97,7 @@ func TestWhyOnANodeThatWaits(t *testing.T) {
   - b can't reach a
 `
 	for _, command := range []string{"why", "status", "members"} {
-		if code, out, stderr := runMuster(nil, command, "--endpoint", e); code != exit.OK || out != want {
+		if code, out, stderr := runMuster(nil, command, "--endpoint", e); code != cmdline.ExitOK || out != want {
 			t.Errorf("muster %s: exit %d\n%s%s\nwant\n%s", command, code, out, stderr, want)
 		}
 	}
@@ -122,7 +122,7 @@ The leader, b, says:
 }
 
 func TestVersion(t *testing.T) {
-	if code, out, _ := runMuster(nil, "version"); code != exit.OK || !strings.HasPrefix(out, "muster 0.") || !strings.Contains(out, "etcd API 3.7.") {
+	if code, out, _ := runMuster(nil, "version"); code != cmdline.ExitOK || !strings.HasPrefix(out, "muster 0.") || !strings.Contains(out, "etcd API 3.7.") {
 		t.Errorf("exit %d, %q", code, out)
 	}
 	e := answering(t, map[string]string{"GET /version": `{"etcdserver":"3.7.9-x","etcdcluster":"3.7.0","muster":"9.9"}`})

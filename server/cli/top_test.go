@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
@@ -20,14 +20,14 @@ func TestTop(t *testing.T) {
 		guard(t, e)
 		for _, c := range []struct {
 			line string
-			code exit.Code
+			code cmdline.ExitCode
 			want string
 		}{
-			{"put a/\x1b\xff 1 --user root:root", exit.OK, "written"},
-			{"top --user root:root", exit.OK, `a/\x1b\xff  by root`},
-			{"top b/ -o json --user root:root", exit.OK, `"keys": []`},
-			{"top --user ann:ann", exit.Failed, "only root"},
-			{"top --sort size", exit.Usage, "want one of bytes"},
+			{"put a/\x1b\xff 1 --user root:root", cmdline.ExitOK, "written"},
+			{"top --user root:root", cmdline.ExitOK, `a/\x1b\xff  by root`},
+			{"top b/ -o json --user root:root", cmdline.ExitOK, `"keys": []`},
+			{"top --user ann:ann", cmdline.ExitFailed, "only root"},
+			{"top --sort size", cmdline.ExitUsage, "want one of bytes"},
 		} {
 			code, out, stderr := runCommand(t, []string{"MUSTER_ENDPOINT=" + e}, strings.Fields(c.line)...)
 			if code != c.code || !strings.Contains(out+stderr, c.want) {

@@ -12,8 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // commandTree returns cmd and the commands below it, in the order of their names.
@@ -38,7 +37,7 @@ func TestEveryFlagWithAUnitUsesPackageUnits(t *testing.T) {
 	examples := map[string][]string{ // a text, and how flags may print it
 		"duration": {"7d", "168h"}, "periods": {"7d"}, "ttl": {"7d", "604800"}, "size": {"0.25 GiB", "256MiB"},
 	}
-	for _, cmd := range commandTree(rootCommand(new(process.Process))) {
+	for _, cmd := range commandTree(rootCommand(new(cmdline.Process))) {
 		if strings.Contains(cmd.Flags().FlagUsages(), "(default 0s)") {
 			t.Errorf("the help of %s shows a default of zero", cmd.CommandPath())
 		}
@@ -84,7 +83,7 @@ func TestErrorsNameTheSourceOfAValue(t *testing.T) {
 		{nil, []string{"--etcd-flags", "--config-file", file}, "config.yaml:1"},
 	} {
 		code, _, stderr := runMuster(c.env, append([]string{"serve"}, c.args...)...)
-		if code != exit.Usage || !strings.Contains(stderr, c.want) || !strings.Contains(stderr, "512MiB") {
+		if code != cmdline.ExitUsage || !strings.Contains(stderr, c.want) || !strings.Contains(stderr, "512MiB") {
 			t.Errorf("%v %v: exit code %d, %s", c.env, c.args, code, stderr)
 		}
 	}

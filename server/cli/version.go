@@ -14,10 +14,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // A release sets the commit and its date with the linker flag -X.
@@ -70,13 +68,13 @@ func parseBuildInfo(info *debug.BuildInfo) build {
 	return b
 }
 
-func versionCommand(p *process.Process) *cobra.Command {
+func versionCommand(p *cmdline.Process) *cobra.Command {
 	var cmd *cobra.Command
-	cmd = session.Command(p, &cobra.Command{
+	cmd = client.Command(p, &cobra.Command{
 		Use:   "version",
 		Short: "Show the version of this program, or with --endpoint the version of a member",
-		Args:  usage.NoArgs,
-	}, func(ctx context.Context, s *session.Session, _ []string) error {
+		Args:  cmdline.NoArgs,
+	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		var v struct {
 			server.Versions
 			build
@@ -94,7 +92,7 @@ func versionCommand(p *process.Process) *cobra.Command {
 				{"commit", v.Commit}, {"date", v.Date}, {"module", v.Module},
 			} {
 				if line[1] != "" {
-					output.Printf(w, "%s %s\n", line[0], line[1])
+					cmdline.Printf(w, "%s %s\n", line[0], line[1])
 				}
 			}
 		})

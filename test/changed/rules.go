@@ -111,7 +111,7 @@ var rules = []rule{
 	{ // migration and snapshot files
 		code: "internal/kvshared/*snap* internal/kvshared/migrationstate server/internal/etcddata " +
 			"server/internal/etcddir server/internal/snapshot server/internal/service/migration " +
-			"server/cli/internal/migratecmd server/cli/internal/snapshot*",
+			"server/cli/internal/clustercmd server/cli/internal/snapshot*",
 		files: "test/etcd/build-release test/etcd/migration test/etcd/procedures",
 		tests: "test/etcd/migration",
 		run:   []check{secondTier("compat-releases")},
@@ -130,8 +130,8 @@ var rules = []rule{
 		tests: "test/etcd/procedures test/etcd/flags",
 	},
 	{ // the commands of etcdctl
-		code: "server/cli/*.go server/cli/internal/*cmd server/cli/internal/client server/cli/internal/lock " +
-			"server/cli/internal/output",
+		code: "server/cli/*.go server/cli/internal/*cmd server/cli/internal/client server/cli/internal/clustercmd " +
+			"server/cli/internal/cmdline",
 		run: []check{testsOf("test/etcd/ctl", "Swapped")},
 	},
 	{ // certificates
@@ -152,7 +152,7 @@ var rules = []rule{
 		run: []check{secondTier("advice")},
 	},
 	{
-		code:   "admin server/internal/console server/internal/route server/cli/internal/consolecmd",
+		code:   "admin server/internal/console server/internal/route server/cli/internal/clustercmd",
 		files:  "server/internal/console/page test/console",
 		run:    []check{secondTier("console-test")},
 		remind: "`npm run format` in test/console formats the console's files",
@@ -186,7 +186,7 @@ var rules = []rule{
 		run: []check{secondTier("kubeadm-test")},
 	},
 	{ // packages and the image
-		code:  "cmd/muster server/cli/internal/container server/cli/internal/systemd",
+		code:  "cmd/muster server/cli/internal/servecmd server/cli/internal/servecmd",
 		files: "go.* .goreleaser.yaml tools/release contrib/compose contrib/package contrib/systemd",
 		suite: "test/deploy/release",
 		run:   []check{secondTier("release-test", "QUICK=1")},

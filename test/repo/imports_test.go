@@ -74,7 +74,7 @@ var allowed = map[string]string{
 		"server/internal/snapshot server/internal/target",
 
 	// `muster snapshot print` reads the library's own files.
-	"server/cli/internal/snapshotcmd": small + public + files + "kv server internal/kvshared internal/storage/snapshot",
+	"server/cli/internal/backupcmd": small + public + files + "kv server internal/kvshared internal/storage/snapshot",
 
 	"server/internal/testkit": public + "kv server internal",
 	"server/test":             "server/internal/testkit",

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server/cli/internal/statuscmd"
+	"github.com/musterhq/muster/server/cli/internal/clustercmd"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -86,8 +86,8 @@ func TestAdviceAboutWrongIDs(t *testing.T) {
 				t.Errorf("promote %s: %v", id, err)
 			}
 		}
-		rows := statuscmd.MemberRows(n1.Status())
-		learner := rows[slices.IndexFunc(rows, func(r statuscmd.MemberRow) bool { return r.Role == cluster.Learner })]
+		rows := clustercmd.MemberRows(n1.Status())
+		learner := rows[slices.IndexFunc(rows, func(r clustercmd.MemberRow) bool { return r.Role == cluster.Learner })]
 		c.Until(t.Context(), "the listed ID is accepted", func() bool { return n1.Promote(t.Context(), learner.ID) == nil })
 	})
 }

@@ -15,10 +15,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/statuscmd"
+	"github.com/musterhq/muster/server/cli/internal/clustercmd"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // commandCases are what other commands show where something is held back, and
@@ -99,14 +97,14 @@ func (o *operator) done(err error, text string) {
 		fmt.Fprintln(&o.out, text)
 		return
 	}
-	(&process.Process{Err: &o.out}).PrintError(err)
-	fmt.Fprintf(&o.out, "(exit code %d)\n", exit.CodeOf(err))
+	(&cmdline.Process{Err: &o.out}).PrintError(err)
+	fmt.Fprintf(&o.out, "(exit code %d)\n", cmdline.ExitCodeOf(err))
 }
 
 func (o *operator) why(name string) {
 	answer := admin.Explain(o.t.Context(), o.at(name, "why").Node, true)
 	tidy(&answer)
-	output.Why(&o.out, name+":2379", answer)
+	cmdline.Why(&o.out, name+":2379", answer)
 }
 
 func (o *operator) plan(name, suppose string) {
@@ -123,7 +121,7 @@ func (o *operator) plan(name, suppose string) {
 	for _, step := range p.Changes {
 		slices.SortFunc(step.Why, byText)
 	}
-	statuscmd.PrintPlan(&o.out, p)
+	clustercmd.PrintPlan(&o.out, p)
 }
 
 // remove asks the member that leads.
@@ -137,7 +135,7 @@ func (o *operator) remove(name, who string) {
 }
 
 func (o *operator) members(name string) {
-	statuscmd.PrintMembers(&o.out, o.at(name, "members").Status())
+	clustercmd.PrintMembers(&o.out, o.at(name, "members").Status())
 }
 
 func (o *operator) policy(name, line string, settings map[string]string) {

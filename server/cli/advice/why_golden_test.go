@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // The files in testdata/why are what operators read: for each thing that a node
@@ -125,9 +125,9 @@ func whyScreen(t *testing.T, a admin.WhyAnswer) string {
 	endpoint := a.Node + ":2379"
 	fmt.Fprintf(&b, "$ muster why --endpoint %s\n", endpoint)
 	tidy(&a)
-	output.Why(&b, endpoint, a)
+	cmdline.Why(&b, endpoint, a)
 	fmt.Fprintf(&b, "\n$ muster why --endpoint %s --output json\n", endpoint)
-	if err := (&output.Printer{Writer: &b, Format: "json"}).Print(a, nil); err != nil {
+	if err := (&cmdline.Printer{Writer: &b, Format: "json"}).Print(a, nil); err != nil {
 		t.Fatal(err)
 	}
 	return b.String()

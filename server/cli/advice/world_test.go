@@ -33,18 +33,11 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/authcmd"
 	"github.com/musterhq/muster/server/cli/internal/backupcmd"
-	"github.com/musterhq/muster/server/cli/internal/keycmd"
-	"github.com/musterhq/muster/server/cli/internal/membercmd"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/clustercmd"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
-	"github.com/musterhq/muster/server/cli/internal/restorecmd"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
-	"github.com/musterhq/muster/server/cli/internal/snapshotcmd"
-	"github.com/musterhq/muster/server/cli/internal/spacecmd"
-	"github.com/musterhq/muster/server/cli/internal/statuscmd"
-	"github.com/musterhq/muster/server/cli/internal/trustcmd"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -347,19 +340,19 @@ func (e allWhy) Error() (text string) {
 // try runs a muster command with the given host as its endpoint.
 func (w *world) try(at, args string) (string, error) {
 	var out bytes.Buffer
-	p := &process.Process{Out: &out, Err: &out, Env: map[string]string{"MUSTER_ENDPOINT": at + ":2379"}}
+	p := &cmdline.Process{Out: &out, Err: &out, Env: map[string]string{"MUSTER_ENDPOINT": at + ":2379"}}
 	p.Network = w.net.Node(servertest.ClientHost)
 	if w.clientTLS(at) != nil && !strings.HasPrefix(args, "cert renew") { // a certificate renews itself
 		p.Env["MUSTER_TOKEN"] = w.token(at)
 	}
 	root := &cobra.Command{Use: "muster", SilenceErrors: true, SilenceUsage: true}
-	for _, command := range []func(*process.Process) *cobra.Command{
-		statuscmd.Why, statuscmd.Status, statuscmd.Members, statuscmd.Plan,
-		membercmd.Approve, membercmd.Leave, membercmd.Pause, membercmd.Policy,
-		membercmd.Promote, membercmd.Remove, membercmd.Resume, membercmd.Transfer,
-		keycmd.Get, keycmd.Put, keycmd.Del, keycmd.Alarm, keycmd.Compact, authcmd.Auth, authcmd.Role, authcmd.User,
-		recovercmd.AbandonGenesis, recovercmd.Recover, restorecmd.Restore, snapshotcmd.Snapshot,
-		backupcmd.Backup, trustcmd.Cert, trustcmd.Token, spacecmd.Quota,
+	for _, command := range []func(*cmdline.Process) *cobra.Command{
+		clustercmd.Why, clustercmd.Status, clustercmd.Members, clustercmd.Plan,
+		clustercmd.Approve, clustercmd.Leave, clustercmd.Pause, clustercmd.Policy,
+		clustercmd.Promote, clustercmd.Remove, clustercmd.Resume, clustercmd.Transfer,
+		clustercmd.Get, clustercmd.Put, clustercmd.Del, clustercmd.Alarm, clustercmd.Compact, clustercmd.Auth, clustercmd.Role, clustercmd.User,
+		recovercmd.AbandonGenesis, recovercmd.Recover, backupcmd.Restore, backupcmd.Snapshot,
+		backupcmd.Backup, clustercmd.Cert, clustercmd.Token, clustercmd.Quota,
 	} {
 		cmd := command(p)
 		root.AddCommand(cmd)

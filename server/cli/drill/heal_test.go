@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/recovery"
-	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -268,7 +268,7 @@ func (r *run) stopAll() (release func()) {
 
 // survey compares the stopped members as `muster recover quorum` does. It leaves out the members that the command would
 // choose but refuse, as its advice says. damaged is the best member whose intact data can be saved, or nil.
-func (e *episode) survey() (s survivor.Survey, damaged *member) {
+func (e *episode) survey() (s recovercmd.Survey, damaged *member) {
 	var ofDamaged *muster.Inspection
 	for _, m := range e.everyone() {
 		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: fsys.FromContext(m.Context())})
@@ -279,7 +279,7 @@ func (e *episode) survey() (s survivor.Survey, damaged *member) {
 		e.say("%s has the last term %d and the last index %d; damage: %q, unfit: %q, error: %v",
 			m.Name, r.LastTerm, r.LastIndex, r.Damage, r.Unfit, err)
 		if err == nil && !r.ClusterID.IsZero() {
-			var a survivor.Asked
+			var a recovercmd.Asked
 			a.Inspection, a.PeerAddr = *r, m.PeerAddr()
 			s.Survivors = append(s.Survivors, a)
 		}
@@ -288,7 +288,7 @@ func (e *episode) survey() (s survivor.Survey, damaged *member) {
 			damaged, ofDamaged = m, r
 		}
 	}
-	slices.SortStableFunc(s.Survivors, func(a, b survivor.Asked) int { return b.Compare(&a.Inspection) })
+	slices.SortStableFunc(s.Survivors, func(a, b recovercmd.Asked) int { return b.Compare(&a.Inspection) })
 	for len(s.Survivors) > 0 && s.Best().Unfit != "" && !s.Best().NeedsOutdated() {
 		s.Survivors = s.Survivors[1:]
 	}
@@ -327,7 +327,7 @@ func (e *episode) reform() {
 	keep.leaving.Store(false)
 	keep.replaceDisk(keep.Disk().Kill())
 	for _, m := range e.others(keep) {
-		rejoins := func(a survivor.Asked) bool { return a.Name == m.Name && s.Rejoins(&a) }
+		rejoins := func(a recovercmd.Asked) bool { return a.Name == m.Name && s.Rejoins(&a) }
 		if !opt.Outdated && slices.ContainsFunc(s.Survivors, rejoins) {
 			e.say("%s is to join by itself", m.Name)
 			m.replaceDisk(m.Disk().Kill())

@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/history"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/salvage"
 	recoveryservice "github.com/musterhq/muster/server/internal/service/recovery"
@@ -106,7 +106,7 @@ func promoteStandby(e *episode, d dice) bool {
 // promote takes the steps of `muster recover quorum`, which itself works only on real disks. All survivors but the best
 // one keep running.
 func (p *promotion) promote() error {
-	var s survivor.Survey
+	var s recovercmd.Survey
 	for _, m := range p.survivors {
 		if m.isWitness() {
 			continue
@@ -115,9 +115,9 @@ func (p *promotion) promote() error {
 		if err != nil {
 			return fmt.Errorf("ask %s: %w", m.Name, err)
 		}
-		s.Survivors, p.applied = append(s.Survivors, survivor.Asked{Survivor: a}), max(p.applied, a.Revision)
+		s.Survivors, p.applied = append(s.Survivors, recovercmd.Asked{Survivor: a}), max(p.applied, a.Revision)
 	}
-	slices.SortStableFunc(s.Survivors, func(a, b survivor.Asked) int { return b.Compare(&a.Inspection) })
+	slices.SortStableFunc(s.Survivors, func(a, b recovercmd.Asked) int { return b.Compare(&a.Inspection) })
 	if err := s.CheckQuorum(); err != nil {
 		return err
 	}

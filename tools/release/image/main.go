@@ -50,7 +50,7 @@ const (
 )
 
 // links maps the image's symbolic links to their targets. The muster binary picks a command based on the name under
-// which it is invoked; see server/cli/internal/container.
+// which it is invoked; see server/cli/internal/servecmd.
 var links = map[string]string{
 	entrypoint:               binMuster,
 	"/usr/local/bin/etcd":    binMuster,

@@ -1,4 +1,3 @@
-// Package backupcmd implements `muster backup`.
 package backupcmd
 
 import (
@@ -6,15 +5,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // Backup returns the command `muster backup`.
-func Backup(p *process.Process) *cobra.Command {
-	cmd := usage.Group("backup", "Let the cluster back itself up, check the backups, or undo a mistake",
+func Backup(p *cmdline.Process) *cobra.Command {
+	cmd := cmdline.Group("backup", "Let the cluster back itself up, check the backups, or undo a mistake",
 		setCommand(p), offCommand(p), keygenCommand(p), statusCommand(p),
 		nowCommand(p), listCommand(p), verifyCommand(p), dismissCommand(p),
 		holdCommand(p), releaseCommand(p),
@@ -28,20 +25,20 @@ a directory or an S3 bucket, verifies them, and ships all changes between them.
   muster backup undo --prefix /app/ --at 10:04     bring some keys back in the running cluster
   muster restore --from s3://bucket/prefix         create a new cluster
 
-For a single file with the current state, see ` + "`muster help snapshot`.\n" + usage.WhichCommand
+For a single file with the current state, see ` + "`muster help snapshot`.\n" + cmdline.WhichCommand
 	return cmd
 }
 
-// longCommand is like session.ServerCommand, but --timeout does not cancel the context passed to run.
-func longCommand(p *process.Process, cmd *cobra.Command, run session.Run) *cobra.Command {
-	return session.ServerCommand(p, cmd, func(_ context.Context, s *session.Session, args []string) error {
+// longCommand is like client.ServerCommand, but --timeout does not cancel the context passed to run.
+func longCommand(p *cmdline.Process, cmd *cobra.Command, run client.SessionFunc) *cobra.Command {
+	return client.ServerCommand(p, cmd, func(_ context.Context, s *client.Session, args []string) error {
 		return run(cmd.Context(), s, args)
 	})
 }
 
 // sourceCommand is like longCommand, for a command that reads backups. With --from, it runs without a cluster.
-func sourceCommand(source *backupsource.Source, cmd *cobra.Command, run session.Run) *cobra.Command {
-	return longCommand(source.Process, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+func sourceCommand(source *Source, cmd *cobra.Command, run client.SessionFunc) *cobra.Command {
+	return longCommand(source.Process, cmd, func(ctx context.Context, s *client.Session, args []string) error {
 		s.Local = source.Direct()
 		if err := source.Parse(); err != nil {
 			return err
@@ -51,18 +48,18 @@ func sourceCommand(source *backupsource.Source, cmd *cobra.Command, run session.
 	})
 }
 
-func offCommand(p *process.Process) *cobra.Command {
-	return session.ServerCommand(p, &cobra.Command{
-		Use: "off", Short: "Stop taking backups; the files on the target stay", Args: usage.NoArgs,
-	}, func(ctx context.Context, s *session.Session, _ []string) error {
+func offCommand(p *cmdline.Process) *cobra.Command {
+	return client.ServerCommand(p, &cobra.Command{
+		Use: "off", Short: "Stop taking backups; the files on the target stay", Args: cmdline.NoArgs,
+	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		return s.PrintDone(s.Backups().Off(ctx))
 	})
 }
 
-func dismissCommand(p *process.Process) *cobra.Command {
-	return session.ServerCommand(p, &cobra.Command{
-		Use: "dismiss", Short: "Stop reporting the files that are now known to be damaged or missing", Args: usage.NoArgs,
-	}, func(ctx context.Context, s *session.Session, _ []string) error {
+func dismissCommand(p *cmdline.Process) *cobra.Command {
+	return client.ServerCommand(p, &cobra.Command{
+		Use: "dismiss", Short: "Stop reporting the files that are now known to be damaged or missing", Args: cmdline.NoArgs,
+	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		return s.PrintDone(s.Backups().Dismiss(ctx))
 	})
 }

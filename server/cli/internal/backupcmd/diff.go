@@ -12,20 +12,16 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
-	"github.com/musterhq/muster/server/cli/internal/usage"
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
 // diffRun holds the flags and the state of `muster backup diff`.
 type diffRun struct {
-	session *session.Session
-	source  *backupsource.Source
+	session *client.Session
+	source  *Source
 	prefix  string
 	values  bool
 	missing []string // the data that either state lacks
@@ -41,7 +37,7 @@ type diffSide struct {
 	state  undo.State
 }
 
-func diffCommand(p *process.Process) *cobra.Command {
+func diffCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "diff A B",
 		Short: "List the keys that differ between two moments",
@@ -50,14 +46,14 @@ time such as 10:04 or '5m ago', a revision, the name of a hold, newest for the n
 the backups, or now for the running cluster. With --from, now means newest.
 
 With --output json, each line is one object. The exit code is 0 also if the states differ.`,
-		Args: usage.Args(2, 2),
+		Args: cmdline.Args(2, 2),
 	}
-	d := &diffRun{source: backupsource.New(p, cmd.Flags()).WithKeys().WithScratch(), missing: []string{}}
+	d := &diffRun{source: newSource(p, cmd.Flags()).WithKeys().WithScratch(), missing: []string{}}
 	cmd.Flags().StringVar(&d.prefix, "prefix", "", "compare only the keys that begin with this text")
 	cmd.Flags().BoolVar(&d.values, "values", false, "also print the values")
-	return sourceCommand(d.source, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+	return sourceCommand(d.source, cmd, func(ctx context.Context, s *client.Session, args []string) error {
 		d.session = s
-		err := process.Interruptible(ctx, func(ctx context.Context) error { return d.run(ctx, args) })
+		err := cmdline.Interruptible(ctx, func(ctx context.Context) error { return d.run(ctx, args) })
 		if ctx.Err() != nil { // the output has failed
 			// Write once more. If the output is a closed pipe, as with `| head`, SIGPIPE then ends the process
 			// silently. The signal was caught until now, so that the temporary files could be removed.
@@ -76,7 +72,7 @@ func (d *diffRun) run(ctx context.Context, args []string) error {
 	for i, side := range []*diffSide{&a, &b} {
 		moment, err := d.source.Series.ParseMoment(args[i], now)
 		if err != nil {
-			return exit.Usagef("%w", err)
+			return cmdline.Usagef("%w", err)
 		}
 		side.moment, side.Live = moment, args[i] == "now" && !d.source.Direct()
 	}
@@ -110,7 +106,7 @@ func (d *diffRun) load(ctx context.Context, side *diffSide, use func() error) (e
 			return err
 		}
 	}
-	return d.source.WithStore(ctx, opt.Prefix, func(store *kv.Store, point backupsource.RestorePoint) error {
+	return d.source.WithStore(ctx, opt.Prefix, func(store *kv.Store, point restorePoint) error {
 		side.Revision, side.Time, side.state = point.Revision, point.Time, undo.StateOf(store, opt)
 		d.missing = append(d.missing, point.Missing...)
 		return use()
@@ -121,14 +117,14 @@ func (s diffSide) describe() string {
 	if s.Live {
 		return fmt.Sprintf("revision %d, the running cluster", s.Revision)
 	}
-	return fmt.Sprintf("revision %d, the state of %s", s.Revision, output.TimeWithUTC(s.Time.Local()))
+	return fmt.Sprintf("revision %d, the state of %s", s.Revision, cmdline.TimeWithUTC(s.Time.Local()))
 }
 
 func (d *diffRun) print(ctx context.Context, a, b diffSide) error {
 	w := bufio.NewWriter(d.session)
 	if !d.session.JSON() {
-		output.Field(w, "from", "%s", a.describe())
-		output.Field(w, "to", "%s", b.describe())
+		cmdline.Field(w, "from", "%s", a.describe())
+		cmdline.Field(w, "to", "%s", b.describe())
 	}
 	n, err := undo.Diff(ctx, a.state, b.state, func(diff undo.Difference) error {
 		fmt.Fprintln(w, d.format(diff))
@@ -137,20 +133,20 @@ func (d *diffRun) print(ctx context.Context, a, b diffSide) error {
 	switch {
 	case err != nil:
 	case d.session.JSON():
-		fmt.Fprintf(w, "%s\n", output.CompactJSON(map[string]any{
+		fmt.Fprintf(w, "%s\n", cmdline.CompactJSON(map[string]any{
 			"type": "end", "series": d.source.Name, "a": a, "b": b, "missing": d.missing,
 			"created": n.Create, "changed": n.Change, "deleted": n.Delete, "unchanged": n.Unchanged,
 		}))
 	default:
-		output.Field(w, "keys", "%d created, %d changed, %d deleted, %d unchanged",
+		cmdline.Field(w, "keys", "%d created, %d changed, %d deleted, %d unchanged",
 			n.Create, n.Change, n.Delete, n.Unchanged)
 	}
-	return cmp.Or(err, w.Flush(), exit.IfMissing(d.missing))
+	return cmp.Or(err, w.Flush(), cmdline.IfMissing(d.missing))
 }
 
 func (d *diffRun) format(diff undo.Difference) string {
 	if d.session.JSON() {
-		return string(output.CompactJSON(struct {
+		return string(cmdline.CompactJSON(struct {
 			Type undo.Action `json:"type"`
 			jsonKey
 			A *jsonVersion `json:"a,omitempty"`

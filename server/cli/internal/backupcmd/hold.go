@@ -8,17 +8,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
-func holdCommand(p *process.Process) *cobra.Command {
+func holdCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hold NAME",
 		Short: "Name a restore point, and keep it until it is released",
@@ -28,20 +24,20 @@ func holdCommand(p *process.Process) *cobra.Command {
 By default, the command takes a full backup and holds that. With --at or --at-revision, it
 holds an earlier moment, which it first restores in a scratch directory.
 
-A hold ` + usage.NoDowngrade("0.4.0") + `.`,
-		Args: usage.Args(1, 1),
+A hold ` + cmdline.NoDowngrade("0.4.0") + `.`,
+		Args: cmdline.Args(1, 1),
 	}
-	source := (&backupsource.Source{Process: p, Flags: cmd.Flags()}).WithKeys().WithMoment().WithScratch()
-	return sourceCommand(source, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+	source := (&Source{Process: p, Flags: cmd.Flags()}).WithKeys().WithMoment().WithScratch()
+	return sourceCommand(source, cmd, func(ctx context.Context, s *client.Session, args []string) error {
 		h := archive.Hold{Name: args[0]}
 		if err := backups.CheckHoldName(h.Name); err != nil {
-			return exit.Usagef("%w", err)
+			return cmdline.Usagef("%w", err)
 		}
 		var err error
 		if len(source.MomentFlags()) == 0 {
 			err = backUpForHold(ctx, p, s, h.Name)
 		} else {
-			err = process.Interruptible(ctx, func(ctx context.Context) error { return source.Locate(ctx, s, &h) })
+			err = cmdline.Interruptible(ctx, func(ctx context.Context) error { return source.Locate(ctx, s, &h) })
 		}
 		if err != nil {
 			return err
@@ -53,23 +49,23 @@ A hold ` + usage.NoDowngrade("0.4.0") + `.`,
 			return err
 		}
 		if held.Warning != "" {
-			output.Printf(p.Err, "warning: %s\n", held.Warning)
+			cmdline.Printf(p.Err, "warning: %s\n", held.Warning)
 		}
 		return s.Print(held, func(w io.Writer) {
-			output.Printf(w, "%s; select it with --at-hold %s\n", held.Done, held.Name)
+			cmdline.Printf(w, "%s; select it with --at-hold %s\n", held.Done, held.Name)
 		})
 	})
 }
 
 // backUpForHold takes a full backup for a new hold, which is a named restore point that doesn't expire. It returns an
 // error if a hold with that name exists.
-func backUpForHold(ctx context.Context, p *process.Process, s *session.Session, name string) error {
+func backUpForHold(ctx context.Context, p *cmdline.Process, s *client.Session, name string) error {
 	st, err := s.BackupStatus(ctx)
 	if err != nil {
 		return err
 	}
 	if i := slices.IndexFunc(st.Holds, func(h archive.Hold) bool { return h.Name == name }); i >= 0 {
-		return exit.WithHint(fmt.Errorf("%s already holds revision %d", name, st.Holds[i].Revision),
+		return cmdline.WithHint(fmt.Errorf("%s already holds revision %d", name, st.Holds[i].Revision),
 			"Choose another name, or run: muster backup release "+name)
 	}
 	limited, cancel := s.Timeout(ctx)
@@ -85,10 +81,10 @@ func backUpForHold(ctx context.Context, p *process.Process, s *session.Session, 
 	return err
 }
 
-func releaseCommand(p *process.Process) *cobra.Command {
-	return session.ServerCommand(p, &cobra.Command{
-		Use: "release NAME", Short: "End a hold, so that its files can expire", Args: usage.Args(1, 1),
-	}, func(ctx context.Context, s *session.Session, args []string) error {
+func releaseCommand(p *cmdline.Process) *cobra.Command {
+	return client.ServerCommand(p, &cobra.Command{
+		Use: "release NAME", Short: "End a hold, so that its files can expire", Args: cmdline.Args(1, 1),
+	}, func(ctx context.Context, s *client.Session, args []string) error {
 		return s.PrintDone(s.Backups().Release(ctx, args[0]))
 	})
 }

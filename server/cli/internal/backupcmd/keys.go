@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 const (
@@ -32,9 +32,9 @@ func newJSONKey(key []byte) jsonKey {
 // shortKey formats a key for a table cell, and truncates it if it is long.
 func shortKey(key []byte) string {
 	if len(key) > shownKeyBytes {
-		return output.Cell(key[:shownKeyBytes]) + "..."
+		return cmdline.Cell(key[:shownKeyBytes]) + "..."
 	}
-	return output.Cell(key)
+	return cmdline.Cell(key)
 }
 
 // describeValue formats a value's size, or the value itself if show is true, and the key's lease.

@@ -14,16 +14,13 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/internal/units"
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
-func listCommand(p *process.Process) *cobra.Command {
+func listCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "Show the periods that can be restored, and the full backups",
@@ -33,10 +30,10 @@ restored until their grace period ends.
 
 With --from, the command needs no cluster, and shows every series on the target. It goes by
 the names of the files and the catalog; ` + "`muster backup verify`" + ` reads them.`,
-		Args: usage.NoArgs,
+		Args: cmdline.NoArgs,
 	}
-	source := backupsource.New(p, cmd.Flags())
-	return sourceCommand(source, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
+	source := newSource(p, cmd.Flags())
+	return sourceCommand(source, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
 		listings, err := listBackups(ctx, s, source)
 		if err != nil {
 			return err
@@ -53,14 +50,14 @@ the names of the files and the catalog; ` + "`muster backup verify`" + ` reads t
 }
 
 // listBackups describes the backups of the running cluster or, with --from, those of every cluster at that location.
-func listBackups(ctx context.Context, s *session.Session, source *backupsource.Source) (listings []backups.Listing, _ error) {
+func listBackups(ctx context.Context, s *client.Session, source *Source) (listings []backups.Listing, _ error) {
 	if !source.Direct() {
 		st, err := s.BackupStatus(ctx)
 		if err != nil { // a wrong endpoint fails here, without retries
 			return nil, err
 		}
 		if st.ReadOnly {
-			output.Printf(source.Process.Err, "warning: the cluster can't write; without a quorum, list with --from TARGET\n")
+			cmdline.Printf(source.Process.Err, "warning: the cluster can't write; without a quorum, list with --from TARGET\n")
 		}
 		l, err := backups.Client{Admin: s.Reader()}.List(ctx, s.RequestTimeout())
 		return []backups.Listing{l}, err
@@ -71,7 +68,7 @@ func listBackups(ctx context.Context, s *session.Session, source *backupsource.S
 		l.Series = path.Base(source.Location(series))
 		listings = append(listings, l)
 		if n := len(series.Missing); n > 0 {
-			output.Printf(source.Process.Err, "warning: %s lacks %s of its catalog; see `muster backup verify`\n",
+			cmdline.Printf(source.Process.Err, "warning: %s lacks %s of its catalog; see `muster backup verify`\n",
 				l.Series, event.Count(n, "file"))
 		}
 		nested := source.NestedLocations(series)
@@ -79,18 +76,18 @@ func listBackups(ctx context.Context, s *session.Session, source *backupsource.S
 			nested = append(nested, source.Location(series))
 		}
 		for _, location := range nested {
-			output.Printf(source.Process.Err, "warning: one series is inside of another; select it with --from %s\n", shell.Quote(location))
+			cmdline.Printf(source.Process.Err, "warning: one series is inside of another; select it with --from %s\n", shell.Quote(location))
 		}
 	}
 	return listings, err
 }
 
 func printListing(w io.Writer, l backups.Listing) {
-	output.Field(w, "target", "%s", l.Target)
-	output.Field(w, "series", "%s", l.Series)
-	output.Field(w, "changes", "%s, %s", event.Count(l.ChangeFiles, "file"), event.Bytes(l.ChangesBytes))
+	cmdline.Field(w, "target", "%s", l.Target)
+	cmdline.Field(w, "series", "%s", l.Series)
+	cmdline.Field(w, "changes", "%s, %s", event.Count(l.ChangeFiles, "file"), event.Bytes(l.ChangesBytes))
 	if l.Expired != (backups.Expiry{}) {
-		output.Field(w, "expired", "%s; %s", describeExpiry(l.Expired), describeGrace("deletion begins", l.Expired.GraceLeft))
+		cmdline.Field(w, "expired", "%s; %s", describeExpiry(l.Expired), describeGrace("deletion begins", l.Expired.GraceLeft))
 	}
 	fmt.Fprintln(w)
 	printWindows(w, l.Windows)
@@ -100,10 +97,10 @@ func printListing(w io.Writer, l backups.Listing) {
 	}
 	var rows [][]string
 	for _, f := range l.Fulls {
-		rows = append(rows, []string{output.LocalTime(f.Time), fmt.Sprint(f.Revision), event.Bytes(f.Bytes), describeState(f)})
+		rows = append(rows, []string{cmdline.LocalTime(f.Time), fmt.Sprint(f.Revision), event.Bytes(f.Bytes), describeState(f)})
 	}
 	fmt.Fprintln(w)
-	output.Table(w, []string{"FULL BACKUP", "#REVISION", "#SIZE", ""}, rows)
+	cmdline.Table(w, []string{"FULL BACKUP", "#REVISION", "#SIZE", ""}, rows)
 }
 
 // describeState returns a label for a full backup that is in an unusual state, or "".
@@ -137,7 +134,7 @@ func describeGrace(what string, left time.Duration) string {
 
 func describeExpiry(e backups.Expiry) string {
 	return fmt.Sprintf("%s and %s of changes (%s) from %s to %s", event.Count(e.Fulls, "full backup"),
-		event.Count(e.ChangeFiles, "file"), event.Bytes(e.Bytes), output.LocalTime(e.Oldest), output.LocalTime(e.Newest))
+		event.Count(e.ChangeFiles, "file"), event.Bytes(e.Bytes), cmdline.LocalTime(e.Oldest), cmdline.LocalTime(e.Newest))
 }
 
 func printHolds(w io.Writer, holds []backups.ListedHold) {
@@ -150,10 +147,10 @@ func printHolds(w io.Writer, holds []backups.ListedHold) {
 		if h.Damaged {
 			note = "its files are damaged or missing"
 		}
-		rows = append(rows, []string{h.Name, output.LocalTime(h.Time), fmt.Sprint(h.Revision), note})
+		rows = append(rows, []string{h.Name, cmdline.LocalTime(h.Time), fmt.Sprint(h.Revision), note})
 	}
 	fmt.Fprintln(w)
-	output.Table(w, []string{"HOLD", "TIME", "#REVISION", ""}, rows)
+	cmdline.Table(w, []string{"HOLD", "TIME", "#REVISION", ""}, rows)
 }
 
 // printWindows prints the periods that can be restored, and the gaps between them.
@@ -169,14 +166,14 @@ func printWindows(w io.Writer, windows []archive.Window) {
 			rows = append(rows, []string{fmt.Sprintf("  (gap of %v)", roundGap(length))})
 		}
 		rows = append(rows, []string{
-			output.LocalTime(window.First.Time), output.LocalTime(window.Last.Time),
+			cmdline.LocalTime(window.First.Time), cmdline.LocalTime(window.Last.Time),
 			fmt.Sprintf("%d to %d", window.First.Revision, window.Last.Revision),
 		})
 	}
-	output.Table(w, []string{"RESTORABLE FROM", "UNTIL", "REVISIONS"}, rows)
+	cmdline.Table(w, []string{"RESTORABLE FROM", "UNTIL", "REVISIONS"}, rows)
 	if i := slices.IndexFunc(windows, func(w archive.Window) bool { return !w.OnlyFull }); i > 0 {
-		output.Printf(w, "Before %s, only full backups can be restored: the changes have expired or were not shipped.\n",
-			output.LocalTime(windows[i].First.Time))
+		cmdline.Printf(w, "Before %s, only full backups can be restored: the changes have expired or were not shipped.\n",
+			cmdline.LocalTime(windows[i].First.Time))
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
@@ -16,7 +16,7 @@ func TestExpiredChangesAreNotListedAsAGap(t *testing.T) {
 	}
 	var out strings.Builder
 	printWindows(&out, []archive.Window{window(1, true), window(3, false), window(8, false)})
-	note := "Before " + output.LocalTime(window(3, false).First.Time) + ", only full backups"
+	note := "Before " + cmdline.LocalTime(window(3, false).First.Time) + ", only full backups"
 	if got := out.String(); strings.Count(got, "gap") != 1 || !strings.Contains(got, "gap of 5s") || !strings.Contains(got, note) {
 		t.Errorf("got\n%s", got)
 	}

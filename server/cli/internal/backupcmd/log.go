@@ -10,20 +10,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
-	"github.com/musterhq/muster/server/cli/internal/usage"
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
 // logRun holds the flags and the state of `muster backup log`.
 type logRun struct {
-	session *session.Session
-	source  *backupsource.Source
+	session *client.Session
+	source  *Source
 
 	prefix, since, until string
 	all, showAll         bool
@@ -37,7 +33,7 @@ type logRun struct {
 	incomplete error           // why changes that the backups should have are not listed
 }
 
-func logCommand(p *process.Process) *cobra.Command {
+func logCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "log KEY|--prefix PREFIX",
 		Short: "Show when keys were changed or deleted, and how to undo that",
@@ -46,10 +42,10 @@ line. The list ends with the commands that undo the largest delete and the last 
 
 A period whose changes can't be listed has a line too. The exit code is 1 if the reason is a
 gap or an unreadable file. With --output json, each line is one object.`,
-		Args: usage.Args(0, 1),
+		Args: cmdline.Args(0, 1),
 	}
 	flags := cmd.Flags()
-	l := &logRun{source: backupsource.New(p, flags).WithKeys(), unreadable: map[string]bool{}, missing: []string{}}
+	l := &logRun{source: newSource(p, flags).WithKeys(), unreadable: map[string]bool{}, missing: []string{}}
 	flags.StringVar(&l.prefix, "prefix", "", "list the changes of the keys that begin with this text")
 	flags.BoolVar(&l.all, "all", false, "list the changes of all keys")
 	flags.StringVar(&l.since, "since", "", "begin at this time (such as 10:04 or '1h ago'), revision or hold")
@@ -57,7 +53,7 @@ gap or an unreadable file. With --output json, each line is one object.`,
 	flags.BoolVar(&l.options.Values, "values", false, "also print the values")
 	flags.BoolVar(&l.showAll, "show-all", false,
 		fmt.Sprintf("list each key also if a revision deletes more than %d", shownKeys))
-	return sourceCommand(l.source, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+	return sourceCommand(l.source, cmd, func(ctx context.Context, s *client.Session, args []string) error {
 		l.session = s
 		if err := l.selectKeys(args); err != nil {
 			return err
@@ -74,7 +70,7 @@ func (l *logRun) selectKeys(args []string) error {
 	case len(args) == 0 && hasPrefix != l.all:
 		l.options.Match = func(key []byte) bool { return bytes.HasPrefix(key, prefix) }
 	default:
-		return exit.Usagef("give one of KEY, --prefix PREFIX and --all")
+		return cmdline.Usagef("give one of KEY, --prefix PREFIX and --all")
 	}
 	if !l.showAll {
 		l.options.MaxDeletes = shownKeys
@@ -86,10 +82,10 @@ func (l *logRun) parseLimits(now time.Time) (err error) {
 	opt, series := &l.options, l.source.Series
 	if l.source.Flags.Changed("since") {
 		if opt.Since, err = series.ParseMoment(l.since, now); err != nil {
-			return exit.Usagef("--since: %w", err)
+			return cmdline.Usagef("--since: %w", err)
 		}
 		if opt.Since == (archive.Moment{}) {
-			return exit.Usagef("--since: no changes follow %s", l.since)
+			return cmdline.Usagef("--since: no changes follow %s", l.since)
 		}
 		if opt.Since.Seq != 0 { // a hold is a state, so the change that led to it is earlier
 			opt.Since.Seq++
@@ -97,11 +93,11 @@ func (l *logRun) parseLimits(now time.Time) (err error) {
 	}
 	if l.source.Flags.Changed("until") {
 		if opt.Until, err = series.ParseMoment(l.until, now); err != nil {
-			return exit.Usagef("--until: %w", err)
+			return cmdline.Usagef("--until: %w", err)
 		}
 	}
 	if u := opt.Until; u.Revision != 0 && u.Revision < opt.Since.Revision || !u.Time.IsZero() && u.Time.Before(opt.Since.Time) {
-		return exit.Usagef("--until is before --since")
+		return cmdline.Usagef("--until is before --since")
 	}
 	return nil
 }
@@ -127,7 +123,7 @@ func (l *logRun) run(ctx context.Context) error {
 // printLine prints one row of `muster backup log`. If the output format is JSON, it prints object instead.
 func (l *logRun) printLine(p archive.Point, kind, text string, object any) (err error) {
 	if l.session.JSON() {
-		_, err = fmt.Fprintf(l.session, "%s\n", output.CompactJSON(object))
+		_, err = fmt.Fprintf(l.session, "%s\n", cmdline.CompactJSON(object))
 		return err
 	}
 	const columns = "%-*s  %8v  %-6s  %s\n"
@@ -197,8 +193,8 @@ func (l *logRun) printUnlisted(u archive.Unlisted) error {
 		kind, reason = "only_full", "there are only full backups; `muster backup diff` compares them"
 	case errors.Is(u.Err, archive.ErrNoKey):
 		kind, reason = "unreadable", u.Err.Error()
-		l.incomplete = exit.WithHint(incomplete,
-			"Give the file with the private key: --identity FILE, or "+backupsource.IdentityVariable+".")
+		l.incomplete = cmdline.WithHint(incomplete,
+			"Give the file with the private key: --identity FILE, or "+identityVariable+".")
 	case u.Err != nil:
 		kind, reason = "unreadable", u.Err.Error()
 		l.unreadable[archive.FailedFile(u.Err)] = true
@@ -207,7 +203,7 @@ func (l *logRun) printUnlisted(u archive.Unlisted) error {
 		l.incomplete = cmp.Or(l.incomplete, incomplete)
 	}
 	text := fmt.Sprintf("the changes up to revision %d (%s) are not listed: %s",
-		u.To.Revision, logTime(u.To.Time), output.Escape(reason))
+		u.To.Revision, logTime(u.To.Time), cmdline.Escape(reason))
 	if kind == "gap" || kind == "unreadable" {
 		l.missing = append(l.missing, fmt.Sprintf("revisions %d to %d: %s", u.From.Revision+1, u.To.Revision, reason))
 	}
@@ -261,11 +257,11 @@ func (l *logRun) printEnd() error {
 	}
 	if windows := l.source.Series.Windows(); len(windows) > 0 {
 		first, last := windows[0].First, windows[len(windows)-1].Last
-		output.Printf(w, "The restore points reach from %s (revision %d) to %s (revision %d).\n",
-			output.LocalTime(first.Time), first.Revision, output.LocalTime(last.Time), last.Revision)
+		cmdline.Printf(w, "The restore points reach from %s (revision %d) to %s (revision %d).\n",
+			cmdline.LocalTime(first.Time), first.Revision, cmdline.LocalTime(last.Time), last.Revision)
 	}
 	for _, s := range suggestions {
-		output.Printf(w, "To undo %s (revision %d): %s\n", s.What, s.Revision,
+		cmdline.Printf(w, "To undo %s (revision %d): %s\n", s.What, s.Revision,
 			cmp.Or(s.Command, "the state just before it can't be restored; choose an earlier one in `muster backup list`"))
 	}
 	return nil

@@ -11,15 +11,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
-func nowCommand(p *process.Process) *cobra.Command {
+func nowCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "now",
 		Short: "Take a full backup, and wait until it is verified",
@@ -30,10 +27,10 @@ the last full backup, that file is read back instead.
 
 If the cluster can't write, the member that responds backs up its own data, and this
 command must keep running. It exits with 8 unless a quorum confirms that data as current.`,
-		Args: usage.NoArgs,
+		Args: cmdline.NoArgs,
 	}
 	noWait := cmd.Flags().Bool("no-wait", false, "return as soon as the backup is requested")
-	return session.ServerCommand(p, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
+	return client.ServerCommand(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
 		request, err := s.Backups().Now(ctx)
 		if err != nil {
 			if st, _ := s.BackupStatus(cmd.Context()); st.ReadOnly {
@@ -58,23 +55,23 @@ command must keep running. It exits with 8 unless a quorum confirms that data as
 			}
 			result.Done, result.Full = st.NowJob.Result, st.LastFull
 		}
-		return s.Print(result, func(w io.Writer) { output.Printf(w, "%s\n", result.Done) })
+		return s.Print(result, func(w io.Writer) { cmdline.Printf(w, "%s\n", result.Done) })
 	})
 }
 
 // saveAlone asks a single member to take a full backup by itself.
-func saveAlone(ctx context.Context, p *process.Process, s *session.Session) error {
-	output.Printf(p.Err, "The cluster can't write, so one member backs up its own data.\n")
+func saveAlone(ctx context.Context, p *cmdline.Process, s *client.Session) error {
+	cmdline.Printf(p.Err, "The cluster can't write, so one member backs up its own data.\n")
 	saved, err := backups.Client{Admin: s.Reader()}.Save(ctx)
 	if err == nil {
-		err = s.Print(saved, func(w io.Writer) { output.Printf(w, "%s\n", saved.Done) })
+		err = s.Print(saved, func(w io.Writer) { cmdline.Printf(w, "%s\n", saved.Done) })
 	}
 	if err != nil || len(saved.Missing) == 0 {
 		return err
 	}
-	return &exit.Error{
+	return &cmdline.ExitError{
 		Err:  errors.New("the backup may lack " + strings.Join(saved.Missing, "; ")),
-		Code: exit.Incomplete,
+		Code: cmdline.ExitIncomplete,
 		Hint: "To include the unconfirmed end of a member's log, stop it and run `muster snapshot save FILE --data-dir DIR`.",
 	}
 }
@@ -93,7 +90,7 @@ const (
 // awaitJob polls the backup status, printing progress, until the request with the given number has finished. It returns
 // the final status. The job function selects which of the status's jobs to watch.
 func awaitJob(
-	ctx context.Context, p *process.Process, s *session.Session, request uint64, job func(backups.Status) backups.Job,
+	ctx context.Context, p *cmdline.Process, s *client.Session, request uint64, job func(backups.Status) backups.Job,
 ) (backups.Status, error) {
 	reader, progress := backups.Client{Admin: s.Reader()}, p.NewStepProgress()
 	for responded, writable := time.Now(), time.Now(); ; {
@@ -102,9 +99,9 @@ func awaitJob(
 		cancel()
 		switch {
 		case err != nil && time.Since(responded) > maxSilence:
-			return st, &exit.Error{
+			return st, &cmdline.ExitError{
 				Err:  fmt.Errorf("gave up waiting: %w", err),
-				Code: exit.Unknown,
+				Code: cmdline.ExitUnknown,
 				Hint: "The cluster keeps the request. Check with `muster backup status`.",
 			}
 		case err != nil:
@@ -112,7 +109,7 @@ func awaitJob(
 		case job(st).Done >= request:
 			return st, nil
 		case st.ReadOnly && time.Since(writable) > maxReadOnly:
-			return st, exit.WithHint(errReadOnly, "`muster why` names the cause.")
+			return st, cmdline.WithHint(errReadOnly, "`muster why` names the cause.")
 		case st.Work != nil:
 			progress("%s: %d %%", st.Work.What, st.Work.Percent)
 		case len(st.Problems) > 0:

@@ -15,12 +15,8 @@ import (
 
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/internal/units"
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -31,7 +27,7 @@ import (
 // the backup location.
 const setTimeout = time.Minute
 
-func setCommand(p *process.Process) *cobra.Command {
+func setCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set --to DIR|s3://BUCKET/PREFIX",
 		Short: "Switch backups on, or change their settings",
@@ -45,16 +41,16 @@ A directory and --s3-ca-file are paths on the members. Each member takes the cre
 S3 from its own environment or files, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 A member that runs with --backup-allow refuses every target outside of that list.
 
-The first use ` + usage.NoDowngrade("0.3.0") + `,
+The first use ` + cmdline.NoDowngrade("0.3.0") + `,
 even if you switch backups off again. Using --s3-sse or another --grace than the default
-` + usage.NoDowngrade("0.4.0") + `.`,
-		Args: usage.NoArgs,
+` + cmdline.NoDowngrade("0.4.0") + `.`,
+		Args: cmdline.NoArgs,
 	}
 	f := newSettingsFlags(cmd.Flags())
 	dryRun := cmd.Flags().Bool("dry-run", false, "show the new settings and the backups that they would delete; change nothing")
-	longCommand(p, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
+	longCommand(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
 		if err := f.parse(); err != nil {
-			return exit.Usagef("%w", err)
+			return cmdline.Usagef("%w", err)
 		}
 		st, err := s.BackupStatus(ctx)
 		if err != nil {
@@ -74,7 +70,7 @@ even if you switch backups off again. Using --s3-sse or another --grace than the
 			return s.Print(result, result.print)
 		}
 		if err != nil { // the settings can be changed while the target is down
-			output.Printf(p.Err, "warning: can't show which backups expire: %v\n", err)
+			cmdline.Printf(p.Err, "warning: can't show which backups expire: %v\n", err)
 		}
 		if e := result.Expires; e != nil && e.Expiry != (backups.Expiry{}) && st.Settings.Grace == "" {
 			return fmt.Errorf("nothing was changed: the member's release has no grace period, and would at once delete %s; "+
@@ -91,7 +87,7 @@ even if you switch backups off again. Using --s3-sse or another --grace than the
 			return err
 		}
 		for _, warning := range changed.Warnings {
-			output.Printf(p.Err, "warning: %s\n", warning)
+			cmdline.Printf(p.Err, "warning: %s\n", warning)
 		}
 		if changed.Settings.Location == "" { // a member of an earlier release
 			changed.Settings = change.Settings
@@ -130,7 +126,7 @@ func newSettingsFlags(all *pflag.FlagSet) *settingsFlags {
 		"size of the compacted changes that may wait for the target; beyond it, the backups get a gap (at first 1GiB)")
 	flags.StringSliceVar(&f.encryptTo, "encrypt-to", nil,
 		"public key of age (age1...), or a file of such keys; may be repeated; none ends encryption")
-	backupsource.AddS3Flags(flags, &f.given.Config)
+	addS3Flags(flags, &f.given.Config)
 	flags.StringVar(&f.given.SSE, "s3-sse", "", "server-side encryption: AES256 or aws:kms; none ends it")
 	flags.StringVar(&f.given.SSEKeyID, "s3-sse-key-id", "", "KMS key for --s3-sse aws:kms; none selects the server's default key")
 	return f
@@ -174,10 +170,10 @@ func (f *settingsFlags) change(current backups.Settings) (c backups.Change, err 
 		}
 	})
 	if c.Location == "" && current.Location == "" {
-		return c, exit.Usagef("--to is missing: give a directory, or s3://BUCKET/PREFIX")
+		return c, cmdline.Usagef("--to is missing: give a directory, or s3://BUCKET/PREFIX")
 	}
 	if c.Settings, err = c.Apply(current); err != nil {
-		return c, exit.Usagef("%w", err)
+		return c, cmdline.Usagef("%w", err)
 	}
 	if current.Grace == "" { // a member of an earlier release, which ignores the settings that it doesn't know
 		if f.given.Grace != "" || c.SSE != "" {

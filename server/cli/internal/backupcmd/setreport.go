@@ -9,9 +9,8 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/shell"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
@@ -27,7 +26,7 @@ type setResult struct {
 
 // previewExpiry predicts which backups the new settings would delete. It returns nil if the retention is unchanged.
 func previewExpiry(
-	ctx context.Context, s *session.Session, st backups.Status, next backups.Settings,
+	ctx context.Context, s *client.Session, st backups.Status, next backups.Settings,
 ) (*backups.Preview, error) {
 	old := st.Settings
 	same := old.Keep == next.Keep && cmp.Or(old.Grace, backups.DefaultGrace) == cmp.Or(next.Grace, backups.DefaultGrace)
@@ -64,13 +63,13 @@ const maxPreviewRows = 20
 var monthsAsMinutes = regexp.MustCompile(`(^|,)\s*(1?[0-9]|2[0-4])m$`)
 
 func (r setResult) print(w io.Writer) {
-	output.Printf(w, "%s\n\n", r.Done)
+	cmdline.Printf(w, "%s\n\n", r.Done)
 	printSettings(w, r.Settings, r.Series)
 	if release := firstRelease(r.Settings); release > firstRelease(r.previous) {
-		output.Printf(w, "\nUsing these settings %s.\n", usage.NoDowngrade(release))
+		cmdline.Printf(w, "\nUsing these settings %s.\n", cmdline.NoDowngrade(release))
 	}
 	if keep := r.Settings.Keep; keep != r.previous.Keep && monthsAsMinutes.MatchString(keep) {
-		output.Printf(w, "\nIn --keep, m means minutes. For months, write %so.\n", keep)
+		cmdline.Printf(w, "\nIn --keep, m means minutes. For months, write %so.\n", keep)
 	}
 	p := r.Expires
 	if p == nil {
@@ -81,19 +80,19 @@ func (r setResult) print(w io.Writer) {
 		fmt.Fprintln(w, "No backup expires now because of this change. The retention applies again after each full backup.")
 		return
 	}
-	output.Field(w, "expiring", "%s; %s", describeExpiry(p.Expiry), describeGrace("deletion begins", p.GraceLeft))
+	cmdline.Field(w, "expiring", "%s; %s", describeExpiry(p.Expiry), describeGrace("deletion begins", p.GraceLeft))
 	if len(p.Listed) > 0 {
 		var rows [][]string
 		for _, f := range p.Listed[:min(len(p.Listed), maxPreviewRows)] {
-			rows = append(rows, []string{output.LocalTime(f.Time), fmt.Sprint(f.Revision), event.Bytes(f.Bytes)})
+			rows = append(rows, []string{cmdline.LocalTime(f.Time), fmt.Sprint(f.Revision), event.Bytes(f.Bytes)})
 		}
 		if more := len(p.Listed) - len(rows); more > 0 {
 			rows = append(rows, []string{fmt.Sprintf("  (and %d more)", more)})
 		}
 		fmt.Fprintln(w)
-		output.Table(w, []string{"EXPIRING FULL BACKUP", "#REVISION", "#SIZE"}, rows)
+		cmdline.Table(w, []string{"EXPIRING FULL BACKUP", "#REVISION", "#SIZE"}, rows)
 	}
 	if !r.DryRun && p.GraceLeft > 0 && r.previous.Keep != r.Settings.Keep {
-		output.Printf(w, "\nTo keep them, run before then: muster backup set --keep %s\n", shell.Quote(r.previous.Keep))
+		cmdline.Printf(w, "\nTo keep them, run before then: muster backup set --keep %s\n", shell.Quote(r.previous.Keep))
 	}
 }

@@ -13,22 +13,18 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
-	"github.com/musterhq/muster/server/cli/internal/usage"
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
 // undoRun holds the flags and the state of `muster backup undo`.
 type undoRun struct {
-	proc    *process.Process
-	session *session.Session
-	source  *backupsource.Source
+	proc    *cmdline.Process
+	session *client.Session
+	source  *Source
 
 	prefix, key               string
 	all, yes, dryRun, showAll bool
@@ -41,7 +37,7 @@ type undoRun struct {
 	report UndoReport
 }
 
-func undoCommand(p *process.Process) *cobra.Command {
+func undoCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "undo KEY|--prefix PREFIX --at TIME",
 		Short: "Bring the keys with a prefix back to an earlier moment, in the running cluster",
@@ -59,10 +55,10 @@ If the earlier keys don't fit a quota, the command writes nothing, and --dry-run
 Under the alarm NOSPACE, an undo that frees space makes its deletes, and prints the next steps.
 
 Reading backups through the cluster needs the role root. Other users need --from.`,
-		Args: usage.Args(0, 1),
+		Args: cmdline.Args(0, 1),
 	}
 	flags := cmd.Flags()
-	u := &undoRun{proc: p, source: backupsource.New(p, flags).WithKeys().WithMoment().WithScratch()}
+	u := &undoRun{proc: p, source: newSource(p, flags).WithKeys().WithMoment().WithScratch()}
 	flags.StringVar(&u.prefix, "prefix", "", "bring back the keys that begin with this text")
 	flags.BoolVar(&u.all, "all", false, "bring back all keys, instead of --prefix")
 	flags.BoolVar(&u.options.KeepNew, "keep-new", false, "keep the keys that were created since")
@@ -74,7 +70,7 @@ Reading backups through the cluster needs the role root. Other users need --from
 	flags.BoolVar(&u.yes, "yes", false, "don't ask")
 	flags.BoolVar(&u.showAll, "show-all", false,
 		fmt.Sprintf("list all keys, not only the first %d of each kind", shownKeys))
-	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) (err error) {
+	return longCommand(p, cmd, func(ctx context.Context, s *client.Session, args []string) (err error) {
 		if len(args) == 1 {
 			u.key, u.options.OneKey = args[0], true
 		}
@@ -83,13 +79,13 @@ Reading backups through the cluster needs the role root. Other users need --from
 		}
 		u.session, u.options.Prefix = s, []byte(cmp.Or(u.key, u.prefix))
 		defer u.source.Close()
-		interrupted := process.Interruptible(ctx, func(ctx context.Context) error {
+		interrupted := cmdline.Interruptible(ctx, func(ctx context.Context) error {
 			err = u.source.InScratch(func(scratch string) error { return u.run(ctx, scratch) })
 			return err
 		})
 		// Prefer an error that warns that keys may have been written. After a signal, Interruptible's error would
 		// wrongly claim that nothing has changed.
-		if exit.CodeOf(err) == exit.Unknown {
+		if cmdline.ExitCodeOf(err) == cmdline.ExitUnknown {
 			return err
 		}
 		return interrupted
@@ -99,13 +95,13 @@ Reading backups through the cluster needs the role root. Other users need --from
 func (u *undoRun) checkFlags() error {
 	switch {
 	case u.options.OneKey && (u.key == "" || u.prefix != "" || u.all):
-		return exit.Usagef("unexpected argument %q: give one of KEY, --prefix PREFIX and --all", u.key)
+		return cmdline.Usagef("unexpected argument %q: give one of KEY, --prefix PREFIX and --all", u.key)
 	case u.prefix == "" && u.key == "" && !u.all: // often a variable of the shell that is not set
-		return exit.Usagef("--prefix is missing or empty; to bring back all keys, use --all")
+		return cmdline.Usagef("--prefix is missing or empty; to bring back all keys, use --all")
 	case u.prefix != "" && u.all:
-		return exit.Usagef("--prefix and --all can't be used together")
+		return cmdline.Usagef("--prefix and --all can't be used together")
 	case len(u.source.MomentFlags()) == 0:
-		return exit.Usagef("give the moment to go back to, with --at TIME or --at-revision N; `muster backup log` finds it")
+		return cmdline.Usagef("give the moment to go back to, with --at TIME or --at-revision N; `muster backup log` finds it")
 	}
 	return nil
 }
@@ -124,7 +120,7 @@ func (u *undoRun) run(ctx context.Context, scratch string) error {
 		return err
 	}
 	obstacle := u.checkRoom(room)
-	asks := !u.yes && !u.dryRun && process.IsTerminal(u.proc.In)
+	asks := !u.yes && !u.dryRun && cmdline.IsTerminal(u.proc.In)
 	if !u.session.JSON() {
 		err = u.printPlan(u.session)
 	} else if asks {
@@ -142,7 +138,7 @@ func (u *undoRun) run(ctx context.Context, scratch string) error {
 	case asks:
 		err = errors.New("nothing was changed")
 	default:
-		err = exit.WithHint(exit.Usagef("nothing was changed, because there is no terminal on which to ask"),
+		err = cmdline.WithHint(cmdline.Usagef("nothing was changed, because there is no terminal on which to ask"),
 			"To make these changes, add --yes.")
 	}
 	return errors.Join(err, u.printResult())
@@ -160,7 +156,7 @@ func (u *undoRun) readRoom(ctx context.Context, member pb.MaintenanceClient) (ro
 		list.Quotas, err = nil, errors.New("a quota also covers keys that you may not read")
 	}
 	if room.Quotas, room.QuotasHidden = list.Quotas, err != nil; err != nil {
-		output.Printf(u.proc.Err, "warning: the quotas of prefixes can't be checked in advance: %v\n", err)
+		cmdline.Printf(u.proc.Err, "warning: the quotas of prefixes can't be checked in advance: %v\n", err)
 	}
 	return room, cmp.Or(alarmErr, statusErr)
 }
@@ -182,7 +178,7 @@ func (u *undoRun) checkRoom(room undo.Room) error {
 		}
 	}
 	u.report.Obstacle, u.report.DeletesOnly = err.Error(), u.plan.DeletesOnly
-	return exit.WithHint(err, hint)
+	return cmdline.WithHint(err, hint)
 }
 
 // howToFreeSpace returns the commands that let a full store take puts again.
@@ -211,8 +207,8 @@ func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch str
 	}
 	progress := u.proc.NewStepProgress()
 	u.options.Progress = func(keys int64) { progress("comparing: %d keys", keys) }
-	return u.source.WithStore(ctx, u.options.Prefix, func(earlier *kv.Store, point backupsource.RestorePoint) (err error) {
-		u.report.RestorePoint = point
+	return u.source.WithStore(ctx, u.options.Prefix, func(earlier *kv.Store, point restorePoint) (err error) {
+		u.report.restorePoint = point
 		u.plan, err = undo.Compare(ctx, cluster, earlier, filepath.Join(scratch, "plan"), u.options)
 		return err
 	})
@@ -224,7 +220,7 @@ func (u *undoRun) apply(ctx context.Context, obstacle error) error {
 	var missed int64 // number of keys that were not written, and that a repeated command would offer to write
 	result, err := u.plan.Apply(ctx, undo.ApplyOptions{
 		// Print the starting revision now, in case the process is killed before it prints the result.
-		Begin:    func(revision int64) { output.Printf(u.proc.Err, "writing; the cluster is at revision %d\n", revision) },
+		Begin:    func(revision int64) { cmdline.Printf(u.proc.Err, "writing; the cluster is at revision %d\n", revision) },
 		Progress: func(written int64) { progress("writing: %d of %d keys", written, total) },
 		Omitted: func(s *undo.Step, reason undo.Reason) {
 			if reason != undo.LeaseEnded {
@@ -246,7 +242,7 @@ func (u *undoRun) apply(ctx context.Context, obstacle error) error {
 	}
 	if kv.IsQuotaExceeded(err) {
 		hint = "If you know that the earlier keys fit the quota, --make-room deletes the newer ones first.\n" + hint
-		err = exit.WithHint(err, hint)
+		err = cmdline.WithHint(err, hint)
 	}
 	if ctx.Err() != nil && err != nil {
 		err = errors.New("interrupted")
@@ -257,5 +253,5 @@ func (u *undoRun) apply(ctx context.Context, obstacle error) error {
 	if err == nil || result.Written == 0 && !result.Unknown {
 		return err
 	}
-	return &exit.Error{Err: fmt.Errorf("only a part was undone: %w", err), Code: exit.Unknown, Hint: hint}
+	return &cmdline.ExitError{Err: fmt.Errorf("only a part was undone: %w", err), Code: cmdline.ExitUnknown, Hint: hint}
 }

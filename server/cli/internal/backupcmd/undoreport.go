@@ -10,15 +10,14 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/shell"
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
 // UndoReport is the JSON output of `muster backup undo`, without the list "keys".
 type UndoReport struct {
-	backupsource.RestorePoint
+	restorePoint
 	Compared     int64        `json:"compared_revision"`
 	Plan         undo.Counts  `json:"plan"`
 	Obstacle     string       `json:"obstacle,omitempty"`     // why not all keys can be written
@@ -66,25 +65,25 @@ func (u *undoRun) printPlan(out io.Writer) error {
 	w, plan, n := bufio.NewWriter(out), u.plan, u.plan.Counts
 	u.report.Print(w)
 	if plan.LastRevision == plan.Revision {
-		output.Field(w, "compared", "with the cluster at revision %d", plan.Revision)
+		cmdline.Field(w, "compared", "with the cluster at revision %d", plan.Revision)
 	} else {
-		output.Field(w, "compared", "with the cluster at revisions %d to %d, because it compacted meanwhile",
+		cmdline.Field(w, "compared", "with the cluster at revisions %d to %d, because it compacted meanwhile",
 			plan.Revision, plan.LastRevision)
 	}
-	output.Field(w, "keys", "%d to create, %d to change, %d to delete, %d unchanged",
+	cmdline.Field(w, "keys", "%d to create, %d to change, %d to delete, %d unchanged",
 		n.Create, n.Change, n.Delete, n.Unchanged)
 	if n.KeepNew > 0 {
-		output.Field(w, "kept", "%s created since", event.Count(int(n.KeepNew), "key"))
+		cmdline.Field(w, "kept", "%s created since", event.Count(int(n.KeepNew), "key"))
 	}
 	if n.Skip > 0 {
-		output.Field(w, "skipped", "%s whose lease has ended; --without-lease restores such keys",
+		cmdline.Field(w, "skipped", "%s whose lease has ended; --without-lease restores such keys",
 			event.Count(int(n.Skip), "key"))
 	}
 	if u.report.DeletesOnly {
-		output.Field(w, "note", "no values are written yet, because %s", u.report.Obstacle)
+		cmdline.Field(w, "note", "no values are written yet, because %s", u.report.Obstacle)
 	}
 	if n.Writes() > 0 && !u.reversible() {
-		output.Field(w, "note", "this cluster does not back up its changes, so the undo can't be undone")
+		cmdline.Field(w, "note", "this cluster does not back up its changes, so the undo can't be undone")
 	}
 	if n.Writes()+n.Skip > 0 {
 		fmt.Fprintln(w)
@@ -171,7 +170,7 @@ func (u *undoRun) printHowToRevert(w io.Writer) {
 	if u.source.Name == u.status.Series { // the revision means nothing in the series of another cluster
 		args = u.source.Arguments()
 	}
-	output.Printf(w, "To undo this undo: %s\n", undoCommandLine(u.options, u.report.Before, args))
+	cmdline.Printf(w, "To undo this undo: %s\n", undoCommandLine(u.options, u.report.Before, args))
 }
 
 // undoCommandLine returns the command that reverts the selected keys to a revision. The flags must already be quoted.
@@ -197,7 +196,7 @@ func (u *undoRun) writeJSON(w io.Writer) error {
 	fmt.Fprintf(w, "%s,\n  \"keys\": [", bytes.TrimSuffix(head, []byte("\n}")))
 	separator := ""
 	hidden, err := u.eachShownStep(func(s *undo.Step) {
-		fmt.Fprintf(w, "%s\n    %s", separator, output.CompactJSON(PlannedKey{
+		fmt.Fprintf(w, "%s\n    %s", separator, cmdline.CompactJSON(PlannedKey{
 			s.Action, newJSONKey(s.Key), s.ModRevision, len(s.Value), s.Lease,
 		}))
 		separator = ","

@@ -13,13 +13,8 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
@@ -44,7 +39,7 @@ func (v *verification) failed(format string, args ...any) {
 	v.Failures = append(v.Failures, fmt.Sprintf(format, args...))
 }
 
-func verifyCommand(p *process.Process) *cobra.Command {
+func verifyCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Read all backups back, and restore the newest moment in a scratch directory",
@@ -57,16 +52,16 @@ The members can't decrypt backups, so of encrypted files they check only the che
 
 With --from, the command does the work itself and needs no cluster. It fails if a file is damaged,
 missing or unreadable, or if there is a gap. It can't know whether the backups are overdue.`,
-		Args: usage.NoArgs,
+		Args: cmdline.NoArgs,
 	}
-	source := backupsource.New(p, cmd.Flags()).WithKeys().WithScratch()
-	return sourceCommand(source, cmd, func(ctx context.Context, s *session.Session, _ []string) (err error) {
+	source := newSource(p, cmd.Flags()).WithKeys().WithScratch()
+	return sourceCommand(source, cmd, func(ctx context.Context, s *client.Session, _ []string) (err error) {
 		v := &verification{Checked: []string{}, Failures: []string{}}
 		st := backups.Status{OK: true}
 		if source.Direct() {
-			err = process.Interruptible(ctx, func(ctx context.Context) error { return v.checkTarget(ctx, source) })
+			err = cmdline.Interruptible(ctx, func(ctx context.Context) error { return v.checkTarget(ctx, source) })
 		} else if st, err = verifyInCluster(ctx, p, s, v); err == nil && st.On && source.Keys != nil {
-			err = process.Interruptible(ctx, func(ctx context.Context) error {
+			err = cmdline.Interruptible(ctx, func(ctx context.Context) error {
 				return v.compareWithCluster(ctx, s, source)
 			})
 		}
@@ -91,17 +86,17 @@ missing or unreadable, or if there is a gap. It can't know whether the backups a
 
 func (v *verification) print(w io.Writer, st backups.Status) {
 	if v.Series != "" {
-		output.Field(w, "series", "%s", v.Series)
+		cmdline.Field(w, "series", "%s", v.Series)
 	}
 	for _, text := range v.Checked {
-		output.Field(w, "checked", "%s", text)
+		cmdline.Field(w, "checked", "%s", text)
 	}
 	if len(v.Archived) > 0 {
-		output.Field(w, "not checked", "%s that the bucket has archived, such as %s",
+		cmdline.Field(w, "not checked", "%s that the bucket has archived, such as %s",
 			event.Count(len(v.Archived), "file"), v.Archived[0])
 	}
 	for _, text := range v.Failures {
-		output.Field(w, "FAILED", "%s", text)
+		cmdline.Field(w, "FAILED", "%s", text)
 	}
 	printProblems(w, st)
 	if len(v.Windows) > 0 {
@@ -111,7 +106,7 @@ func (v *verification) print(w io.Writer, st backups.Status) {
 }
 
 // verifyInCluster asks the cluster to verify its backups, if they are enabled, and returns the backup status.
-func verifyInCluster(ctx context.Context, p *process.Process, s *session.Session, v *verification) (backups.Status, error) {
+func verifyInCluster(ctx context.Context, p *cmdline.Process, s *client.Session, v *verification) (backups.Status, error) {
 	st, err := s.BackupStatus(ctx)
 	v.Problems = st.Problems
 	if err != nil || !st.On {
@@ -121,7 +116,7 @@ func verifyInCluster(ctx context.Context, p *process.Process, s *session.Session
 	defer cancel()
 	request, err := s.Backups().Verify(limited)
 	if err != nil && st.ReadOnly {
-		err = exit.WithHint(err, "While the cluster can't write, use `muster backup verify --from TARGET`.")
+		err = cmdline.WithHint(err, "While the cluster can't write, use `muster backup verify --from TARGET`.")
 	}
 	if err != nil {
 		return st, err
@@ -142,7 +137,7 @@ func (v *verification) noteRestored(r archive.Verified) {
 	r.Series = v.Series
 	v.Restored = &r
 	v.passed("revision %d of %s was restored on this machine, and has %s",
-		r.Revision, output.TimeWithUTC(r.Time.Local()), event.Count(int(r.Keys), "key"))
+		r.Revision, cmdline.TimeWithUTC(r.Time.Local()), event.Count(int(r.Keys), "key"))
 	for _, damage := range r.Skipped {
 		v.failed("%s", damage)
 	}
@@ -151,7 +146,7 @@ func (v *verification) noteRestored(r archive.Verified) {
 // compareWithCluster restores the newest backed-up state on this machine, and compares its hash with the cluster's. The
 // hashes are not comparable if the cluster has compacted its history since. In that case it restores the newest full
 // backup instead, and checks the hash that was recorded with that backup.
-func (v *verification) compareWithCluster(ctx context.Context, s *session.Session, b *backupsource.Source) error {
+func (v *verification) compareWithCluster(ctx context.Context, s *client.Session, b *Source) error {
 	if err := b.Open(ctx, s); err != nil {
 		return err
 	}
@@ -181,7 +176,7 @@ func (v *verification) compareWithCluster(ctx context.Context, s *session.Sessio
 }
 
 // clusterHash returns a member's hash of a revision. --timeout doesn't apply, because the member reads all its keys.
-func clusterHash(ctx context.Context, s *session.Session, revision int64) (kv.KeysHash, error) {
+func clusterHash(ctx context.Context, s *client.Session, revision int64) (kv.KeysHash, error) {
 	conn, err := s.Dial(ctx)
 	if err != nil {
 		return kv.KeysHash{}, err

@@ -11,14 +11,13 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
 // checkTarget runs `muster backup verify --from`. It reads every backup file of the selected cluster, looks for
 // periods that can't be restored, and restores the newest state.
-func (v *verification) checkTarget(ctx context.Context, b *backupsource.Source) error {
+func (v *verification) checkTarget(ctx context.Context, b *Source) error {
 	if err := b.Open(ctx, nil); err != nil {
 		return err
 	}
@@ -35,7 +34,7 @@ func (v *verification) checkTarget(ctx context.Context, b *backupsource.Source) 
 	}
 	for _, g := range archive.Gaps(v.Windows) {
 		v.failed("the backups have a gap: no moment between %s (revision %d) and %s (revision %d) can be restored",
-			output.LocalTime(g.After.Time), g.After.Revision, output.LocalTime(g.Before.Time), g.Before.Revision)
+			cmdline.LocalTime(g.After.Time), g.After.Revision, cmdline.LocalTime(g.Before.Time), g.Before.Revision)
 	}
 	for _, h := range b.Series.Catalog.Holds {
 		if err := b.Series.CheckMoment(h.Moment()); err != nil {
@@ -56,7 +55,7 @@ func (v *verification) checkTarget(ctx context.Context, b *backupsource.Source) 
 
 // checkFiles reads all backup files, and drops the damaged and unreadable ones from the listing in b.Series. A
 // running cluster adds and deletes files meanwhile, so if files seem to be missing, checkFiles lists them once more.
-func (v *verification) checkFiles(ctx context.Context, b *backupsource.Source) error {
+func (v *verification) checkFiles(ctx context.Context, b *Source) error {
 	health := map[string]archive.Health{}
 	for again := false; ; again = true {
 		if err := b.ListAll(ctx); err != nil {
@@ -93,7 +92,7 @@ func (v *verification) checkFiles(ctx context.Context, b *backupsource.Source) e
 // readFiles verifies the backup files not checked yet and adds the results to the health map. It reports whether a data
 // file has vanished since the listing. It returns an error if the storage fails, but not if a file is bad.
 func (v *verification) readFiles(
-	ctx context.Context, b *backupsource.Source, health map[string]archive.Health,
+	ctx context.Context, b *Source, health map[string]archive.Health,
 ) (vanished bool, _ error) {
 	files := slices.DeleteFunc(slices.Concat(b.Series.Fulls, b.Series.Changes), func(f archive.File) bool {
 		return health[f.Name] != archive.Unchecked

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 const (
@@ -165,6 +165,6 @@ func withConnectHint(err error) error {
 	if !errors.As(err, new(*unreachableError)) {
 		return err
 	}
-	return exit.WithHint(err, "Check that the member is running and that this is its client address "+
+	return cmdline.WithHint(err, "Check that the member is running and that this is its client address "+
 		"(--listen of `muster serve`).\nUse --endpoint HOST:PORT to name another member.")
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/listener"
 )
@@ -76,7 +76,7 @@ func New(flags *pflag.FlagSet, network address.Host) *Client {
 // --user has no password and the input is a terminal, it asks for one. Prompts and warnings go to the prompt writer.
 func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Reader, prompt io.Writer) error {
 	if err := config.LoadClient(flags, env); err != nil {
-		return exit.Usagef("%w", err)
+		return cmdline.Usagef("%w", err)
 	}
 	err := c.etcdctl.load(flags, env)
 	if err != nil {
@@ -96,11 +96,11 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	}
 	c.given = slices.Clone(c.Endpoints)
 	if strings.ContainsAny(c.routePrefix, "?#:") {
-		return exit.Usagef("--route-prefix %q: want only a path, such as /shards/7", c.routePrefix)
+		return cmdline.Usagef("--route-prefix %q: want only a path, such as /shards/7", c.routePrefix)
 	}
 	c.routePrefix = strings.TrimSuffix(path.Join("/", c.routePrefix), "/")
 	if c.timeout <= 0 {
-		return exit.Usagef("--timeout %v: must be greater than zero", c.timeout)
+		return cmdline.Usagef("--timeout %v: must be greater than zero", c.timeout)
 	}
 	c.timeout += max(c.etcdctl.dialTimeout, 0)
 	if c.tls = c.token.tls; c.tls == nil {
@@ -118,12 +118,12 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 func parseEndpoints(list []string, setting string, secure bool) ([]string, error) {
 	endpoints := address.List(strings.Join(list, ","))
 	if len(endpoints) == 0 {
-		return nil, exit.Usagef("no endpoint is given; set %s to the host:port of a member", setting)
+		return nil, cmdline.Usagef("no endpoint is given; set %s to the host:port of a member", setting)
 	}
 	for i, e := range endpoints {
 		addr, err := address.Parse(e)
 		if err != nil {
-			return nil, exit.Usagef("endpoint %q %v; correct %s", e, err, setting)
+			return nil, cmdline.Usagef("endpoint %q %v; correct %s", e, err, setting)
 		}
 		endpoints[i] = addr.Lower().String()
 		if addr.Scheme == "https" || addr.Scheme == "" && secure {
@@ -168,7 +168,7 @@ func (c *Client) send(endpoint string, req *http.Request) (_ *http.Response, err
 	out := req.Clone(req.Context())
 	out.Host = ""
 	if out.URL, err = url.Parse(cluster.URL(endpoint) + c.routePrefix + req.URL.RequestURI()); err != nil {
-		return nil, exit.Usagef("endpoint %q: %v", endpoint, err)
+		return nil, cmdline.Usagef("endpoint %q: %v", endpoint, err)
 	}
 	if req.GetBody != nil {
 		if out.Body, err = req.GetBody(); err != nil {
@@ -199,7 +199,7 @@ func (c *Client) request(endpoint string, req *http.Request) (*http.Response, er
 		return nil, requestError(req, endpoint, err)
 	}
 	if resp.StatusCode == http.StatusBadRequest && bytes.HasPrefix(body, []byte(listener.SpeaksTLS)) {
-		return nil, exit.WithHint(fmt.Errorf("the member at %s accepts only TLS connections", endpoint),
+		return nil, cmdline.WithHint(fmt.Errorf("the member at %s accepts only TLS connections", endpoint),
 			"Use --endpoint https://"+endpoint+" and --cacert FILE with the certificate of the authority that signed the member's.\n"+
 				"With a cluster token, --token-file FILE is enough.")
 	}
@@ -251,8 +251,8 @@ func requestError(req *http.Request, endpoint string, err error) error {
 	if changesNothing(req) {
 		return fmt.Errorf("%w from %s: %w", errNoResponse, endpoint, err)
 	}
-	return &exit.Error{
+	return &cmdline.ExitError{
 		Err:  fmt.Errorf("no response from %s, so it is unknown whether the change was made: %w", endpoint, err),
-		Code: exit.Unknown, Hint: "Check with `muster status` before you repeat the command.",
+		Code: cmdline.ExitUnknown, Hint: "Check with `muster status` before you repeat the command.",
 	}
 }

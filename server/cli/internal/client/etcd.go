@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/network/certs"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // Etcd holds the flags for connecting to the etcd cluster in a migration. Certificates and
@@ -61,7 +61,7 @@ func (c *Client) Cluster() (migrationstate.Cluster, error) {
 		if path != "" {
 			b, err := certs.ReadFile(path)
 			if err != nil {
-				return out, exit.Usagef("%w", err)
+				return out, cmdline.Usagef("%w", err)
 			}
 			*content = string(b)
 		}

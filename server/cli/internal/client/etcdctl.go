@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -82,13 +82,13 @@ func (e *etcdctlFlags) load(flags *pflag.FlagSet, env map[string]string) error {
 		case name == "write-out" && flags.Changed("output"):
 		default:
 			if err := config.SetFromVariable(f, variable, value); err != nil {
-				return exit.Usagef("%w", err)
+				return cmdline.Usagef("%w", err)
 			}
 		}
 	}
 	// Refuse --discovery-srv: ignoring it would send the command to the default endpoint, perhaps another cluster.
 	if e.discoverySRV != "" && !given(flags.Lookup("endpoint")) && env["ETCDCTL_ENDPOINTS"] == "" {
-		return exit.Usagef("--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported; name the members with --endpoints")
+		return cmdline.Usagef("--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported; name the members with --endpoints")
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // Dial chooses a member, connects to it and logs in. It waits up to the timeout for a member that is still starting.
@@ -86,23 +86,23 @@ func (e statusError) Unwrap() error { return e.error }
 // ReadError converts the gRPC error of a request that has changed nothing into an error to show to the user.
 func ReadError(err error) error {
 	if errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
-		return exit.WithHint(errors.New("authentication is enabled, and no user was given"), "Use --user NAME, or set MUSTER_USER.")
+		return cmdline.WithHint(errors.New("authentication is enabled, and no user was given"), "Use --user NAME, or set MUSTER_USER.")
 	}
 	return statusError{err}
 }
 
 // unknownOutcome returns the error for a write that may have been applied.
 func unknownOutcome(cause error) error {
-	return &exit.Error{
+	return &cmdline.ExitError{
 		Err:  fmt.Errorf("it is unknown whether the write was made: %w", cause),
-		Code: exit.Unknown, Hint: "Check whether it was made before you repeat the command.",
+		Code: cmdline.ExitUnknown, Hint: "Check whether it was made before you repeat the command.",
 	}
 }
 
 // Cause removes the "outcome is unknown" wrapper from the error of a write, and returns other errors
 // unchanged. Use it if the user doesn't need to know whether the write was applied.
 func Cause(err error) error {
-	if e, ok := errors.AsType[*exit.Error](err); ok && e.Code == exit.Unknown {
+	if e, ok := errors.AsType[*cmdline.ExitError](err); ok && e.Code == cmdline.ExitUnknown {
 		return errors.Unwrap(e.Err)
 	}
 	return err

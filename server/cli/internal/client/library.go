@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // probeTimeout is how long ExplainLibrary waits for all of its requests.
@@ -19,7 +19,7 @@ const probeTimeout = time.Second
 // ExplainLibrary takes the error of a command that needs muster's server. If the endpoint is a program that
 // embeds only the library, it returns an error that says so. Otherwise it returns err.
 func (c *Client) ExplainLibrary(ctx context.Context, err error) error {
-	if _, refused := errors.AsType[*admin.Error](err); refused || exit.CodeOf(err) != exit.Failed {
+	if _, refused := errors.AsType[*admin.Error](err); refused || cmdline.ExitCodeOf(err) != cmdline.ExitFailed {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(c.timeout, probeTimeout))
@@ -27,7 +27,7 @@ func (c *Client) ExplainLibrary(ctx context.Context, err error) error {
 	if !c.embedsLibrary(ctx) {
 		return err
 	}
-	return exit.WithHint(fmt.Errorf("this command needs a muster server; the program at %s embeds only the library, and has no etcd API", c.Addr),
+	return cmdline.WithHint(fmt.Errorf("this command needs a muster server; the program at %s embeds only the library, and has no etcd API", c.Addr),
 		"The commands about the cluster work with it, such as `muster status`, `muster why` and `muster members`.")
 }
 

@@ -17,8 +17,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // login splits the flag --user into name and password. If the password is missing and the
@@ -32,11 +31,11 @@ func (c *Client) login(in io.Reader, prompt io.Writer) (err error) {
 	if complete || c.User == "" {
 		return nil
 	}
-	if !process.IsTerminal(in) {
-		return exit.Usagef("--user %s: the password is missing, and there is no terminal to ask for it; "+
+	if !cmdline.IsTerminal(in) {
+		return cmdline.Usagef("--user %s: the password is missing, and there is no terminal to ask for it; "+
 			"set MUSTER_USER=NAME:PASSWORD", c.User)
 	}
-	c.Password, err = process.AskPassword(in, prompt, fmt.Sprintf("Password of %s: ", c.User))
+	c.Password, err = cmdline.AskPassword(in, prompt, fmt.Sprintf("Password of %s: ", c.User))
 	return err
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/network/certs"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -43,15 +43,15 @@ func (f *certificates) given() bool { return f.ca != "" || f.cert != "" || f.ins
 func (f *certificates) config() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: f.insecure} //nolint:gosec // the user asked for it
 	if (f.cert == "") != (f.key == "") {
-		return nil, exit.Usagef("--cert and --key must be given together")
+		return nil, cmdline.Usagef("--cert and --key must be given together")
 	}
 	if f.cert != "" {
 		pair, err := certs.ReadKeyPair(f.cert, f.key)
 		if err != nil {
-			return nil, exit.Usagef("--cert %s with --key %s: %v", f.cert, f.key, err)
+			return nil, cmdline.Usagef("--cert %s with --key %s: %v", f.cert, f.key, err)
 		}
 		if IssuedByCluster(pair.Leaf) && time.Now().After(pair.Leaf.NotAfter) {
-			return nil, exit.WithHint(fmt.Errorf("--cert %s has expired at %s", f.cert, pair.Leaf.NotAfter.Format(time.RFC3339)),
+			return nil, cmdline.WithHint(fmt.Errorf("--cert %s has expired at %s", f.cert, pair.Leaf.NotAfter.Format(time.RFC3339)),
 				"`muster cert client NAME --token-file FILE` issues a new one. `muster cert renew` works only before the expiry.")
 		}
 		c.Certificates = []tls.Certificate{pair}
@@ -59,7 +59,7 @@ func (f *certificates) config() (*tls.Config, error) {
 	if f.ca != "" {
 		pool, err := certs.ReadPool(f.ca)
 		if err != nil {
-			return nil, exit.Usagef("--cacert: %v", err)
+			return nil, cmdline.Usagef("--cacert: %v", err)
 		}
 		c.RootCAs = pool
 	}
@@ -103,15 +103,15 @@ func explainTLS(endpoint string, err error) error {
 	_, alert, isAlert := strings.Cut(err.Error(), "remote error: tls: ")
 	switch {
 	case isPlainServer(err):
-		return exit.WithHint(fmt.Errorf("the server at %s does not use TLS", endpoint),
+		return cmdline.WithHint(fmt.Errorf("the server at %s does not use TLS", endpoint),
 			"Write http:// before the address in --endpoint, or leave out the flags and variables for TLS.")
 	case errors.As(err, &untrusted) && isPeerPort(untrusted):
 		return peerPortError(endpoint)
 	case untrusted != nil:
-		return exit.WithHint(fmt.Errorf("the certificate of the member at %s can't be verified: %w", endpoint, untrusted.Err),
+		return cmdline.WithHint(fmt.Errorf("the certificate of the member at %s can't be verified: %w", endpoint, untrusted.Err),
 			verificationHint(untrusted))
 	case isAlert:
-		return exit.WithHint(fmt.Errorf("the member at %s refused the TLS connection: %s", endpoint, alert),
+		return cmdline.WithHint(fmt.Errorf("the member at %s refused the TLS connection: %s", endpoint, alert),
 			"If it requires a client certificate, use --cert FILE and --key FILE. Its log has the exact reason.")
 	}
 	return nil

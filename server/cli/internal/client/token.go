@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/pki"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -64,12 +64,12 @@ func (t *clusterToken) load(flags *pflag.FlagSet, env map[string]string, hasCert
 		return nil
 	}
 	if err != nil {
-		return exit.Usagef("%s: %w", t.source, err)
+		return cmdline.Usagef("%s: %w", t.source, err)
 	}
 	info, _ := muster.ParseToken(token) // it was checked above
 	t.id, t.secret = info.ID, token
 	if t.tls, err = muster.TokenTLS(token); err != nil {
-		return exit.WithHint(fmt.Errorf("%s: %s", t.source, strings.TrimPrefix(err.Error(), muster.ErrConfig.Error()+": ")), otherToken)
+		return cmdline.WithHint(fmt.Errorf("%s: %s", t.source, strings.TrimPrefix(err.Error(), muster.ErrConfig.Error()+": ")), otherToken)
 	}
 	return nil
 }
@@ -106,13 +106,13 @@ func (t *clusterToken) explain(endpoint string, err error) error {
 	switch {
 	case t.tls == nil:
 	case isPlainServer(err):
-		return exit.WithHint(fmt.Errorf("the server at %s does not use TLS, which %s implies", endpoint, t.source),
+		return cmdline.WithHint(fmt.Errorf("the server at %s does not use TLS, which %s implies", endpoint, t.source),
 			"Write http:// before the address in --endpoint, or name an address of the member that uses TLS.")
 	case ok && isPeerPort(untrusted):
 		return peerPortError(endpoint)
 	case ok:
 		err := fmt.Errorf("the cluster token of %s does not work with the member at %s: %w", t.source, endpoint, untrusted.Err)
-		return exit.WithHint(err, otherToken+"\nA node that has not joined yet accepts only the cluster token with which it was started.")
+		return cmdline.WithHint(err, otherToken+"\nA node that has not joined yet accepts only the cluster token with which it was started.")
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func isPeerPort(e *tls.CertificateVerificationError) bool {
 }
 
 func peerPortError(endpoint string) error {
-	return exit.WithHint(fmt.Errorf("%s is a member's peer address, which is only for other members", endpoint),
+	return cmdline.WithHint(fmt.Errorf("%s is a member's peer address, which is only for other members", endpoint),
 		"Use its client address (--listen of `muster serve`) in --endpoint.")
 }
 

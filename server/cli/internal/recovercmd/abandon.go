@@ -5,16 +5,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // AbandonGenesis returns the command `muster abandon-genesis`.
-func AbandonGenesis(p *process.Process) *cobra.Command {
+func AbandonGenesis(p *cmdline.Process) *cobra.Command {
 	var gone []string
-	cmd := session.Command(p, &cobra.Command{
+	cmd := client.Command(p, &cobra.Command{
 		Use:   "abandon-genesis --gone NAME|INCARNATION[,...]",
 		Short: "Give up founding a cluster with nodes that are lost for good",
 		Long: `Give up founding a cluster with nodes that were lost before it was complete. The
@@ -31,10 +29,10 @@ been moved to other machines.
 Use the command only if you are sure that no cluster was founded that continues
 without these nodes: otherwise there will be two clusters. If a lost node returns
 after all, start it with an empty data directory.`,
-		Args: usage.NoArgs,
-	}, func(ctx context.Context, s *session.Session, _ []string) error {
+		Args: cmdline.NoArgs,
+	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		if len(gone) == 0 {
-			return exit.Usagef("--gone is missing: name the nodes that are lost for good")
+			return cmdline.Usagef("--gone is missing: name the nodes that are lost for good")
 		}
 		for _, e := range s.Endpoints {
 			s.Endpoints = []string{e}

@@ -8,9 +8,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
-	"github.com/musterhq/muster/server/cli/internal/survivor"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -29,7 +28,7 @@ type backupCheck struct {
 }
 
 // newBackupCheck registers --backup-timeout, and the flags of `muster serve` that restrict the backup locations.
-func newBackupCheck(p *process.Process, flags *pflag.FlagSet) *backupCheck {
+func newBackupCheck(p *cmdline.Process, flags *pflag.FlagSet) *backupCheck {
 	c := &backupCheck{env: p.Env, serve: pflag.NewFlagSet("serve", pflag.ContinueOnError)}
 	c.flags = serveflags.New(c.serve)
 	for _, name := range []string{"config", "backup-allow", "backup-s3-endpoint", "backup-s3-region", "backup-s3-ca-file"} {
@@ -37,26 +36,26 @@ func newBackupCheck(p *process.Process, flags *pflag.FlagSet) *backupCheck {
 		flag.Usage = "as for muster serve; decides which targets of backups may be read"
 		flags.AddFlag(flag)
 	}
-	config.DurationVar(flags, &c.timeout, "backup-timeout", survivor.DefaultTimeout,
+	config.DurationVar(flags, &c.timeout, "backup-timeout", DefaultTimeout,
 		"time limit for reading this member's store, and again for reading the backups; 0 skips the comparison")
 	return c
 }
 
 // run compares a stopped member's data with the backups. It fails only if a signal interrupts it.
-func (c *backupCheck) run(ctx context.Context, member *muster.Inspection) (result survivor.BackupReport, err error) {
-	err = process.Interruptible(ctx, func(ctx context.Context) error {
+func (c *backupCheck) run(ctx context.Context, member *muster.Inspection) (result BackupReport, err error) {
+	err = cmdline.Interruptible(ctx, func(ctx context.Context) error {
 		result = c.compare(ctx, member)
 		return ctx.Err()
 	})
 	return result, err
 }
 
-func (c *backupCheck) compare(ctx context.Context, member *muster.Inspection) survivor.BackupReport {
+func (c *backupCheck) compare(ctx context.Context, member *muster.Inspection) BackupReport {
 	if c.timeout <= 0 {
-		return survivor.NotCompared(errors.New("--backup-timeout is 0"))
+		return notCompared(errors.New("--backup-timeout is 0"))
 	}
 	if _, err := config.Load(c.serve, c.env); err != nil {
-		return survivor.NotCompared(err)
+		return notCompared(err)
 	}
-	return survivor.ReportBackups(ctx, member, c.flags, c.timeout)
+	return ReportBackups(ctx, member, c.flags, c.timeout)
 }

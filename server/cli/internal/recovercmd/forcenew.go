@@ -12,16 +12,12 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/survivor"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/salvage"
 )
 
-func forceNewCommand(p *process.Process) *cobra.Command {
+func forceNewCommand(p *cmdline.Process) *cobra.Command {
 	var opt muster.RecoverOptions
 	var bump int64
 	var yes bool
@@ -37,7 +33,7 @@ compares the survivors first, and leaves less to do afterwards.
 
 The revisions of lost writes are used again, so a client that resumes a watch misses
 changes without an error. Unless this member has all writes, add --bump-revision.
-That ` + usage.NoDowngrade("0.5.0") + `.
+That ` + cmdline.NoDowngrade("0.5.0") + `.
 
 Make sure that no other member runs before this one is started: they could still
 be a majority of the old cluster and accept writes. When they later meet the new
@@ -49,14 +45,14 @@ them it only shows what it would do. If it is interrupted, for example by a powe
 failure, run it again or start the member: both complete the change.
 
 ` + backupCheckHelp,
-	}, func(ctx context.Context, dir string, out *output.Printer) (err error) {
+	}, func(ctx context.Context, dir string, out *cmdline.Printer) (err error) {
 		if opt.Command, err = kv.EncodeBump(bump); err != nil {
-			return exit.Usagef("--bump-revision: %w", err)
+			return cmdline.Usagef("--bump-revision: %w", err)
 		}
 		if opt.Cluster == "" && !yes {
 			return proposeForceNew(ctx, p, dir, check)
 		}
-		var backups survivor.BackupReport
+		var backups BackupReport
 		r, err := salvage.Recover(ctx, dir, opt, func(member *muster.Inspection) (err error) {
 			if backups, err = check.run(ctx, member); err == nil && backups.IsWarning() {
 				backups.Print(p.Err)
@@ -64,15 +60,15 @@ failure, run it again or start the member: both complete the change.
 			return err
 		})
 		if err != nil && r.NeedsOutdated() {
-			return exit.WithHint(err, "To use this member all the same, add --outdated.")
+			return cmdline.WithHint(err, "To use this member all the same, add --outdated.")
 		}
 		if err != nil {
 			return err
 		}
 		result := struct {
 			muster.Reformation
-			Backups      survivor.BackupReport `json:"backups"`
-			BumpRevision int64                 `json:"bump_revision"`
+			Backups      BackupReport `json:"backups"`
+			BumpRevision int64        `json:"bump_revision"`
 		}{r, backups, bump}
 		return out.Print(result, func(w io.Writer) { printReformation(w, &r, &backups, bump) })
 	})
@@ -87,8 +83,8 @@ failure, run it again or start the member: both complete the change.
 }
 
 // proposeForceNew shows what force-new would do, and how to confirm it.
-func proposeForceNew(ctx context.Context, p *process.Process, dir string, check *backupCheck) error {
-	r, err := survivor.Inspect(ctx, dir)
+func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, check *backupCheck) error {
+	r, err := inspectSurvivor(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -100,7 +96,7 @@ func proposeForceNew(ctx context.Context, p *process.Process, dir string, check 
 	if r.Unfit != "" && !r.NeedsOutdated() {
 		return salvage.UnfitError(&r)
 	}
-	return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
+	return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+
 			"with the other survivors first. To confirm, add %s",
 			event.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r)))
@@ -134,7 +130,7 @@ func describeBump(bump int64) string {
 
 // printJoin says how new nodes join the member with the given name and peer address.
 func printJoin(w io.Writer, name, addr string) {
-	output.Printf(w, `    Start each with an empty data directory and with --join-only --seeds %s.
+	cmdline.Printf(w, `    Start each with an empty data directory and with --join-only --seeds %s.
     Keep its other flags, such as --witness, but drop --single and --expect.
     With --etcd-flags, use --initial-cluster-state existing instead, and list %s in --initial-cluster.
     With --etcd-flags, or if the cluster needs approval for new nodes, also run
@@ -143,19 +139,19 @@ func printJoin(w io.Writer, name, addr string) {
 `, addr, name)
 }
 
-func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.BackupReport, bump int64) {
+func printReformation(w io.Writer, r *muster.Reformation, backups *BackupReport, bump int64) {
 	if r.Before {
 		fmt.Fprintln(w, "The cluster was re-formed earlier; nothing was changed.")
 	}
-	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n", r.Cluster, r.ClusterID, r.Name, r.Generation)
-	output.Printf(w, "Kept: the log up to index %d", r.Kept)
+	cmdline.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n", r.Cluster, r.ClusterID, r.Name, r.Generation)
+	cmdline.Printf(w, "Kept: the log up to index %d", r.Kept)
 	if r.Unknown > 0 {
-		output.Printf(w, "; it was known to be committed up to index %d", r.Kept-r.Unknown)
+		cmdline.Printf(w, "; it was known to be committed up to index %d", r.Kept-r.Unknown)
 	}
 	fmt.Fprintln(w, ".")
 	fmt.Fprint(w, describeZones(r.Policy.VoterZones))
-	if backups.Verdict == survivor.Newer {
-		output.Printf(w,
+	if backups.Verdict == Newer {
+		cmdline.Printf(w,
 			"Not kept: the newer state in the backups, at revision %d. You can still restore it instead:\n  %s\n",
 			backups.Newest.Revision, backups.Command)
 	}
@@ -163,8 +159,8 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.Back
 		fmt.Fprintln(w, "Possibly lost: later writes at the end of this log, which was incomplete or damaged.")
 	}
 	if r.Damage != "" {
-		output.Printf(w, "Damaged: %s.\n", r.Damage)
-		output.Printf(w,
+		cmdline.Printf(w, "Damaged: %s.\n", r.Damage)
+		cmdline.Printf(w,
 			"If %s then doesn't start, keep all data directories, and run: muster snapshot save saved.db --data-dir %s\n",
 			r.Name, shell.Quote(r.Dir))
 	}
@@ -172,20 +168,20 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.Back
 		fmt.Fprint(w, describeBump(bump))
 	} else if len(r.Lost) > 0 || r.LostEnd {
 		fmt.Fprint(w, describeBump(0))
-		output.Printf(w, "To avoid that, repeat this command with --bump-revision %d before you start %s.\n",
+		cmdline.Printf(w, "To avoid that, repeat this command with --bump-revision %d before you start %s.\n",
 			archive.BumpUnit, r.Name)
 	}
 	if len(r.Lost) == 0 {
-		output.Printf(w, "\nNext: start %s with the same flags as before.\n", r.Name)
+		cmdline.Printf(w, "\nNext: start %s with the same flags as before.\n", r.Name)
 		return
 	}
-	output.Printf(w, "Lost: writes that only other members had. These members are given up for good:\n\n")
+	cmdline.Printf(w, "Lost: writes that only other members had. These members are given up for good:\n\n")
 	var rows [][]string
 	for _, t := range r.Lost {
 		rows = append(rows, []string{t.ID.String(), t.Name})
 	}
-	output.Table(w, []string{"ID", "NAME"}, rows)
-	output.Printf(w, `
+	cmdline.Table(w, []string{"ID", "NAME"}, rows)
+	cmdline.Printf(w, `
 Next:
   Start %s with the same flags as before, and check that it serves clients.
   Move the data directories of the other members away, if you may need them.

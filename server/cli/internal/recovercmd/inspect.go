@@ -12,19 +12,17 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/shell"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
-func inspectCommand(p *process.Process) *cobra.Command {
+func inspectCommand(p *cmdline.Process) *cobra.Command {
 	var check *backupCheck
 	cmd := offlineCommand(p, &cobra.Command{
 		Use:   "inspect --data-dir DIR",
 		Short: "Show what the data directory of a stopped member contains; changes nothing",
 		Long:  "Show what the data directory of a stopped member contains. The command changes nothing.\n\n" + backupCheckHelp,
-	}, func(ctx context.Context, dir string, out *output.Printer) error {
-		r, err := survivor.Inspect(ctx, dir)
+	}, func(ctx context.Context, dir string, out *cmdline.Printer) error {
+		r, err := inspectSurvivor(ctx, dir)
 		if err != nil {
 			return err
 		}
@@ -34,7 +32,7 @@ func inspectCommand(p *process.Process) *cobra.Command {
 		}
 		result := struct {
 			muster.Inspection
-			Backups survivor.BackupReport `json:"backups"`
+			Backups BackupReport `json:"backups"`
 		}{r, backups}
 		return out.Print(result, func(w io.Writer) { printInspection(w, &r, &backups) })
 	})
@@ -42,9 +40,9 @@ func inspectCommand(p *process.Process) *cobra.Command {
 	return cmd
 }
 
-func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.BackupReport) {
+func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport) {
 	line := func(name, format string, args ...any) {
-		output.Printf(w, "%-13s %s\n", name, fmt.Sprintf(format, args...))
+		cmdline.Printf(w, "%-13s %s\n", name, fmt.Sprintf(format, args...))
 	}
 	line("member", "%s (%s), incarnation %s, starts: %d", r.Name, r.ID, r.Incarnation, r.Epoch)
 	if r.ClusterID.IsZero() {
@@ -64,43 +62,43 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.Backup
 		line("in doubt", "the end of the log was incomplete or damaged, and may have held later acknowledged writes")
 	}
 	if !r.CompleteAsOf.IsZero() {
-		line("complete", "has all writes acknowledged before %s, by its own clock", output.TimeWithAge(r.CompleteAsOf))
+		line("complete", "has all writes acknowledged before %s, by its own clock", cmdline.TimeWithAge(r.CompleteAsOf))
 	}
 	line("term", "%d", r.Term)
 	line("committed", "at least to index %d; %d later entries may be committed or not",
 		r.Committed, r.LastIndex-r.Committed)
 	line("snapshot", "index %d; the log begins at index %d", r.Snapshot, r.First)
 	if len(r.Members) > 0 {
-		output.Printf(w, "\nMembers at the last entry%s:\n\n",
+		cmdline.Printf(w, "\nMembers at the last entry%s:\n\n",
 			map[bool]string{true: ", during a change of the voters"}[r.Joint])
 		var rows [][]string
 		for _, m := range r.Members {
-			rows = append(rows, []string{m.ID.String(), m.Name, output.Role(m.Role, m.NodeRole, false), m.PeerAddr, output.Dash(m.Zone)})
+			rows = append(rows, []string{m.ID.String(), m.Name, cmdline.Role(m.Role, m.NodeRole, false), m.PeerAddr, cmdline.Dash(m.Zone)})
 		}
-		output.Table(w, []string{"ID", "NAME", "ROLE", "PEERS", "ZONE"}, rows)
+		cmdline.Table(w, []string{"ID", "NAME", "ROLE", "PEERS", "ZONE"}, rows)
 	}
 	fmt.Fprintln(w)
 	backups.Print(w)
 	switch {
 	case r.LacksWrites():
-		output.Printf(w, "\nDon't re-form the cluster from this member: %s.\n", r.Outdated)
+		cmdline.Printf(w, "\nDon't re-form the cluster from this member: %s.\n", r.Outdated)
 		fmt.Fprintln(w, "Only if that directory is lost, or its writes are not wanted, run force-new here with --outdated.")
 		return
 	case r.NeedsOutdated():
-		output.Printf(w, "\nThis member is outdated: %s.\n", r.Unfit)
+		cmdline.Printf(w, "\nThis member is outdated: %s.\n", r.Unfit)
 	case r.Unfit != "":
-		output.Printf(w, "\nThe cluster can't be re-formed from this member: %s.\n", r.Unfit)
+		cmdline.Printf(w, "\nThe cluster can't be re-formed from this member: %s.\n", r.Unfit)
 		return
 	}
 	if r.BestCopy {
 		fmt.Fprintln(w,
 			"\nKeep this member, whatever the last terms of the others are: it holds acknowledged writes that they have lost.")
-		output.Printf(w, "Run: %s\n", forceNewLine(r))
+		cmdline.Printf(w, "Run: %s\n", forceNewLine(r))
 		return
 	}
-	output.Printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
+	cmdline.Printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
 		r.Generation, r.LastTerm, r.LastIndex)
-	output.Printf(w, "To compare it with those that run, and re-form the cluster from the best, run:\n"+
+	cmdline.Printf(w, "To compare it with those that run, and re-form the cluster from the best, run:\n"+
 		"  muster recover quorum --data-dir %s\n", shell.Quote(r.Dir))
 	if r.Damage != "" {
 		fmt.Fprintln(w,
@@ -113,8 +111,8 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.Backup
 		fmt.Fprintln(w, "This member is a learner: it may lack the newest committed entries.")
 	}
 	condition := "If no other member has more"
-	if backups.Verdict == survivor.Newer {
+	if backups.Verdict == Newer {
 		condition += ", and you don't need the newer state in the backups"
 	}
-	output.Printf(w, "%s, run: %s\n", condition, forceNewLine(r))
+	cmdline.Printf(w, "%s, run: %s\n", condition, forceNewLine(r))
 }

@@ -16,12 +16,8 @@ import (
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/session"
-	"github.com/musterhq/muster/server/cli/internal/survivor"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/service/recovery"
@@ -32,21 +28,21 @@ const restartTimeout = time.Minute
 
 // quorumCall is one run of `muster recover quorum`. Its exported fields are the output in JSON.
 type quorumCall struct {
-	*survivor.Survey
-	Generation   uint64                `json:"generation"`
-	BumpRevision int64                 `json:"bump_revision"`
-	Backups      survivor.BackupReport `json:"backups"`
-	CompleteAsOf time.Time             `json:"complete_as_of,omitzero"` // of the best survivor
-	VoterZones   []string              `json:"voter_zones,omitempty"`
+	*Survey
+	Generation   uint64       `json:"generation"`
+	BumpRevision int64        `json:"bump_revision"`
+	Backups      BackupReport `json:"backups"`
+	CompleteAsOf time.Time    `json:"complete_as_of,omitzero"` // of the best survivor
+	VoterZones   []string     `json:"voter_zones,omitempty"`
 
-	session *session.Session
+	session *client.Session
 	check   *backupCheck
 	dirs    []string
 	cluster string
 	yes     bool
 }
 
-func quorumCommand(p *process.Process) *cobra.Command {
+func quorumCommand(p *cmdline.Process) *cobra.Command {
 	c := &quorumCall{}
 	cmd := &cobra.Command{
 		Use:   "quorum [--data-dir DIR]... [--cluster NAME | --yes]",
@@ -62,12 +58,12 @@ watch read everything again. If voter-zones is set, the surviving region gets th
 
 The command refuses while a quorum responds. It needs the role root, or access to the
 directory of the best survivor. Without --cluster or --yes it only shows what it would do.
-Raising the revision ` + usage.NoDowngrade("0.5.0") + `.
+Raising the revision ` + cmdline.NoDowngrade("0.5.0") + `.
 
 ` + backupCheckHelp,
-		Args: usage.NoArgs,
+		Args: cmdline.NoArgs,
 	}
-	session.Command(p, cmd, func(_ context.Context, s *session.Session, _ []string) error {
+	client.Command(p, cmd, func(_ context.Context, s *client.Session, _ []string) error {
 		c.session, s.Local = s, true // the errors say more than `muster why`
 		endpoints, flag := s.Endpoints, cmd.Flag("endpoint")
 		if len(c.dirs) > 0 && !flag.Changed && flag.Value.String() == flag.DefValue {
@@ -87,8 +83,8 @@ Raising the revision ` + usage.NoDowngrade("0.5.0") + `.
 	return cmd
 }
 
-func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []string, bumpGiven bool) (err error) {
-	if c.Survey, err = survivor.Ask(ctx, c.session.Client, endpoints, c.dirs); err != nil {
+func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []string, bumpGiven bool) (err error) {
+	if c.Survey, err = askSurvivors(ctx, c.session.Client, endpoints, c.dirs); err != nil {
 		return err
 	}
 	c.printSurvey(p.Err)
@@ -105,7 +101,7 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 	}
 	command, err := kv.EncodeBump(c.BumpRevision)
 	if err != nil {
-		return exit.Usagef("--bump-revision: %w", err)
+		return cmdline.Usagef("--bump-revision: %w", err)
 	}
 	if err := c.compareBackups(ctx); err != nil {
 		return err
@@ -114,7 +110,7 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 		c.Backups.Print(p.Err)
 	}
 	if c.cluster == "" && !c.yes {
-		return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
+		return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 			fmt.Sprintf("It would re-form the cluster from %s.\n%sTo confirm, add --cluster %s",
 				best.Name, c.loss()+c.policyChanges()+c.missingVotes(), shell.Quote(best.Cluster)))
 	}
@@ -143,28 +139,28 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 func (c *quorumCall) checkBest() error {
 	best := c.Best()
 	if c.cluster != "" && c.cluster != best.Cluster {
-		return exit.Usagef("%s belongs to cluster %q, not %q; check the endpoints and the directories",
+		return cmdline.Usagef("%s belongs to cluster %q, not %q; check the endpoints and the directories",
 			best.Name, best.Cluster, c.cluster)
 	}
 	if err := c.CheckQuorum(); err != nil {
-		return exit.WithHint(err, "`muster why` explains what it waits for, and `muster remove` removes a lost member.")
+		return cmdline.WithHint(err, "`muster why` explains what it waits for, and `muster remove` removes a lost member.")
 	}
 	for _, u := range c.Unasked {
 		if u.Runs {
-			return exit.WithHint(fmt.Errorf("nothing was changed: %s runs and may have more data, but could not be asked", u.Name),
-				"Add its client address to --endpoint, with the credentials that it needs.\n"+survivor.EarlierRelease+
+			return cmdline.WithHint(fmt.Errorf("nothing was changed: %s runs and may have more data, but could not be asked", u.Name),
+				"Add its client address to --endpoint, with the credentials that it needs.\n"+earlierRelease+
 					"\nIf its data is damaged, stop it, keep its directory, and repeat this command.")
 		}
 	}
 	without := fmt.Sprintf("To go on without %s, stop it, and repeat this command without its directory.", best.Name)
 	switch {
 	case best.NeedsOutdated():
-		return exit.WithHint(salvage.UnfitError(&best.Inspection), fmt.Sprintf("%s\nTo use it all the same, stop it and run: %s",
+		return cmdline.WithHint(salvage.UnfitError(&best.Inspection), fmt.Sprintf("%s\nTo use it all the same, stop it and run: %s",
 			without, forceNewLine(&best.Inspection)))
 	case best.Unfit != "":
-		return exit.WithHint(salvage.UnfitError(&best.Inspection), without)
+		return cmdline.WithHint(salvage.UnfitError(&best.Inspection), without)
 	case best.MustStop:
-		return exit.WithHint(
+		return cmdline.WithHint(
 			fmt.Errorf("nothing was changed: %s has the most data, but can't check permissions until it is repaired", best.Name),
 			fmt.Sprintf("Stop it, and repeat this command on its machine with --data-dir %s", shell.Quote(best.Dir)))
 	}
@@ -176,10 +172,10 @@ func (c *quorumCall) compareBackups(ctx context.Context) (err error) {
 	case best.Endpoint == "":
 		c.Backups, err = c.check.run(ctx, &best.Inspection)
 	case best.Backups:
-		c.Backups = survivor.NotCompared(errors.New("only a stopped member is compared with them"))
+		c.Backups = notCompared(errors.New("only a stopped member is compared with them"))
 		c.Backups.MemberRevision = best.Revision
 	default:
-		c.Backups.Verdict = survivor.NoBackups
+		c.Backups.Verdict = noBackups
 	}
 	return err
 }
@@ -199,18 +195,18 @@ func (c *quorumCall) reformRunning(ctx context.Context) error {
 	ctx, cancel = context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 	for wait.Sleep(ctx, 100*time.Millisecond) == nil {
-		switch now, err := survivor.AskOne(ctx, client, best.Endpoint); {
+		switch now, err := askSurvivor(ctx, client, best.Endpoint); {
 		case err != nil || now.ID != best.ID:
 		case now.Generation > best.Generation && now.Quorum == recovery.Leader:
 			c.Generation = now.Generation
 			return nil
 		case now.Generation == best.Generation && now.Epoch != best.Epoch:
-			return exit.WithHint(fmt.Errorf("%s has restarted without re-forming the cluster; its log says why", best.Name),
+			return cmdline.WithHint(fmt.Errorf("%s has restarted without re-forming the cluster; its log says why", best.Name),
 				"Leave it running, because it has the most data, and repeat this command.")
 		}
 	}
-	return &exit.Error{
-		Code: exit.Unknown, Err: fmt.Errorf("%s has accepted the request, but doesn't lead after %v", best.Name, restartTimeout),
+	return &cmdline.ExitError{
+		Code: cmdline.ExitUnknown, Err: fmt.Errorf("%s has accepted the request, but doesn't lead after %v", best.Name, restartTimeout),
 		Hint: "Start it if it has ended, and run `muster why` there. Repeating this command does no harm.",
 	}
 }
@@ -231,12 +227,12 @@ func (c *quorumCall) printSurvey(w io.Writer) {
 		if a.Outdated != "" {
 			notes = append(notes, "outdated")
 		}
-		rows = append(rows, []string{a.Name, output.Role(a.Role(), a.NodeRole, false), cmp.Or(a.Endpoint, a.Dir),
-			fmt.Sprint(a.Generation), fmt.Sprint(a.LastTerm), fmt.Sprint(a.LastIndex), output.Dash(strings.Join(notes, ", "))})
+		rows = append(rows, []string{a.Name, cmdline.Role(a.Role(), a.NodeRole, false), cmp.Or(a.Endpoint, a.Dir),
+			fmt.Sprint(a.Generation), fmt.Sprint(a.LastTerm), fmt.Sprint(a.LastIndex), cmdline.Dash(strings.Join(notes, ", "))})
 	}
-	output.Table(w, []string{"SURVIVOR", "ROLE", "AT", "GENERATION", "LAST TERM", "LAST INDEX", "NOTES"}, rows)
+	cmdline.Table(w, []string{"SURVIVOR", "ROLE", "AT", "GENERATION", "LAST TERM", "LAST INDEX", "NOTES"}, rows)
 	for _, u := range c.Unasked {
-		output.Printf(w, "Could not ask %s: %s.\n", u.Name, u.Error)
+		cmdline.Printf(w, "Could not ask %s: %s.\n", u.Name, u.Error)
 	}
 	fmt.Fprintln(w)
 }
@@ -253,14 +249,14 @@ func (c *quorumCall) loss() string {
 }
 
 // describeLoss returns a line that says which writes are kept if the cluster is rebuilt from the surviving member a.
-func describeLoss(a *survivor.Asked) string {
+func describeLoss(a *Asked) string {
 	kept := fmt.Sprint("log index ", a.LastIndex)
 	if a.Revision > 0 {
 		kept = fmt.Sprint("revision ", a.Revision)
 	}
 	if !a.CompleteAsOf.IsZero() {
 		return fmt.Sprintf("Writes acknowledged after %s may be lost; all up to %s are kept.\n",
-			output.TimeWithAge(a.CompleteAsOf), kept)
+			cmdline.TimeWithAge(a.CompleteAsOf), kept)
 	}
 	return fmt.Sprintf("Writes after %s may be lost; the time of the first one is unknown.\n", kept)
 }
@@ -272,12 +268,12 @@ func sortedNames(names []string) string {
 
 func (c *quorumCall) printResult(w io.Writer) {
 	best := c.Best()
-	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n",
+	cmdline.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n",
 		best.Cluster, best.ClusterID, best.Name, c.Generation)
 	fmt.Fprint(w, c.loss(), c.policyChanges(), c.missingVotes())
 	fmt.Fprintln(w, "\nNext:")
 	if best.Endpoint == "" {
-		output.Printf(w, "  Start %s with the same flags as before.\n", best.Name)
+		cmdline.Printf(w, "  Start %s with the same flags as before.\n", best.Name)
 	}
 	var running, stopped, lost []string
 	for _, a := range c.Survivors[1:] {
@@ -303,16 +299,16 @@ func (c *quorumCall) printResult(w io.Writer) {
 	}
 	subject := map[bool]string{true: "it", false: "each"}
 	if len(stopped) > 0 {
-		output.Printf(w, "  Start %s with the same flags as before: %s joins again by itself.\n",
+		cmdline.Printf(w, "  Start %s with the same flags as before: %s joins again by itself.\n",
 			sortedNames(stopped), subject[len(stopped) == 1])
 	}
 	if len(running) > 0 {
-		output.Printf(w, "  Leave %s running: %s joins again by itself.\n", sortedNames(running), subject[len(running) == 1])
+		cmdline.Printf(w, "  Leave %s running: %s joins again by itself.\n", sortedNames(running), subject[len(running) == 1])
 	}
 	if len(lost) > 0 && len(c.VoterZones) > 0 {
 		c.printReturnSteps(w, lost)
 	} else if len(lost) > 0 {
-		output.Printf(w, "  Replace %s, and keep their old data directories if you may need them.\n", sortedNames(lost))
+		cmdline.Printf(w, "  Replace %s, and keep their old data directories if you may need them.\n", sortedNames(lost))
 		printJoin(w, best.Name, best.PeerAddr)
 	}
 	fmt.Fprintln(w, "  Run `muster why` to see what the cluster still waits for.")

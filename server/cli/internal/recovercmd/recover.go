@@ -1,4 +1,3 @@
-// Package recovercmd implements `muster recover` and `muster abandon-genesis`.
 package recovercmd
 
 import (
@@ -6,14 +5,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // Recover returns the command `muster recover`.
-func Recover(p *process.Process) *cobra.Command {
+func Recover(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Re-form a cluster that lost the majority of its voters for good",
@@ -27,7 +23,7 @@ were put back from copies that were taken at different times.
        muster recover quorum --endpoint SURVIVOR:2379
   3. Repeat the command with --cluster NAME. It re-forms the cluster from the best one.
 
-` + usage.WhichCommand,
+` + cmdline.WhichCommand,
 	}
 	cmd.AddCommand(quorumCommand(p), inspectCommand(p), forceNewCommand(p), rejoinCommand(p), writesCommand(p))
 	return cmd
@@ -36,14 +32,14 @@ were put back from copies that were taken at different times.
 // offlineCommand sets up cmd to operate on a stopped member's data directory. It adds the --data-dir and --output
 // flags, and installs the callback as the command's action.
 func offlineCommand(
-	p *process.Process, cmd *cobra.Command, run func(ctx context.Context, dir string, out *output.Printer) error,
+	p *cmdline.Process, cmd *cobra.Command, run func(ctx context.Context, dir string, out *cmdline.Printer) error,
 ) *cobra.Command {
-	cmd.Args = usage.NoArgs
+	cmd.Args = cmdline.NoArgs
 	dir := cmd.Flags().String("data-dir", "", "data directory of the stopped member")
-	out := output.NewPrinter(p.Out, cmd.Flags())
+	out := cmdline.NewPrinter(p.Out, cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *dir == "" {
-			return exit.Usagef("--data-dir is missing: it names the data directory of the stopped member")
+			return cmdline.Usagef("--data-dir is missing: it names the data directory of the stopped member")
 		}
 		return run(cmd.Context(), *dir, out)
 	}

@@ -13,10 +13,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/shell"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // printReturnSteps prints what to do about the lost members, if the policy restricts voters to certain zones.
@@ -29,7 +26,7 @@ func (c *quorumCall) printReturnSteps(w io.Writer, lost []string) {
 		}
 	}
 	if len(old) > 0 {
-		output.Printf(w, "  Keep clients away from %s: a region that is only cut off goes on taking writes.\n", sortedNames(old))
+		cmdline.Printf(w, "  Keep clients away from %s: a region that is only cut off goes on taking writes.\n", sortedNames(old))
 	}
 	fmt.Fprint(w, `  If a member returns with lost writes, it stops. Then run "muster recover rejoin --data-dir DIR".
   Run "muster remove" for each member that will not return.
@@ -42,7 +39,7 @@ func (c *quorumCall) missingVotes() string {
 	var lines, eligible []string
 	for _, m := range best.Members {
 		survives := slices.ContainsFunc(survivors, func(s cluster.Member) bool { return s.Name == m.Name })
-		switch name := output.Escape(m.Name); {
+		switch name := cmdline.Escape(m.Name); {
 		case !survives, len(c.VoterZones) > 0 && !slices.Contains(c.VoterZones, m.Zone):
 		case m.ID != best.ID && !m.NodeRole.MayVote():
 			lines = append(lines, name+" will not vote: it is a read replica. To give it a vote, restart it without --role.\n")
@@ -65,7 +62,7 @@ func (c *quorumCall) missingVotes() string {
 func (c *quorumCall) chooseZones(ctx context.Context) (err error) {
 	best := c.Best()
 	if len(c.VoterZones) > 0 && len(best.Policy.VoterZones) == 0 {
-		return exit.Usagef("--voter-zones needs a cluster with the setting voter-zones; set that after the recovery")
+		return cmdline.Usagef("--voter-zones needs a cluster with the setting voter-zones; set that after the recovery")
 	}
 	wanted := c.VoterZones
 	c.VoterZones, err = best.VoterZonesAfter(muster.RecoverOptions{Survivors: c.Members(), VoterZones: wanted})
@@ -75,10 +72,10 @@ func (c *quorumCall) chooseZones(ctx context.Context) (err error) {
 				err = fmt.Errorf("no member is in zone %q: %w", zone, err)
 			}
 		}
-		return exit.WithHint(err, "Nothing was changed. List all zones of a surviving region in --voter-zones.")
+		return cmdline.WithHint(err, "Nothing was changed. List all zones of a surviving region in --voter-zones.")
 	}
 	if best.Revision == 0 && len(c.VoterZones) > 0 {
-		best.Revision = survivor.CommittedRevision(ctx, &best.Inspection)
+		best.Revision = committedRevision(ctx, &best.Inspection)
 	}
 	return nil
 }
@@ -95,10 +92,10 @@ func describeZones(zones []string) string {
 	if len(zones) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("The votes go to voter-zones=%s.\n", output.Escape(strings.Join(zones, ",")))
+	return fmt.Sprintf("The votes go to voter-zones=%s.\n", cmdline.Escape(strings.Join(zones, ",")))
 }
 
-func rejoinCommand(p *process.Process) *cobra.Command {
+func rejoinCommand(p *cmdline.Process) *cobra.Command {
 	return offlineCommand(p, &cobra.Command{
 		Use:   "rejoin --data-dir DIR",
 		Short: "Let a member that a recovery has left behind join again, and keep its old data",
@@ -106,7 +103,7 @@ func rejoinCommand(p *process.Process) *cobra.Command {
 last writes. The command moves the member's data to a folder in DIR, which muster never
 deletes. Then start the member with the same flags as before. If the command is
 interrupted, run it again.`,
-	}, func(_ context.Context, dir string, out *output.Printer) error {
+	}, func(_ context.Context, dir string, out *cmdline.Printer) error {
 		kept, err := muster.Rejoin(dir)
 		if err != nil {
 			return err
@@ -116,14 +113,14 @@ interrupted, run it again.`,
 		self, _ := (&cluster.Membership{Members: old.Members}).Member(old.ID)
 		if self.WitnessToken != "" {
 			next = "start this witness with an empty data directory and a new token, because a token works only once:\n" +
-				output.Escape(fmt.Sprintf("  muster token witness %s %s", shell.Quote(self.Name), shell.Quote(self.PeerAddr)))
+				cmdline.Escape(fmt.Sprintf("  muster token witness %s %s", shell.Quote(self.Name), shell.Quote(self.PeerAddr)))
 			if self.Zone != "" {
-				next += " --zone " + output.Escape(shell.Quote(self.Zone))
+				next += " --zone " + cmdline.Escape(shell.Quote(self.Zone))
 			}
 		}
 		return out.Print(map[string]string{"kept": kept, "next": next}, func(w io.Writer) {
 			if kept != "" && self.NodeRole.StoresData() {
-				output.Printf(w, "The old data is kept until you delete it. To list the writes that the cluster lacks, run:\n"+
+				cmdline.Printf(w, "The old data is kept until you delete it. To list the writes that the cluster lacks, run:\n"+
 					"  muster recover writes --data-dir %s\n", shell.Quote(kept))
 			}
 			fmt.Fprintln(w, "Next:", next)

@@ -14,13 +14,11 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/shell"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/output"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/salvage"
 )
 
-func writesCommand(p *process.Process) *cobra.Command {
+func writesCommand(p *cmdline.Process) *cobra.Command {
 	var after int64
 	cmd := offlineCommand(p, &cobra.Command{
 		Use:   "writes --data-dir DIR [--after REVISION]",
@@ -29,7 +27,7 @@ func writesCommand(p *process.Process) *cobra.Command {
 its revision. The cluster may have the first few, if they were in flight at the failure,
 and the last few may not have been acknowledged. The command lists only keys, not changes
 of users, roles or leases. It changes nothing.`,
-	}, func(ctx context.Context, dir string, out *output.Printer) error {
+	}, func(ctx context.Context, dir string, out *cmdline.Printer) error {
 		r, err := muster.Inspect(dir)
 		after = cmp.Or(after, r.SharedRevision)
 		if kept, _ := fs.Glob(os.DirFS(dir), "before-generation-*"); len(kept) > 0 && (err != nil || after == 0) {
@@ -37,15 +35,15 @@ of users, roles or leases. It changes nothing.`,
 			for _, name := range kept {
 				text += "\n  muster recover writes --data-dir " + shell.Quote(filepath.Join(dir, name))
 			}
-			return exit.Usagef("%s", text)
+			return cmdline.Usagef("%s", text)
 		}
 		if err != nil && after == 0 {
 			return err
 		}
 		if after <= 0 {
-			return exit.Usagef("%s doesn't record up to which revision a re-formed cluster has its writes; add --after", dir)
+			return cmdline.Usagef("%s doesn't record up to which revision a re-formed cluster has its writes; add --after", dir)
 		}
-		output.Printf(p.Err, "Writes after revision %d:\n", after)
+		cmdline.Printf(p.Err, "Writes after revision %d:\n", after)
 		missing, err := salvage.Writes(ctx, dir, after, func(e *mvccpb.Event) error {
 			return out.Print(map[string]any{"type": e.Type.String(), "kv": e.Kv}, func(w io.Writer) {
 				fmt.Fprintf(w, "%d %s %q", e.Kv.ModRevision, e.Type, e.Kv.Key)
@@ -55,7 +53,7 @@ of users, roles or leases. It changes nothing.`,
 				fmt.Fprintln(w)
 			})
 		})
-		return cmp.Or(err, exit.IfMissing(missing))
+		return cmp.Or(err, cmdline.IfMissing(missing))
 	})
 	cmd.Flags().Int64Var(&after, "after", 0, "list the writes after this revision (default: where the cluster was re-formed)")
 	return cmd

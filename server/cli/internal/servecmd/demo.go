@@ -10,15 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/server/cli/internal/demo"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // Demo returns the command `muster demo`. The run function executes the muster commands that the user types.
-func Demo(p *process.Process, run func(ctx context.Context, out io.Writer, args []string)) *cobra.Command {
-	opt := demo.Options{Program: "muster", In: p.In, Out: p.Out, Muster: run}
+func Demo(p *cmdline.Process, run func(ctx context.Context, out io.Writer, args []string)) *cobra.Command {
+	opt := demoOptions{Program: "muster", In: p.In, Out: p.Out, Muster: run}
 	if exe, err := os.Executable(); err == nil && strings.Contains(filepath.ToSlash(exe), "/go-build") {
 		opt.Program = "go run ./cmd/muster"
 	}
@@ -38,16 +35,16 @@ Enter. Press Ctrl-C to end the demo.
 
 With --data-dir, the data is kept, and the next demo with the same directory
 continues with the same cluster.`,
-		Args: usage.NoArgs,
+		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if opt.Members < 1 || opt.Members > 9 {
-				return exit.Usagef("--members %d: must be from 1 to 9", opt.Members)
+				return cmdline.Usagef("--members %d: must be from 1 to 9", opt.Members)
 			}
 			stop, forget := stopSignals(p, nil)
 			defer forget()
-			err := demo.Run(cmd.Context(), opt, stop)
-			if errors.Is(err, demo.ErrDirectory) {
-				return &exit.Error{Code: exit.Data, Err: err}
+			err := runDemo(cmd.Context(), opt, stop)
+			if errors.Is(err, errDemoDirectory) {
+				return &cmdline.ExitError{Code: cmdline.ExitData, Err: err}
 			}
 			return err
 		},

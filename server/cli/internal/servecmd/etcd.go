@@ -13,9 +13,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/container"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/etcdflags"
@@ -44,7 +42,7 @@ func Program(args []string) wording.Program {
 
 // parseServe parses the arguments of `muster serve` without cobra, and applies the environment and the configuration
 // file. If etcd is not nil, args are etcd's flags. The caller should log the result's notes as warnings.
-func parseServe(args []string, env map[string]string, etcd *container.Settings) (*serveflags.Flags, *etcdflags.Result, error) {
+func parseServe(args []string, env map[string]string, etcd *containerSettings) (*serveflags.Flags, *etcdflags.Result, error) {
 	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	set.ParseErrorsAllowlist.UnknownFlags = true // serve has flags that don't configure the server
 	flags, result := serveflags.New(set), &etcdflags.Result{}
@@ -75,14 +73,14 @@ func isNewWithoutCluster(flags *serveflags.Flags) bool {
 }
 
 // ServeEtcd returns the command `muster serve --etcd-flags`.
-func ServeEtcd(p *process.Process) *cobra.Command {
+func ServeEtcd(p *cmdline.Process) *cobra.Command {
 	return &cobra.Command{
 		Use: etcdCommand, Hidden: true, DisableFlagParsing: true,
 		Short: "serve --etcd-flags",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			settings, err := container.EtcdSettings(p.Env, container.Mounted)
+			settings, err := etcdSettings(p.Env, isMounted)
 			if err != nil {
-				return exit.Usagef("%w", err)
+				return cmdline.Usagef("%w", err)
 			}
 			if settings.WorkDir != "" {
 				if err := os.Chdir(settings.WorkDir); err != nil {
@@ -101,7 +99,7 @@ func ServeEtcd(p *process.Process) *cobra.Command {
 				fmt.Fprintf(p.Out, "etcd Version: %s\nmuster Version: %s\n", server.EtcdVersion, muster.Version)
 				return nil
 			case err != nil:
-				return exit.Usagef("%w", err)
+				return cmdline.Usagef("%w", err)
 			}
 			flags.EtcdFlags, flags.EtcdWALDir = true, result.WALDir
 			if result.Discover != nil {
@@ -110,7 +108,7 @@ func ServeEtcd(p *process.Process) *cobra.Command {
 				}
 			}
 			if result.NoCluster != nil && isNewWithoutCluster(flags) {
-				return exit.Usagef("%w", result.NoCluster) // before anything creates the data directory
+				return cmdline.Usagef("%w", result.NoCluster) // before anything creates the data directory
 			}
 			warnings := result.Notes
 			if warning, err := forceNewCluster(cmd.Context(), p, flags, result.ForceNew); err != nil {
@@ -122,7 +120,7 @@ func ServeEtcd(p *process.Process) *cobra.Command {
 				warnings = append(warnings, "these flags of etcd have no effect: "+strings.Join(result.Ignored, " "))
 			}
 			if err = serve(cmd.Context(), p, flags, warnings); result.NoCluster != nil && errors.Is(err, muster.ErrNoWay) {
-				return exit.Usagef("%w", result.NoCluster)
+				return cmdline.Usagef("%w", result.NoCluster)
 			}
 			return explainVolume(p, err)
 		},

@@ -9,10 +9,9 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
-	"github.com/musterhq/muster/server/cli/internal/survivor"
 	"github.com/musterhq/muster/server/internal/etcddata"
 	"github.com/musterhq/muster/server/internal/etcdflags"
 	"github.com/musterhq/muster/server/internal/salvage"
@@ -27,7 +26,7 @@ const forcedFile = "force-new-cluster"
 // The flag is ignored if the previous start also had it. etcd instead drops the other members on every start, so a flag
 // forgotten in a unit file splits the cluster once members are added again.
 func forceNewCluster(
-	ctx context.Context, p *process.Process, flags *serveflags.Flags, force bool,
+	ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, force bool,
 ) (warning string, err error) {
 	node := flags.NodeConfig()
 	dir := node.DataDir
@@ -76,20 +75,20 @@ func writeDurably(path string) error {
 // reform turns a stopped member into a single-member cluster. It refuses if the other members could keep serving, which
 // would split the cluster.
 func reform(
-	ctx context.Context, p *process.Process, flags *serveflags.Flags, stored *muster.Inspection,
+	ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, stored *muster.Inspection,
 ) (warning string, err error) {
-	if cause := survivor.WhySplit(ctx, p.Network, stored); cause != "" {
-		return "", exit.WithHint(exit.Usagef("--force-new-cluster would split the cluster, because %s", cause),
+	if cause := recovercmd.WhySplit(ctx, p.Network, stored); cause != "" {
+		return "", cmdline.WithHint(cmdline.Usagef("--force-new-cluster would split the cluster, because %s", cause),
 			"Start this member without the flag, or stop the others first. `muster why` explains what the cluster waits for.")
 	}
 	r, err := salvage.Recover(ctx, stored.Dir, muster.RecoverOptions{}, func(member *muster.Inspection) error {
-		if c := survivor.ReportBackups(ctx, member, flags, survivor.DefaultTimeout); c.IsWarning() {
+		if c := recovercmd.ReportBackups(ctx, member, flags, recovercmd.DefaultTimeout); c.IsWarning() {
 			c.Print(p.Err)
 		}
 		return nil
 	})
 	if err != nil {
-		return "", exit.WithHint(fmt.Errorf("--force-new-cluster: %w", err),
+		return "", cmdline.WithHint(fmt.Errorf("--force-new-cluster: %w", err),
 			fmt.Sprintf("`muster recover force-new --data-dir %s` shows what this member holds, and has more options.",
 				stored.Dir))
 	}

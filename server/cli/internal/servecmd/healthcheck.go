@@ -21,15 +21,12 @@ import (
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/container"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
 // Healthcheck returns the command `muster healthcheck`.
-func Healthcheck(p *process.Process) *cobra.Command {
+func Healthcheck(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "healthcheck",
 		Short: "Check whether a member is ready for clients",
@@ -44,7 +41,7 @@ MUSTER_ENDPOINT with which it was started. ETCDCTL_ENDPOINTS has no effect.
 Without an endpoint, the command finds the member's process, and takes the address and the
 certificates from the configuration of that process. It fails if it finds several
 processes. If it finds none, it uses its own environment variables.`,
-		Args: usage.NoArgs,
+		Args: cmdline.NoArgs,
 	}
 	remoteFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	remote := client.New(remoteFlags, p.Network)
@@ -63,7 +60,7 @@ processes. If it finds none, it uses its own environment variables.`,
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), *timeout)
 		defer cancel()
-		members := container.FindMembers()
+		members := findMembers()
 		var named *client.Client
 		if endpoint.Changed || namesMember(p.Env, members) {
 			_ = remoteFlags.Set("user", "") // the check needs no login, so it must not ask for a password
@@ -72,8 +69,8 @@ processes. If it finds none, it uses its own environment variables.`,
 			}
 			named = remote
 		} else if len(members) == 0 {
-			args, _ := container.Command("entrypoint", nil, p.Env)
-			members = []container.Member{{Args: args[1:], Env: p.Env, Dir: "."}}
+			args, _ := ContainerCommand("entrypoint", nil, p.Env)
+			members = []containerMember{{Args: args[1:], Env: p.Env, Dir: "."}}
 		}
 		if err := want.checkOne(ctx, p.Network, members, named); err != nil {
 			return err
@@ -87,14 +84,14 @@ processes. If it finds none, it uses its own environment variables.`,
 // namesMember reports whether the health check should use MUSTER_ENDPOINT as the member's address. It ignores a
 // container-wide value, which may point to a service that routes only to healthy members. The check could then never
 // pass.
-func namesMember(env map[string]string, local []container.Member) bool {
+func namesMember(env map[string]string, local []containerMember) bool {
 	name := config.Variable("endpoint")
-	return env[name] != "" && !(container.Inside(env) && len(local) == 1 && local[0].Env[name] == env[name])
+	return env[name] != "" && !(InContainer(env) && len(local) == 1 && local[0].Env[name] == env[name])
 }
 
 // checkOne checks the health of the member at the given client's endpoint, or of the only local member if the client is
 // nil. It returns an error if the choice is ambiguous.
-func (p healthProbe) checkOne(ctx context.Context, host address.Host, local []container.Member, named *client.Client) error {
+func (p healthProbe) checkOne(ctx context.Context, host address.Host, local []containerMember, named *client.Client) error {
 	var chosen server.Config
 	var dir string
 	var addrs []string
@@ -127,7 +124,7 @@ func (p healthProbe) checkOne(ctx context.Context, host address.Host, local []co
 	case named != nil:
 		addrs = named.Endpoints
 	}
-	return exit.WithHint(fmt.Errorf("several members could be meant: %s", strings.Join(addrs, ", ")),
+	return cmdline.WithHint(fmt.Errorf("several members could be meant: %s", strings.Join(addrs, ", ")),
 		"Name one with --endpoint or MUSTER_ENDPOINT.")
 }
 
@@ -143,15 +140,15 @@ func servesAt(cfg server.Config, endpoint string) bool {
 
 // memberConfig returns the configuration of a running member. It changes to the member's
 // working directory, because file names may be relative.
-func memberConfig(m container.Member) (server.Config, error) {
+func memberConfig(m containerMember) (server.Config, error) {
 	if err := os.Chdir(m.Dir); err != nil {
 		return server.Config{}, err
 	}
-	var etcd *container.Settings
+	var etcd *containerSettings
 	var err error
 	args := EtcdArgs(slices.Concat([]string{"serve"}, m.Args))
 	if args[0] == etcdCommand {
-		if etcd, err = container.EtcdSettings(m.Env, container.Mounted); err != nil {
+		if etcd, err = etcdSettings(m.Env, isMounted); err != nil {
 			return server.Config{}, err
 		}
 	}
@@ -229,7 +226,7 @@ func (p healthProbe) check(ctx context.Context, host address.Host, cfg server.Co
 	if err != nil {
 		err = fmt.Errorf("no response from %s: %w", addr, err)
 		if needsCert {
-			return exit.WithHint(err,
+			return cmdline.WithHint(err,
 				"If the member does not accept its own certificate from a client, give it a metrics address\n"+
 					"without TLS: MUSTER_LISTEN_METRICS=http://127.0.0.1:2381.")
 		}

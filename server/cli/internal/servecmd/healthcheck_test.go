@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/container"
 )
 
 func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
@@ -39,7 +38,7 @@ func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
 					args = append(args, "--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", authorities["ca"].File, "--tls-client-auth")
 				}
 				start(t, args[1:]...)
-				cfg, err := memberConfig(container.Member{Args: args[1:], Dir: "."})
+				cfg, err := memberConfig(containerMember{Args: args[1:], Dir: "."})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -63,9 +62,9 @@ func TestHealthcheckChecksTheMemberThatIsMeant(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		up, down := bubble.FreeAddr(t), bubble.FreeAddr(t)
 		start(t, "--single", "--data-dir", t.TempDir(), "--listen", up, "--peer-listen", bubble.FreeAddr(t))
-		local := []container.Member{{Args: []string{"--listen", up}, Dir: "."}, {Args: []string{"--listen", down}, Dir: "."}}
+		local := []containerMember{{Args: []string{"--listen", up}, Dir: "."}, {Args: []string{"--listen", down}, Dir: "."}}
 		for _, tt := range []struct {
-			local           []container.Member
+			local           []containerMember
 			endpoints, want string
 		}{
 			{local, up, "<nil>"},
@@ -92,10 +91,10 @@ func TestHealthcheckChecksTheMemberThatIsMeant(t *testing.T) {
 
 func TestHealthcheckIgnoresTheEndpointOfItsContainer(t *testing.T) {
 	env := map[string]string{"MUSTER_CONTAINER": "true", "MUSTER_ENDPOINT": "service:2379"}
-	if namesMember(env, []container.Member{{Env: env}}) {
+	if namesMember(env, []containerMember{{Env: env}}) {
 		t.Error("the variable of the whole container names the member")
 	}
-	if !namesMember(env, []container.Member{{}}) || !namesMember(env, nil) {
+	if !namesMember(env, []containerMember{{}}) || !namesMember(env, nil) {
 		t.Error("a variable that only the check has is ignored")
 	}
 }
@@ -103,10 +102,10 @@ func TestHealthcheckIgnoresTheEndpointOfItsContainer(t *testing.T) {
 // A pod creates the file of --token-file only when it has read its Secret.
 func TestHealthcheckNeedsNoTokenInAPod(t *testing.T) {
 	args := []string{"--statefulset-token", "--token-file", t.TempDir() + "/token", "--listen-metrics", "http://0.0.0.0:2381"}
-	if _, err := memberConfig(container.Member{Args: args, Dir: "."}); err == nil {
+	if _, err := memberConfig(containerMember{Args: args, Dir: "."}); err == nil {
 		t.Error("--statefulset-token was accepted without --statefulset")
 	}
-	cfg, err := memberConfig(container.Member{Args: append(args, "--statefulset"), Dir: "."})
+	cfg, err := memberConfig(containerMember{Args: append(args, "--statefulset"), Dir: "."})
 	if _, addr, secure := healthAddress(cfg); err != nil || addr != "0.0.0.0:2381" || secure {
 		t.Errorf("got address %s, TLS %v and error %v; want the metrics address", addr, secure, err)
 	}

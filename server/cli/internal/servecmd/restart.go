@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // mode has the steps of [runMember] that differ between a pod of a StatefulSet and any other member.
@@ -55,12 +55,12 @@ func startServer(ctx context.Context, cfg server.Config, log *slog.Logger) (*ser
 	srv, err := server.Start(ctx, cfg)
 	switch {
 	case errors.Is(err, muster.ErrNoWay):
-		return nil, exit.WithHint(err, "To try muster on this machine, run `muster demo`.")
+		return nil, cmdline.WithHint(err, "To try muster on this machine, run `muster demo`.")
 	case errors.Is(err, address.ErrInUse):
-		return nil, exit.WithHint(err, wording.Expand("Another program uses this port; perhaps this node is running already. "+
+		return nil, cmdline.WithHint(err, wording.Expand("Another program uses this port; perhaps this node is running already. "+
 			"{--listen} sets the address\nfor clients, {--peer-listen} the address for other members."))
 	case diskio.IsFull(err):
-		return nil, exit.WithHint(err, "The disk has no free space, or no free inodes: `df` and `df -i` show which. "+
+		return nil, cmdline.WithHint(err, "The disk has no free space, or no free inodes: `df` and `df -i` show which. "+
 			"Delete files outside\nthe data directory, or enlarge the disk, and start again. Acknowledged writes are kept.")
 	case err != nil:
 		return nil, err
@@ -79,13 +79,13 @@ func endError(srv *server.Server) error {
 	case err == nil:
 		return errors.New("the node stopped without an error")
 	case errors.Is(err, muster.ErrRemoved):
-		return exit.WithHint(err, "Its data directory can't be used again. "+
+		return cmdline.WithHint(err, "Its data directory can't be used again. "+
 			"To use this machine for a new member, start it with an empty data directory and --join-only.\n"+
 			"With --etcd-flags, first add the member with `etcdctl member add`.")
 	}
 	err = fmt.Errorf("the node stopped: %w", err)
 	if why := srv.Why(); errors.Is(err, muster.ErrDisk) && len(why) > 0 {
-		return exit.WithHint(err, "What to do: "+why[0].WayOut)
+		return cmdline.WithHint(err, "What to do: "+why[0].WayOut)
 	}
 	return err
 }

@@ -14,17 +14,13 @@ import (
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/logging"
-	"github.com/musterhq/muster/server/cli/internal/memory"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
-	"github.com/musterhq/muster/server/cli/internal/usage"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
 // Serve returns the command `muster serve`.
-func Serve(p *process.Process) *cobra.Command {
+func Serve(p *cmdline.Process) *cobra.Command {
 	var helpAll bool
 	cmd := &cobra.Command{
 		Use:   "serve",
@@ -47,7 +43,7 @@ func Serve(p *process.Process) *cobra.Command {
 SIGINT or SIGTERM stops the member, which stays in its cluster and finds it again at the next start.
 Each flag is also a variable (MUSTER_PEER_LISTEN) and a key in the file of --config (peer-listen).
 A flag overrides a variable, and a variable overrides the file.`,
-		Args: usage.NoArgs,
+		Args: cmdline.NoArgs,
 	}
 	flags := serveflags.New(cmd.Flags())
 	cmd.Flags().BoolVar(&helpAll, "help-all", false, "list all flags, by topic")
@@ -58,10 +54,10 @@ A flag overrides a variable, and a variable overrides the file.`,
 		}
 		warnings, err := config.Load(cmd.Flags(), p.Env)
 		if err != nil {
-			return exit.Usagef("%w", err)
+			return cmdline.Usagef("%w", err)
 		}
 		if flags.EtcdFlags {
-			return exit.Usagef("--etcd-flags works only on the command line: muster serve --etcd-flags, followed by etcd's flags")
+			return cmdline.Usagef("--etcd-flags works only on the command line: muster serve --etcd-flags, followed by etcd's flags")
 		}
 		return serve(cmd.Context(), p, flags, warnings)
 	}
@@ -70,15 +66,15 @@ A flag overrides a variable, and a variable overrides the file.`,
 }
 
 // serve runs a server until it ends or receives a signal.
-func serve(ctx context.Context, p *process.Process, flags *serveflags.Flags, warnings []string) error {
-	out, closeLog, err := logging.Open(flags.LogOutputs, process.Unchecked(p.Out), p.Err)
+func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, warnings []string) error {
+	out, closeLog, err := cmdline.OpenLog(flags.LogOutputs, cmdline.Unchecked(p.Out), p.Err)
 	if err != nil {
-		return exit.Usagef("%w", err)
+		return cmdline.Usagef("%w", err)
 	}
 	defer closeLog()
-	log, err := logging.New(out, flags.LogLevel, flags.LogFormat)
+	log, err := cmdline.NewLogger(out, flags.LogLevel, flags.LogFormat)
 	if err != nil {
-		return exit.Usagef("%w", err)
+		return cmdline.Usagef("%w", err)
 	}
 	log.Info("starting muster", "version", muster.Version,
 		"peer_listen", flags.NodeConfig().PeerListen, "client_listen", flags.ClientListen())
@@ -87,28 +83,28 @@ func serve(ctx context.Context, p *process.Process, flags *serveflags.Flags, war
 	}
 	cfg, err := flags.ServerConfig(log)
 	if err != nil {
-		return exit.Usagef("%w", err)
+		return cmdline.Usagef("%w", err)
 	}
 	if p.Network != nil {
 		cfg.Node.Network, deps.Edit(&cfg.Node.Internal).ClientNetwork = p.Network, p.Network
 	}
 	log = log.With("node", cfg.Node.Name)
 	ignoreAuditSignals(cfg.Audit)
-	process.RaiseTimerSlack()
+	cmdline.RaiseTimerSlack()
 	if p.Env["GOMEMLIMIT"] == "" {
-		debug.SetMemoryLimit(memory.CgroupLimit().GoLimit(cfg.CacheBytes, cfg.Limits.ResponseBytes))
+		debug.SetMemoryLimit(cmdline.CgroupLimit().GoLimit(cfg.CacheBytes, cfg.Limits.ResponseBytes))
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if p.Env["GOGC"] == "" {
-		memory.TuneGC(ctx)
+		cmdline.TuneGC(ctx)
 	}
 	if p.OwnsRuntime && p.Env["GOMAXPROCS"] == "" {
 		go processors.Adapt(ctx)
 	}
 	cfg.Fatal = func(err error) {
 		log.Error("the store failed", "err", err)
-		p.Exit(int(exit.Disk))
+		p.Exit(int(cmdline.ExitDisk))
 	}
 	if flags.StatefulSet {
 		return serveStatefulSet(ctx, p, cfg, flags, log)

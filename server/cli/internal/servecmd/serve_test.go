@@ -20,9 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/container"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestMain(m *testing.M) {
@@ -33,7 +31,7 @@ func TestMain(m *testing.M) {
 
 // start runs `muster serve` with these flags until the end of the test.
 func start(t testing.TB, args ...string) {
-	p := &process.Process{
+	p := &cmdline.Process{
 		Err:     io.Discard,
 		Env:     map[string]string{"GOGC": "100", "GOMEMLIMIT": "off"}, // keeps the test's garbage collector as it is
 		Signals: make(chan os.Signal, 1),
@@ -56,7 +54,7 @@ func TestStartWithoutInodesGivesAdvice(t *testing.T) {
 	cfg := server.Config{Listen: "127.0.0.1:0", Node: muster.Config{DataDir: "/data", PeerListen: "127.0.0.1:0", Single: true}}
 	deps.Edit(&cfg.Node.Internal).FS = disk
 	_, err := startServer(t.Context(), cfg, slog.New(slog.DiscardHandler))
-	if e, ok := errors.AsType[*exit.Error](err); !ok || e.Code != exit.Disk || !strings.Contains(e.Hint, "inodes") {
+	if e, ok := errors.AsType[*cmdline.ExitError](err); !ok || e.Code != cmdline.ExitDisk || !strings.Contains(e.Hint, "inodes") {
 		t.Errorf("error %#v, want one with advice about inodes", err)
 	}
 }
@@ -65,10 +63,10 @@ func TestBackupVariablesWorkWithEtcdsFlagsAndInTheImage(t *testing.T) {
 	for _, line := range []string{"etcd --name a", "entrypoint", "entrypoint serve --single"} {
 		env := map[string]string{"MUSTER_CONTAINER": "true", "MUSTER_BACKUP_TO": "s3://bucket", "MUSTER_BACKUP_EVERY": "2d"}
 		words := strings.Fields(line)
-		args, _ := container.Command(words[0], words[1:], env)
-		var etcd *container.Settings
+		args, _ := ContainerCommand(words[0], words[1:], env)
+		var etcd *containerSettings
 		if args = EtcdArgs(args); args[0] == etcdCommand {
-			etcd = &container.Settings{Env: env}
+			etcd = &containerSettings{Env: env}
 		}
 		flags, _, err := parseServe(args[1:], env, etcd)
 		if err != nil {
@@ -91,7 +89,7 @@ func TestServeFindsItsToken(t *testing.T) {
 	}
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(token+"\r\n", ""), "\x00") + "\x00"
 	etcdTLS := []string{"--etcd-flags", "--listen-client-urls=https://127.0.0.1:1", "--listen-peer-urls=https://127.0.0.1:2"}
-	for name, m := range map[string]container.Member{
+	for name, m := range map[string]containerMember{
 		"CRLF and spaces": {Args: []string{"--token-file", fileWith("  " + token + " \r\n\r\n")}},
 		"BOM":             {Args: []string{"--token-file", fileWith("\xef\xbb\xbf" + token)}},
 		"UTF-16":          {Args: []string{"--token-file", fileWith(utf16)}},
@@ -107,7 +105,7 @@ func TestServeFindsItsToken(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{nil, {"--token", token, "--cors=*", "--host-whitelist=*"}} {
-		cfg, err := memberConfig(container.Member{Args: args, Dir: "."})
+		cfg, err := memberConfig(containerMember{Args: args, Dir: "."})
 		if all := []string{"*"}; err != nil || !slices.Equal(cfg.HTTP.CORS, all) || !slices.Equal(cfg.HTTP.HostWhitelist, all) {
 			t.Errorf("%v: %+v, %v", args, cfg.HTTP, err)
 		}

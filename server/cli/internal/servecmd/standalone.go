@@ -9,9 +9,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
-	"github.com/musterhq/muster/server/cli/internal/systemd"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/etcddata"
 	"github.com/musterhq/muster/server/internal/etcdflags"
@@ -22,15 +21,15 @@ type standalone struct {
 	flags   *serveflags.Flags
 	log     *slog.Logger
 	signals <-chan struct{}
-	systemd *systemd.Notifier
+	systemd *systemdNotifier
 	running atomic.Pointer[server.Server] // nil while the node starts
 }
 
 // serveStandalone imports any new etcd data that it finds in the data directory, and then runs the member.
 func serveStandalone(
-	ctx context.Context, p *process.Process, cfg server.Config, flags *serveflags.Flags, log *slog.Logger,
+	ctx context.Context, p *cmdline.Process, cfg server.Config, flags *serveflags.Flags, log *slog.Logger,
 ) error {
-	notifier, err := systemd.FromEnvironment()
+	notifier, err := newSystemdNotifier()
 	if err != nil {
 		log.Warn("can't send all notifications to systemd", "err", err)
 	}

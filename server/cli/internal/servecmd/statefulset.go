@@ -10,15 +10,14 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/cli/internal/statefulset"
 )
 
 // inPod is the [mode] of a member in a pod of a StatefulSet.
 type inPod struct {
-	proc        *process.Process
+	proc        *cmdline.Process
 	pod         *statefulset.Pod
 	log         *slog.Logger
 	untilSignal context.Context
@@ -29,10 +28,10 @@ type inPod struct {
 
 // serveStatefulSet runs a server as a pod of a StatefulSet until it fails or receives a
 // signal. A member that was removed joins again if the StatefulSet includes its pod.
-func serveStatefulSet(ctx context.Context, p *process.Process, cfg server.Config, flags *serveflags.Flags, log *slog.Logger) error {
+func serveStatefulSet(ctx context.Context, p *cmdline.Process, cfg server.Config, flags *serveflags.Flags, log *slog.Logger) error {
 	pod, err := statefulset.New(cfg.Node, flags.ZoneLabel, p.Env, log)
 	if err != nil {
-		return exit.Usagef("%s: %w", wording.Name("{--statefulset}"), err)
+		return cmdline.Usagef("%s: %w", wording.Name("{--statefulset}"), err)
 	}
 	pod.ClusterTokenCopy = flags.StatefulSetTokenFile()
 	signals, ignoreSignals := stopSignals(p, nil)

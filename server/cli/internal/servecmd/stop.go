@@ -12,8 +12,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 const (
@@ -30,7 +29,7 @@ const (
 // stopSignals listens for SIGINT and SIGTERM, and reports each on the returned channel. The caller must call ignore to
 // stop listening. The late callback, if not nil, runs if shutdown takes longer than stopTime+closeTime from the first
 // signal.
-func stopSignals(p *process.Process, late func()) (signals <-chan struct{}, ignore func()) {
+func stopSignals(p *cmdline.Process, late func()) (signals <-chan struct{}, ignore func()) {
 	in := p.Signals
 	if in == nil {
 		in = make(chan os.Signal, 2)
@@ -80,18 +79,18 @@ func cancelOnSignal(ctx context.Context, signals <-chan struct{}, run func(conte
 
 // exitLate ends a process that has not stopped in time, and prints why. srv is nil if the
 // server was still starting.
-func exitLate(p *process.Process, srv *server.Server) {
-	code := make(chan exit.Code, 1)
+func exitLate(p *cmdline.Process, srv *server.Server) {
+	code := make(chan cmdline.ExitCode, 1)
 	go func() { // a stalled disk can block the store, and standard error if that is a file
 		err := lateError(srv)
 		p.PrintError(err)
-		code <- exit.CodeOf(err)
+		code <- cmdline.ExitCodeOf(err)
 	}()
 	select {
 	case c := <-code:
 		p.Exit(int(c))
 	case <-time.After(printTime):
-		p.Exit(int(exit.Disk))
+		p.Exit(int(cmdline.ExitDisk))
 	}
 }
 
@@ -107,7 +106,7 @@ func lateError(srv *server.Server) error {
 			cause = r.Text
 		}
 	}
-	return &exit.Error{Code: exit.Disk, Err: fmt.Errorf(
+	return &cmdline.ExitError{Code: cmdline.ExitDisk, Err: fmt.Errorf(
 		"ended by force, because the node did not stop within %v: %s; no acknowledged write is lost", stopTime+closeTime, cause)}
 }
 

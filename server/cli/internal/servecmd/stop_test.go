@@ -9,8 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/musterhq/muster/server/cli/internal/exit"
-	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // An import of etcd's data can take longer than a supervisor waits after its signal.
@@ -35,10 +34,10 @@ func TestSignalCancelsAStepOfTheStart(t *testing.T) {
 // A server that does not stop in time is ended, and the message says why.
 func TestExitLate(t *testing.T) {
 	var stderr bytes.Buffer
-	code := exit.OK
-	p := &process.Process{Err: &stderr, Exit: func(c int) { code = exit.Code(c) }}
+	code := cmdline.ExitOK
+	p := &cmdline.Process{Err: &stderr, Exit: func(c int) { code = cmdline.ExitCode(c) }}
 	exitLate(p, nil)
-	if code != exit.Failed || !strings.Contains(stderr.String(), "still starting") {
+	if code != cmdline.ExitFailed || !strings.Contains(stderr.String(), "still starting") {
 		t.Errorf("exit %d, %s", code, stderr.String())
 	}
 }

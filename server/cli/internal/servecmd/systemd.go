@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/systemd"
 )
 
 // statusInterval is how often the status for systemd is updated.
@@ -18,7 +17,7 @@ const statusInterval = time.Second
 
 // report logs when srv is ready for clients, and keeps systemd informed about what srv
 // waits for, until ctx ends.
-func report(ctx context.Context, to *systemd.Notifier, srv *server.Server, log *slog.Logger) {
+func report(ctx context.Context, to *systemdNotifier, srv *server.Server, log *slog.Logger) {
 	ready := make(chan struct{})
 	go func() {
 		if srv.Ready(ctx) == nil {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -20,7 +20,7 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 	set.StringVar(&c.To, "backup-to", "",
 		"where the cluster keeps its backups: the absolute path of a directory, or s3://BUCKET/PREFIX; "+
 			"give all members the same --backup flags; removing them doesn't switch backups off; "+
-			usage.NoDowngrade("0.3.0"))
+			cmdline.NoDowngrade("0.3.0"))
 	set.StringSliceVar(&c.Allow, "backup-allow", nil,
 		"the only targets that this member uses, whatever muster backup set says: directories, s3://BUCKET/PREFIX or "+
 			"https://HOST:PORT/BUCKET/PREFIX, separated by commas; or none (default: any target)")
@@ -30,7 +30,7 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 		"how long restore points are kept, as in muster backup set --keep (default "+backups.DefaultKeep+")")
 	period(units.ParseDuration, true).Var(set, &c.Grace, "backup-grace",
 		"running time for which an expired file stays on the target; may be 0s (default "+backups.DefaultGrace+"); "+
-			"another value "+usage.NoDowngrade("0.4.0"))
+			"another value "+cmdline.NoDowngrade("0.4.0"))
 	period(backups.ParseMaxLoss, true).Var(set, &c.MaxLoss, "backup-max-loss",
 		"longest time until a change is on the target; off takes only full backups (default "+backups.DefaultMaxLoss+")")
 	size := config.Kind[int64]{Name: "size", Parse: backups.ParseMaxPending, Format: units.FormatSize}
@@ -45,7 +45,7 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 	set.StringVar(&c.S3CAFile, "backup-s3-ca-file", "",
 		"file with the certificate (PEM) of a private authority that signs the certificate of the S3 server")
 	set.StringVar(&c.S3SSE, "backup-s3-sse", "", "server-side encryption: AES256 or aws:kms; only none ends it; "+
-		"using it "+usage.NoDowngrade("0.4.0"))
+		"using it "+cmdline.NoDowngrade("0.4.0"))
 	set.StringVar(&c.S3SSEKeyID, "backup-s3-sse-key-id", "", "KMS key for aws:kms, or none (default: the server's own key)")
 }
 

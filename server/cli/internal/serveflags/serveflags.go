@@ -19,8 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/memory"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -86,7 +85,7 @@ func (f *Flags) registerIdentity(set *pflag.FlagSet) {
 	set.StringVar(&n.Cluster, "cluster", "muster", "name of the cluster; nodes of a cluster with another name are refused")
 	set.StringVar(&n.Zone, "zone", "", "failure domain of this node, such as its rack or data center")
 	set.StringVar(&f.role, "role", "data",
-		describeRoles()+" (docs/operate/members/witness.md); any role but data "+usage.NoDowngrade("0.4.0"))
+		describeRoles()+" (docs/operate/members/witness.md); any role but data "+cmdline.NoDowngrade("0.4.0"))
 	set.BoolVar(&f.witness, "witness", false, "the same as --role witness: be the third vote for two members, and store no keys")
 	set.StringVar(&n.PinFile, "pin-file", "",
 		"file outside --data-dir that stores the ID of the cluster, "+
@@ -222,12 +221,12 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "",
 		"directory in which snapshots for clients are prepared; fastest with room for three times the data "+
 			"(default: inside the data directory)")
-	config.SizeVar(set, &f.server.CacheBytes, "cache-bytes", memory.CgroupLimit().CacheBytes(128<<20),
+	config.SizeVar(set, &f.server.CacheBytes, "cache-bytes", cmdline.CgroupLimit().CacheBytes(128<<20),
 		"how many bytes of the store to cache in memory; the default is at most an eighth of the container's or service's memory limit")
-	config.SizeVar(set, &l.ResponseBytes, "response-memory-bytes", memory.ProcessLimit().ResponseBytes(),
+	config.SizeVar(set, &l.ResponseBytes, "response-memory-bytes", cmdline.ProcessLimit().ResponseBytes(),
 		"how many bytes large responses may use together until they are sent; further requests for large responses wait; "+
 			"the default is a quarter of the memory limit or of GOMEMLIMIT, if there is one")
-	config.SizeVar(set, &l.MaxResponseBytes, "max-response-bytes", int64(memory.CgroupLimit())/2,
+	config.SizeVar(set, &l.MaxResponseBytes, "max-response-bytes", int64(cmdline.CgroupLimit())/2,
 		"refuse a request whose response needs more memory than this; 0 refuses none; "+
 			"the default is half of the container's or service's memory limit, if there is one")
 }

@@ -9,20 +9,20 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
 func (f *Flags) registerToken(set *pflag.FlagSet) {
 	set.StringVar(&f.tokenFile, "token-file", "",
 		"file with the cluster token from muster token new, the same on all nodes; the recommended way to TLS: "+
-			"the cluster issues its own certificates for both ports; on a witness, the output of muster token witness; "+usage.NoDowngrade("0.3.0"))
+			"the cluster issues its own certificates for both ports; on a witness, the output of muster token witness; "+cmdline.NoDowngrade("0.3.0"))
 	set.StringVar(&f.token, "token", "",
 		"the cluster token itself; other users of this machine can see a command line, so set it as MUSTER_TOKEN; "+
-			usage.NoDowngrade("0.3.0"))
+			cmdline.NoDowngrade("0.3.0"))
 	set.BoolVar(&f.podToken, "statefulset-token", false,
 		"with --statefulset, take the cluster token from the Secret NAME-cluster, where the first pod creates it, "+
-			"and copy it to --token-file; "+usage.NoDowngrade("0.3.0"))
+			"and copy it to --token-file; "+cmdline.NoDowngrade("0.3.0"))
 	set.StringSliceVar(&f.server.TLS.Names, "tls-names", nil,
 		"more host names and IP addresses by which clients reach this member, such as those of a load balancer; "+
 			"for the certificate of --token-file or --auto-tls")

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // Reason says why [Plan.Apply] has not written a key.
@@ -141,7 +141,7 @@ func (a *applier) write(ctx context.Context, steps []*Step) error {
 		}
 		resp, err := a.cluster.KV.Txn(ctx, transaction(steps))
 		a.result.After = max(a.result.After, resp.GetHeader().GetRevision())
-		unknown := exit.CodeOf(err) == exit.Unknown
+		unknown := cmdline.ExitCodeOf(err) == cmdline.ExitUnknown
 		switch {
 		case err == nil && resp.GetSucceeded():
 			a.result.Written += int64(len(steps))

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
 )
 
@@ -168,7 +168,7 @@ func (w *world) intercept(handle func(n int, send func() error) error) {
 	w.KV = &interceptor{KVClient: w.direct, handle: handle}
 }
 
-var errUnknown = &exit.Error{Err: errors.New("no response"), Code: exit.Unknown}
+var errUnknown = &cmdline.ExitError{Err: errors.New("no response"), Code: cmdline.ExitUnknown}
 
 func TestRandomChangesAreUndoneWithinLowLimits(t *testing.T) {
 	w := newWorld(t, server.Limits{TxnOps: 5, RequestBytes: 1000})

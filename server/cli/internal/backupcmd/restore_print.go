@@ -1,0 +1,73 @@
+package backupcmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/restore"
+)
+
+// printRestore prints the result of a restore, and the next steps. For a restore from backups, command is the command
+// line that repeats it on another machine.
+func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
+	printRevisions(w, r)
+	if len(r.Alarms) > 0 {
+		cmdline.Field(w, "alarms", "%s, as in the old cluster; `muster alarm disarm` clears them",
+			strings.Join(r.Alarms, ", "))
+	} else {
+		cmdline.Field(w, "alarms", "none")
+	}
+	cmdline.Field(w, "backups", "%s, unless the new cluster's configuration sets them: run `muster backup set`", r.Backups)
+	cmdline.Field(w, "", "the earlier settings, such as --encrypt-to and --keep, are not restored")
+	if r.KeyRequired {
+		cmdline.Field(w, "", "the old backups were encrypted, so none are taken until you add --encrypt-to KEY, or --encrypt-to none")
+	}
+	cmdline.Field(w, "", "existing backups stay as they are; the new cluster writes a series of its own")
+
+	cmdline.Printf(w, "\nRestored into %s: member %s (%s) of the new cluster %q, from snapshot %s.\n\n",
+		r.Dir, r.Name, r.ID, r.Cluster, r.Backup)
+	switch r.Source {
+	case restore.KindEtcd:
+		fmt.Fprintln(w, "Imported etcd's data; etcd's files are unchanged. Start muster on this directory as usual.")
+		return
+	case restore.KindBackups:
+		cmdline.Printf(w, "Leave the data directories of the other machines empty, or run this command on them:\n  %s\n",
+			command)
+	case restore.KindMember:
+		fmt.Fprintln(w, "Leave the data directories of the other machines empty.")
+	case restore.KindSnapshot:
+		fmt.Fprintln(w, "Restore the same file on the other machines, or leave their data directories empty.")
+	}
+	cmdline.Printf(w, `All nodes need the same seeds, and their own --listen and --peer-listen. Start this member:
+  muster serve --name %s --cluster %s --data-dir %s --seeds %s
+`, shell.Quote(r.Name), shell.Quote(r.Cluster), shell.Quote(r.Dir), cmp.Or(seeds, "PEER-ADDRESSES"))
+	if seeds == "" {
+		cmdline.Printf(w, `Or start this node without --seeds, as the only member of cluster %s, and the others with:
+  muster serve --join-only --cluster %s --seeds PEER-ADDRESS-OF-%s
+`, r.ClusterID, shell.Quote(r.Cluster), strings.ToUpper(r.Name))
+	}
+	fmt.Fprint(w, `
+No TLS settings are restored. If the old cluster had a cluster token, add --token-file FILE
+on every node, or the data is served in plain text. Its clients then need new certificates.
+`)
+}
+
+// printRevisions prints the restored cluster's starting revision, and how it affects clients of the old cluster.
+func printRevisions(w io.Writer, r *restore.Result) {
+	history := "with history"
+	if r.MarkCompacted {
+		history = "without history"
+	}
+	if r.BumpRevision > 0 && r.MarkCompacted {
+		cmdline.Field(w, "continues", "from revision %d %s, so that clients read everything again", r.StartRevision, history)
+		cmdline.Field(w, "", "if clients use this cluster and you then restore again, add --bump-revision %d", r.NextBump)
+		return
+	}
+	cmdline.Field(w, "continues", "from revision %d %s; clients that saw later revisions may not notice",
+		r.StartRevision, history)
+	cmdline.Field(w, "", "if there are such clients, restore with --bump-revision %d --mark-compacted instead", r.NextBump)
+}

@@ -1,0 +1,175 @@
+package backupcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/snapshot"
+)
+
+func saveCommand(p *cmdline.Process) *cobra.Command {
+	var overwrite bool
+	var dir string
+	var flags formatFlags
+	var stopped salvage.Options
+	var cmd *cobra.Command
+	cmd = client.ServerCommand(p, &cobra.Command{
+		Use:   "save FILE",
+		Short: "Save a snapshot of a running or stopped member to a new file",
+		Long: `Save a snapshot of a running member to FILE. The snapshot has all writes that this
+member has applied. The command warns if the member can't confirm within half of --timeout
+that these are all acknowledged writes. The data is written to
+FILE.part first, and renamed when it is complete and verified. A FILE that exists and
+is not empty is replaced only with --overwrite.
+
+If FILE ends in .gz, .zst, .zip, .tar, .tar.gz or .tar.zst, it gets that format. If FILE
+is -, the plain snapshot goes to standard output; keep it only if the exit code is 0.
+
+The member sorts all keys and values on its own disk, if three times their size is free.
+Otherwise it reads the values one by one, which is slower and needs no space.
+
+With --format native, the file consists of the store's own tables. It is smaller, and much
+faster to save and restore. etcd can read it only after ` + "`muster snapshot convert`" + `.
+
+With --data-dir, the command reads the data directory of a stopped member instead, and
+changes nothing in it. If files are damaged, it saves the newest state that is intact,
+and lists the revisions, log entries and keys that are missing. It prepares the file
+beside FILE, where it needs up to five times the size of all keys and values.`,
+		Args: cmdline.Args(1, 1),
+	}, func(ctx context.Context, s *client.Session, args []string) error {
+		file := args[0]
+		format, err := flags.parse()
+		if err = cmp.Or(err, checkOutput(p, s.Printer, file, overwrite)); err != nil {
+			return err
+		}
+		stopped.Format = format
+		defer p.ShowElapsed("saving")()
+		switch s.Local = cmd.Flags().Changed("data-dir"); {
+		case s.Local && cmd.Flags().Changed("endpoint"):
+			return cmdline.Usagef("--data-dir and --endpoint can't be used together")
+		case s.Local:
+			return saveStopped(context.WithoutCancel(ctx), p, s.Printer, dir, file, stopped)
+		case stopped.SkipLost:
+			return cmdline.Usagef("--skip-lost-entries needs --data-dir")
+		}
+		return saveRunning(context.WithoutCancel(ctx), p, s, file, format) // --timeout doesn't limit the transfer
+	})
+	flags.add(cmd)
+	cmd.Flags().BoolVar(&overwrite, "overwrite", false,
+		"replace FILE if it exists, once the new snapshot is complete and verified")
+	cmd.Flags().StringVar(&dir, "data-dir", "", "read this data directory of a stopped member, even if it is damaged")
+	cmd.Flags().BoolVar(&stopped.SkipLost, "skip-lost-entries", false,
+		"with --data-dir: also apply the log entries after a lost one, although their results may then differ")
+	return cmd
+}
+
+// formatFlags are the flags that select the format of a new snapshot.
+type formatFlags struct {
+	name          string
+	keepCompacted bool
+}
+
+func (f *formatFlags) add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.name, "format", "etcd", "format of the file: etcd, or native, which is faster but only for muster")
+	cmd.Flags().BoolVar(&f.keepCompacted, "keep-compacted", false,
+		"with --format native: save time by accepting that the file may contain compacted values, such as deleted secrets")
+}
+
+func (f *formatFlags) parse() (snapshot.Format, error) {
+	switch {
+	case f.name == "native" && f.keepCompacted:
+		return snapshot.NativeWithCompacted, nil
+	case f.name == "native":
+		return snapshot.Native, nil
+	case f.name != "etcd":
+		return "", cmdline.Usagef("--format %q: want etcd or native", f.name)
+	case f.keepCompacted:
+		return "", cmdline.Usagef("--keep-compacted needs --format native")
+	}
+	return snapshot.Etcd, nil
+}
+
+// checkOutput returns an error if a snapshot may not be written to file. If file is "-", the snapshot takes standard
+// output, so checkOutput redirects out to standard error.
+func checkOutput(p *cmdline.Process, out *cmdline.Printer, file string, overwrite bool) error {
+	if file != "-" {
+		warnUncompressed(p, file)
+		return checkFileName(file, overwrite)
+	}
+	if out.Writer = p.Err; cmdline.IsTerminal(cmdline.Unchecked(p.Out)) {
+		return errTerminal
+	}
+	return nil
+}
+
+// savedFile describes a snapshot that a command has written.
+type savedFile struct {
+	File     string `json:"file"`
+	Bytes    int64  `json:"bytes"`
+	Revision int64  `json:"revision"`
+}
+
+// saveRunning runs `muster snapshot save` without --data-dir.
+func saveRunning(ctx context.Context, p *cmdline.Process, s *client.Session, file string, format snapshot.Format) error {
+	var r struct {
+		savedFile
+		Exact   bool `json:"revision_exact"` // if false, the file may have later revisions too
+		Current bool `json:"current"`
+	}
+	var before client.Freshness
+	var after *pb.StatusResponse
+	start, progress, d := time.Now(), p.NewProgress(), snapshot.Download{Format: format}
+	download := func(ctx context.Context, receive func(context.Context) (int64, error)) (err error) {
+		before, err = s.ReadMember(ctx, func(ctx context.Context, member grpc.ClientConnInterface, responded func()) (err error) {
+			d.Conn, d.Progress = member, func(step string, percent int) {
+				responded()
+				progress("%s the snapshot: %d %%", step, percent)
+			}
+			if r.Bytes, err = receive(ctx); err == nil && d.Revision == 0 { // etcd, or muster up to 0.4.0
+				ctx, cancel := s.Timeout(ctx)
+				defer cancel()
+				after, _ = pb.NewMaintenanceClient(member).Status(ctx, &pb.StatusRequest{})
+			}
+			return err
+		})
+		return err
+	}
+	var err error
+	if file == "-" {
+		err = download(ctx, func(ctx context.Context) (int64, error) { return d.Stream(ctx, p.Out) })
+	} else {
+		err = cmdline.Interruptible(ctx, func(ctx context.Context) error {
+			return writeWhole(file, func(part string) error {
+				return download(ctx, func(ctx context.Context) (int64, error) { return d.SaveAs(ctx, part, file) })
+			})
+		})
+	}
+	if err != nil {
+		return err
+	}
+	r.File, r.Revision, r.Current = file, cmp.Or(d.Revision, before.Revision, 1), before.Current
+	r.Exact = d.Revision > 0 || after.GetHeader().GetRevision() == r.Revision
+	return s.Print(r, func(w io.Writer) {
+		revision := fmt.Sprint(r.Revision)
+		if !r.Exact {
+			revision += " or later"
+		}
+		cmdline.Printf(w, "saved %s: %s in %s, at revision %s, checksum verified\n", describeSnapshot(file, "to standard output"),
+			event.Bytes(r.Bytes), time.Since(start).Round(time.Millisecond), revision)
+		if !r.Current {
+			fmt.Fprintln(p.Err, "warning: the member could not confirm that it is current, so the snapshot may lack "+
+				"acknowledged writes; `muster why` tells the reason")
+		}
+	})
+}

@@ -1,0 +1,76 @@
+package backupcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/snapshot"
+)
+
+// snapshotStatusCommand returns the command `snapshot status`. format is the default of --write-out.
+func snapshotStatusCommand(p *cmdline.Process, format string) *cobra.Command {
+	var opt snapshot.Options
+	var writeOut string
+	cmd := &cobra.Command{
+		Use:   "status FILE",
+		Short: "Verify a snapshot, and show what it contains",
+		Long: `Verify a snapshot, and show what it contains. The command unpacks the snapshot into a
+temporary directory (TMPDIR), which needs as much free space as the plain snapshot has,
+or twice as much unless FILE is the plain snapshot.
+
+` + snapshotFileHelp,
+		Args: cmdline.Args(1, 1),
+	}
+	out := cmdline.NewPrinter(p.Out, cmd.Flags())
+	addReadFlags(cmd.Flags(), &opt)
+	cmd.Flags().StringVarP(&writeOut, "write-out", "w", format,
+		"format of the output, as for etcdutl: table, simple, json or fields")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		printText := statusFormats[writeOut]
+		if printText == nil {
+			return cmdline.Usagef("--write-out %q: want table, simple, json or fields", writeOut)
+		}
+		defer p.ShowElapsed("reading the snapshot")()
+		var info snapshot.Info
+		err := readSnapshotFile(cmd.Context(), p, args[0], func(ctx context.Context, r io.Reader) (err error) {
+			info, err = snapshot.Describe(ctx, r, opt)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		s := server.SnapshotStatus{
+			Hash: info.Hash.Sum, Revision: info.Revision, Compacted: info.Compacted,
+			Keys: info.Keys, Versions: info.Versions, Bytes: info.Bytes,
+		}
+		return out.Print(s, func(w io.Writer) { printText(w, s) })
+	}
+	return cmd
+}
+
+// statusFormats maps each --write-out format to its print function. All formats except "table" use etcdutl's field
+// names and order, so that existing scripts keep working.
+var statusFormats = map[string]func(io.Writer, server.SnapshotStatus){
+	"table": func(w io.Writer, s server.SnapshotStatus) {
+		cmdline.Table(w, []string{"HASH", "#REVISION", "#COMPACTED", "#KEYS", "#VERSIONS", "#SIZE"}, [][]string{{
+			fmt.Sprintf("%08x", s.Hash), fmt.Sprint(s.Revision), fmt.Sprint(max(s.Compacted, 0)),
+			fmt.Sprint(s.Keys), fmt.Sprint(s.Versions), event.Bytes(s.Bytes),
+		}})
+	},
+	"simple": func(w io.Writer, s server.SnapshotStatus) {
+		fmt.Fprintf(w, "%x, %d, %d, %s\n", s.Hash, s.Revision, s.Keys, event.Bytes(s.Bytes))
+	},
+	"json": func(w io.Writer, s server.SnapshotStatus) {
+		fmt.Fprintf(w, `{"hash":%d,"revision":%d,"totalKey":%d,"totalSize":%d}`+"\n", s.Hash, s.Revision, s.Keys, s.Bytes)
+	},
+	"fields": func(w io.Writer, s server.SnapshotStatus) {
+		fmt.Fprintf(w, "\"Hash\" : %d\n\"Revision\" : %d\n\"Keys\" : %d\n\"Size\" : %d\n",
+			s.Hash, s.Revision, s.Keys, s.Bytes)
+	},
+}

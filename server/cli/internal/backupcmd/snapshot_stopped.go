@@ -1,0 +1,70 @@
+package backupcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/salvage"
+)
+
+// saveStopped runs `muster snapshot save --data-dir`.
+func saveStopped(
+	ctx context.Context, p *cmdline.Process, out *cmdline.Printer, dir, file string, opt salvage.Options,
+) error {
+	if dir == "" {
+		return cmdline.Usagef("--data-dir is empty: it names the data directory of the stopped member")
+	}
+	var r salvage.Report
+	opt.Progress = salvageProgress(p)
+	err := cmdline.Interruptible(ctx, func(ctx context.Context) (err error) {
+		if file == "-" {
+			r, err = streamStopped(ctx, p, dir, opt)
+			return err
+		}
+		return writeWhole(file, func(part string) (err error) {
+			opt.Name = file
+			r, err = salvage.Save(ctx, dir, part, opt)
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	result := struct {
+		File string `json:"file"`
+		salvage.Report
+		Missing []string `json:"missing"`
+	}{file, r, r.Missing()}
+	err = out.Print(result, func(w io.Writer) {
+		cmdline.Printf(w, "saved %s: %s at revision %d\n",
+			describeSnapshot(file, "to standard output"), event.Bytes(r.Bytes), r.Revision)
+		printSalvage(w, &r)
+		if r.Unapplied > 0 {
+			cmdline.Printf(w,
+				"\nIntact log entries after a lost one: %d. To apply them all the same, add --skip-lost-entries.\n",
+				r.Unapplied)
+		}
+		if file != "-" {
+			cmdline.Printf(w, "\nTo found a new cluster from the file, run: muster restore %s --data-dir NEW-DIR\n",
+				shell.Quote(file))
+		}
+		if !r.Complete {
+			fmt.Fprintln(w,
+				"Add --bump-revision 1000000000 --mark-compacted, so that clients that watch read everything again.")
+		}
+	})
+	return cmp.Or(err, cmdline.IfMissing(result.Missing))
+}
+
+// streamStopped writes a snapshot of the stopped member in dir to standard output.
+func streamStopped(ctx context.Context, p *cmdline.Process, dir string, opt salvage.Options) (salvage.Report, error) {
+	return salvage.Stream(ctx, dir, "", opt, func(f io.Reader) error {
+		_, err := io.Copy(p.Out, f)
+		return err
+	})
+}

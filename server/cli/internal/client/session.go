@@ -1,0 +1,129 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/service/backups"
+)
+
+// Session holds what a command needs to send requests to a member.
+type Session struct {
+	*Client
+	*cmdline.Printer
+	Style Style // of --write-out
+	hex   bool  // print keys and values in hexadecimal
+	Etcd  *Conn // set by APICommand
+	Local bool  // the command doesn't contact the cluster, so errors are printed without `muster why`
+}
+
+// SessionFunc carries out a command with its positional arguments.
+type SessionFunc func(ctx context.Context, s *Session, args []string) error
+
+// Command adds the flags for connecting to a member to cmd, and makes cmd call
+// run. The context of run ends after --timeout.
+func Command(p *cmdline.Process, cmd *cobra.Command, run SessionFunc) *cobra.Command {
+	return CommandWith(p, New(cmd.Flags(), p.Network), cmd, run)
+}
+
+// NeedsServer wraps the function of a command that needs the muster server. If the endpoint belongs to a
+// program that embeds only the library, the error explains that.
+func NeedsServer(run SessionFunc) SessionFunc {
+	return func(ctx context.Context, s *Session, args []string) error {
+		err := run(ctx, s, args)
+		if s.Local {
+			return err
+		}
+		return s.ExplainLibrary(ctx, err)
+	}
+}
+
+// ServerCommand is like Command, for a command that needs etcd's API.
+func ServerCommand(p *cmdline.Process, cmd *cobra.Command, run SessionFunc) *cobra.Command {
+	return Command(p, cmd, NeedsServer(run))
+}
+
+// CommandWith is like Command, but takes a client whose flags are already registered.
+func CommandWith(p *cmdline.Process, c *Client, cmd *cobra.Command, run SessionFunc) *cobra.Command {
+	s := &Session{Client: c, Printer: cmdline.NewPrinter(p.Out, cmd.Flags())}
+	cmd.Flags().VarP(&s.Style, "write-out", "w", "print as etcdctl does: simple, json, fields or protobuf")
+	cmd.Flags().BoolVar(&s.hex, "hex", false, "print keys and values in hexadecimal")
+	cmd.Flag("write-out").Hidden, cmd.Flag("hex").Hidden = true, true
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := s.Complete(cmd.Flags(), p.Env, p.In, p.Err); err != nil {
+			return err
+		}
+		if cmd.Flags().Changed("output") && s.Style != OwnStyle {
+			return cmdline.Usagef("--output and --write-out can't be used together")
+		}
+		if s.Style == JSONStyle {
+			s.Format = "json"
+		}
+		ctx, cancel := s.Timeout(cmd.Context())
+		defer cancel()
+		return s.withReasons(ctx, run(ctx, s, args))
+	}
+	return cmd
+}
+
+// APICommand is like ServerCommand, but also sets up Session.Etcd for etcd API requests. The --timeout flag applies to
+// each request rather than to the whole command, so slow input or output can't cause a timeout.
+func APICommand(p *cmdline.Process, cmd *cobra.Command, run SessionFunc) *cobra.Command {
+	ServerCommand(p, cmd, func(_ context.Context, s *Session, args []string) error {
+		s.Etcd = s.Conn()
+		s.Etcd.Warn = func(err error) { cmdline.Printf(p.Err, "muster: still trying: %v\n", err) }
+		defer s.Etcd.Close()
+		return run(cmd.Context(), s, args)
+	})
+	cmd.Flag("write-out").Hidden = false
+	return cmd
+}
+
+// withReasons adds the output of `muster why` to the error of a command that has timed out.
+func (s *Session) withReasons(ctx context.Context, err error) error {
+	if s.Local {
+		return err
+	}
+	endpoint, why := s.Explain(ctx, err)
+	if why == nil {
+		return err
+	}
+	var hint strings.Builder
+	if e, ok := errors.AsType[*cmdline.ExitError](err); ok && e.Hint != "" {
+		hint.WriteString(e.Hint + "\n")
+	}
+	hint.WriteString("\n")
+	cmdline.Why(&hint, endpoint, *why)
+	return cmdline.WithHint(err, strings.TrimRight(hint.String(), "\n"))
+}
+
+// PrintDone prints what a request has changed, or returns its error.
+func (s *Session) PrintDone(done admin.Done, err error) error {
+	if err != nil {
+		return err
+	}
+	return s.Print(done, func(w io.Writer) { cmdline.Printf(w, "%s\n", done.Done) })
+}
+
+// Backups returns a client for the cluster's backup service.
+func (s *Session) Backups() backups.Client { return backups.Client{Admin: &s.Client.Client} }
+
+// BackupStatus returns the status of the backups. The request ends after --timeout.
+func (s *Session) BackupStatus(ctx context.Context) (backups.Status, error) {
+	ctx, cancel := s.Timeout(ctx)
+	defer cancel()
+	return s.Backups().Status(ctx)
+}
+
+// IsPlainRemote reports whether requests to an endpoint leave this machine without TLS.
+func IsPlainRemote(endpoint string) bool {
+	host, _, _ := net.SplitHostPort(endpoint)
+	return !strings.HasPrefix(endpoint, "https://") && host != "localhost" && !net.ParseIP(host).IsLoopback()
+}

@@ -1,0 +1,109 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+)
+
+func certCACommand(p *cmdline.Process) *cobra.Command {
+	return client.Command(p, &cobra.Command{
+		Use: "ca", Short: "Print the certificate (PEM) with which clients verify the members", Args: cmdline.NoArgs,
+	}, func(ctx context.Context, s *client.Session, _ []string) error {
+		authorities, err := s.Authorities(ctx)
+		if err != nil {
+			return err
+		}
+		return s.Print(authorities, func(w io.Writer) { fmt.Fprint(w, admin.Trust{Authorities: authorities}.CA()) })
+	})
+}
+
+func certStatusCommand(p *cmdline.Process) *cobra.Command {
+	return client.Command(p, &cobra.Command{
+		Use: "status", Short: "Show the cluster's authorities, and whether one is being replaced", Args: cmdline.NoArgs,
+	}, func(ctx context.Context, s *client.Session, _ []string) error {
+		trust, err := s.Trust(ctx)
+		if err != nil {
+			return err
+		}
+		return s.Print(trust, func(w io.Writer) {
+			var rows [][]string
+			for i, c := range trust.Authorities {
+				state := "signs"
+				if i > 0 {
+					state = "old"
+				}
+				rows = append(rows, []string{state, c.Name, c.Fingerprint})
+			}
+			cmdline.Table(w, []string{"STATE", "NAME", "SHA-256"}, rows)
+			if len(rows) > 1 {
+				fmt.Fprintf(w, "\nThe authority is being replaced. %s\n", afterRotation)
+			}
+		})
+	})
+}
+
+const afterRotation = "Let every client with a certificate run `muster cert renew`, and give the others the new authority\n" +
+	"(`muster cert ca`). Then run `muster cert retire`. A stolen certificate can be renewed too: to end it, run\n" +
+	"`muster cert revoke`."
+
+const unfinishedRotation = "`muster cert retire` finishes it, but does not end the certificates that were issued or renewed since\n" +
+	"it began. To end a stolen certificate, run `muster cert revoke`. To replace both authorities, retire the\n" +
+	"old one, and then rotate and retire again."
+
+func certRotateCommand(p *cmdline.Process) *cobra.Command {
+	return client.Command(p, &cobra.Command{
+		Use:   "rotate",
+		Short: "Create a new authority; all certificates keep working",
+		Long:  "Create a new authority, which signs from now on. Clients keep working with their files.\n\n" + afterRotation,
+		Args:  cmdline.NoArgs,
+	}, func(ctx context.Context, s *client.Session, _ []string) error {
+		// Refuse to rotate the CA while an earlier rotation is unfinished. The command checks this itself, because a
+		// member of release 0.3.0 would report success in that case.
+		trust, err := s.Trust(ctx)
+		if err != nil {
+			return err
+		}
+		if len(trust.Authorities) > 1 {
+			return cmdline.WithHint(errors.New("nothing was changed, because an earlier rotation is unfinished"),
+				unfinishedRotation)
+		}
+		err = s.PrintDone(s.Rotate(ctx))
+		if err == nil && !s.JSON() {
+			fmt.Fprintln(s, afterRotation)
+		}
+		return err
+	})
+}
+
+const afterRetirement = "Only the certificates that the old authority has signed end, with their connections. Those that\n" +
+	"were issued or renewed since the rotation began stay valid, as do cluster tokens and passwords. To end\n" +
+	"a stolen certificate, look at `muster cert list` and run `muster cert revoke`."
+
+func certRetireCommand(p *cmdline.Process) *cobra.Command {
+	return client.Command(p, &cobra.Command{
+		Use:   "retire",
+		Short: "Stop trusting the old authority, and all certificates that it has signed",
+		Long:  "Stop trusting the old authority. This can't be undone.\n\n" + afterRetirement,
+		Args:  cmdline.NoArgs,
+	}, func(ctx context.Context, s *client.Session, _ []string) error {
+		trust, err := s.Trust(ctx)
+		if err != nil {
+			return err
+		}
+		if err := s.PrintDone(s.Retire(ctx)); err != nil {
+			return err
+		}
+		if len(trust.Authorities) > 1 {
+			fmt.Fprintln(p.Err, "warning: "+afterRetirement)
+		}
+		return nil
+	})
+}

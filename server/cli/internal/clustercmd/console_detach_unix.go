@@ -1,0 +1,8 @@
+//go:build unix
+
+package clustercmd
+
+import "syscall"
+
+// detached keeps Ctrl+C from closing a browser that the command has started.
+var detached = &syscall.SysProcAttr{Setsid: true}

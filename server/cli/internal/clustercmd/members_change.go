@@ -1,0 +1,110 @@
+package clustercmd
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+)
+
+// Approve returns the command `muster approve`.
+func Approve(p *cmdline.Process) *cobra.Command {
+	return client.Command(p, &cobra.Command{
+		Use:   "approve PEER-ADDRESS",
+		Short: "Allow the node at a peer address to join",
+		Long: `Allow the node at a peer address to join, and so to read all keys and password hashes.
+With authentication enabled, a new node needs this approval, unless the cluster uses a
+cluster token, a join token or its own certificate authority.
+` + "`muster why`" + ` lists the nodes that wait.
+
+The node may be started before or after the command. ` + "`etcdctl member add`" + ` has the same
+effect.`,
+		Example: "  muster approve 10.0.0.4:2380 --user root",
+		Args:    cmdline.Args(1, 1),
+	}, func(ctx context.Context, s *client.Session, args []string) error {
+		return s.PrintDone(s.Approve(ctx, args[0]))
+	})
+}
+
+// Promote returns the command `muster promote`.
+func Promote(p *cmdline.Process) *cobra.Command {
+	return client.Command(p, &cobra.Command{
+		Use:   "promote ID|NAME",
+		Short: "Promote a learner that was added with `etcdctl member add --learner`",
+		Long: `Promote a learner that was added with ` + "`etcdctl member add --learner`" + `. All other
+learners are promoted automatically.
+
+The command is refused, with the reason, if the learner is not ready. If the
+cluster has enough voters, the learner remains ready to vote, and is promoted when
+another voter is needed.`,
+		Args: cmdline.Args(1, 1),
+	}, func(ctx context.Context, s *client.Session, args []string) error {
+		return s.PrintDone(s.Promote(ctx, args[0]))
+	})
+}
+
+// Remove returns the command `muster remove`.
+func Remove(p *cmdline.Process) *cobra.Command {
+	var belowFloor *bool
+	cmd := client.Command(p, &cobra.Command{
+		Use:   "remove ID|NAME",
+		Short: "Remove a member from the cluster for good",
+		Long: `Remove a member from the cluster for good. The command is refused if the remaining
+members would have no quorum, or fewer voters than the minimum (the setting
+"floor" of ` + "`muster policy`" + `). In the second case, add another member first, or
+change the policy with ` + "`muster policy set`" + `.
+
+The removed node stops with exit code 3. It can only return as a new member with
+an empty data directory.
+
+` + "`muster plan --if 'remove NAME'`" + ` shows what would happen.`,
+		Args: cmdline.Args(1, 1),
+	}, func(ctx context.Context, s *client.Session, args []string) error {
+		return s.PrintDone(s.Remove(ctx, args[0], *belowFloor))
+	})
+	belowFloor = belowFloorFlag(cmd)
+	return cmd
+}
+
+// Leave returns the command `muster leave`.
+func Leave(p *cmdline.Process) *cobra.Command {
+	var belowFloor *bool
+	cmd := client.Command(p, &cobra.Command{
+		Use:   "leave",
+		Short: "Remove the member at --endpoint from its cluster for good",
+		Long: `Remove the member at --endpoint from its cluster for good. The command is refused if
+the remaining members would have no quorum, or fewer voters than the minimum
+(the setting "floor" of ` + "`muster policy`" + `).
+
+The node then stops with exit code 3, and its data directory can't be used again.
+To stop a node that remains a member, send SIGTERM to it instead.`,
+		Args: cmdline.NoArgs,
+	}, func(ctx context.Context, s *client.Session, _ []string) error {
+		if len(s.Endpoints) > 1 {
+			return cmdline.Usagef("leave removes one member: --endpoint must have one address, not %q", s.Endpoints)
+		}
+		return s.PrintDone(s.Leave(ctx, *belowFloor))
+	})
+	belowFloor = belowFloorFlag(cmd)
+	return cmd
+}
+
+// belowFloorFlag adds the flag --below-floor to cmd.
+func belowFloorFlag(cmd *cobra.Command) *bool {
+	return cmd.Flags().Bool("below-floor", false,
+		"remove the member even if fewer voters than the minimum are left; a quorum must be left in any case")
+}
+
+// Transfer returns the command `muster transfer`.
+func Transfer(p *cmdline.Process) *cobra.Command {
+	return client.Command(p, &cobra.Command{
+		Use:   "transfer [ID|NAME]",
+		Short: "Transfer leadership to another voter; by default to the most up-to-date one",
+		Args:  cmdline.Args(0, 1),
+	}, func(ctx context.Context, s *client.Session, args []string) error {
+		return s.PrintDone(s.Transfer(ctx, strings.Join(args, "")))
+	})
+}

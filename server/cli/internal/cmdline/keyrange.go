@@ -1,0 +1,42 @@
+package cmdline
+
+import (
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
+)
+
+// RangeFlags are the flags that extend a key to a range.
+type RangeFlags struct{ Prefix, FromKey bool }
+
+// NewRangeFlags registers --prefix and --from-key. verb names the command's action in their help text.
+func NewRangeFlags(flags *pflag.FlagSet, verb string) *RangeFlags {
+	r := &RangeFlags{}
+	flags.BoolVar(&r.Prefix, "prefix", false, verb+" all keys that begin with KEY")
+	flags.BoolVar(&r.FromKey, "from-key", false, verb+" KEY and all keys after it")
+	return r
+}
+
+// Parse returns the key and the range_end of a request for the arguments KEY [END].
+func (r *RangeFlags) Parse(args []string) (key, end []byte, err error) {
+	key = []byte(args[0])
+	switch {
+	case r.Prefix && r.FromKey:
+		return nil, nil, Usagef("--prefix and --from-key can't be used together")
+	case len(args) > 1 && (r.Prefix || r.FromKey):
+		return nil, nil, Usagef("unexpected argument %q: with --prefix or --from-key, a range has no END", args[1])
+	case len(args) > 1:
+		end = []byte(args[1])
+	case r.Prefix:
+		end = keyrange.Prefix(key).End()
+	case r.FromKey:
+		end = []byte{0}
+	}
+	if len(key) == 0 && !r.Prefix && !r.FromKey {
+		return nil, nil, Usagef("the key is empty; for all keys, add --from-key")
+	}
+	if len(key) == 0 {
+		key = []byte{0} // the smallest key
+	}
+	return key, end, nil
+}

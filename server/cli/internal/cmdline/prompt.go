@@ -1,0 +1,63 @@
+package cmdline
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/term"
+
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+// Confirm asks a question on the terminal, and reports whether the user has typed yes before ctx ended.
+func (p *Process) Confirm(ctx context.Context, question string) bool {
+	fmt.Fprintf(p.Err, "\n%s [y/N] ", question)
+	typed := make(chan string, 1)
+	go func() { // a read from a terminal can't be interrupted
+		line, err := bufio.NewReader(p.In).ReadString('\n')
+		if err == io.EOF {
+			line = ""
+		}
+		typed <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case line := <-typed:
+		return line == "y" || line == "yes"
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// IsTerminal reports whether a reader or a writer is a terminal.
+func IsTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// SkipByteOrderMark returns a reader of the text in r without its byte order mark.
+func SkipByteOrderMark(r *bufio.Reader) (*bufio.Reader, error) {
+	if first, _ := r.Peek(1); len(first) == 0 || first[0] < 0xef {
+		return r, nil
+	}
+	b, err := io.ReadAll(r)
+	if err == nil {
+		b, err = textfile.Unmark(b)
+	}
+	return bufio.NewReader(bytes.NewReader(b)), err
+}
+
+// AskPassword prints the question, and reads a password without echoing it. The reader must be a terminal.
+func AskPassword(in io.Reader, prompt io.Writer, question string) (string, error) {
+	fmt.Fprint(prompt, question)
+	b, err := term.ReadPassword(int(in.(*os.File).Fd()))
+	fmt.Fprintln(prompt)
+	if err != nil {
+		return "", fmt.Errorf("read the password: %w", err)
+	}
+	return string(b), nil
+}

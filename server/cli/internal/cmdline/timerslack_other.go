@@ -1,0 +1,6 @@
+//go:build !linux
+
+package cmdline
+
+// RaiseTimerSlack does nothing, because only Linux has a timer slack.
+func RaiseTimerSlack() {}

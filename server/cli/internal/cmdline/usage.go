@@ -1,0 +1,49 @@
+package cmdline
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// NoArgs refuses arguments.
+var NoArgs = Args(0, 0)
+
+// Args returns a validator that requires the number of positional arguments to be in
+// the range [least, most].
+func Args(least, most int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) > most {
+			return fmt.Errorf("unexpected argument %q; the usage is: %s", args[most], cmd.UseLine())
+		}
+		if len(args) < least {
+			return fmt.Errorf("an argument is missing; the usage is: %s", cmd.UseLine())
+		}
+		return nil
+	}
+}
+
+// Group returns a command that only holds other commands.
+func Group(name, short string, commands ...*cobra.Command) *cobra.Command {
+	cmd := &cobra.Command{Use: name, Short: short}
+	cmd.AddCommand(commands...)
+	return cmd
+}
+
+// IgnoreFlags registers hidden flags that take a value and have no effect.
+func IgnoreFlags(flags *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		flags.String(name, "", "has no effect")
+		flags.Lookup(name).Hidden = true
+	}
+}
+
+// WhichCommand is the last line of the help text of commands that are easily confused with each other.
+const WhichCommand = "docs/operate/failures/which-command.md tells backup, snapshot, restore, recover and migrate apart."
+
+// NoDowngrade returns help text saying that a command or flag prevents a downgrade below the given release. The caller
+// prepends the subject of the sentence.
+func NoDowngrade(release string) string {
+	return "prevents a downgrade below " + release + " (docs/operate/upgrading.md)"
+}

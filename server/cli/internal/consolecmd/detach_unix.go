@@ -1,8 +1,0 @@
-//go:build unix
-
-package consolecmd
-
-import "syscall"
-
-// detached keeps Ctrl+C from closing a browser that the command has started.
-var detached = &syscall.SysProcAttr{Setsid: true}

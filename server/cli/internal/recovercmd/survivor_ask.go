@@ -1,0 +1,231 @@
+package recovercmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/service/recovery"
+)
+
+// earlierRelease is the hint shown when a running member's release is too old to report its state for a recovery.
+const earlierRelease = "If a member runs a release before 0.5.0, restart it with this one, or stop it and add its --data-dir."
+
+// askSurvivors collects the state of the surviving members: from the data directories, the endpoints, and every member that the
+// most up-to-date survivor knows. It changes nothing. It fails if a directory can't be read, if no member is found, or
+// if the members belong to different clusters.
+func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Survey, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	q := &survey{client: c, timeout: c.RequestTimeout(), errs: map[string]error{}}
+	q.peerResponds = map[string]func() bool{}
+	for _, dir := range dirs {
+		r, err := inspectSurvivor(ctx, dir)
+		if err != nil {
+			return nil, err
+		}
+		self, _ := (&cluster.Membership{Members: r.Members}).Member(r.ID)
+		q.nodes = append(q.nodes, Asked{Survivor: recovery.Survivor{Inspection: r, PeerAddr: self.PeerAddr}})
+	}
+	q.ask(ctx, endpoints)
+	s := &Survey{Survivors: q.members(func(*Asked) bool { return true }), Unasked: []Unasked{}}
+	if len(s.Survivors) == 0 {
+		errs := []error{errors.New("found no member that has data of a cluster")}
+		for _, e := range endpoints {
+			errs = append(errs, q.errs[e])
+		}
+		return nil, cmdline.WithHint(errors.Join(errs...), earlierRelease)
+	}
+	best := *s.Best()
+	if i := slices.IndexFunc(s.Survivors, func(a Asked) bool { return a.ClusterID != best.ClusterID }); i >= 0 {
+		return nil, fmt.Errorf("%s is in cluster %s, but %s is in cluster %s; name the members of only one",
+			best.Name, best.ClusterID, s.Survivors[i].Name, s.Survivors[i].ClusterID)
+	}
+	if len(best.Policy.VoterZones) > 0 {
+		// The cluster may have lost a whole region, whose members will all time out. Halve the timeout to shorten the
+		// outage. Mistaking a slow member for a lost one does little harm here: with voter zones, a recovery removes no
+		// member and deletes no member's data.
+		q.timeout /= 2
+	}
+	// Repeat, because each newly found member may know of further members.
+	for q.probePeers(ctx, s.Best()); q.ask(ctx, q.listedEndpoints(s.Survivors)); q.probePeers(ctx, s.Best()) {
+		s.Survivors = q.members(func(a *Asked) bool { return a.ClusterID == best.ClusterID })
+	}
+	for _, m := range s.Best().Members {
+		if !slices.ContainsFunc(s.Survivors, func(a Asked) bool { return a.ID == m.ID }) {
+			s.Unasked = append(s.Unasked, Unasked{Name: m.Name, Member: m})
+		}
+	}
+	slices.SortFunc(s.Unasked, func(a, b Unasked) int { return cmp.Compare(a.Name, b.Name) })
+	for i := range s.Unasked {
+		q.explain(&s.Unasked[i])
+	}
+	return s, ctx.Err()
+}
+
+// survey holds the responses that [askSurvivors] has collected from the members so far.
+type survey struct {
+	client *client.Client
+	nodes  []Asked
+	errs   map[string]error // of each endpoint that was asked; nil if it has responded
+
+	timeout      time.Duration          // of each request
+	responded    sync.Map               // has the IDs of the members that have responded
+	peerResponds map[string]func() bool // by peer address; waits for the result of the probe
+}
+
+// probePeers schedules a peer-port probe for each of a.Members. The probe overlaps with the request to the client port,
+// so a dead member costs one timeout instead of two. It is skipped if the client port responds quickly, since a probe
+// can make a healthy member report a refused connection.
+func (q *survey) probePeers(ctx context.Context, a *Asked) {
+	for _, m := range a.Members {
+		if q.peerResponds[m.PeerAddr] == nil {
+			// Callers wait on a channel, because waiting inside a sync.Once would stop the virtual time of tests.
+			responds, done := false, make(chan struct{})
+			probe := sync.OnceFunc(func() {
+				go func() {
+					defer close(done)
+					responds = peerPortResponds(ctx, q.client.Network, m.PeerAddr, max(q.timeout, peerProbeTimeout/2))
+				}()
+			})
+			q.peerResponds[m.PeerAddr] = func() bool { probe(); <-done; return responds }
+			time.AfterFunc(q.timeout/4, func() {
+				if _, ok := q.responded.Load(m.ID); !ok && ctx.Err() == nil {
+					probe()
+				}
+			})
+		}
+	}
+}
+
+// ask queries the endpoints, skipping those already queried. It reports whether any were new.
+func (q *survey) ask(ctx context.Context, endpoints []string) bool {
+	endpoints = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(endpoints))), func(e string) bool {
+		_, asked := q.errs[e]
+		return asked
+	})
+	nodes, errs := make([]Asked, len(endpoints)), make([]error, len(endpoints))
+	ctx, cancel := context.WithTimeout(ctx, q.timeout)
+	defer cancel()
+	var requests sync.WaitGroup
+	for i, e := range endpoints {
+		requests.Go(func() {
+			nodes[i], errs[i] = askSurvivor(ctx, q.client, e)
+			q.responded.Store(nodes[i].ID, true)
+		})
+	}
+	requests.Wait()
+	for i, e := range endpoints {
+		if q.errs[e] = errs[i]; errs[i] == nil {
+			q.nodes = append(q.nodes, nodes[i])
+		}
+	}
+	return len(endpoints) > 0
+}
+
+// askSurvivor asks the node at endpoint for the state of its log and membership.
+func askSurvivor(ctx context.Context, c *client.Client, endpoint string) (Asked, error) {
+	ctx, cancel := c.Timeout(ctx)
+	defer cancel()
+	s, err := admin.Get[recovery.Survivor](ctx, c.Only(endpoint), recovery.Path)
+	return Asked{s, endpoint}, err
+}
+
+// Reserve tells the running survivors which member the cluster will be rebuilt from. They then refuse any other
+// choice for [recovery.HoldTime]. Survivors are always contacted in the same order, so that one of two concurrent
+// recoveries succeeds. A survivor that rejects the caller's credentials is skipped, because its list of users may be
+// outdated.
+func (s *Survey) Reserve(ctx context.Context, c *client.Client) error {
+	return s.reserve(ctx, c, s.Survivors)
+}
+
+// KeepReserved renews the reservations made by [Survey.Reserve] until ctx ends. They could otherwise expire while the
+// member chosen for the recovery restarts.
+func (s *Survey) KeepReserved(ctx context.Context, c *client.Client) {
+	for wait.Sleep(ctx, recovery.HoldTime/3) == nil {
+		_ = s.reserve(ctx, c, s.Survivors[1:]) // fails once the survivors restart to join
+	}
+}
+
+func (s *Survey) reserve(ctx context.Context, c *client.Client, survivors []Asked) error {
+	ctx, cancel := context.WithTimeout(ctx, recovery.HoldTime/2) // no acceptance may expire before the last one
+	defer cancel()
+	for _, a := range slices.SortedStableFunc(slices.Values(survivors), byName) {
+		if a.Endpoint == "" || a.MustStop || a.Unfit != "" {
+			continue
+		}
+		req := recovery.Request{ID: a.ID, Generation: a.Generation, Epoch: a.Epoch, Chosen: s.Best().Name}
+		requestCtx, cancel := c.Timeout(ctx)
+		_, err := c.Only(a.Endpoint).Post(requestCtx, recovery.Path, req)
+		cancel()
+		response := new(admin.Error)
+		denied := errors.As(err, &response) &&
+			(response.Code == admin.CodeUnauthenticated || response.Code == admin.CodePermissionDenied)
+		if err != nil && !denied && (a.Damage == "" || response.Code == admin.CodeRefused) {
+			return &cmdline.ExitError{Code: cmdline.ExitFailed, Err: fmt.Errorf("nothing was changed, because %s has not agreed: %w", a.Name, err)}
+		}
+	}
+	return ctx.Err()
+}
+
+func byName(a, b Asked) int { return cmp.Compare(a.Name, b.Name) }
+
+// members returns the distinct members for which keep returns true, most up-to-date first. In a tie, it prefers a
+// running member that can restart itself, which saves the operator work. Remaining ties are broken by name, so that the
+// order doesn't depend on the endpoint.
+func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
+	for _, atOnce := range []bool{true, false} {
+		for _, a := range slices.SortedStableFunc(slices.Values(q.nodes), byName) {
+			same := func(b Asked) bool { return a.ID == b.ID && a.Dir == b.Dir }
+			runs := a.Endpoint != "" && !a.MustStop
+			if runs == atOnce && !a.ClusterID.IsZero() && keep(&a) && !slices.ContainsFunc(members, same) {
+				members = append(members, a)
+			}
+		}
+	}
+	slices.SortStableFunc(members, func(a, b Asked) int { return b.Compare(&a.Inspection) })
+	return members
+}
+
+// listedEndpoints returns the client addresses of the members that a survivor lists but that have not responded yet. It
+// includes members whose data directory was read directly, since that directory may be a copy.
+func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
+	for _, a := range survivors {
+		for _, m := range a.Members {
+			responded := func(b Asked) bool { return b.ID == m.ID && b.Endpoint != "" }
+			if m.ClientAddr != "" && !slices.ContainsFunc(survivors, responded) {
+				endpoints = append(endpoints, m.ClientAddr)
+			}
+		}
+	}
+	return endpoints
+}
+
+// explain records in u why u.Member could not be queried.
+func (q *survey) explain(u *Unasked) {
+	m := u.Member
+	i := slices.IndexFunc(q.nodes, func(a Asked) bool {
+		return a.Endpoint != "" && (a.Endpoint == m.ClientAddr || a.PeerAddr == m.PeerAddr)
+	})
+	switch {
+	case i >= 0:
+		u.Error, u.Joins = "a node without its data runs at "+q.nodes[i].Endpoint, q.nodes[i].ClusterID.IsZero()
+	case !m.NodeRole.StoresData():
+		u.Error = "it is a " + m.NodeRole.String() + ", which has no data and lists no client address"
+		u.Joins = m.WitnessToken == "" && q.peerResponds[m.PeerAddr]() // a witness token works only once
+	default:
+		u.Error, u.Runs = "it has no client address", q.peerResponds[m.PeerAddr]()
+		if err := q.errs[m.ClientAddr]; err != nil {
+			u.Error = err.Error()
+		}
+	}
+}
