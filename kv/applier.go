@@ -13,11 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/prefixquota"
-	"github.com/musterhq/muster/kv/internal/query"
-	"github.com/musterhq/muster/kv/internal/recent"
 	"github.com/musterhq/muster/kv/internal/watch"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -27,13 +23,13 @@ import (
 // If a method returns a gRPC error, [ErrBadCommand] or [ErrLeaseTerm], the command is rejected, identically on every
 // member (see refuses). Any other error is fatal to this member.
 type applier struct {
-	query.View              // reads everything, including uncommitted changes
+	engine.View             // reads everything, including uncommitted changes
 	disk        mvcc.Reader // reads only flushed tables
-	pending     query.Pending
+	pending     engine.Pending
 	unversioned unversioned
 	quotas      quotas
-	journal     journaldb.Writer
-	recent      recent.Cache
+	journal     engine.JournalWriter
+	recent      mvcc.Recent
 	putKeys     prefetched // of the puts of the current Apply call
 	txnKeys     prefetched // of the current transaction
 	expanded    expansions // of the current command
@@ -47,7 +43,7 @@ type applier struct {
 	onCommit      func(time.Duration)                // Options.OnCommit
 	onExecute     func(Caller, proto.Message) func() // Options.OnExecute
 	onGrant       func(Lease)                        // Options.OnGrant
-	recentBytes   int                                // see recent.New
+	recentBytes   int                                // see mvcc.NewRecent
 	summaryLimits mvcc.SummaryLimits                 // zero: the defaults
 
 	database       *engine.Database // the database that Apply writes to
@@ -67,16 +63,16 @@ type applier struct {
 func (a *applier) attach(d *engine.Database) error {
 	a.database = d
 	a.disk = mvcc.Reader{DB: d.DB, OnDisk: true}
-	a.recent = recent.New(d.State.Load().Applied, a.recentBytes)
+	a.recent = mvcc.NewRecent(d.State.Load().Applied, a.recentBytes)
 	migration, err := engine.ReadMigration(d.DB)
 	if err = errors.Join(err, a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d)); err != nil {
 		return err
 	}
-	if a.journal, err = journaldb.NewWriter(d.DB); err != nil {
+	if a.journal, err = engine.NewJournalWriter(d.DB); err != nil {
 		return err
 	}
-	a.quotas = quotas{growth: map[int]prefixquota.Amount{}}
-	if a.quotas.List, err = readQuotas(d.DB); err != nil {
+	a.quotas = quotas{growth: map[int]mvcc.QuotaAmount{}}
+	if a.quotas.Quotas, err = readQuotas(d.DB); err != nil {
 		return err
 	}
 	st := *d.State.Load()
@@ -87,7 +83,7 @@ func (a *applier) attach(d *engine.Database) error {
 	newest := max(st.Current, migration.Last.Revision)
 	d.Summary = mvcc.NewSummary(newest, cmp.Or(a.summaryLimits, mvcc.DefaultSummaryLimits()))
 	d.Hot.Reset(newest)
-	a.View = query.WithPending(d, &a.pending)
+	a.View = engine.ViewWithPending(d, &a.pending)
 	a.Newest = func(key []byte) (mvcc.Change, bool, error) { return a.latest(key, false) }
 	return nil
 }

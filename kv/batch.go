@@ -8,7 +8,6 @@ import (
 
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // A small command can change every key of the store. Such changes are not kept in
@@ -119,7 +118,7 @@ func (a *applier) commit(st *engine.State) error {
 // as leases and alarms, and the journal.
 func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	changes := a.pending.Changes
-	if len(changes) > query.MaxKeptChanges { // too large for a pooled batch: allocate all memory at once
+	if len(changes) > engine.MaxKeptChanges { // too large for a pooled batch: allocate all memory at once
 		size = 1 << 10
 		for i := range changes {
 			size += mvcc.BatchBytes(changes[i].Key, changes[i].Value)

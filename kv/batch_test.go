@@ -16,7 +16,6 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/query"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -387,7 +386,7 @@ func TestPreviousTooLarge(t *testing.T) {
 	defer d.Close()
 	before := describe(t, d.Store)
 	d.usePartialBatches(nil)
-	d.applier().limits.previousBytes = 100 * (5 + 20 + query.KeyOverhead)
+	d.applier().limits.previousBytes = 100 * (5 + 20 + engine.KeyOverhead)
 	del := func(end string, prev bool) *pb.DeleteRangeRequest {
 		return &pb.DeleteRangeRequest{Key: []byte("k/"), RangeEnd: []byte(end), PrevKv: prev}
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
-	"github.com/musterhq/muster/kv/internal/prefixquota"
+	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -39,8 +39,8 @@ const (
 	opMigration       = 11 // followed by a migrationstate.Step instead of a request
 	opJournal         = 12 // followed by a journal.Command, as JSON
 	opStamp           = 13 // header: Unix time in nanoseconds (8, BE); followed by another command
-	opQuota           = 14 // followed by a prefixquota.Record with the new limits
-	opQuotaCount      = 15 // followed by a prefixquota.Record; see addQuotaCount
+	opQuota           = 14 // followed by a mvcc.QuotaRecord with the new limits
+	opQuotaCount      = 15 // followed by a mvcc.QuotaRecord; see addQuotaCount
 	opBump            = 16 // header: the number to add to the revision (8, BE); no request
 	opCompressed      = 17 // see compress.go
 )
@@ -230,7 +230,7 @@ type command struct {
 	op        byte
 	step      *migrationstate.Step // the request, if op is opMigration
 	journal   *journal.Command     // the request, if op is opJournal
-	quota     *prefixquota.Record  // the request, if op is opQuota or opQuotaCount
+	quota     *mvcc.QuotaRecord    // the request, if op is opQuota or opQuotaCount
 	bump      int64                // the request, if op is opBump
 	request   proto.Message        // the request, for all other ops
 	term, seq uint64               // of the leader that sent a lease command; 0: a client sent it
@@ -271,7 +271,7 @@ func decodeCommand(e statemachine.Entry, alloc func(n int) []byte) (c command, e
 		return c, nil
 	}
 	if c.op == opQuota || c.op == opQuotaCount {
-		r, ok := prefixquota.Decode(b)
+		r, ok := mvcc.DecodeQuota(b)
 		if c.quota = &r; !ok {
 			return c, ErrBadCommand
 		}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
 // runDelete executes a delete request that is not part of a transaction.
@@ -42,7 +41,7 @@ func (a *applier) deleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse
 		a.pending.Changes = slices.Grow(a.pending.Changes, len(keys))
 		for _, k := range keys {
 			a.detach(&leases, k.key, k.lease)
-			a.quotas.noteChange(k.key, prefixquota.OfKey(k.key, k.valueLen), prefixquota.Amount{})
+			a.quotas.noteChange(k.key, mvcc.AmountOfKey(k.key, k.valueLen), mvcc.QuotaAmount{})
 			if err := a.write(k.key, nil, mvcc.Meta{}); err != nil {
 				return nil, err
 			}

@@ -78,13 +78,9 @@
 // This package applies commands. The packages in kv/internal do the rest:
 //
 //   - engine: the Pebble database, its files and their verification, the purge of compacted
-//     history, and the index, which serves requests that need few values or none
-//   - mvcc: the encoding of versions and of the event log, which lists the changed keys by
-//     revision for watches and the purge; cached counts of keys
-//   - query: reads as of one revision, range requests, sorting
-//   - recent: a cache of the metadata of recently written keys
-//   - journaldb: the records of the journal, and reading the changes of its entries
-//   - load, bulk: building a database from a backup or a file; writing tables, and sorting on disk
-//   - reorder: listing the versions by revision, for an export
-//   - watch, auth, quota: watches; users and roles; the records of quotas
+//     history, the index that serves requests for few values or none, range requests, and the journal
+//   - mvcc: the encoding of versions, quotas and the event log, which lists the changed keys by
+//     revision for watches and the purge; caches of counts and of recently written keys
+//   - bulk: building a database from a backup or a file, and listing its versions for an export
+//   - watch, auth: watches; users and roles
 package kv

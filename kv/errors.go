@@ -9,7 +9,6 @@ import (
 
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // These errors reject a request. They are etcd's own gRPC errors, so that a server can
@@ -62,7 +61,7 @@ var (
 var (
 	ErrPreviousTooLarge = status.Error(codes.ResourceExhausted, "muster: the previous values requested with prev_kv exceed 1 GiB, "+
 		"which is too much for one response: leave out prev_kv or split the request; nothing was changed")
-	ErrAnswerTooLarge = query.ErrTooLarge
+	ErrAnswerTooLarge = engine.ErrTooLarge
 )
 
 // These errors reject a request during a migration from etcd. The request changed

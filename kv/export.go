@@ -16,7 +16,6 @@ import (
 	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/reorder"
 )
 
 // Export is a reader of a snapshot file, without the SHA-256 that the caller must append. [Store.Export] returns one
@@ -75,7 +74,7 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	versions := &reorder.Versions{Scratch: bulk.Scratch{FileBytes: 32 << 20}, MemoryBytes: 64 << 20, Progress: progress}
+	versions := &bulk.Versions{Scratch: bulk.Scratch{FileBytes: 32 << 20}, MemoryBytes: 64 << 20, Progress: progress}
 	versions.Scratch.FS, _ = storefs.Files(s.opt.FS)
 	if dir, err := s.MkdirTemp(); err == nil {
 		versions.Scratch.Dir = dir
@@ -87,7 +86,7 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 
 // startExport starts the goroutine that writes an export, and waits until the export's size is known. Closing the
 // export also calls versions.Close.
-func startExport(ctx context.Context, s *Store, versions *reorder.Versions) (*Export, error) {
+func startExport(ctx context.Context, s *Store, versions *bulk.Versions) (*Export, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
 	e := &Export{stream: &exportStream{r, cancel, make(chan struct{}), versions.Close}}
@@ -106,7 +105,7 @@ func startExport(ctx context.Context, s *Store, versions *reorder.Versions) (*Ex
 
 // writeExport writes the store to out in etcd's format, after passing the export's size and revision to the callback.
 func writeExport(
-	ctx context.Context, s *Store, out *io.PipeWriter, versions *reorder.Versions, prepared func(size, revision int64),
+	ctx context.Context, s *Store, out *io.PipeWriter, versions *bulk.Versions, prepared func(size, revision int64),
 ) error {
 	var w *etcdsnap.Writer
 	var revision int64

@@ -19,7 +19,6 @@ import (
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/bulk"
-	"github.com/musterhq/muster/kv/internal/reorder"
 )
 
 // exportFile exports a store and returns the path of the file.
@@ -142,7 +141,7 @@ func TestExportIsTheSameWithAnyFreeSpace(t *testing.T) {
 				return nil
 			})
 			scratch := bulk.Scratch{FS: disk, Dir: "/tmp", FileBytes: 10_000}
-			e, err := startExport(t.Context(), d.Store, &reorder.Versions{Scratch: scratch, MemoryBytes: c.memory})
+			e, err := startExport(t.Context(), d.Store, &bulk.Versions{Scratch: scratch, MemoryBytes: c.memory})
 			must(t, err)
 			if used, _ := disk.Used(); used > c.free/3 {
 				t.Errorf("%+v: the export uses %d bytes", c, used)
@@ -162,7 +161,7 @@ func TestUnreadExportDoesNotKeepTheStoreOpen(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	copied, err := d.Export(ctx, nil)
 	must(t, err)
-	streamed, err := startExport(ctx, d.Store, &reorder.Versions{MemoryBytes: 1 << 20})
+	streamed, err := startExport(ctx, d.Store, &bulk.Versions{MemoryBytes: 1 << 20})
 	must(t, err)
 	cancel()
 	must(t, d.Close())

@@ -9,7 +9,6 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/load"
 )
 
 // Import converts a file in etcd's format to a snapshot of a store in the empty directory
@@ -42,7 +41,7 @@ func importWith(ctx context.Context, file, dir string, noHistory bool, progress 
 	slices.SortFunc(f.Alarms, byKindAndMember)
 	scratch := bulk.Scratch{FileBytes: engine.TableBytes, MinFree: min(f.Size/8, minFree)}
 	return loadWith(ctx, dir, scratch, func(l journal.Loader) error {
-		loader := l.(*load.Loader)
+		loader := l.(*bulk.Loader)
 		loader.NoHistory = noHistory
 		return loader.File(f, progress)
 	})

@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -31,7 +30,7 @@ func (j storeJournal) ViewForScan(ctx context.Context, read func(context.Context
 
 // use loads the backup journal's state into v, and passes v to the read callback.
 func (v *journalView) use(ctx context.Context, read func(context.Context, journal.View) error) error {
-	stored, err := journaldb.Read(v.snapshot)
+	stored, err := engine.ReadJournal(v.snapshot)
 	if err != nil {
 		return err
 	}
@@ -110,7 +109,7 @@ func (v *journalView) Entries(
 	if change != nil {
 		cached = v.database.Unshipped.Read(v.state.Current)
 	}
-	changes := journaldb.NewChanges(v.snapshot, cached, v.state.Current)
+	changes := engine.NewJournalChanges(v.snapshot, cached, v.state.Current)
 	defer func() { err = cmp.Or(err, changes.Close()) }()
 	kv := &mvccpb.KeyValue{}
 	var size int64 // of the changes of the current entry
@@ -121,7 +120,7 @@ func (v *journalView) Entries(
 		size += int64(len(c.Key) + len(c.Value))
 		return change(c.Export(kv))
 	}
-	return journaldb.Entries(v.snapshot, after, through, func(e *journal.Entry, before int64) error {
+	return engine.JournalEntries(v.snapshot, after, through, func(e *journal.Entry, before int64) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}

@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // MaxLeaseTTL is the maximum time to live of a lease in seconds, as in etcd.
@@ -131,7 +130,7 @@ func (s *Store) EachLeasedKey(ctx context.Context, visit func(lease int64, key [
 }
 
 func (s *Store) eachAttachment(ctx context.Context, lower, upper []byte, visit func(int64, []byte) error) error {
-	return readView(s, func(v *query.View) error {
+	return readView(s, func(v *engine.View) error {
 		visited := 0
 		return engine.Scan(v.DB, lower, upper, func(attachment, _ []byte) error {
 			key, err := mvcc.AttachedKey(attachment)
@@ -149,7 +148,7 @@ func (s *Store) eachAttachment(ctx context.Context, lower, upper []byte, visit f
 // CountLeaseKeys returns the number of keys that are attached to a lease. It stops counting at limit, which must be
 // positive.
 func (s *Store) CountLeaseKeys(id int64, limit int) (n int, err error) {
-	err = readView(s, func(v *query.View) error {
+	err = readView(s, func(v *engine.View) error {
 		lower, upper := mvcc.AttachmentBounds(id)
 		return mvcc.VisitEntries(v.DB, lower, upper, func(it *pebble.Iterator) (bool, error) {
 			n++

@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/load"
 )
 
 // minFree is the free disk space, in bytes, below which restoring a store from a backup fails.
@@ -38,7 +37,7 @@ func LoadCompacted(ctx context.Context, dir string, fill func(journal.Loader) er
 
 func withoutHistory(fill func(journal.Loader) error) func(journal.Loader) error {
 	return func(l journal.Loader) error {
-		l.(*load.Loader).NoHistory = true
+		l.(*bulk.Loader).NoHistory = true
 		return fill(l)
 	}
 }
@@ -68,7 +67,7 @@ func loadWith(ctx context.Context, dir string, scratch bulk.Scratch, fill func(j
 	e := engineOf(newTemporary(storefs.For(fs)))
 	e.NoMerging = true
 	return e.WithSnapshot(dir, func(d *engine.Database) error {
-		l := load.New(ctx, e, d, scratch)
+		l := bulk.NewLoader(ctx, e, d, scratch)
 		defer l.Close()
 		if err := fill(l); err != nil {
 			return err

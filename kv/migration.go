@@ -18,10 +18,9 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv/internal/auth"
+	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/load"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // During a migration, the store copies the history of an etcd cluster and refuses the writes of clients. Copying a
@@ -46,7 +45,7 @@ func (s *Store) Migration() *migrationstate.Record { return engineOf(s).State().
 //
 // Deprecated: Only muster itself can use it: visit takes an internal type.
 func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
-	return readView(s, func(v *query.View) error {
+	return readView(s, func(v *engine.View) error {
 		var batch []etcdsnap.Change
 		v.Summary = nil // it may not have the newest versions yet
 		err := v.Each(context.Background(), keyrange.Span{}, math.MaxInt64, mvcc.KeysOnly, func(c *mvcc.Change) (_ bool, err error) {
@@ -209,7 +208,7 @@ func (a *applier) importChanges(changes []etcdsnap.Change) error {
 // importLeases adds or replaces leases.
 func (a *applier) importLeases(leases []etcdsnap.Lease) {
 	for _, imported := range leases {
-		l := Lease(load.LimitLease(imported))
+		l := Lease(bulk.LimitLease(imported))
 		a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
 		a.leaseChanged(l, nil)
 		a.leaseChanged(l, LeaseFollower.LeaseGranted)

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/recent"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -17,7 +16,7 @@ import (
 // commands' memory.
 type prefetched struct {
 	keys  [][]byte // sorted
-	metas []recent.Entry
+	metas []mvcc.RecentEntry
 }
 
 // putKeyTag is the protobuf tag of a PutRequest's key, which is encoded first.
@@ -66,16 +65,16 @@ func (a *applier) prefetch(p *prefetched) error {
 		if err != nil {
 			return err
 		}
-		p.metas = append(p.metas, recent.EntryOf(&c))
+		p.metas = append(p.metas, mvcc.RecentEntryOf(&c))
 	}
 	return nil
 }
 
-func (p *prefetched) get(key []byte) (recent.Entry, bool) {
+func (p *prefetched) get(key []byte) (mvcc.RecentEntry, bool) {
 	if i, ok := slices.BinarySearchFunc(p.keys, key, bytes.Compare); ok {
 		return p.metas[i], true
 	}
-	return recent.Entry{}, false
+	return mvcc.RecentEntry{}, false
 }
 
 func (p *prefetched) reset() {

@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/kv/internal/query"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -20,7 +20,7 @@ import (
 // the keys were written.
 func TestPreviousValuesOfManyKeys(t *testing.T) {
 	depth.NoRace(t)
-	const size = 5 + 20 + query.KeyOverhead
+	const size = 5 + 20 + engine.KeyOverhead
 	singles := func(n int) (ops []*pb.RequestOp) {
 		for i := range n {
 			op := putOp(fmt.Sprintf("k/0%02d", i), "new")
@@ -101,9 +101,9 @@ func TestReplyTooLarge(t *testing.T) {
 		{&pb.RangeRequest{Limit: 10, SortOrder: pb.RangeRequest_DESCEND}, 0, false},
 		{&pb.RangeRequest{MinModRevision: 97}, 5 * 100, false},
 	} {
-		must(t, readView(d.Store, func(v *query.View) error {
-			if v.ReplyBytesLeft != query.MaxReplyBytes {
-				t.Errorf("a reader starts with %d bytes left, want %d", v.ReplyBytesLeft, query.MaxReplyBytes)
+		must(t, readView(d.Store, func(v *engine.View) error {
+			if v.ReplyBytesLeft != engine.MaxReplyBytes {
+				t.Errorf("a reader starts with %d bytes left, want %d", v.ReplyBytesLeft, engine.MaxReplyBytes)
 			}
 			v.ReplyBytesLeft = tt.left
 			if _, err := v.Range(t.Context(), span(tt.r)); errors.Is(err, ErrAnswerTooLarge) != tt.refused {
@@ -117,7 +117,7 @@ func TestReplyTooLarge(t *testing.T) {
 		{Request: &pb.RequestOp_RequestRange{RequestRange: span(&pb.RangeRequest{})}},
 	}}
 	for left, refused := range map[int64]bool{200 * 100: false, 200*100 - 1: true} {
-		must(t, readView(d.Store, func(v *query.View) error {
+		must(t, readView(d.Store, func(v *engine.View) error {
 			v.ReplyBytesLeft = left
 			if _, err := readTxn(t.Context(), v, two); errors.Is(err, ErrAnswerTooLarge) != refused {
 				t.Errorf("two ranges with %d bytes left: %v", left, err)

@@ -20,7 +20,6 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // store returns a store whose purger writes small batches, each only after
@@ -239,7 +238,7 @@ func TestPurgeWaitsForReaders(t *testing.T) {
 	d := newDriver(t)
 	d.put("a", "1")
 	var early int64
-	must(t, readView(d.Store, func(v *query.View) error {
+	must(t, readView(d.Store, func(v *engine.View) error {
 		d.put("a", "2")
 		d.do(&pb.CompactionRequest{Revision: 3})
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)

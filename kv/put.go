@@ -4,7 +4,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
 // putReply holds the response of a put and its header in one allocation.
@@ -57,7 +56,7 @@ func (a *applier) put(p *pb.PutRequest) (resp *pb.PutResponse, err error) {
 		m.Create, m.Version = prev.Create, prev.Version+1
 	}
 	a.moveAttachment(p.GetKey(), prev.Lease, lease)
-	a.quotas.noteChange(p.GetKey(), amountOf(p.GetKey(), &prev), prefixquota.OfKey(p.GetKey(), len(value)))
+	a.quotas.noteChange(p.GetKey(), amountOf(p.GetKey(), &prev), mvcc.AmountOfKey(p.GetKey(), len(value)))
 	a.counters.puts.Add(1)
 	a.counters.putBytes.Add(uint64(len(p.GetKey()) + len(value)))
 	if err := a.write(p.GetKey(), value, m); err != nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
 // MaxQuotas is the number of prefixes that can have a quota. Each write compares its key with all of them.
@@ -54,7 +53,7 @@ func (s *Store) Quotas() (quotas []Quota) {
 // EncodeQuota encodes a command that sets the quota of a prefix, or deletes it if both limits are 0. The proposing
 // member must check the caller's permission. Releases before 0.4.0 can't apply the command.
 func EncodeQuota(prefix string, maxKeys, maxBytes int64) ([]byte, error) {
-	r := prefixquota.Record{Quota: etcdsnap.Quota{Prefix: prefix, MaxKeys: maxKeys, MaxBytes: maxBytes}}
+	r := mvcc.QuotaRecord{Quota: etcdsnap.Quota{Prefix: prefix, MaxKeys: maxKeys, MaxBytes: maxBytes}}
 	switch {
 	case maxKeys < 0 || maxBytes < 0:
 		return nil, errors.New("a quota's limit can't be negative")
@@ -70,7 +69,7 @@ func (s *Store) NeedsQuotaCount() bool { return nextToCount(engineOf(s).State())
 
 // nextToCount returns a quota whose keys must be counted, or nil. It returns nil during a migration, because each step
 // of the migration would reset the count.
-func nextToCount(st *engine.State) *prefixquota.Record {
+func nextToCount(st *engine.State) *mvcc.QuotaRecord {
 	if len(st.Quotas) == 0 || st.Migration.ReadOnly() {
 		return nil
 	}
@@ -96,14 +95,14 @@ func (s *Store) CountQuota(ctx context.Context) (command []byte, err error) {
 		return nil, err
 	}
 	count := *r
-	count.Used = prefixquota.Amount{Keys: u.Total.Keys, Bytes: u.Total.Bytes}.Minus(r.Used)
+	count.Used = mvcc.QuotaAmount{Keys: u.Total.Keys, Bytes: u.Total.Bytes}.Minus(r.Used)
 	return count.Append([]byte{opQuotaCount}), nil
 }
 
-func readQuotas(db pebble.Reader) (list prefixquota.List, err error) {
+func readQuotas(db pebble.Reader) (list mvcc.Quotas, err error) {
 	lower, upper := mvcc.QuotaBounds()
 	err = engine.Scan(db, lower, upper, func(key, value []byte) error {
-		r, ok := prefixquota.Decode(value)
+		r, ok := mvcc.DecodeQuota(value)
 		if !ok {
 			return fmt.Errorf("damaged store: can't decode the quota record %q", key)
 		}
@@ -115,27 +114,27 @@ func readQuotas(db pebble.Reader) (list prefixquota.List, err error) {
 
 // quotas holds the quotas as the applier sees them.
 type quotas struct {
-	prefixquota.List
-	published bool                       // readers share the list, so it must be copied before a change
-	growth    map[int]prefixquota.Amount // the current command's change of each quota's usage, by index in List
+	mvcc.Quotas
+	published bool                     // readers share the list, so it must be copied before a change
+	growth    map[int]mvcc.QuotaAmount // the current command's change of each quota's usage, by index in List
 }
 
 // publish returns the list of quotas for other goroutines to read. Later changes are made to a copy.
-func (q *quotas) publish() prefixquota.List {
+func (q *quotas) publish() mvcc.Quotas {
 	q.published = true
-	return q.List
+	return q.Quotas
 }
 
 // writable returns the list of quotas for modification. If readers share the list, it is copied first.
-func (q *quotas) writable() prefixquota.List {
+func (q *quotas) writable() mvcc.Quotas {
 	if q.published {
-		q.List, q.published = slices.Clone(q.List), false
+		q.Quotas, q.published = slices.Clone(q.Quotas), false
 	}
-	return q.List
+	return q.Quotas
 }
 
 // storeQuota replaces the quota at index i. This can't be rolled back, so the current command must not fail afterwards.
-func (a *applier) storeQuota(i int, r prefixquota.Record) {
+func (a *applier) storeQuota(i int, r mvcc.QuotaRecord) {
 	a.quotas.writable()[i] = r
 	a.setUnversioned(mvcc.QuotaKey(r.Prefix), r.Append(nil))
 }
@@ -146,17 +145,17 @@ func (a *applier) setQuota(q etcdsnap.Quota) error {
 	case q.Unlimited() && !found:
 		return ErrQuotaNotFound
 	case q.Unlimited():
-		a.quotas.List = slices.Delete(a.quotas.writable(), i, i+1)
+		a.quotas.Quotas = slices.Delete(a.quotas.writable(), i, i+1)
 		a.deleteUnversioned(mvcc.QuotaKey(q.Prefix))
 	case found:
-		r := a.quotas.List[i]
+		r := a.quotas.Quotas[i]
 		r.Quota = q
 		a.storeQuota(i, r)
-	case len(a.quotas.List) >= MaxQuotas:
+	case len(a.quotas.Quotas) >= MaxQuotas:
 		return ErrTooManyQuotas
 	default:
-		a.quotas.List = slices.Insert(a.quotas.writable(), i, prefixquota.Record{})
-		a.storeQuota(i, prefixquota.Record{Quota: q, Uncounted: a.baseRevision})
+		a.quotas.Quotas = slices.Insert(a.quotas.writable(), i, mvcc.QuotaRecord{})
+		a.storeQuota(i, mvcc.QuotaRecord{Quota: q, Uncounted: a.baseRevision})
 	}
 	a.entry.Quotas = []etcdsnap.Quota{q}
 	return nil
@@ -164,19 +163,19 @@ func (a *applier) setQuota(q etcdsnap.Quota) error {
 
 // addQuotaCount applies a command from [Store.CountQuota], which charges a new quota for the keys that predate it. It
 // does nothing if those keys are already counted, or if the quota was set again at a later revision.
-func (a *applier) addQuotaCount(count *prefixquota.Record) {
+func (a *applier) addQuotaCount(count *mvcc.QuotaRecord) {
 	i, found := a.quotas.Find(count.Prefix)
 	if !found {
 		return
 	}
-	if r := a.quotas.List[i]; r.Uncounted != 0 && r.Uncounted == count.Uncounted {
-		a.storeQuota(i, prefixquota.Record{Quota: r.Quota, Used: r.Used.Plus(count.Used)})
+	if r := a.quotas.Quotas[i]; r.Uncounted != 0 && r.Uncounted == count.Uncounted {
+		a.storeQuota(i, mvcc.QuotaRecord{Quota: r.Quota, Used: r.Used.Plus(count.Used)})
 	}
 }
 
 // resetQuotaCounts marks all quotas as not counted. A migration calls it, because its writes bypass the quotas.
 func (a *applier) resetQuotaCounts() {
-	for i, r := range a.quotas.List {
-		a.storeQuota(i, prefixquota.Record{Quota: r.Quota, Uncounted: a.baseRevision})
+	for i, r := range a.quotas.Quotas {
+		a.storeQuota(i, mvcc.QuotaRecord{Quota: r.Quota, Uncounted: a.baseRevision})
 	}
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
 // A large command spans several Pebble batches, and can't be refused once the first is written. So a command's effect
@@ -30,7 +29,7 @@ func IsQuotaExceeded(err error) bool {
 
 // checkGrowth returns an error if the given growth would exceed the prefix quota r. It doesn't use [ErrNoSpace], which
 // would tell etcd clients that the whole store is full.
-func checkGrowth(r *prefixquota.Record, growth prefixquota.Amount) error {
+func checkGrowth(r *mvcc.QuotaRecord, growth mvcc.QuotaAmount) error {
 	limit, unit := r.Exceeded(growth)
 	if limit == 0 {
 		return nil
@@ -45,15 +44,15 @@ func checkGrowth(r *prefixquota.Record, growth prefixquota.Amount) error {
 }
 
 // amountOf returns how much a key's newest version counts against a quota.
-func amountOf(key []byte, newest *mvcc.Change) prefixquota.Amount {
+func amountOf(key []byte, newest *mvcc.Change) mvcc.QuotaAmount {
 	if newest.Deleted() {
-		return prefixquota.Amount{}
+		return mvcc.QuotaAmount{}
 	}
-	return prefixquota.OfKey(key, newest.ValueLen())
+	return mvcc.AmountOfKey(key, newest.ValueLen())
 }
 
 // currentAmount returns how much key currently counts toward a quota.
-func (a *applier) currentAmount(key []byte) (prefixquota.Amount, error) {
+func (a *applier) currentAmount(key []byte) (mvcc.QuotaAmount, error) {
 	newest, _, err := a.latest(key, false)
 	return amountOf(key, &newest), err
 }
@@ -67,9 +66,9 @@ func (a *applier) checkPutQuotas(p *pb.PutRequest) error {
 	if p.GetIgnoreLease() && before.Keys == 0 {
 		return cmp.Or(err, ErrKeyNotFound)
 	}
-	for i := 0; i < len(a.quotas.List) && err == nil; i++ {
-		if r := &a.quotas.List[i]; r.Covers(p.GetKey()) {
-			err = checkGrowth(r, prefixquota.OfKey(p.GetKey(), len(p.GetValue())).Minus(before))
+	for i := 0; i < len(a.quotas.Quotas) && err == nil; i++ {
+		if r := &a.quotas.Quotas[i]; r.Covers(p.GetKey()) {
+			err = checkGrowth(r, mvcc.AmountOfKey(p.GetKey(), len(p.GetValue())).Minus(before))
 		}
 	}
 	return err
@@ -78,21 +77,21 @@ func (a *applier) checkPutQuotas(p *pb.PutRequest) error {
 // putEffect holds the quota usage of a key before and after a transaction that puts the key.
 type putEffect struct {
 	key           []byte
-	before, after prefixquota.Amount
+	before, after mvcc.QuotaAmount
 }
 
 // checkTxnQuotas returns an error if a quota forbids the net effect of a transaction's operations.
 func (a *applier) checkTxnQuotas(ops []*pb.RequestOp) error {
-	if len(a.quotas.List) == 0 {
+	if len(a.quotas.Quotas) == 0 {
 		return nil
 	}
 	puts, err := a.putEffects(ops)
 	if err != nil || len(puts) == 0 {
 		return err
 	}
-	for i := range a.quotas.List {
-		r := &a.quotas.List[i]
-		var growth prefixquota.Amount
+	for i := range a.quotas.Quotas {
+		r := &a.quotas.Quotas[i]
+		var growth mvcc.QuotaAmount
 		for _, p := range puts {
 			if r.Covers(p.key) {
 				growth = growth.Plus(p.after).Minus(p.before)
@@ -114,7 +113,7 @@ func (a *applier) putEffects(ops []*pb.RequestOp) (puts []putEffect, _ error) {
 		if d := op.GetRequestDeleteRange(); d != nil {
 			deleted := keyrange.Of(d.GetKey(), d.GetRangeEnd())
 			for i, _ := findPut(puts, deleted.From); i < len(puts) && deleted.Contains(puts[i].key); i++ {
-				puts[i].after = prefixquota.Amount{}
+				puts[i].after = mvcc.QuotaAmount{}
 			}
 		}
 		p := op.GetRequestPut()
@@ -129,7 +128,7 @@ func (a *applier) putEffects(ops []*pb.RequestOp) (puts []putEffect, _ error) {
 			}
 			puts = slices.Insert(puts, i, putEffect{key: p.GetKey(), before: before})
 		}
-		puts[i].after = prefixquota.OfKey(p.GetKey(), len(p.GetValue()))
+		puts[i].after = mvcc.AmountOfKey(p.GetKey(), len(p.GetValue()))
 	}
 	return puts, nil
 }
@@ -141,7 +140,7 @@ func findPut(puts []putEffect, key []byte) (i int, found bool) {
 // checkGrowthAfterDeletes is like checkGrowth, but gives credit for the keys that ops delete. Keys listed in puts are
 // skipped, because they are already accounted for. The scan stops as soon as the net growth fits the quota.
 func (a *applier) checkGrowthAfterDeletes(
-	r *prefixquota.Record, growth prefixquota.Amount, ops []*pb.RequestOp, puts []putEffect,
+	r *mvcc.QuotaRecord, growth mvcc.QuotaAmount, ops []*pb.RequestOp, puts []putEffect,
 ) error {
 	var allowed bool
 	subtract := func(c *mvcc.Change) (more bool, _ error) {
@@ -173,9 +172,9 @@ func deletedSpans(ops []*pb.RequestOp) keyrange.Spans {
 }
 
 // noteChange records that the current command has changed a key's quota usage from before to after.
-func (q *quotas) noteChange(key []byte, before, after prefixquota.Amount) {
-	for i := range q.List {
-		if q.List[i].Covers(key) {
+func (q *quotas) noteChange(key []byte, before, after mvcc.QuotaAmount) {
+	for i := range q.Quotas {
+		if q.Quotas[i].Covers(key) {
 			q.growth[i] = q.growth[i].Plus(after).Minus(before)
 		}
 	}
@@ -188,7 +187,7 @@ func (a *applier) releaseQuotas(key []byte) error {
 		return nil
 	}
 	before, err := a.currentAmount(key)
-	a.quotas.noteChange(key, before, prefixquota.Amount{})
+	a.quotas.noteChange(key, before, mvcc.QuotaAmount{})
 	return err
 }
 
@@ -198,7 +197,7 @@ func (a *applier) updateQuotaUsage() {
 		return
 	}
 	for i, growth := range a.quotas.growth {
-		if r := a.quotas.List[i]; growth != (prefixquota.Amount{}) {
+		if r := a.quotas.Quotas[i]; growth != (mvcc.QuotaAmount{}) {
 			r.Used = r.Used.Plus(growth)
 			a.storeQuota(i, r)
 		}

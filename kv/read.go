@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // SizeError is returned by [Store.RangeWithin] and [Store.ReadTxnWithin] if a request needs
@@ -27,7 +27,7 @@ func (e *SizeError) Error() string {
 }
 
 // checkMemory returns a [SizeError] if a request has needed more memory than v allows.
-func checkMemory(v *query.View) error {
+func checkMemory(v *engine.View) error {
 	if v.Memory.Exceeded() {
 		return &SizeError{Bytes: v.Memory.Needed}
 	}
@@ -45,7 +45,7 @@ func (s *Store) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRespons
 // needs more, it returns a [*SizeError].
 func (s *Store) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
 	var resp *pb.RangeResponse
-	err := readView(s, func(v *query.View) (err error) {
+	err := readView(s, func(v *engine.View) (err error) {
 		v.Memory.Limit = maxBytes
 		resp, err = v.Range(ctx, r)
 		if err == nil && v.Memory.Exceeded() {
@@ -68,7 +68,7 @@ func (s *Store) ReadTxn(ctx context.Context, t *pb.TxnRequest) (*pb.TxnResponse,
 // request needs more, it returns a [*SizeError].
 func (s *Store) ReadTxnWithin(ctx context.Context, t *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
 	var resp *pb.TxnResponse
-	err := readView(s, func(v *query.View) error {
+	err := readView(s, func(v *engine.View) error {
 		v.Memory.Limit = maxBytes
 		b, err := chooseBranch(ctx, v, t)
 		if err != nil {
@@ -90,8 +90,8 @@ func (s *Store) ReadTxnWithin(ctx context.Context, t *pb.TxnRequest, maxBytes in
 }
 
 // readView calls f with a view of the current revision.
-func readView(s *Store, f func(*query.View) error) (err error) {
-	v, err := query.Open(engineOf(s))
+func readView(s *Store, f func(*engine.View) error) (err error) {
+	v, err := engine.OpenView(engineOf(s))
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (s *Store) RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, 
 		return sendParts(resp, chunk, send)
 	}
 	s.counters.ranges.Add(1)
-	return query.Stream(ctx, engineOf(s), r, chunk, send)
+	return engine.StreamRange(ctx, engineOf(s), r, chunk, send)
 }
 
 // sendParts sends a response in parts.
@@ -150,7 +150,7 @@ func sendParts(resp *pb.RangeResponse, chunk int, send func(*pb.RangeResponse) e
 // in the event of a watch. The result is nil if the history has no such change. Like
 // [Store.Range], LastChange returns [ErrCompacted] or [ErrFutureRev] if rev can't be read.
 func (s *Store) LastChange(key []byte, rev int64) (change *mvccpb.KeyValue, err error) {
-	err = readView(s, func(v *query.View) error {
+	err = readView(s, func(v *engine.View) error {
 		rev, err := v.ReadRevision(rev)
 		if err != nil {
 			return err

@@ -9,7 +9,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -114,7 +113,7 @@ func prepareFounding(s *Store, d *engine.Database, opt FoundingOptions) (uint64,
 	if opt.MarkCompacted {
 		st.Compacted = st.Current
 	}
-	if err := journaldb.Reset(d.DB, opt.BackupRecord); err != nil {
+	if err := engine.ResetJournal(d.DB, opt.BackupRecord); err != nil {
 		return 0, err
 	}
 	deleted := [][]byte{leaseTermKey()}

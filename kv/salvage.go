@@ -6,7 +6,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/intact"
 )
 
 // Loss says what a store from [Stopped.Copy] lacks. It has these fields:
@@ -19,17 +18,17 @@ import (
 //	Quotas        bool       // quotas may be missing or outdated
 //	Alarms        bool       // alarms may be missing or outdated
 //	Applied       bool       // the applied index is lost, so no further log entry may be applied
-type Loss = intact.Loss
+type Loss = engine.Loss
 
 // LostKey is a key whose newest version is lost. It has these fields:
 //
 //	Key      []byte
 //	Revision int64 // of the lost version
 //	Kept     int64 // revision of the older version that the key has instead; 0: the key is missing
-type LostKey = intact.LostKey
+type LostKey = engine.LostKey
 
 // KeyRange is the inclusive range of keys [First, Last]. A nil Last means no upper bound.
-type KeyRange = intact.KeyRange
+type KeyRange = engine.KeyRange
 
 // Stopped is a store that is not open, or a snapshot of one. It may be damaged.
 type Stopped struct {
@@ -77,7 +76,7 @@ func (s *Stopped) Copy(ctx context.Context, dir string) (loss Loss, err error) {
 	}
 	err = e.WithDatabase(dir, engine.FirstDB, func(d *engine.Database) (err error) {
 		var damage []error
-		if loss, damage, err = intact.Copy(ctx, e, s.path, s.Applied, d); len(damage) > 0 {
+		if loss, damage, err = engine.CopyIntact(ctx, e, s.path, s.Applied, d); len(damage) > 0 {
 			s.Damage = damage
 		}
 		return err

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/recent"
+	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/watch"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -149,7 +149,7 @@ func (s *Store) resetRecent() error {
 		return err
 	}
 	most := a.recent.Limit
-	a.recent = recent.New(a.database.State.Load().Applied, a.recentBytes)
+	a.recent = mvcc.NewRecent(a.database.State.Load().Applied, a.recentBytes)
 	a.recent.Limit = most
 	return nil
 }

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // branch is the branch of a transaction that its compares selected, along with the selected branches of nested
@@ -22,7 +22,7 @@ type branch struct {
 	nested    []branch // one for each nested transaction in ops, in the same order
 }
 
-func chooseBranch(ctx context.Context, v *query.View, t *pb.TxnRequest) (branch, error) {
+func chooseBranch(ctx context.Context, v *engine.View, t *pb.TxnRequest) (branch, error) {
 	b := branch{succeeded: true, ops: t.GetSuccess()}
 	for _, c := range t.GetCompare() {
 		holds, err := compare(ctx, v, c)
@@ -49,7 +49,7 @@ func chooseBranch(ctx context.Context, v *query.View, t *pb.TxnRequest) (branch,
 // compare reports whether every key in the span of c satisfies c. An empty range is
 // treated like a key whose revisions, version and lease are all 0; as in etcd, comparing
 // the value of a missing key is always false.
-func compare(ctx context.Context, v *query.View, c *pb.Compare) (holds bool, err error) {
+func compare(ctx context.Context, v *engine.View, c *pb.Compare) (holds bool, err error) {
 	found := false
 	span, detail := keyrange.Of(c.GetKey(), c.GetRangeEnd()), mvcc.Detail(c.GetTarget() == pb.Compare_VALUE)
 	if span.Single && detail == mvcc.KeysOnly && v.Newest != nil {
@@ -257,7 +257,7 @@ func (a *applier) checkPreviousSize(ops []*pb.RequestOp) error {
 	left := a.limits.previousBytes
 	for _, s := range ranges {
 		err := a.Each(context.Background(), s, a.Rev, mvcc.KeysOnly, func(c *mvcc.Change) (bool, error) {
-			if left -= int64(len(c.Key)+c.ValueLen()) + query.KeyOverhead; left < 0 {
+			if left -= int64(len(c.Key)+c.ValueLen()) + engine.KeyOverhead; left < 0 {
 				return false, ErrPreviousTooLarge
 			}
 			return true, nil
@@ -294,7 +294,7 @@ func (a *applier) runOperation(op *pb.RequestOp, resp *pb.ResponseOp) (err error
 }
 
 // readTxn executes a branch that contains only ranges.
-func readTxn(ctx context.Context, v *query.View, b branch) (*pb.TxnResponse, error) {
+func readTxn(ctx context.Context, v *engine.View, b branch) (*pb.TxnResponse, error) {
 	return b.respond(func(op *pb.RequestOp, resp *pb.ResponseOp) error {
 		r := op.GetRequestRange()
 		if r == nil {
@@ -307,7 +307,7 @@ func readTxn(ctx context.Context, v *query.View, b branch) (*pb.TxnResponse, err
 	})
 }
 
-func runRange(ctx context.Context, v *query.View, r *pb.RangeRequest, resp *pb.ResponseOp) (err error) {
+func runRange(ctx context.Context, v *engine.View, r *pb.RangeRequest, resp *pb.ResponseOp) (err error) {
 	out := &pb.ResponseOp_ResponseRange{}
 	out.ResponseRange, err = v.Range(ctx, r)
 	resp.Response = out

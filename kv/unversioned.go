@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
-	"github.com/musterhq/muster/kv/internal/query"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // unversioned holds changes of records that have no revisions: alarms, leases, the
@@ -91,7 +91,7 @@ func (u *unversioned) reset() {
 		_ = u.stored.Close() // scanStored has returned any error
 		u.stored = nil
 	}
-	if len(u.values) > query.MaxKeptChanges {
+	if len(u.values) > engine.MaxKeptChanges {
 		*u = unversioned{}
 		return
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/reorder"
 )
 
 func TestStoreIsScannedTwice(t *testing.T) {
@@ -23,7 +22,7 @@ func TestStoreIsScannedTwice(t *testing.T) {
 	} {
 		disk, scans := crashfs.New(), 0
 		disk.SetCapacity(crashfs.Capacity{Bytes: c.free})
-		v := &reorder.Versions{Scratch: bulk.Scratch{FS: disk, Dir: "/", FileBytes: 100_000}, MemoryBytes: c.memory}
+		v := &bulk.Versions{Scratch: bulk.Scratch{FS: disk, Dir: "/", FileBytes: 100_000}, MemoryBytes: c.memory}
 		err := v.Sort(nil, func(visit func(mvcc.Change) error) (err error) {
 			scans++
 			for i := int64(0); i < count && err == nil; i++ {

@@ -167,7 +167,7 @@ var rules = []rule{
 		remind: "if you changed the version or the monitoring files, run `make manifests`",
 	},
 	{ // fair queuing, prefix quotas, and moves between regions
-		code: "internal/fair kv/internal/prefixquota server/heavyclients.go server/internal/gate " +
+		code: "internal/fair kv/internal/mvcc server/heavyclients.go server/internal/gate " +
 			"server/internal/service/prefixes " + regions,
 		suite: "test/deploy/controlplane",
 		run:   []check{secondTier("controlplane-test")},

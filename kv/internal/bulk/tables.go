@@ -1,5 +1,3 @@
-// Package bulk loads a new database by sorting records and writing its tables directly. Bypassing the memtable means
-// that each byte is written to the database only once, however large the database is.
 package bulk
 
 import (
@@ -42,8 +40,8 @@ type Tables struct {
 	cuts   [][]byte // the remaining starts of the tables that were ingested last
 }
 
-// NewTables returns an SSTable writer for db. name is the prefix of its temporary files. The caller must close it.
-func NewTables(s Scratch, name string, db *pebble.DB, options sstable.WriterOptions) *Tables {
+// newTables returns an SSTable writer for db. name is the prefix of its temporary files. The caller must close it.
+func newTables(s Scratch, name string, db *pebble.DB, options sstable.WriterOptions) *Tables {
 	return &Tables{scratch: s, name: name, db: db, options: options}
 }
 

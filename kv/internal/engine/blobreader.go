@@ -68,9 +68,9 @@ func (e *Engine) verifyBlobFile(path string, pace func(n int) error) error {
 	return f.verify(blocks, pace)
 }
 
-// BlobReader reads values from the blob files of a database that may be damaged. A value is valid until the next is
+// blobReader reads values from the blob files of a database that may be damaged. A value is valid until the next is
 // read. Only one goroutine may use it.
-type BlobReader struct {
+type blobReader struct {
 	e        *Engine
 	dir      string
 	manifest Manifest
@@ -78,8 +78,8 @@ type BlobReader struct {
 }
 
 // NewBlobReader returns a reader for the database in dir, which has the manifest m. The caller must close it.
-func (e *Engine) NewBlobReader(dir string, m Manifest) *BlobReader {
-	r := &BlobReader{e: e, dir: dir, manifest: m}
+func (e *Engine) NewBlobReader(dir string, m Manifest) *blobReader {
+	r := &blobReader{e: e, dir: dir, manifest: m}
 	files := newBlobLookup(r, nil, blob.FileMapping.Lookup)
 	r.fetcher.Init(files, files, block.NoReadEnv)
 	return r
@@ -87,23 +87,23 @@ func (e *Engine) NewBlobReader(dir string, m Manifest) *BlobReader {
 
 // For returns what an iterator over the table t needs to read its values. For a table that the manifest doesn't list, t
 // is the zero value, and all values in blob files are reported as damaged.
-func (r *BlobReader) For(t TableInfo) sstable.TableBlobContext {
+func (r *blobReader) For(t tableInfo) sstable.TableBlobContext {
 	return sstable.TableBlobContext{ValueFetcher: &r.fetcher, References: newBlobLookup(r, t.references, blob.FileMapping.Lookup)}
 }
 
 // Close closes the blob files that are open.
-func (r *BlobReader) Close() error { return r.fetcher.Close() }
+func (r *blobReader) Close() error { return r.fetcher.Close() }
 
 // blobLookup finds and opens the blob files that a table refers to. The type parameters stand for Pebble's types of IDs
 // and file numbers, which its exported interfaces use, but which are internal.
 type blobLookup[ID, Number ~uint64] struct {
-	*BlobReader
+	*blobReader
 	references []blobReference
 }
 
 // newBlobLookup infers the type parameters from its last argument.
 func newBlobLookup[ID, Number ~uint64](
-	r *BlobReader, references []blobReference, _ func(blob.FileMapping, ID) (Number, bool),
+	r *blobReader, references []blobReference, _ func(blob.FileMapping, ID) (Number, bool),
 ) blobLookup[ID, Number] {
 	return blobLookup[ID, Number]{r, references}
 }

@@ -86,7 +86,7 @@ type copier struct {
 // copiedTable describes an SSTable that [Engine.CleanCopy] copies. If the table is rewritten to leave out records, the
 // size and bounds become those of the new table. The size is then 0 if no record was left.
 type copiedTable struct {
-	TableInfo
+	tableInfo
 	deletes bool // the table may have tombstones or range deletions
 	filter  bool // the table may have records that must be left out
 	covered bool // a range deletion overlaps the table's versions
@@ -120,7 +120,7 @@ func (c *copier) plan() error {
 		return err
 	}
 	for _, info := range slices.Concat(levels...) {
-		t := &copiedTable{TableInfo: c.original.tables[uint64(info.FileNum)]}
+		t := &copiedTable{tableInfo: c.original.tables[uint64(info.FileNum)]}
 		first, last := info.Smallest.UserKey, info.Largest.UserKey
 		t.deletes = info.Virtual || info.Properties.NumDeletions > 0
 		t.filter = info.Virtual || info.Properties.NumRangeDeletions > 0 || !c.isVersioned(first) || first[0] != last[0]
@@ -244,7 +244,7 @@ func (c *copier) scan(t *copiedTable, visit func(pebble.InternalKey, pebble.Lazy
 	defer closeQuietly(file)
 	var buffers block.BufferPool // without it, Pebble allocates memory for each block
 	opt := sstable.IterOptions{ReaderProvider: sstable.MakeTrivialReaderProvider(file.Reader)}
-	opt.Env.Block.BufferPool, opt.BlobContext = &buffers, c.e.NewBlobReader(c.from, c.original).For(t.TableInfo)
+	opt.Env.Block.BufferPool, opt.BlobContext = &buffers, c.e.NewBlobReader(c.from, c.original).For(t.tableInfo)
 	defer buffers.Release()
 	if t.SmallestSeqNum == t.LargestSeqNum { // only the manifest has the sequence number of an ingested table
 		opt.Transforms.SyntheticSeqNum = sstable.SyntheticSeqNum(t.LargestSeqNum)
@@ -274,7 +274,7 @@ func (c *copier) copyTables(progress func(percent int)) error {
 	var need int64
 	for _, t := range c.tables {
 		if t.filter {
-			need += 2 * c.original.sizeWithValues(t.TableInfo) // the member must keep room for its own writes
+			need += 2 * c.original.sizeWithValues(t.tableInfo) // the member must keep room for its own writes
 		}
 	}
 	fs, _ := storefs.Files(c.e.FS)
@@ -308,7 +308,7 @@ func (c *copier) copyTables(progress func(percent int)) error {
 	err := g.Wait()
 	for _, t := range append(c.tables, others...) {
 		if t.size > 0 {
-			c.copied.tables[t.number] = t.TableInfo
+			c.copied.tables[t.number] = t.tableInfo
 		}
 	}
 	return err
@@ -330,7 +330,7 @@ func (c *copier) filter(t *copiedTable) (err error) {
 	if err != nil {
 		return err
 	}
-	values, err := c.db.NewIter(nil) // unlike a BlobReader, it has a cache
+	values, err := c.db.NewIter(nil) // unlike a blobReader, it has a cache
 	if err != nil {
 		return errors.Join(err, view.Close())
 	}
@@ -378,7 +378,7 @@ func (c *copier) writeOthers() (tables []*copiedTable, err error) {
 			if err := cmp.Or(out.finish(), c.ctx.Err()); err != nil {
 				return err
 			}
-			out = tableCopy{c: c, table: &copiedTable{TableInfo: TableInfo{level: lastLevel, number: c.next}}}
+			out = tableCopy{c: c, table: &copiedTable{tableInfo: tableInfo{level: lastLevel, number: c.next}}}
 			tables, space, size = append(tables, out.table), key[0], 0
 			c.next++
 		}

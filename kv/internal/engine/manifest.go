@@ -44,12 +44,12 @@ const (
 
 // Manifest lists the files of a database.
 type Manifest struct {
-	tables map[uint64]TableInfo // by number
+	tables map[uint64]tableInfo // by number
 	blobs  map[uint64]blobInfo  // by ID
 }
 
-// TableInfo describes an SSTable.
-type TableInfo struct {
+// tableInfo describes an SSTable.
+type tableInfo struct {
 	Smallest, Largest             pebble.InternalKey
 	SmallestSeqNum, LargestSeqNum pebble.SeqNum
 
@@ -66,21 +66,21 @@ type blobReference struct{ id, valueBytes uint64 }
 type blobInfo struct{ file, size, valueBytes, created uint64 }
 
 // Name returns the name of the table's file.
-func (t TableInfo) Name() string { return fileName(t.file, tableSuffix) }
+func (t tableInfo) Name() string { return fileName(t.file, tableSuffix) }
 
 func (b blobInfo) name() string { return fileName(b.file, blobSuffix) }
 
 func fileName(number uint64, suffix string) string { return fmt.Sprintf("%06d%s", number, suffix) }
 
-func newManifest() Manifest { return Manifest{map[uint64]TableInfo{}, map[uint64]blobInfo{}} }
+func newManifest() Manifest { return Manifest{map[uint64]tableInfo{}, map[uint64]blobInfo{}} }
 
 // Tables returns the tables, sorted by number.
-func (m Manifest) Tables() []TableInfo {
-	return slices.SortedFunc(maps.Values(m.tables), func(a, b TableInfo) int { return cmp.Compare(a.number, b.number) })
+func (m Manifest) Tables() []tableInfo {
+	return slices.SortedFunc(maps.Values(m.tables), func(a, b tableInfo) int { return cmp.Compare(a.number, b.number) })
 }
 
 // sizeWithValues estimates the size of the table t together with its share of the blob files.
-func (m Manifest) sizeWithValues(t TableInfo) int64 {
+func (m Manifest) sizeWithValues(t tableInfo) int64 {
 	size := float64(t.size)
 	for _, r := range t.references {
 		b := m.blobs[r.id]
@@ -233,8 +233,8 @@ func (d *editDecoder) key() pebble.InternalKey {
 	return pebble.InternalKey{UserKey: bytes.Clone(b[:n]), Trailer: pebble.InternalKeyTrailer(binary.LittleEndian.Uint64(b[n:]))}
 }
 
-func (d *editDecoder) table(hasCustomFields bool) TableInfo {
-	t := TableInfo{level: d.number(), number: d.number(), size: d.number(), Smallest: d.key(), Largest: d.key()}
+func (d *editDecoder) table(hasCustomFields bool) tableInfo {
+	t := tableInfo{level: d.number(), number: d.number(), size: d.number(), Smallest: d.key(), Largest: d.key()}
 	t.file, t.SmallestSeqNum, t.LargestSeqNum = t.number, pebble.SeqNum(d.number()), pebble.SeqNum(d.number())
 	for hasCustomFields && d.err == nil {
 		switch d.number() {

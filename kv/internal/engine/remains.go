@@ -71,8 +71,8 @@ func (e *Engine) CopyStopped(path, dir string) error {
 // such as permission errors, are not marked.
 func ReadError(path string, err error) error { return readError(path, err) }
 
-// HasCompleteIndex reports whether each key version in db has an entry in the keys-only index.
-func HasCompleteIndex(db pebble.Reader) (bool, error) {
+// hasCompleteIndex reports whether each key version in db has an entry in the keys-only index.
+func hasCompleteIndex(db pebble.Reader) (bool, error) {
 	var x Index
 	err := x.load(db)
 	return x.Complete(), err

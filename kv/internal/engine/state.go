@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
 // State describes what the store has applied. It is written with every batch of an
@@ -33,7 +32,7 @@ type State struct {
 	Auth      *auth.State
 	Migration *migrationstate.Record
 	Journal   journal.State
-	Quotas    prefixquota.List
+	Quotas    mvcc.Quotas
 	KeyGrowth int64 // keys created minus keys deleted since the database was opened
 }
 

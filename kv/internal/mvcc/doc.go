@@ -8,12 +8,12 @@
 //	'a' + lease(8) + user key                  the user key is attached to the lease
 //	'e' + main(8) + sub(4)                     event log record, see [AppendEvent]
 //	'i' + escaped user key + 00 [+ revision]   index entry: a version without its value
-//	'j' + seq(8)                               entries of the journal, see package journaldb
+//	'j' + seq(8)                               entries of the journal, see engine.JournalWriter
 //	'k' + escaped user key + 00 [+ revision]   one version of a user key
 //	'l' + lease(8)                             a lease
 //	'm' + name                                 state of the store and of the journal, and alarms
 //	'n' + name                                 state of the index; not replicated
-//	'q' + prefix                               a quota and its usage, see package prefixquota
+//	'q' + prefix                               a quota and its usage, see [QuotaRecord]
 //	'u' + kind(1) + name                       users, roles and authentication settings
 //
 // # Versions

@@ -27,8 +27,8 @@ type Change struct {
 	omitted int // length of the value if it was not read
 }
 
-// WithoutValue returns a change whose Key and Value are nil, and whose ValueLen is valueLen.
-func WithoutValue(r Revision, m Meta, valueLen int) Change {
+// withoutValue returns a change whose Key and Value are nil, and whose ValueLen is valueLen.
+func withoutValue(r Revision, m Meta, valueLen int) Change {
 	return Change{Revision: r, Meta: m, omitted: valueLen}
 }
 

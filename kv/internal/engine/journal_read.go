@@ -1,4 +1,4 @@
-package journaldb
+package engine
 
 import (
 	"cmp"
@@ -8,7 +8,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
-	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -20,34 +19,34 @@ var (
 	serviceRecordKey = mvcc.MetaKey("journal-record")
 )
 
-// StoredState is the backup journal's state as stored in Pebble. The journal lists the changes for backups to copy.
-type StoredState struct {
+// StoredJournalState is the backup journal's state as stored in Pebble. The journal lists the changes for backups to copy.
+type StoredJournalState struct {
 	On         bool
-	Start, End Mark
+	Start, End JournalMark
 
 	version       uint64
 	serviceRecord []byte
 }
 
-// Read reads the state of the backup journal. It is zero if backups were never set.
-func Read(db pebble.Reader) (j StoredState, err error) {
-	stored, ok, err := engine.Get(db, stateKey)
+// ReadJournal reads the state of the backup journal. It is zero if backups were never set.
+func ReadJournal(db pebble.Reader) (j StoredJournalState, err error) {
+	stored, ok, err := Get(db, stateKey)
 	if err != nil || !ok {
 		return j, err
 	}
 	d := newDecoder(stored)
-	j = StoredState{On: d.uint() != 0, version: d.uint(), Start: d.mark(), End: d.mark()}
+	j = StoredJournalState{On: d.uint() != 0, version: d.uint(), Start: d.mark(), End: d.mark()}
 	if d.failed || len(d.rest) > 0 {
 		return j, errors.New("damaged store: can't decode the state of the journal")
 	}
-	if stored, _, err = engine.Get(db, serviceRecordKey); len(stored) > 0 {
+	if stored, _, err = Get(db, serviceRecordKey); len(stored) > 0 {
 		j.serviceRecord = stored
 	}
 	return j, err
 }
 
 // State converts the stored state of the backup journal to a [journal.State].
-func (j *StoredState) State() journal.State {
+func (j *StoredJournalState) State() journal.State {
 	return journal.State{
 		On:            j.On,
 		Start:         j.Start.Position,
@@ -60,17 +59,17 @@ func (j *StoredState) State() journal.State {
 	}
 }
 
-// Entries visits the backup journal entries with after < Seq <= through, until visit fails. visit also gets the store's
+// JournalEntries visits the backup journal entries with after < Seq <= through, until visit fails. visit also gets the store's
 // revision before each entry, and must not keep the entry.
-func Entries(db pebble.Reader, after, through uint64, visit func(e *journal.Entry, before int64) error) error {
+func JournalEntries(db pebble.Reader, after, through uint64, visit func(e *journal.Entry, before int64) error) error {
 	_, err := walk(db, after, through, visit)
 	return err
 }
 
-// walk is like [Entries], but also returns the backup journal's position and byte counts after the last visited entry.
-func walk(db pebble.Reader, after, through uint64, visit func(*journal.Entry, int64) error) (Mark, error) {
+// walk is like [JournalEntries], but also returns the backup journal's position and byte counts after the last visited entry.
+func walk(db pebble.Reader, after, through uint64, visit func(*journal.Entry, int64) error) (JournalMark, error) {
 	if after >= through {
-		return Mark{}, nil
+		return JournalMark{}, nil
 	}
 	w := walker{after: after, through: through, visit: visit}
 	_, upper := mvcc.JournalBounds()
@@ -91,7 +90,7 @@ func walk(db pebble.Reader, after, through uint64, visit func(*journal.Entry, in
 type walker struct {
 	after, through uint64 // the entries that are left to visit
 	visit          func(*journal.Entry, int64) error
-	at             Mark // after the last entry that was decoded
+	at             JournalMark // after the last entry that was decoded
 	entry          journal.Entry
 }
 
@@ -121,10 +120,10 @@ func (w *walker) damaged() error {
 	return fmt.Errorf("damaged store: entry %d of the journal is missing or invalid", w.after+1)
 }
 
-// Reset deletes the backup journal and its state. A non-empty record becomes the backup service's new state
+// ResetJournal deletes the backup journal and its state. A non-empty record becomes the backup service's new state
 // (journal.State.Record). The caller must flush the database.
-func Reset(db *pebble.DB, record string) (err error) {
-	if _, ok, err := engine.Get(db, stateKey); err != nil || !ok && record == "" {
+func ResetJournal(db *pebble.DB, record string) (err error) {
+	if _, ok, err := Get(db, stateKey); err != nil || !ok && record == "" {
 		return err
 	}
 	b := db.NewBatch()
@@ -132,7 +131,7 @@ func Reset(db *pebble.DB, record string) (err error) {
 	lower, upper := mvcc.JournalBounds()
 	err = errors.Join(b.DeleteRange(lower, upper, nil), b.Delete(stateKey, nil), b.Delete(serviceRecordKey, nil))
 	if err == nil && record != "" {
-		err = (&Writer{StoredState: StoredState{version: 1, serviceRecord: []byte(record)}}).Write(b)
+		err = (&JournalWriter{StoredJournalState: StoredJournalState{version: 1, serviceRecord: []byte(record)}}).Write(b)
 	}
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package query
+package engine
 
 import (
 	"bytes"
@@ -10,13 +10,12 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
-	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// stream holds the state of one call of [Stream], which sends a range response in several messages.
+// stream holds the state of one call of [StreamRange], which sends a range response in several messages.
 type stream struct {
-	engine *engine.Engine
+	engine *Engine
 	ctx    context.Context
 	req    *pb.RangeRequest
 	chunk  int // approximate size of a part in bytes
@@ -32,10 +31,10 @@ type stream struct {
 	more    bool  // there are more keys than the limit
 }
 
-// Stream sends the response to r in parts of about chunk bytes; see kv.Store.RangeStream. r must ask for a range, not a
+// StreamRange sends the response to r in parts of about chunk bytes; see kv.Store.RangeStream. r must ask for a range, not a
 // single key, in ascending key order.
-func Stream(ctx context.Context, e *engine.Engine, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) (err error) {
-	v, err := Open(e)
+func StreamRange(ctx context.Context, e *Engine, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) (err error) {
+	v, err := OpenView(e)
 	if err != nil {
 		return err
 	}
@@ -55,7 +54,7 @@ func Stream(ctx context.Context, e *engine.Engine, r *pb.RangeRequest, chunk int
 // reopenCursor switches to a new iterator at the same key, so that a slow receiver doesn't pin obsolete memtables and
 // SSTables. It fails if the revision has been compacted, because the rest of the range may have been purged.
 func (st *stream) reopenCursor() error {
-	v, err := Open(st.engine)
+	v, err := OpenView(st.engine)
 	if err != nil {
 		return err
 	}

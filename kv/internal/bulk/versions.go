@@ -1,14 +1,4 @@
-// Package reorder lists the key versions of a store in the order of their revisions, as etcd's format needs them. The
-// store has them in the order of their keys, and its event log begins only at the compacted revision.
-//
-// The package scans the store twice, and uses at most a third of the free disk space. It uses the first of these
-// methods for which there is room:
-//
-//  1. It sorts keys and values in a file.
-//  2. It sorts the keys in a file, and looks up each value.
-//  3. It packs the keys in memory, and looks up each value. If the keys exceed the memory limit, which takes
-//     several million, it scans the store again for the rest.
-package reorder
+package bulk
 
 import (
 	"cmp"
@@ -25,19 +15,29 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
+// The code in versions*.go lists the key versions of a store in the order of their revisions, as etcd's format needs
+// them. The store has them in the order of their keys, and its event log begins only at the compacted revision.
+//
+// The code scans the store twice, and uses at most a third of the free disk space. It uses the first of these
+// methods for which there is room:
+//
+//  1. It sorts keys and values in a file.
+//  2. It sorts the keys in a file, and looks up each value.
+//  3. It packs the keys in memory, and looks up each value. If the keys exceed the memory limit, which takes
+//     several million, it scans the store again for the rest.
+
 // Versions sorts key versions by revision. The caller must close it.
 type Versions struct {
-	Scratch     bulk.Scratch      // Dir is "" if the disk is full; otherwise Close deletes it
+	Scratch     Scratch           // Dir is "" if the disk is full; otherwise Close deletes it
 	MemoryBytes int               // limit for the packed keys
 	Progress    func(percent int) // called by Sort, and by Records with mvcc.KeysOnly; may be nil
 
 	db     pebble.Reader
 	scan   func(visit func(mvcc.Change) error) error
-	sorter bulk.Sorter
+	sorter Sorter
 	packed *packedKeys // nil if the sorter has the versions
 	detail mvcc.Detail // whether the sorted entries include the values
 	kv     mvccpb.KeyValue

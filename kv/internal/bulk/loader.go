@@ -1,4 +1,19 @@
-// Package load builds the database of a store from a backup or from a file in etcd's format; see kv.Load and kv.Import.
+package bulk
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"math"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// The code in loader*.go builds the database of a store from a backup or from a file in etcd's format; see kv.Load and
+// kv.Import.
 //
 // It looks nothing up in the database, so its time is nearly proportional to the size of the input.
 // A backup takes three steps, and each writes one set of tables:
@@ -12,20 +27,6 @@
 //
 // A file in etcd's format needs no step 1. Step 3 reads the sorted changes directly, and compacted history is never
 // written.
-package load
-
-import (
-	"bytes"
-	"cmp"
-	"context"
-	"math"
-
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/kvshared/journal"
-	"github.com/musterhq/muster/kv/internal/bulk"
-	"github.com/musterhq/muster/kv/internal/engine"
-	"github.com/musterhq/muster/kv/internal/mvcc"
-)
 
 // Loader implements [journal.Loader]: it builds a database from a backup. The input may omit whole keys, but must
 // otherwise be data that a store could have produced, or the error is [etcdsnap.ErrDamaged]. After an error, all
@@ -37,10 +38,10 @@ type Loader struct {
 	ctx      context.Context
 	engine   *engine.Engine
 	database *engine.Database
-	tables   *bulk.Tables
-	index    *bulk.Tables
-	sorter   bulk.Sorter // of key changes
-	derived  bulk.Sorter // of events, and of the records that attach keys to leases
+	tables   *Tables
+	index    *Tables
+	sorter   Sorter // of key changes
+	derived  Sorter // of events, and of the records that attach keys to leases
 	err      error
 
 	begin       engine.State // the revisions of the full backup, or of the last merge; zero before Begin
@@ -57,18 +58,18 @@ type Loader struct {
 	key, lastKey, value []byte // encoded versions
 }
 
-// New returns a loader that fills the empty database d. The caller must close the loader.
-func New(ctx context.Context, e *engine.Engine, d *engine.Database, scratch bulk.Scratch) *Loader {
+// NewLoader returns a loader that fills the empty database d. The caller must close the loader.
+func NewLoader(ctx context.Context, e *engine.Engine, d *engine.Database, scratch Scratch) *Loader {
 	indexOptions := e.TableOptions(d)
 	indexOptions.DisableValueBlocks = true // as when the engine writes the index
 	return &Loader{
 		ctx:      ctx,
 		engine:   e,
 		database: d,
-		tables:   bulk.NewTables(scratch, "table", d.DB, e.TableOptions(d)),
-		index:    bulk.NewTables(scratch, "index", d.DB, indexOptions),
-		sorter:   bulk.Sorter{Scratch: scratch},
-		derived:  bulk.Sorter{Scratch: scratch},
+		tables:   newTables(scratch, "table", d.DB, e.TableOptions(d)),
+		index:    newTables(scratch, "index", d.DB, indexOptions),
+		sorter:   Sorter{Scratch: scratch},
+		derived:  Sorter{Scratch: scratch},
 	}
 }
 

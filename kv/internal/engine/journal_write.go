@@ -1,4 +1,4 @@
-package journaldb
+package engine
 
 import (
 	"encoding/binary"
@@ -11,14 +11,14 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Writer changes the backup journal during an Apply call. It keeps the changes in memory until [Writer.Write] adds them
+// JournalWriter changes the backup journal during an Apply call. It keeps the changes in memory until [JournalWriter.Write] adds them
 // to the last batch of the call.
-type Writer struct {
-	StoredState // including the changes that are not written yet
+type JournalWriter struct {
+	StoredJournalState // including the changes that are not written yet
 
 	db         pebble.Reader
-	stored     StoredState // as in db
-	record     []byte      // the entries after recordFrom
+	stored     StoredJournalState // as in db
+	record     []byte             // the entries after recordFrom
 	recordFrom uint64
 	key, state []byte // reused buffers
 }
@@ -26,15 +26,15 @@ type Writer struct {
 // maxKeptRecord bounds the buffer for journal records that is reused by the next Apply call, in bytes.
 const maxKeptRecord = 1 << 20
 
-// NewWriter returns a writer for the backup journal in db.
-func NewWriter(db pebble.Reader) (Writer, error) {
-	j, err := Read(db)
-	return Writer{StoredState: j, db: db, stored: j}, err
+// NewJournalWriter returns a writer for the backup journal in db.
+func NewJournalWriter(db pebble.Reader) (JournalWriter, error) {
+	j, err := ReadJournal(db)
+	return JournalWriter{StoredJournalState: j, db: db, stored: j}, err
 }
 
 // Add appends an entry to the backup journal, with the next sequence number; e.Position is ignored. The journal must
 // be enabled.
-func (w *Writer) Add(e *journal.Entry) (err error) {
+func (w *JournalWriter) Add(e *journal.Entry) (err error) {
 	if len(w.record) == 0 {
 		w.record, w.recordFrom = appendMark(append(w.record, format), w.End), w.End.Seq
 	}
@@ -48,7 +48,7 @@ func (w *Writer) Add(e *journal.Entry) (err error) {
 
 // Apply executes a command that changes the backup journal at the given revision of the store. It keeps a reference to
 // c.Record. If it returns [journal.ErrStale], nothing has changed.
-func (w *Writer) Apply(c *journal.Command, revision int64) error {
+func (w *JournalWriter) Apply(c *journal.Command, revision int64) error {
 	if c.Version != w.version {
 		return journal.ErrStale
 	}
@@ -66,14 +66,14 @@ func (w *Writer) Apply(c *journal.Command, revision int64) error {
 
 // Restart empties the backup journal, and skips ahead in the numbering of its entries. A restore sees the gap in the
 // numbers, and so can tell that later entries don't continue the earlier ones.
-func (w *Writer) Restart(seed, revision int64) {
-	w.End = Mark{Position: w.End.Next(seed, revision), Revision: revision}
+func (w *JournalWriter) Restart(seed, revision int64) {
+	w.End = JournalMark{Position: w.End.Next(seed, revision), Revision: revision}
 	w.Start, w.record = w.End, w.record[:0]
 }
 
 // trim removes the journal entries up to seq, reading at most one Pebble record. A record holds several entries, and
 // stays on disk until all of them have been trimmed.
-func (w *Writer) trim(seq uint64) (err error) {
+func (w *JournalWriter) trim(seq uint64) (err error) {
 	ignore := func(*journal.Entry, int64) error { return nil }
 	switch {
 	case seq <= w.Start.Seq:
@@ -90,12 +90,12 @@ func (w *Writer) trim(seq uint64) (err error) {
 }
 
 // Write adds the backup journal's changes since the last call to b, which the caller must apply.
-func (w *Writer) Write(b *pebble.Batch) error {
+func (w *JournalWriter) Write(b *pebble.Batch) error {
 	old := w.stored
 	if w.version == old.version && w.End == old.End {
 		return nil
 	}
-	w.stored = w.StoredState
+	w.stored = w.StoredJournalState
 	w.state = binary.AppendUvarint(append(w.state[:0], format), protowire.EncodeBool(w.On))
 	w.state = appendMark(appendMark(binary.AppendUvarint(w.state, w.version), w.Start), w.End)
 	err := b.Set(stateKey, w.state, nil)

@@ -1,16 +1,4 @@
-// Package journaldb stores the backup journal, the list of changes that are not backed up yet, in Pebble; see package
-// journal.
-//
-// The entries of one Apply call form one record, whose key has the Seq of the last entry. Members divide the log into
-// Apply calls differently, so their records differ, but their entries don't. A record is a format byte, the journal's
-// position ([Mark]) before its first entry, and the entries:
-//
-//	+-----------+-----------+-----------------------+-------+------------------------------+
-//	| flags (1) | stamp (8) | increase of revision  | bytes | the parts that flags selects |
-//	+-----------+-----------+-----------------------+-------+------------------------------+
-//
-// Numbers without a size are uvarints. Lists and strings begin with their length.
-package journaldb
+package engine
 
 import (
 	"encoding/binary"
@@ -24,6 +12,19 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 )
 
+// The code in journal*.go stores the backup journal, the list of changes that are not backed up yet, in Pebble; see
+// package journal.
+//
+// The entries of one Apply call form one record, whose key has the Seq of the last entry. Members divide the log into
+// Apply calls differently, so their records differ, but their entries don't. A record is a format byte, the journal's
+// position ([JournalMark]) before its first entry, and the entries:
+//
+//	+-----------+-----------+-----------------------+-------+------------------------------+
+//	| flags (1) | stamp (8) | increase of revision  | bytes | the parts that flags selects |
+//	+-----------+-----------+-----------------------+-------+------------------------------+
+//
+// Numbers without a size are uvarints. Lists and strings begin with their length.
+
 // format is the version of the backup journal's encoding. It is the first byte of each record and of the stored state.
 const format = 1
 
@@ -36,9 +37,9 @@ const (
 	allFlags = 1<<iota - 1
 )
 
-// Mark is a position in the backup journal, with running totals. The size of a part of the journal is the difference
+// JournalMark is a position in the backup journal, with running totals. The size of a part of the journal is the difference
 // of two marks, so old entries can be removed without reading them to learn their size.
-type Mark struct {
+type JournalMark struct {
 	journal.Position
 	Revision int64 // of the store
 
@@ -46,13 +47,13 @@ type Mark struct {
 }
 
 // advance updates m's position and byte counts to include the backup journal entry e, whose encoding has size bytes.
-func (m *Mark) advance(e *journal.Entry, size int) {
+func (m *JournalMark) advance(e *journal.Entry, size int) {
 	m.Position, m.Revision = m.Next(e.Stamp, e.Revision), e.Revision
 	m.bytes += e.Bytes + int64(size)
 	m.ownBytes += int64(size)
 }
 
-func appendMark(b []byte, m Mark) []byte {
+func appendMark(b []byte, m JournalMark) []byte {
 	b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, m.Seq), m.Sum)
 	return appendInts(b, m.Revision, m.bytes, m.ownBytes)
 }
@@ -186,14 +187,14 @@ func decodeList[T any](d *decoder, element func() T) (list []T) {
 	return list
 }
 
-func (d *decoder) mark() Mark {
+func (d *decoder) mark() JournalMark {
 	p := journal.Position{Seq: d.uint(), Sum: d.fixed()}
-	return Mark{Position: p, Revision: d.int(), bytes: d.int(), ownBytes: d.int()}
+	return JournalMark{Position: p, Revision: d.int(), bytes: d.int(), ownBytes: d.int()}
 }
 
 // entry decodes the next entry of the backup journal into e. m holds the running totals up to the previous entry, and
 // is updated to include e.
-func (d *decoder) entry(e *journal.Entry, m *Mark) {
+func (d *decoder) entry(e *journal.Entry, m *JournalMark) {
 	size := len(d.rest)
 	flags := d.uint()
 	*e = journal.Entry{Stamp: int64(d.fixed()), Revision: m.Revision + d.int(), Bytes: d.int()}

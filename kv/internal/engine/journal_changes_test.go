@@ -1,4 +1,4 @@
-package journaldb
+package engine
 
 import (
 	"fmt"
@@ -51,7 +51,7 @@ func TestChangesAreTheSameFromEverySource(t *testing.T) {
 		}
 	}
 	for range 50 {
-		r := NewChanges(db, cache.Read(last), last)
+		r := NewJournalChanges(db, cache.Read(last), last)
 		r.Limits = WindowLimits{Changes: 1 + rnd.IntN(30), KeyBytes: 1 + rnd.IntN(30), ValueBytes: rnd.IntN(300)}
 		for main := 2 + rnd.Int64N(last); main <= last; main++ {
 			got := ""

@@ -1,6 +1,4 @@
-// Package query reads keys as of one revision, and executes etcd's range requests. While a command
-// is applied, it also sees the changes that are not written to the database yet.
-package query
+package engine
 
 import (
 	"bytes"
@@ -9,20 +7,22 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
-	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
+
+// The code in view*.go reads keys as of one revision, and executes etcd's range requests. While a command is applied,
+// it also sees the changes that are not written to the database yet.
 
 // View reads a database as of one revision. In the applier it also sees the
 // uncommitted changes of the current Apply call. Only one goroutine may use a view.
 type View struct {
 	mvcc.Reader
-	uncommitted    *Pending      // uncommitted changes of the applier; nil for readers
-	keys           keyCursor     // the current scan
-	Handle         engine.Handle // keeps the database open for a reader; zero for the applier
-	Rev            int64         // newest main revision to read
-	Compacted      int64         // lower revisions can't be read
-	ReplyBytesLeft int64         // bytes of keys and values that still fit into the reply
+	uncommitted    *Pending  // uncommitted changes of the applier; nil for readers
+	keys           keyCursor // the current scan
+	Handle         Handle    // keeps the database open for a reader; zero for the applier
+	Rev            int64     // newest main revision to read
+	Compacted      int64     // lower revisions can't be read
+	ReplyBytesLeft int64     // bytes of keys and values that still fit into the reply
 	Memory         Allowance
 
 	// Newest returns the Revision and Meta of a key's newest version, and reports whether the key exists. It is faster
@@ -33,8 +33,8 @@ type View struct {
 // views is a pool of view objects, which lets reads reuse their buffers.
 var views = sync.Pool{New: func() any { return &View{} }}
 
-// Open returns a view of the current revision for a reader, who must release it.
-func Open(e *engine.Engine) (*View, error) {
+// OpenView returns a view of the current revision for a reader, who must release it.
+func OpenView(e *Engine) (*View, error) {
 	// Register as a reader before loading the compacted revision. If a compaction came earlier, this reader sees it and
 	// refuses the compacted revisions. If it comes later, it waits for this reader before deleting anything.
 	h, err := e.Acquire()
@@ -50,9 +50,9 @@ func Open(e *engine.Engine) (*View, error) {
 	return v, nil
 }
 
-// WithPending returns a [View] for reads by commands that are being applied. It sees the database together with p,
+// ViewWithPending returns a [View] for reads by commands that are being applied. It sees the database together with p,
 // the changes that are not written to it yet.
-func WithPending(d *engine.Database, p *Pending) View {
+func ViewWithPending(d *Database, p *Pending) View {
 	return View{
 		Reader:      mvcc.Reader{DB: d.DB, Summary: d.Summary},
 		uncommitted: p, Memory: Allowance{Limit: math.MaxInt64},

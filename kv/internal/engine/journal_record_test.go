@@ -1,4 +1,4 @@
-package journaldb
+package engine
 
 import (
 	"fmt"
@@ -16,7 +16,7 @@ const goldenRecord = "0101d6a77c9856f91342ac02000000020000000000000001c801010300
 	"01ffffffffffffffffff01050401070400000000000000000000010901016101016201030a017501030a0172"
 
 func sampleRecord(t testing.TB) []byte {
-	w := Writer{}
+	w := JournalWriter{}
 	w.Restart(1, 300)
 	for _, e := range []journal.Entry{
 		{Stamp: 2, Revision: 301, Bytes: 200},
@@ -49,7 +49,7 @@ func FuzzRecord(f *testing.F) {
 	f.Fuzz(func(t *testing.T, record []byte) {
 		d := newDecoder(record)
 		start := d.mark()
-		again := Writer{StoredState: StoredState{End: start}}
+		again := JournalWriter{StoredJournalState: StoredJournalState{End: start}}
 		decode := func(record []byte, add func(*journal.Entry) error) (entries string, err error) {
 			w := walker{after: start.Seq, through: math.MaxUint64, visit: func(e *journal.Entry, _ int64) error {
 				plain := *e

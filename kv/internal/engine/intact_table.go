@@ -1,4 +1,4 @@
-package intact
+package engine
 
 import (
 	"bytes"
@@ -12,7 +12,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/block/blockkind"
 	"github.com/cockroachdb/pebble/v2/sstable/colblk"
 
-	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -40,7 +39,7 @@ type cursor struct {
 	blobs  sstable.TableBlobContext
 	lose   func(span, error)
 
-	table     engine.Table
+	table     Table
 	iter      sstable.Iterator // nil before open and after close
 	damaged   []span           // the damaged blocks that the cursor has not passed yet
 	deletions []deletion       // sorted; those that the merge has not passed yet
@@ -50,7 +49,7 @@ type cursor struct {
 }
 
 // open moves to the first record of the table. It returns false if there is none.
-func (c *cursor) open(e *engine.Engine) (ok bool, err error) {
+func (c *cursor) open(e *Engine) (ok bool, err error) {
 	if c.table, err = e.OpenTable(c.path); err == nil {
 		if err = errors.Join(c.findDamaged(), c.readDeletions()); err != nil {
 			_ = c.table.Close() // it was only read
@@ -65,7 +64,7 @@ func (c *cursor) open(e *engine.Engine) (ok bool, err error) {
 // loseIfDamage records the key range s as lost and returns nil if err indicates a damaged file. Otherwise it returns
 // err.
 func (c *cursor) loseIfDamage(s span, err error) error {
-	if err = engine.ReadError(c.path, err); !engine.IsDamage(err) {
+	if err = ReadError(c.path, err); !IsDamage(err) {
 		return err
 	}
 	c.lose(s, err)

@@ -1,4 +1,4 @@
-package intact
+package engine
 
 import (
 	"bytes"
@@ -10,7 +10,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -23,7 +22,7 @@ func (s *salvager) findTables(path string) ([]*cursor, error) {
 		return nil, err
 	}
 	manifest, listErr := s.engine.ReadManifest(path)
-	if listErr != nil && !engine.IsDamage(listErr) {
+	if listErr != nil && !IsDamage(listErr) {
 		return nil, listErr
 	}
 	if listErr != nil {
@@ -51,7 +50,7 @@ func (s *salvager) findTables(path string) ([]*cursor, error) {
 	// obsolete, but if the end of the manifest is lost, they may have replaced listed tables.
 	for _, name := range names {
 		if !complete && strings.HasSuffix(name, ".sst") {
-			blobs := s.blobs.For(engine.TableInfo{})
+			blobs := s.blobs.For(tableInfo{})
 			tables = append(tables, &cursor{path: disk.PathJoin(path, name), bounds: everything, lose: s.lose, blobs: blobs})
 		}
 	}
@@ -121,7 +120,7 @@ func (s *salvager) visitRecord(c *cursor, deleting []*cursor, visit func(key, va
 	}
 	versions, _ := mvcc.VersionBounds()
 	user, _, r, ok := mvcc.SplitVersion(c.key.UserKey, nil)
-	if err = engine.ReadError(c.path, err); !ok || !engine.IsDamage(err) || !bytes.HasPrefix(c.key.UserKey, versions) {
+	if err = ReadError(c.path, err); !ok || !IsDamage(err) || !bytes.HasPrefix(c.key.UserKey, versions) {
 		key := bytes.Clone(c.key.UserKey)
 		return c.loseIfDamage(span{key, key}, err)
 	}

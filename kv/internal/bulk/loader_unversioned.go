@@ -1,4 +1,4 @@
-package load
+package bulk
 
 import (
 	"bytes"
@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
 // maxLeaseTTL is kv.MaxLeaseTTL.
@@ -37,7 +36,7 @@ type unversioned struct {
 	// These fields are set only for a file in etcd's format.
 	alarms        []*pb.AlarmMember
 	keepEmptyAuth bool  // write the settings of authentication even if they are the default
-	uncounted     int64 // the value for prefixquota.Record.Uncounted; 0 stands for the store's revision
+	uncounted     int64 // the value for mvcc.QuotaRecord.Uncounted; 0 stands for the store's revision
 }
 
 func newUnversioned() unversioned {
@@ -111,7 +110,7 @@ func (u *unversioned) write(revision int64, set func(key, value []byte) error) e
 		}
 	}
 	for _, prefix := range slices.Sorted(maps.Keys(u.quotas)) {
-		r := prefixquota.Record{Quota: u.quotas[prefix], Uncounted: cmp.Or(u.uncounted, revision)}
+		r := mvcc.QuotaRecord{Quota: u.quotas[prefix], Uncounted: cmp.Or(u.uncounted, revision)}
 		if err := set(mvcc.QuotaKey(prefix), r.Append(nil)); err != nil {
 			return err
 		}

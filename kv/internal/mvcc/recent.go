@@ -1,44 +1,44 @@
-// Package recent caches the latest metadata of every key written since a certain Raft index. All earlier writes have
-// been flushed, so on a cache miss the applier can skip the memtables and search only the SSTables. That is much
-// cheaper: a memtable search touches about twenty cache lines, while an SSTable's bloom filter rules out most new keys
-// with one.
+package mvcc
+
+import (
+	"bytes"
+	"hash/maphash"
+)
+
+// This file caches the latest metadata of every key written since a certain Raft index. All earlier writes have been
+// flushed, so on a cache miss the applier can skip the memtables and search only the SSTables. That is much cheaper: a
+// memtable search touches about twenty cache lines, while an SSTable's bloom filter rules out most new keys with one.
 //
 // The cache has two tables, young and old, and all writes go to the young one. When the young table has reached
-// [Cache.KeepBytes] and its starting index is durable, the old table is emptied and the two are swapped. Growth beyond
+// [Recent.KeepBytes] and its starting index is durable, the old table is emptied and the two are swapped. Growth beyond
 // KeepBytes is bounded by the size of the memtables, which hold the same keys.
 //
 // Only the applier uses the cache. It is recreated when the database is replaced.
 //
 // An Apply call that changes very many keys, such as a delete of all keys, is not cached. Instead the database is
 // flushed and the cache is emptied.
-package recent
 
-import (
-	"bytes"
-	"hash/maphash"
-
-	"github.com/musterhq/muster/kv/internal/mvcc"
-)
-
-// Entry is the metadata of a key's newest version. Its Version is 0 if the key is deleted.
-type Entry struct {
-	mvcc.Meta
-	// main and sub are the two parts of the revision. They are not stored as an mvcc.Revision, whose padding would make
+// RecentEntry is the metadata of a key's newest version. Its Version is 0 if the key is deleted.
+type RecentEntry struct {
+	Meta
+	// main and sub are the two parts of the revision. They are not stored as an Revision, whose padding would make
 	// each entry 8 bytes larger.
 	main          int64
 	sub, valueLen uint32
 }
 
-// EntryOf returns the metadata of c.
-func EntryOf(c *mvcc.Change) Entry { return Entry{c.Meta, c.Main, c.Sub, uint32(c.ValueLen())} }
-
-// Change returns e as an [mvcc.Change] whose Key and Value are nil.
-func (e Entry) Change() mvcc.Change {
-	return mvcc.WithoutValue(mvcc.Revision{Main: e.main, Sub: e.sub}, e.Meta, int(e.valueLen))
+// RecentEntryOf returns the metadata of c.
+func RecentEntryOf(c *Change) RecentEntry {
+	return RecentEntry{c.Meta, c.Main, c.Sub, uint32(c.ValueLen())}
 }
 
-// Cache holds the metadata of recently written keys.
-type Cache struct {
+// Change returns e as an [Change] whose Key and Value are nil.
+func (e RecentEntry) Change() Change {
+	return withoutValue(Revision{Main: e.main, Sub: e.sub}, e.Meta, int(e.valueLen))
+}
+
+// Recent holds the metadata of recently written keys.
+type Recent struct {
 	young, old table
 	seed       maphash.Seed
 
@@ -48,10 +48,10 @@ type Cache struct {
 	Overflowed bool // there were more than Limit: don't use the cache until it is created anew
 }
 
-// New returns an empty cache for a database that is durable up to the given applied index. The cache always retains the
+// NewRecent returns an empty cache for a database that is durable up to the given applied index. The cache always retains the
 // most recently written keys, up to keepBytes.
-func New(applied uint64, keepBytes int) Cache {
-	return Cache{
+func NewRecent(applied uint64, keepBytes int) Recent {
+	return Recent{
 		young: newTable(applied), old: newTable(applied), seed: maphash.MakeSeed(),
 		KeepBytes: keepBytes, Limit: maxChanges,
 	}
@@ -62,19 +62,19 @@ const maxChanges = 1 << 18
 
 // Add caches the key metadata of changes that were just written to Pebble. If there are
 // too many, it sets r.Overflowed instead.
-func (r *Cache) Add(changes []mvcc.Change) {
+func (r *Recent) Add(changes []Change) {
 	if r.Added += len(changes); r.Added > r.Limit {
 		r.Overflowed = true
 		return
 	}
 	for i := range changes {
-		r.put(changes[i].Key, EntryOf(&changes[i]))
+		r.put(changes[i].Key, RecentEntryOf(&changes[i]))
 	}
 }
 
 // Flushed reports the store's durable and applied Raft indexes to the cache. Unless the cache is small, it evicts the
 // older of its two hash tables once all keys in that table are on disk.
-func (r *Cache) Flushed(durable, applied uint64) {
+func (r *Recent) Flushed(durable, applied uint64) {
 	if durable < r.young.from || r.young.bytes() < r.KeepBytes {
 		return
 	}
@@ -83,18 +83,18 @@ func (r *Cache) Flushed(durable, applied uint64) {
 }
 
 // Get returns the metadata of key, if it is cached.
-func (r *Cache) Get(key []byte) (Entry, bool) {
+func (r *Recent) Get(key []byte) (RecentEntry, bool) {
 	hash := maphash.Bytes(r.seed, key)
 	for _, t := range []*table{&r.young, &r.old} {
 		if i, _ := t.find(key, hash); i >= 0 {
 			return t.metas[i], true
 		}
 	}
-	return Entry{}, false
+	return RecentEntry{}, false
 }
 
 // put stores the metadata of key, which it copies. Version 0 means deleted.
-func (r *Cache) put(key []byte, m Entry) { r.young.put(key, maphash.Bytes(r.seed, key), m) }
+func (r *Recent) put(key []byte, m RecentEntry) { r.young.put(key, maphash.Bytes(r.seed, key), m) }
 
 // table maps keys to their metadata. Its elements contain no pointers, so the garbage
 // collector does not have to scan it.
@@ -102,7 +102,7 @@ type table struct {
 	from uint64 // the table has the keys of all commands applied after this index, until the next table begins
 
 	index  map[uint32]int32 // positions in metas, by the hash of the key; a colliding key takes the next free number
-	metas  []Entry
+	metas  []RecentEntry
 	keys   []byte // all keys, in the order of metas
 	bounds []int  // key i is keys[bounds[i]:bounds[i+1]]
 }
@@ -131,7 +131,7 @@ func (t *table) find(key []byte, hash uint64) (i int32, slot uint32) {
 	}
 }
 
-func (t *table) put(key []byte, hash uint64, m Entry) {
+func (t *table) put(key []byte, hash uint64, m RecentEntry) {
 	i, slot := t.find(key, hash)
 	if i >= 0 {
 		t.metas[i] = m

@@ -1,4 +1,4 @@
-package journaldb
+package engine
 
 import (
 	"bytes"
@@ -12,12 +12,12 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Changes reads the changes of keys in the order of their revisions, in bounded memory.
+// JournalChanges reads the changes of keys in the order of their revisions, in bounded memory.
 //
 // Revisions that are not cached are read from disk. There, the event log lists the changed keys by revision, but the
-// values are stored by key. So Changes takes a batch of events (a window) from the event log, and reads their values in
+// values are stored by key. So JournalChanges takes a batch of events (a window) from the event log, and reads their values in
 // key order. Each Pebble block is then loaded once per batch.
-type Changes struct {
+type JournalChanges struct {
 	Limits WindowLimits
 
 	db      pebble.Reader
@@ -37,28 +37,28 @@ type Changes struct {
 	single []byte
 }
 
-// WindowLimits bound the memory of a [Changes] reader. Tests lower them.
+// WindowLimits bound the memory of a [JournalChanges] reader. Tests lower them.
 type WindowLimits struct {
 	Changes    int
 	KeyBytes   int
 	ValueBytes int // further values are read one by one
 }
 
-// windowChange is one key change in the batch that [Changes] has read from the event log. It includes the stored
+// windowChange is one key change in the batch that [JournalChanges] has read from the event log. It includes the stored
 // value of the key, if that was read too.
 type windowChange struct {
 	mvcc.Event
 	stored []byte
 }
 
-// NewChanges returns a reader of revisions up to current. The caller must close it.
-func NewChanges(db pebble.Reader, cached mvcc.CachedChanges, current int64) *Changes {
+// NewJournalChanges returns a reader of revisions up to current. The caller must close it.
+func NewJournalChanges(db pebble.Reader, cached mvcc.CachedChanges, current int64) *JournalChanges {
 	limits := WindowLimits{Changes: 32 << 10, KeyBytes: 4 << 20, ValueBytes: 12 << 20}
-	return &Changes{Limits: limits, db: db, cached: cached, current: current}
+	return &JournalChanges{Limits: limits, db: db, cached: cached, current: current}
 }
 
 // Close releases the reader's Pebble iterator.
-func (r *Changes) Close() error {
+func (r *JournalChanges) Close() error {
 	log := r.log
 	if r.log = nil; log == nil {
 		return nil
@@ -68,7 +68,7 @@ func (r *Changes) Close() error {
 
 // Visit calls visit for each key change of a revision, until visit fails. Successive calls must be for consecutive
 // revisions, whose history must still be on disk. visit must not keep its argument.
-func (r *Changes) Visit(revision int64, visit func(mvcc.Change) error) error {
+func (r *JournalChanges) Visit(revision int64, visit func(mvcc.Change) error) error {
 	cached, ok := r.cached.SkipTo(revision)
 	if cached == revision {
 		return r.cached.Visit(revision, visit)
@@ -85,7 +85,7 @@ func (r *Changes) Visit(revision int64, visit func(mvcc.Change) error) error {
 }
 
 // visitStored visits the changes of the given revision, which must be the next unread one on disk.
-func (r *Changes) visitStored(revision int64, visit func(mvcc.Change) error) error {
+func (r *JournalChanges) visitStored(revision int64, visit func(mvcc.Change) error) error {
 	for at := (mvcc.Revision{Main: revision}); ; at.Sub++ {
 		if r.next == len(r.window) {
 			if err := errors.Join(r.readEvents(), r.readValues()); err != nil {
@@ -111,7 +111,7 @@ func (r *Changes) visitStored(revision int64, visit func(mvcc.Change) error) err
 
 // readEvents reads the next batch of key changes, without their values, from the event log into memory. The batch is
 // empty after the last revision.
-func (r *Changes) readEvents() (err error) {
+func (r *JournalChanges) readEvents() (err error) {
 	r.window, r.keys, r.next = r.window[:0], r.keys[:0], 0
 	if r.log == nil {
 		lower, _ := mvcc.EventBounds(mvcc.Revision{})
@@ -144,7 +144,7 @@ func (r *Changes) readEvents() (err error) {
 }
 
 // readValues reads the values of the puts in the current batch of events, as far as they fit into memory.
-func (r *Changes) readValues() (err error) {
+func (r *JournalChanges) readValues() (err error) {
 	r.order, r.values = r.order[:0], r.values[:0]
 	for i := range r.window {
 		if !r.window[i].Deleted {
@@ -168,7 +168,7 @@ func (r *Changes) readValues() (err error) {
 }
 
 // appendStored appends the stored value of the key version that a put has written.
-func (r *Changes) appendStored(dst []byte, e *mvcc.Event) ([]byte, error) {
+func (r *JournalChanges) appendStored(dst []byte, e *mvcc.Event) ([]byte, error) {
 	r.seek = mvcc.AppendSuffix(mvcc.AppendPrefix(r.seek[:0], e.Key), e.Revision)
 	stored, closer, err := r.db.Get(r.seek)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -182,7 +182,7 @@ func (r *Changes) appendStored(dst []byte, e *mvcc.Event) ([]byte, error) {
 }
 
 // decode returns a key change from the current batch of events. It is valid until the next call.
-func (r *Changes) decode(w *windowChange) (c mvcc.Change, err error) {
+func (r *JournalChanges) decode(w *windowChange) (c mvcc.Change, err error) {
 	c = mvcc.Change{Key: w.Key, Revision: w.Revision}
 	if w.Deleted {
 		return c, nil

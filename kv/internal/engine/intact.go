@@ -1,9 +1,4 @@
-// Package intact copies the intact data of a damaged database to a new one, and determines what was lost.
-//
-// Pebble aborts a read at the first damaged block, so this package merges the tables itself, block by block. A table's
-// index gives the key range of a lost block. The store's event log and key index then show which key versions were in
-// that range. Damage in a blob file costs only values, whose keys and revisions are in the tables.
-package intact
+package engine
 
 import (
 	"bytes"
@@ -14,9 +9,14 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
+
+// The code in intact*.go copies the intact data of a damaged database to a new one, and determines what was lost.
+//
+// Pebble aborts a read at the first damaged block, so this code merges the tables itself, block by block. A table's
+// index gives the key range of a lost block. The store's event log and key index then show which key versions were in
+// that range. Damage in a blob file costs only values, whose keys and revisions are in the tables.
 
 // Loss says what data could not be recovered from a damaged store; see kv.Loss.
 type Loss struct {
@@ -46,10 +46,10 @@ type KeyRange struct {
 
 // salvager is the state of one call of Copy.
 type salvager struct {
-	engine *engine.Engine
-	to     *engine.Database
+	engine *Engine
+	to     *Database
 	batch  *pebble.Batch
-	blobs  *engine.BlobReader
+	blobs  *blobReader
 
 	lost     []span
 	damage   []error
@@ -58,9 +58,9 @@ type salvager struct {
 	history  bool                     // a version is lost, or may be
 }
 
-// Copy copies the intact records of the database at path, and reports the damage that it finds. The destination must be
+// CopyIntact copies the intact records of the database at path, and reports the damage that it finds. The destination must be
 // an empty database opened by e. The applied argument is an index that the source is known to have reached, or 0.
-func Copy(ctx context.Context, e *engine.Engine, path string, applied uint64, to *engine.Database) (Loss, []error, error) {
+func CopyIntact(ctx context.Context, e *Engine, path string, applied uint64, to *Database) (Loss, []error, error) {
 	s := &salvager{engine: e, to: to, batch: to.DB.NewBatch(), missing: map[string]mvcc.Revision{}}
 	s.reported = map[string]bool{}
 	defer s.batch.Close()
@@ -130,11 +130,11 @@ func (s *salvager) flush() error {
 // finish determines which data the salvaged store lacks, and writes the store's applied index and revisions. newest is
 // the highest revision of any salvaged key version.
 func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
-	st, err := engine.ReadState(s.to.DB, nil)
+	st, err := ReadState(s.to.DB, nil)
 	if err != nil {
 		return loss, err
 	}
-	indexed, err := engine.HasCompleteIndex(s.to.DB)
+	indexed, err := hasCompleteIndex(s.to.DB)
 	if err = cmp.Or(err, s.findMissing()); err != nil {
 		return loss, err
 	}
@@ -146,7 +146,7 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 		for _, r := range s.missing {
 			newest = max(newest, r.Main)
 		}
-		st = &engine.State{Applied: max(st.Applied, applied), Current: max(st.Current, newest)}
+		st = &State{Applied: max(st.Applied, applied), Current: max(st.Current, newest)}
 		loss.Applied = applied == 0
 	}
 	eventsNameAll := !stale && st.Compacted <= 0 && !s.lostIn(mvcc.EventBounds(mvcc.Revision{}))
@@ -189,7 +189,7 @@ func (s *salvager) repairAttachments() error {
 	}
 	var last []byte
 	lower, upper = mvcc.VersionBounds()
-	err := engine.Scan(s.to.DB, lower, upper, func(key, value []byte) error {
+	err := Scan(s.to.DB, lower, upper, func(key, value []byte) error {
 		user, _, r, ok := mvcc.SplitVersion(key, nil)
 		m, _, valid := mvcc.SplitValue(value, r.Main)
 		if !ok || !valid {
@@ -210,7 +210,7 @@ func (s *salvager) repairAttachments() error {
 func (s *salvager) findMissing() error {
 	var events []mvcc.Event
 	lower, upper := mvcc.EventBounds(mvcc.Revision{})
-	err := engine.Scan(s.to.DB, lower, upper, func(key, record []byte) (err error) {
+	err := Scan(s.to.DB, lower, upper, func(key, record []byte) (err error) {
 		events, err = mvcc.AppendEvents(events[:0], key, record)
 		for _, e := range events {
 			err = cmp.Or(err, s.check(e.Key, e.Revision, e.Deleted))
@@ -218,7 +218,7 @@ func (s *salvager) findMissing() error {
 		return err
 	})
 	lower, upper = mvcc.IndexBounds()
-	return cmp.Or(err, engine.Scan(s.to.DB, lower, upper, func(key, value []byte) error {
+	return cmp.Or(err, Scan(s.to.DB, lower, upper, func(key, value []byte) error {
 		user, _, r, ok := mvcc.SplitVersion(key, nil)
 		if !ok {
 			return errors.New("damaged store: can't decode an entry of the index")
@@ -234,7 +234,7 @@ func (s *salvager) check(user []byte, r mvcc.Revision, deleted bool) error {
 	if !slices.ContainsFunc(s.lost, func(l span) bool { return l.contains(key) }) {
 		return nil
 	}
-	switch _, ok, err := engine.Get(s.to.DB, key); {
+	switch _, ok, err := Get(s.to.DB, key); {
 	case ok || err != nil:
 		return err
 	case deleted:

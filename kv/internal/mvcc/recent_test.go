@@ -1,27 +1,25 @@
-package recent
+package mvcc
 
 import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
-
-	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
 // TestRecent checks that the cache returns the latest metadata of every key that
 // was written after the durable index, and no outdated metadata of other keys.
 func TestRecent(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 0))
-	c := New(0, 0)
+	c := NewRecent(0, 0)
 	type write struct {
 		at   uint64
-		meta Entry
+		meta RecentEntry
 	}
 	last := map[string]write{}
 	durable := uint64(0)
 	for index := uint64(1); index < 60_000; index++ {
 		key := fmt.Sprint(r.IntN(5000))
-		m := EntryOf(new(mvcc.WithoutValue(mvcc.Revision{Main: int64(index)}, mvcc.Meta{Create: 1, Version: int64(index)}, 7)))
+		m := RecentEntryOf(new(withoutValue(Revision{Main: int64(index)}, Meta{Create: 1, Version: int64(index)}, 7)))
 		c.put([]byte(key), m)
 		last[key] = write{index, m}
 		if r.IntN(3000) == 0 {
@@ -46,11 +44,11 @@ func TestRecentTableKeepsKeysWithTheSameHashApart(t *testing.T) {
 	keys := []string{"a", "ab", "", "b"}
 	for version := range int64(2) {
 		for i, key := range keys {
-			table.put([]byte(key), hash, Entry{Meta: mvcc.Meta{Create: int64(i), Version: version}})
+			table.put([]byte(key), hash, RecentEntry{Meta: Meta{Create: int64(i), Version: version}})
 		}
 	}
 	for want, key := range keys {
-		if i, _ := table.find([]byte(key), hash); i < 0 || table.metas[i].Meta != (mvcc.Meta{Create: int64(want), Version: 1}) {
+		if i, _ := table.find([]byte(key), hash); i < 0 || table.metas[i].Meta != (Meta{Create: int64(want), Version: 1}) {
 			t.Errorf("key %q is at position %d of %v", key, i, table.metas)
 		}
 	}
@@ -60,9 +58,9 @@ func TestRecentTableKeepsKeysWithTheSameHashApart(t *testing.T) {
 }
 
 func TestFlushedKeysStayWithinABound(t *testing.T) {
-	c := New(0, 10_000)
+	c := NewRecent(0, 10_000)
 	for i := range uint64(1000) {
-		c.put(fmt.Append(nil, i), Entry{})
+		c.put(fmt.Append(nil, i), RecentEntry{})
 		c.Flushed(i, i)
 		if _, ok := c.Get(fmt.Append(nil, i-min(i, 100))); !ok {
 			t.Fatalf("after %d keys, a recent one is missing", i)
