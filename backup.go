@@ -5,7 +5,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/musterhq/muster/internal/storage/recovery"
+	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -73,7 +73,7 @@ func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restoration, erro
 	if err != nil {
 		return Restoration{}, err
 	}
-	restored, err := recovery.RestoreFrom(dir, checked, r)
+	restored, err := offline.RestoreFrom(dir, checked, r)
 	if err != nil {
 		return Restoration{}, classify(err)
 	}

@@ -10,14 +10,13 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/node/statehash"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/recovery"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -27,43 +26,43 @@ import (
 var (
 	// ErrUnknownOutcome means that no response came in time. The request may have taken effect, and may still do so
 	// later. Retry it only if it is idempotent.
-	ErrUnknownOutcome = outcome.ErrUnknownOutcome
+	ErrUnknownOutcome = live.ErrUnknownOutcome
 
 	// ErrNotLeader means that no leader was available. The request had no effect.
-	ErrNotLeader = outcome.ErrNotLeader
+	ErrNotLeader = live.ErrNotLeader
 
 	// ErrOverloaded means that too many requests are waiting, or that the command could not be applied before its
 	// deadline. The request had no effect.
-	ErrOverloaded = outcome.ErrOverloaded
+	ErrOverloaded = live.ErrOverloaded
 
 	// ErrDiskFull means that the disk of this member is full, or that a quota is used up. The
 	// request did not happen. The member accepts writes again when there is space.
-	ErrDiskFull = outcome.ErrDiskFull
+	ErrDiskFull = live.ErrDiskFull
 
 	// ErrTooFewCopies means that a member with data is down or behind, and [cluster.Policy.MinCopies] forbids
 	// writes without it. The request did not happen.
-	ErrTooFewCopies = outcome.ErrTooFewCopies
+	ErrTooFewCopies = live.ErrTooFewCopies
 
 	// ErrWitness means that the request needs the state machine, but this node is a witness. The request had no effect.
-	ErrWitness = outcome.ErrWitness
+	ErrWitness = live.ErrWitness
 
 	// ErrInCallback means that the state machine has called a method that would wait for the state machine, such as
 	// Propose. The request did not happen, unless the error is also an ErrUnknownOutcome. That is possible the first
 	// time, because the node detects the deadlock only after a heartbeat interval or two, when the command may already
 	// be in the log.
-	ErrInCallback = outcome.ErrInCallback
+	ErrInCallback = live.ErrInCallback
 
 	// ErrNotMember means that this node is in no cluster yet. Node.Why says what it waits for.
-	ErrNotMember = outcome.ErrNotMember
+	ErrNotMember = live.ErrNotMember
 
 	// ErrRefused means that a membership change was refused. It did not happen.
-	ErrRefused = outcome.ErrRefused
+	ErrRefused = live.ErrRefused
 
 	// ErrRemoved means that this node was removed from its cluster for good.
 	ErrRemoved = member.ErrRemoved
 
 	// ErrStopped means that the node was closed or has failed; see Node.Err.
-	ErrStopped = outcome.ErrStopped
+	ErrStopped = live.ErrStopped
 
 	// ErrConfig means that the configuration is invalid. Nothing was started or written.
 	ErrConfig = errors.New("configuration")
@@ -81,7 +80,7 @@ var (
 	// ErrNeedsRepair means that the node has stopped because it found damage that it can't repair while running, or
 	// because it must join a cluster that [Recover] has re-formed. Call Start again with a new state machine: Start
 	// either repairs the damage or returns another error. An error that matches ErrNeedsRepair also matches ErrData.
-	ErrNeedsRepair = damage.ErrNeedsRepair
+	ErrNeedsRepair = datadir.ErrNeedsRepair
 
 	// ErrRolledBack means that other members have seen a later start of this node than its data directory records. The
 	// disk was therefore restored to an older state, or copied, and may lack entries that the member acknowledged. The
@@ -99,15 +98,15 @@ var (
 	// ErrStalled means that a node could not close its files because disk writes are hanging. The files stay open and
 	// the data directory stays locked until the disk recovers or the process exits. As in a crash, no acknowledged
 	// write is lost. The error also matches ErrDisk.
-	ErrStalled = outcome.ErrStalled
+	ErrStalled = live.ErrStalled
 
 	// ErrUnreachable means that there is no connection to the member that a request is for. The
 	// request was not sent.
-	ErrUnreachable = outcome.ErrUnreachable
+	ErrUnreachable = live.ErrUnreachable
 
 	// ErrTooLarge means that a command is larger than Config.MaxCommandBytes, or that a request is too large for
 	// [Node.Ask]. The operation had no effect.
-	ErrTooLarge = outcome.ErrTooLarge
+	ErrTooLarge = live.ErrTooLarge
 )
 
 // AnswerError is the error that another member's [Config.Answer] returned.
@@ -146,14 +145,14 @@ func classify(err error) error {
 	case err == nil, is(ErrRemoved, ErrData, ErrDisk):
 		return err
 	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
-		statemachine.ErrDamaged, damage.ErrRecurring, statehash.ErrReplayDiffers,
+		statemachine.ErrDamaged, datadir.ErrRecurring, statehash.ErrReplayDiffers,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
-		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, recovery.ErrNotOutdated,
+		ErrRolledBack, ErrOldGeneration, offline.ErrUnfit, offline.ErrNotOutdated,
 		member.ErrPin, member.ErrUnsupported, member.ErrOtherRole):
 		return fmt.Errorf("%w: %w", ErrData, err)
-	case is(datadir.ErrPinPlace, recovery.ErrZones):
+	case is(datadir.ErrPinPlace, offline.ErrZones):
 		return fmt.Errorf("%w: %w", ErrConfig, err)
-	case is(raftlog.ErrFailed, datadir.ErrFailed, snapshot.ErrStorage, snapshot.ErrNoSpace), diskio.IsFull(err):
+	case is(raftlog.ErrFailed, datadir.ErrFailed, snapshot.ErrStorage, snapshot.ErrNoSpace), fsys.IsFull(err):
 		return fmt.Errorf("%w: %w", ErrDisk, err)
 	}
 	return err
@@ -173,7 +172,7 @@ func whyStopped(err error, name string) event.Reason {
 		return withFix(diagnose.RolledBackStopped, wire.RefusedRolledBack)
 	case errors.Is(err, ErrOldGeneration):
 		return withFix(diagnose.OldGeneration, wire.RefusedOldGeneration)
-	case errors.Is(err, ErrDisk) && (diskio.IsFull(err) || errors.Is(err, snapshot.ErrNoSpace)):
+	case errors.Is(err, ErrDisk) && (fsys.IsFull(err) || errors.Is(err, snapshot.ErrNoSpace)):
 		return diagnose.DiskFullStopped(err.Error())
 	case errors.Is(err, ErrDisk):
 		return diagnose.DiskFailed(err.Error())

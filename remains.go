@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/reconstruct"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -40,7 +40,7 @@ type Remains struct {
 	Damage []error
 
 	dir  *datadir.Dir
-	read *reconstruct.Remains
+	read *offline.Remains
 }
 
 // RemainingSnapshot is a snapshot that [OpenRemains] has found in a data directory.
@@ -66,7 +66,7 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	if err != nil {
 		return nil, classify(err)
 	}
-	read, err := reconstruct.Read(d)
+	read, err := offline.ReadRemains(d)
 	if err != nil {
 		return nil, classify(errors.Join(err, d.Close()))
 	}

@@ -11,9 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/repair"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/recovery"
+	"github.com/musterhq/muster/internal/storage/offline"
 )
 
 // Repairs returns how often damage was found in this node's data directory, and how often it was
@@ -29,13 +28,13 @@ type running struct {
 	first   *node.Node
 	second  atomic.Pointer[node.Node] // set before first ends, or never
 	done    <-chan struct{}
-	repairs *damage.Tracker
+	repairs *datadir.DamageTracker
 	keyring *trust.Keyring // nil without a token
 	dir     *datadir.Dir
 
 	// inspectDamaged reports on the data directory as it was before the repair. It is set only for a repair that needs
 	// other members.
-	inspectDamaged func() (recovery.Report, error)
+	inspectDamaged func() (offline.Report, error)
 }
 
 // node returns the internal node to which the methods of [Node] currently delegate.
@@ -59,8 +58,8 @@ func (s *starting) startRepair(nc node.Config) *Node {
 	}
 	done := make(chan struct{})
 	n := &Node{run: &running{done: done, repairs: nc.Repairs, keyring: nc.Keyring, dir: nc.Dir}, addr: nc.Self.PeerAddr}
-	held, inspectErr := recovery.InspectDamaged(nc.Dir, errors.New(nc.Repairs.Record().Repair.Damage.Err))
-	n.run.inspectDamaged = func() (recovery.Report, error) { return held, inspectErr }
+	held, inspectErr := offline.InspectDamaged(nc.Dir, errors.New(nc.Repairs.Record().Repair.Damage.Err))
+	n.run.inspectDamaged = func() (offline.Report, error) { return held, inspectErr }
 	end := cluster.LogEnd{Generation: held.Generation, Term: held.LastTerm, Index: held.LastIndex}
 	n.run.first = node.StartIdle(nc, func(ctx context.Context, report func(event.Reason)) error {
 		second, err := s.repairAndStart(ctx, nc, end, report)

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/recovery"
+	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -76,7 +76,7 @@ func RestoreWithFeatures(
 		return Restoration{}, err
 	}
 	checked.FS = fsys.FromContext(ctx)
-	r, err := recovery.Restore(dir, checked, write)
+	r, err := offline.Restore(dir, checked, write)
 	return Restoration(r), classify(err)
 }
 
@@ -95,8 +95,8 @@ func Retire(dir, name string) (moved bool, err error) {
 }
 
 // check validates opt for a restore to dir, and returns it with the default name filled in. Errors match ErrConfig.
-func (opt RestoreOptions) check(dir string) (recovery.Founder, error) {
-	out := recovery.Founder{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds)}
+func (opt RestoreOptions) check(dir string) (offline.Founder, error) {
+	out := offline.Founder{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds)}
 	var faults []error
 	fault := func(format string, args ...any) { faults = append(faults, wording.Errorf(format, args...)) }
 	if dir == "" {

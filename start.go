@@ -26,7 +26,6 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/repair"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/wording"
@@ -69,7 +68,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if !cfg.Role.StoresData() {
 		machine = member.WitnessMachine{}
 	}
-	s := &starting{Dependencies: d, cfg: cfg, machine: machine, room: diskio.NewRoom(), peerPort: peerPort}
+	s := &starting{Dependencies: d, cfg: cfg, machine: machine, room: fsys.NewRoom(), peerPort: peerPort}
 	slow := time.AfterFunc(slowStart, func() {
 		text := fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart)
 		cfg.Logger.Warn(text, "data_dir", cfg.DataDir)
@@ -100,7 +99,7 @@ type starting struct {
 	deps.Dependencies
 	cfg      Config
 	machine  statemachine.Machine
-	room     *diskio.Room
+	room     *fsys.Room
 	disk     *repair.Disk
 	state    member.State // as the data directory had it before any repair
 	closers  []io.Closer  // in the order in which they were opened

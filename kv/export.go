@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -78,7 +77,7 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 	versions.Scratch.FS, _ = storefs.Files(s.opt.FS)
 	if dir, err := s.MkdirTemp(); err == nil {
 		versions.Scratch.Dir = dir
-	} else if !diskio.IsFull(err) {
+	} else if !fsys.IsFull(err) {
 		return nil, err
 	}
 	return startExport(ctx, s, versions)

@@ -11,9 +11,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/kvshared/pauses"
 	"github.com/musterhq/muster/internal/processors"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -111,11 +111,11 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 }
 
 // readToHash calls f with a consistent view of the database. Calls run one at a time, because each reads the whole store.
-// Background calls that are deliberately slowed down (see [pauses.Allow]) queue separately, so that they don't delay a
+// Background calls that are deliberately slowed down (see [wait.AllowPauses]) queue separately, so that they don't delay a
 // hash for a client or a backup.
 func readToHash(ctx context.Context, s *Store, f func(*engine.Database, pebble.Reader, *engine.State) error) error {
 	running := s.hashing
-	if pauses.Allowed(ctx) > 0 {
+	if wait.PausesAllowed(ctx) > 0 {
 		running = s.hashingSlowly
 	}
 	select {
@@ -152,7 +152,7 @@ func withCheckpoint(s *Store, f func(*engine.Database, pebble.Reader, *engine.St
 			return f(d, db, st)
 		})
 	})
-	if opened || !diskio.IsFull(err) {
+	if opened || !fsys.IsFull(err) {
 		return err
 	}
 	return withSnapshot(s, f)
@@ -255,9 +255,9 @@ func scanVersionsBetween(
 const iteratorBytes = 8 << 20
 
 // hashVersions writes to h the key versions that can be read at revision rev or before. r is a view of d. The scan is
-// throttled only if ctx comes from [pauses.Allow].
+// throttled only if ctx comes from [wait.AllowPauses].
 func hashVersions(ctx context.Context, h hash.Hash32, d *engine.Database, r pebble.Reader, rev, compacted int64) error {
-	pace := d.PaceScan(pauses.Allowed(ctx))
+	pace := d.PaceScan(wait.PausesAllowed(ctx))
 	versions := newVersionHash(h, rev, compacted)
 	err := eachVersion(ctx, r, rev, compacted, readable, func(c mvcc.Change) error {
 		versions.add(&c)

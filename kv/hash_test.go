@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/kvshared/pauses"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 func (d *driver) hashKV(rev int64) KeysHash {
@@ -119,7 +119,7 @@ func TestHashDoesNotWaitForOneThatPauses(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			if got, err := d.HashKV(slowScan{pauses.Allow(t.Context(), time.Hour)}, 0); err != nil || got != want {
+			if got, err := d.HashKV(slowScan{wait.AllowPauses(t.Context(), time.Hour)}, 0); err != nil || got != want {
 				t.Errorf("the hash with pauses is %+v, want %+v; error: %v", got, want, err)
 			}
 		}()
@@ -150,7 +150,7 @@ func TestReclaimFreesHistoryThatAHashIsReading(t *testing.T) {
 		}
 		hashed := make(chan error, 1)
 		go func() {
-			_, err := d.HashKV(slowScan{pauses.Allow(t.Context(), time.Hour)}, 0)
+			_, err := d.HashKV(slowScan{wait.AllowPauses(t.Context(), time.Hour)}, 0)
 			hashed <- err
 		}()
 		synctest.Wait()

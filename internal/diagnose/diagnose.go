@@ -21,7 +21,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -100,7 +99,7 @@ func (a *arguments) fill(text string) string {
 		placeholder, rest, _ = strings.Cut(rest, "}")
 		v := a.format(placeholder)
 		if backquotes += strings.Count(before, "`"); backquotes%2 == 1 {
-			v = shell.Quote(v)
+			v = wording.ShellQuote(v)
 		}
 		b.WriteString(v)
 	}

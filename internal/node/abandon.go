@@ -9,7 +9,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // AbandonGenesis withdraws this node's agreement to found a cluster, because the named founders are permanently lost;
@@ -25,23 +24,23 @@ func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 		}
 		err, waitErr := live.Receive(ctx, n.live, answer)
 		if waitErr != nil {
-			return fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, waitErr)
+			return fmt.Errorf("%w: %w", live.ErrUnknownOutcome, waitErr)
 		}
 		var no *wire.Nack
 		switch {
 		case err == nil:
 			return nil
 		case !errors.As(err, &no):
-			return fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err)
+			return fmt.Errorf("%w: %w", live.ErrUnknownOutcome, err)
 		case no.Code == event.CodeStopped:
-			return outcome.ErrStopped
+			return live.ErrStopped
 		case no.Code != wire.CodeBeingAsked:
-			return fmt.Errorf("%w: %s", outcome.ErrRefused, no.Reason)
+			return fmt.Errorf("%w: %s", live.ErrRefused, no.Reason)
 		}
-		if _, err := live.Receive(ctx, n.live, time.After(n.cfg.Heartbeat)); errors.Is(err, outcome.ErrStopped) {
+		if _, err := live.Receive(ctx, n.live, time.After(n.cfg.Heartbeat)); errors.Is(err, live.ErrStopped) {
 			return err
 		} else if err != nil {
-			return fmt.Errorf("%w: %s: %w", outcome.ErrRefused, no.Reason, err)
+			return fmt.Errorf("%w: %s: %w", live.ErrRefused, no.Reason, err)
 		}
 	}
 }

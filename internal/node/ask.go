@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -25,16 +25,16 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case !v.InCluster():
-		return nil, outcome.ErrNotMember
+		return nil, live.ErrNotMember
 	case len(question) > wire.MaxQuestion:
 		return nil, fmt.Errorf("%w: the request has %d bytes, but the limit is %d",
-			outcome.ErrTooLarge, len(question), wire.MaxQuestion)
+			live.ErrTooLarge, len(question), wire.MaxQuestion)
 	case to == v.Status.Self.ID:
 		answer, err := n.answerResult(to, n.answerQuestion(ctx, to, question))
-		return answer, outcome.WithContext(ctx, err)
+		return answer, live.WithContext(ctx, err)
 	}
 	answer, err := n.askPeer(ctx, to, question)
-	return answer, outcome.WithContext(ctx, err)
+	return answer, live.WithContext(ctx, err)
 }
 
 func (n *Node) askPeer(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error) {
@@ -46,17 +46,17 @@ func (n *Node) askPeer(ctx context.Context, to cluster.NodeID, question []byte) 
 		return n.answerResult(to, a)
 	case errors.Is(err, transport.ErrClosed):
 		if sent {
-			return nil, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, n.live.StoppedErr())
+			return nil, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, n.live.StoppedErr())
 		}
 		return nil, n.live.StoppedErr()
 	case sent:
-		return nil, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err)
+		return nil, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, err)
 	case errors.Is(err, transport.ErrNoPeer):
-		return nil, fmt.Errorf("%w: %s is not a member of this cluster", outcome.ErrRefused, to)
+		return nil, fmt.Errorf("%w: %s is not a member of this cluster", live.ErrRefused, to)
 	case refused && refusal.Code == wire.RefusedMalformed:
-		return nil, fmt.Errorf("%w: %s runs an older release, which does not support such requests", outcome.ErrRefused, to)
+		return nil, fmt.Errorf("%w: %s runs an older release, which does not support such requests", live.ErrRefused, to)
 	}
-	return nil, fmt.Errorf("%w: %w", outcome.ErrUnreachable, err)
+	return nil, fmt.Errorf("%w: %w", live.ErrUnreachable, err)
 }
 
 // answerResult converts a member's answer to the body or error that Ask returns. The
@@ -66,9 +66,9 @@ func (n *Node) answerResult(by cluster.NodeID, a wire.Answer) ([]byte, error) {
 	case wire.Answered:
 		return a.Body, nil
 	case wire.Declined:
-		return nil, fmt.Errorf("%w: %s", outcome.ErrRefused, strings.TrimPrefix(string(a.Body), outcome.ErrRefused.Error()+": "))
+		return nil, fmt.Errorf("%w: %s", live.ErrRefused, strings.TrimPrefix(string(a.Body), live.ErrRefused.Error()+": "))
 	case wire.Busy:
-		return nil, fmt.Errorf("%w: %s: %s", outcome.ErrOverloaded, by, a.Body)
+		return nil, fmt.Errorf("%w: %s: %s", live.ErrOverloaded, by, a.Body)
 	}
 	return nil, n.cfg.AnswerError(by, string(a.Body))
 }
@@ -121,7 +121,7 @@ func (n *Node) answerQuestion(ctx context.Context, from cluster.NodeID, question
 	}
 	body, err := n.cfg.Answer(ctx, from, question)
 	switch {
-	case errors.Is(err, outcome.ErrRefused):
+	case errors.Is(err, live.ErrRefused):
 		return declined(err.Error())
 	case err != nil:
 		return wire.Answer{Verdict: wire.Failed, Body: []byte(err.Error())}

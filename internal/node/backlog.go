@@ -20,7 +20,6 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // A command that is in the log must be applied, even if its caller has given up, and nothing can overtake it. So a
@@ -220,7 +219,7 @@ func (b *backlog) await(ctx context.Context, c *caller, patience time.Duration) 
 			return nil
 		case <-stuck:
 			if stuck = nil; b.callbacks.inApplier() {
-				err = outcome.ErrInApplier
+				err = live.ErrInApplier
 			}
 		case <-late:
 			late, err = b.checkLate(c)
@@ -243,7 +242,7 @@ func (b *backlog) leave(c *caller, err error) error {
 		return nil
 	}
 	now := time.Now()
-	if errors.Is(err, outcome.ErrOverloaded) {
+	if errors.Is(err, live.ErrOverloaded) {
 		b.refusedAt = now
 	}
 	b.admitWaiting(now)
@@ -263,7 +262,7 @@ func (b *backlog) checkLate(c *caller) (<-chan time.Time, error) {
 	if waited < minWait || b.unapplied() == 0 && time.Since(b.appliedAt) > waited/2 {
 		return nil, nil
 	}
-	return nil, fmt.Errorf("%w: the command has waited %v for its turn", outcome.ErrOverloaded, waited.Round(time.Millisecond))
+	return nil, fmt.Errorf("%w: the command has waited %v for its turn", live.ErrOverloaded, waited.Round(time.Millisecond))
 }
 
 // notProposed returns the error for a command whose context ended before the command was proposed.
@@ -284,7 +283,7 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	if err == nil {
 		b.appliedAt, b.latency = now, took
 	}
-	if err == nil || errors.Is(err, outcome.ErrUnknownOutcome) {
+	if err == nil || errors.Is(err, live.ErrUnknownOutcome) {
 		b.window.Measure(share, took, r != nil)
 	}
 	// Even the smallest window lets each member have one command in the log. If the commands are large, that alone can

@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // model is a backlog in front of a log that applies all its commands as one batch.
@@ -200,7 +199,7 @@ func TestWindowGrowsInSteps(t *testing.T) {
 func TestOnlyAWaitShowsAnOverload(t *testing.T) {
 	for timeout, want := range map[time.Duration]error{
 		10 * time.Millisecond: context.DeadlineExceeded,
-		40 * time.Millisecond: outcome.ErrOverloaded,
+		40 * time.Millisecond: live.ErrOverloaded,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newModel(t, 0, time.Millisecond)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/live"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -20,7 +19,7 @@ const writeGrace = 250 * time.Millisecond
 // bytes; see muster.Node.Backup.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, size int64, err error) {
 	if n.callbacks.inApplier() {
-		return meta, 0, outcome.ErrInApplier
+		return meta, 0, live.ErrInApplier
 	}
 	// Without a read index, a member that is cut off would back up a state that lacks acknowledged commands.
 	index, err := n.ReadIndex(ctx)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // The node calls the program's callbacks on goroutines that it waits for. If a callback in turn waited for the node,
@@ -92,7 +91,7 @@ func (c *callbacks) inApplier() bool {
 // checkCaller waits for the founding, so that the node is usable right after it starts.
 func (n *Node) checkCaller(ctx context.Context) error {
 	if n.callbacks.inApplier() {
-		return outcome.ErrInApplier
+		return live.ErrInApplier
 	}
 	return n.checkRequest(ctx)
 }
@@ -101,7 +100,7 @@ func (n *Node) checkCaller(ctx context.Context) error {
 // on a later awaitRequest to detect calls made from within the state machine.
 func (n *Node) checkRequest(ctx context.Context) error {
 	if n.callbacks.misused.Load() && n.callbacks.inApplier() {
-		return outcome.ErrInApplier
+		return live.ErrInApplier
 	}
 	if n.live.View().AboutToFound {
 		// Ignore the error: if the node has stopped, the caller reports that.

@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -34,7 +33,7 @@ func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeRe
 	// The event loop has the request now, so without a reply its outcome is unknown.
 	r, err := live.Receive(ctx, n.live, answer)
 	switch {
-	case errors.Is(err, outcome.ErrStopped):
+	case errors.Is(err, live.ErrStopped):
 		return wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeStopped, Reason: "the node has stopped"}
 	case err != nil:
 		return wire.ChangeReply{Status: wire.ChangeUnknown, Code: "timeout", Reason: "no answer in time"}
@@ -55,7 +54,7 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 	for {
 		if out := membershipErr(n.live.View()); out != nil {
 			if unknown {
-				out = fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, out)
+				out = fmt.Errorf("%w: %w", live.ErrUnknownOutcome, out)
 			}
 			return last, out
 		}
@@ -74,14 +73,14 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 		case <-time.After(n.cfg.Heartbeat):
 		case <-n.ctx.Done():
 			if unknown {
-				return last, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, n.live.StoppedErr())
+				return last, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, n.live.StoppedErr())
 			}
 			return last, n.live.StoppedErr()
 		case <-ctx.Done():
 			if unknown {
-				return last, fmt.Errorf("%w: %s: %w", outcome.ErrUnknownOutcome, last.Reason, ctx.Err())
+				return last, fmt.Errorf("%w: %s: %w", live.ErrUnknownOutcome, last.Reason, ctx.Err())
 			}
-			return last, fmt.Errorf("%w: %s: %w", outcome.ErrNotLeader, last.Reason, ctx.Err())
+			return last, fmt.Errorf("%w: %s: %w", live.ErrNotLeader, last.Reason, ctx.Err())
 		}
 	}
 }
@@ -95,7 +94,7 @@ func membershipErr(v *member.View) error {
 	case v.Stage == wire.Removed:
 		return member.ErrRemoved
 	}
-	return outcome.ErrNotMember
+	return live.ErrNotMember
 }
 
 // SetPolicy changes settings of the cluster's policy; see cluster.PolicyKeys.
@@ -161,7 +160,7 @@ func (n *Node) Forecast(ctx context.Context, suppose string) (event.Forecast, er
 	case err != nil:
 		return event.Forecast{}, err
 	case errors.Is(a.err, replica.ErrNotLeader):
-		return event.Forecast{}, fmt.Errorf("%w: %w", outcome.ErrNotLeader, a.err)
+		return event.Forecast{}, fmt.Errorf("%w: %w", live.ErrNotLeader, a.err)
 	}
 	return a.f, a.err
 }
@@ -190,7 +189,7 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) e
 	case <-n.ctx.Done():
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: the removal is decided, but not completed yet: %w", outcome.ErrUnknownOutcome, ctx.Err())
+		return fmt.Errorf("%w: the removal is decided, but not completed yet: %w", live.ErrUnknownOutcome, ctx.Err())
 	}
 }
 

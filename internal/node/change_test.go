@@ -7,7 +7,6 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // TestChangesOutside: a node that is in no cluster yet is told apart from one that was
@@ -16,8 +15,8 @@ func TestChangesOutside(t *testing.T) {
 	n := &Node{ctx: t.Context(), live: live.New(live.Config{})}
 	n.cfg.Self.NodeID = 7
 	for stage, want := range map[wire.Stage]error{
-		wire.Blank:    outcome.ErrNotMember,
-		wire.Promised: outcome.ErrNotMember,
+		wire.Blank:    live.ErrNotMember,
+		wire.Promised: live.ErrNotMember,
 		wire.Removed:  member.ErrRemoved,
 	} {
 		n.live.Publish(&member.View{Stage: stage})

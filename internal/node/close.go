@@ -9,8 +9,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/live"
-	"github.com/musterhq/muster/internal/node/outcome"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 )
 
@@ -65,7 +64,7 @@ func (n *Node) awaitClosed(closed <-chan error) error {
 		took := time.Since(began)
 		if writing := n.writing.elapsed(); took >= limit && writing >= writeLimits*limit {
 			return fmt.Errorf("%w: a write to the log has not finished for %s",
-				outcome.ErrStalled, event.Span(writing.Milliseconds()))
+				live.ErrStalled, event.Span(writing.Milliseconds()))
 		}
 		switch span := event.Span(took.Milliseconds()); {
 		case took < closeLimits*limit:
@@ -74,9 +73,9 @@ func (n *Node) awaitClosed(closed <-chan error) error {
 		case n.callbacks.delivering.Load():
 			return fmt.Errorf("closing has not finished for %s, because Config.OnEvent has not returned", span)
 		case n.callbacks.applying.Load():
-			return fmt.Errorf("the state machine has not returned for %s: it is blocked, or %w", span, outcome.ErrStalled)
+			return fmt.Errorf("the state machine has not returned for %s: it is blocked, or %w", span, live.ErrStalled)
 		default:
-			return fmt.Errorf("%w: closing has not finished for %s", outcome.ErrStalled, span)
+			return fmt.Errorf("%w: closing has not finished for %s", live.ErrStalled, span)
 		}
 	}
 }
@@ -100,7 +99,7 @@ func (n *Node) failRequests(left inputs) {
 	}
 	// The outcome of these commands is unknown: they may be in a log, and others can commit them without this node.
 	for _, p := range n.waiters.drain() {
-		p.Finish(nil, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, stopped))
+		p.Finish(nil, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, stopped))
 	}
 }
 
@@ -138,8 +137,8 @@ func (n *Node) closeAll(cause error) error {
 		n.saveLogEnd(cause)
 	}
 	n.writing.stop()
-	errs = append(errs, n.cfg.Dir.Close())        // last, because its lock protects the other files
-	errs = slices.DeleteFunc(errs, diskio.IsFull) // data that a full disk did not take was never acknowledged
+	errs = append(errs, n.cfg.Dir.Close())      // last, because its lock protects the other files
+	errs = slices.DeleteFunc(errs, fsys.IsFull) // data that a full disk did not take was never acknowledged
 	return errors.Join(errs...)
 }
 

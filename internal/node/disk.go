@@ -7,7 +7,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/live"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -19,7 +19,7 @@ const diskInterval = 5 * time.Second
 type diskMonitor struct {
 	live    *live.State
 	space   func() (free, total int64, err error) // see Config.DiskSpace
-	room    *diskio.Room
+	room    *fsys.Room
 	machine statemachine.Waiter // nil if the state machine can't wait for room
 	emit    func(event.Event)
 

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // HandOver prepares the cluster for this node's shutdown by handing its leadership and its voter role to other members.
@@ -70,8 +70,8 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 		_, err := n.Change(try, wire.Change{Steps: []wire.Step{{Op: wire.OpTransfer, Member: cluster.Member{ID: to}}}, Why: "asked for"})
 		cancel()
 		if err != nil && !(retry && to == 0 && n.lostLeadership(old)) {
-			if retry && ctx.Err() != nil && !errors.Is(err, outcome.ErrUnknownOutcome) { // the earlier request may still succeed
-				err = fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err)
+			if retry && ctx.Err() != nil && !errors.Is(err, live.ErrUnknownOutcome) { // the earlier request may still succeed
+				err = fmt.Errorf("%w: %w", live.ErrUnknownOutcome, err)
 			}
 			return err
 		}
@@ -82,11 +82,11 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 		case err == nil:
 			return nil
 		case ctx.Err() != nil:
-			return fmt.Errorf("%w: leadership has not moved yet: %w", outcome.ErrUnknownOutcome, err)
+			return fmt.Errorf("%w: leadership has not moved yet: %w", live.ErrUnknownOutcome, err)
 		case try.Err() == nil:
 			return err
 		case to == 0 && n.lostLeadership(old):
-			return fmt.Errorf("%w: this member has stopped leading, and nobody else leads yet", outcome.ErrUnknownOutcome)
+			return fmt.Errorf("%w: this member has stopped leading, and nobody else leads yet", live.ErrUnknownOutcome)
 		}
 	}
 }

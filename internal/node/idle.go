@@ -6,12 +6,12 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // errReplaced is the error that stops the placeholder node from [StartIdle] once the data directory is repaired.
-var errReplaced = fmt.Errorf("%w: its repair has just finished", outcome.ErrNotMember)
+var errReplaced = fmt.Errorf("%w: its repair has just finished", live.ErrNotMember)
 
 // StartIdle starts a placeholder node that answers the program's calls while the data directory is being repaired. The
 // node is in no cluster, and uses neither files nor the network. It runs the repair function, and stops when that

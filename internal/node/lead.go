@@ -6,7 +6,6 @@ import (
 
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // termKey is the context key for the term to which proposals are restricted. The key includes the node, because a
@@ -16,7 +15,7 @@ type termKey struct{ node *Node }
 // Lead calls work once in each term in which this node leads; see muster.Node.Lead.
 func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error {
 	if n.callbacks.inApplier() {
-		return outcome.ErrInApplier
+		return live.ErrInApplier
 	}
 	var last, term uint64
 	for {

@@ -30,13 +30,11 @@ import (
 	"github.com/musterhq/muster/internal/node/keyring"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/node/scrub"
 	"github.com/musterhq/muster/internal/node/statehash"
 	"github.com/musterhq/muster/internal/setting"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -48,15 +46,15 @@ type Config struct {
 
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
-	Room            *diskio.Room                          // makes writes wait while the disk is full
+	Room            *fsys.Room                            // makes writes wait while the disk is full
 	MaxCommandBytes int
 	HashInterval    time.Duration  // between two comparisons of the states; 0 or less: no comparison
 	Monitor         *fair.Monitor  // nil unless the server starts the node
 	Guard           *compare.Guard // nil unless the server compares the members itself
 
-	Dir           *datadir.Dir    // owned
-	Repairs       *damage.Tracker // of Dir
-	ScrubInterval time.Duration   // between two passes of the scrub; 0 or less: no scrub
+	Dir           *datadir.Dir           // owned
+	Repairs       *datadir.DamageTracker // of Dir
+	ScrubInterval time.Duration          // between two passes of the scrub; 0 or less: no scrub
 
 	Network         transport.Network
 	RecordsPeerMode bool                 // see member.PeerMode
@@ -262,7 +260,7 @@ func (n *Node) Err() error {
 // CheckHasData returns ErrWitness if this node's role stores no data.
 func (n *Node) CheckHasData() error {
 	if !n.cfg.Self.NodeRole.StoresData() {
-		return outcome.ErrWitness
+		return live.ErrWitness
 	}
 	return nil
 }

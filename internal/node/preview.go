@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -194,7 +193,7 @@ func (n *Node) finishCommits() {
 			// The term has changed and the command is not in the log, so it may have been lost with the old leader.
 			// Fail the call now. The replica would notice the loss only while applying the log, and callers of Commit
 			// must not wait for that.
-			err = outcome.ErrUnknownOutcome
+			err = live.ErrUnknownOutcome
 			if n.m.CancelProposal(seq) {
 				err = errRejected
 			}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -49,7 +49,7 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 // muster.Node.Commit.
 func (n *Node) Commit(ctx context.Context, cmd []byte) (uint64, error) {
 	if n.callbacks.inApplier() { // the call would not block the applier, so no alarm would reveal it
-		return 0, outcome.ErrInApplier
+		return 0, live.ErrInApplier
 	}
 	result, err := n.replicate(ctx, cmd, true)
 	index, _ := result.(uint64)
@@ -59,7 +59,7 @@ func (n *Node) Commit(ctx context.Context, cmd []byte) (uint64, error) {
 // CommitAll is like Commit for several commands; see muster.Node.CommitAll.
 func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err error) {
 	if n.callbacks.inApplier() {
-		return 0, outcome.ErrInApplier
+		return 0, live.ErrInApplier
 	}
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	ps := make([]*proposal, len(cmds))
@@ -81,7 +81,7 @@ func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err e
 			})
 			// One command of the batch has failed or timed out. The others may have been committed, so the outcome of
 			// the batch is unknown.
-			return 0, outcome.WithContext(ctx, outcome.ErrUnknownOutcome)
+			return 0, live.WithContext(ctx, live.ErrUnknownOutcome)
 		}
 		index, _ := p.result.(uint64)
 		last = max(last, index)
@@ -99,10 +99,10 @@ func (n *Node) checkCommand(ctx context.Context, cmd []byte) error {
 		return err
 	}
 	if len(cmd) > n.cfg.MaxCommandBytes {
-		return fmt.Errorf("%w: %d bytes, at most %d", outcome.ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
+		return fmt.Errorf("%w: %d bytes, at most %d", live.ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
 	}
 	if full := n.disk.full(); full != nil {
-		return fmt.Errorf("%w: %w", outcome.ErrDiskFull, full)
+		return fmt.Errorf("%w: %w", live.ErrDiskFull, full)
 	}
 	if n.live.View().CutOff {
 		return errCutOff
@@ -120,7 +120,7 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 		size := int64(len(cmd)) + ProposalOverhead
 		defer n.pending.Add(-size)
 		if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // Commit is exempt: waiting proposals may use up the limit
-			return nil, outcome.ErrOverloaded
+			return nil, live.ErrOverloaded
 		}
 	}
 	term, _ := ctx.Value(termKey{n}).(uint64)
@@ -141,18 +141,18 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 		// Retry only if the leader has rejected the command, which then was certainly not applied. Don't retry if the
 		// caller has tied the command to one term: a rejection means that the leadership has moved.
 		if !errors.Is(err, errRejected) || ctx.Err() != nil || term != 0 {
-			return result, outcome.WithContext(ctx, err)
+			return result, live.WithContext(ctx, err)
 		}
 	}
 }
 
 // errRejected is the error of a proposal that the leader did not add to its log. The command
 // was not applied and never will be.
-var errRejected = fmt.Errorf("%w: leadership moved", outcome.ErrNotLeader)
+var errRejected = fmt.Errorf("%w: leadership moved", live.ErrNotLeader)
 
 // releaseShare frees the in-flight capacity that a proposal has reserved. err is the proposal's error.
 func (n *Node) releaseShare(client *fair.Request, share fair.Share, err error) {
-	if !errors.Is(err, outcome.ErrUnknownOutcome) {
+	if !errors.Is(err, live.ErrUnknownOutcome) {
 		n.backlog.release(client, share, err)
 		return
 	}
@@ -206,10 +206,10 @@ func (n *Node) submit(ctx context.Context, p *proposal) (_ statemachine.Result, 
 	}
 	result, err := p.unfinished(timeout)
 	if err != nil && n.callbacks.inApplier() {
-		if errors.Is(err, outcome.ErrUnknownOutcome) {
-			return nil, false, fmt.Errorf("%w: %w", err, outcome.ErrInApplier)
+		if errors.Is(err, live.ErrUnknownOutcome) {
+			return nil, false, fmt.Errorf("%w: %w", err, live.ErrInApplier)
 		}
-		return nil, false, outcome.ErrInApplier
+		return nil, false, live.ErrInApplier
 	}
 	return result, false, err
 }
@@ -226,7 +226,7 @@ func (p *proposal) unfinished(timeout time.Duration) (statemachine.Result, error
 	case <-p.done:
 		return p.result, p.err
 	case <-time.After(timeout):
-		return nil, outcome.ErrUnknownOutcome
+		return nil, live.ErrUnknownOutcome
 	}
 }
 
@@ -240,7 +240,7 @@ func (n *Node) propose(ps []*proposal) {
 	}
 	if !n.m.InCluster() {
 		for _, p := range ps {
-			p.Finish(nil, outcome.ErrNotMember)
+			p.Finish(nil, live.ErrNotMember)
 		}
 		return
 	}
@@ -284,7 +284,7 @@ func (n *Node) cancelProposal(p *proposal) {
 	}
 	// The applier may have taken p since the check above. Only the goroutine that takes p may finish it.
 	if n.waiters.take(p.seq) == p {
-		p.Finish(nil, outcome.ErrUnknownOutcome)
+		p.Finish(nil, live.ErrUnknownOutcome)
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/timeline"
 )
 
@@ -66,7 +65,7 @@ func (n *Node) awaitRead(ctx context.Context, ahead bool) (uint64, error) {
 	// index.
 	n.call(func() { n.cancelRead(r) })
 	if n.callbacks.inApplier() {
-		return 0, outcome.ErrInApplier
+		return 0, live.ErrInApplier
 	}
 	return 0, fmt.Errorf("%w: %w", n.readErr(ctx), ctx.Err())
 }
@@ -77,7 +76,7 @@ func (n *Node) read(rs []*read) {
 		switch {
 		case r.canceled:
 		case !n.m.InCluster():
-			r.finish(0, outcome.ErrNotMember)
+			r.finish(0, live.ErrNotMember)
 		case r.ahead:
 			r.token = n.m.ReadAhead()
 			n.reading[r.token] = r
@@ -114,14 +113,14 @@ func (n *Node) readErr(ctx context.Context) error {
 func noLeaderErr(v *member.View) error {
 	switch {
 	case !v.InCluster():
-		return outcome.ErrNotMember
+		return live.ErrNotMember
 	case v.Status.Leader == 0:
-		return outcome.ErrNotLeader
+		return live.ErrNotLeader
 	}
 	return nil
 }
 
-var errNoAnswer = fmt.Errorf("%w: no quorum has confirmed the leader in time", outcome.ErrNotLeader)
+var errNoAnswer = fmt.Errorf("%w: no quorum has confirmed the leader in time", live.ErrNotLeader)
 
 // WaitForVoters waits until this node is ready, and the cluster has at least the given number of voters; see
 // muster.Node.WaitForVoters. With 0 voters it is the same as Ready.
@@ -147,7 +146,7 @@ func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 // was committed at that time; see muster.Node.Ready.
 func (n *Node) Ready(ctx context.Context) error {
 	if n.callbacks.inApplier() {
-		return outcome.ErrInApplier
+		return live.ErrInApplier
 	}
 	err := n.live.Wait(ctx, live.HasLeader)
 	if err == nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // runtime implements member.Runtime. Its methods are called on the event loop.
@@ -106,9 +106,9 @@ func (b *runtime) Progress(applied, committed uint64) {
 func (b *runtime) Dropped(d replica.Dropped) {
 	err := errRejected
 	if d.Overloaded {
-		err = outcome.ErrOverloaded
+		err = live.ErrOverloaded
 	} else if d.TooFewCopies {
-		err = outcome.ErrTooFewCopies
+		err = live.ErrTooFewCopies
 	}
 	for i := range d.Count {
 		if p := b.waiters.take(d.First + i); p != nil {
@@ -124,7 +124,7 @@ func (b *runtime) Unknown(seq uint64) {
 		cause = "the command may be on fewer disks than the policy's min-copies"
 	}
 	if p := b.waiters.take(seq); p != nil {
-		p.Finish(nil, fmt.Errorf("%w: %s", outcome.ErrUnknownOutcome, cause))
+		p.Finish(nil, fmt.Errorf("%w: %s", live.ErrUnknownOutcome, cause))
 	}
 }
 

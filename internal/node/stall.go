@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/core/replica"
-	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/node/live"
 )
 
 // stopwatch measures how long an operation has been running. Any goroutine may read it.
@@ -26,7 +26,7 @@ func (s *stopwatch) elapsed() time.Duration {
 
 // errCutOff is returned for requests that this member can't complete because its disk has
 // stalled. Nothing was sent to the leader.
-var errCutOff = fmt.Errorf("%w that this member can follow: its disk has stalled", outcome.ErrNotLeader)
+var errCutOff = fmt.Errorf("%w that this member can follow: its disk has stalled", live.ErrNotLeader)
 
 // stallLimit returns the time after which a write counts as stalled.
 func (n *Node) stallLimit() time.Duration { return replica.StallLimit(n.live.ElectionTimeout) }

@@ -15,11 +15,10 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
@@ -75,7 +74,7 @@ func startNode(t *testing.T, network *transport.Memory, i int, fs *crashfs.FS) (
 	if err != nil {
 		t.Fatal(err)
 	}
-	repairs, err := damage.Open(dir)
+	repairs, err := datadir.OpenDamageTracker(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +93,7 @@ func startNode(t *testing.T, network *transport.Memory, i int, fs *crashfs.FS) (
 			Heartbeat: 20 * time.Millisecond, ElectionTicks: 10, SnapshotLogBytes: 1 << 30, MaxPendingBytes: 1 << 20,
 			Disk: member.Disk{Log: log, Snapshots: images, State: dir, Machine: h.machine},
 		},
-		MaxCommandBytes: 1 << 10, Dir: dir, Repairs: repairs, Room: diskio.NewRoom(),
+		MaxCommandBytes: 1 << 10, Dir: dir, Repairs: repairs, Room: fsys.NewRoom(),
 		DiskSpace: func() (int64, int64, error) { return 1 << 40, 1 << 40, nil },
 		Network:   at, Listeners: []net.Listener{l}, Logger: slog.New(slog.DiscardHandler),
 	})
@@ -160,14 +159,14 @@ func TestLeaderWhoseDiskStalls(t *testing.T) {
 	if l := old.Glance().Leader; l != 0 {
 		t.Errorf("clients who need a leader are told of %s, and stay", l)
 	}
-	if err := propose(old); !errors.Is(err, outcome.ErrNotLeader) {
+	if err := propose(old); !errors.Is(err, live.ErrNotLeader) {
 		t.Errorf("write at a member that can't store it: %v, want ErrNotLeader", err)
 	}
-	if _, err := old.ReadIndex(t.Context()); !errors.Is(err, outcome.ErrNotLeader) {
+	if _, err := old.ReadIndex(t.Context()); !errors.Is(err, live.ErrNotLeader) {
 		t.Errorf("read at a member that can't follow: %v, want ErrNotLeader", err)
 	}
 
-	if err := old.Close(); !errors.Is(err, outcome.ErrStalled) {
+	if err := old.Close(); !errors.Is(err, live.ErrStalled) {
 		t.Errorf("Close: %v, want ErrStalled", err)
 	}
 	if err := <-written; err == nil {

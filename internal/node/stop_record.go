@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 )
 
@@ -23,9 +23,9 @@ func (n *Node) saveLogEnd(cause error) {
 		return
 	}
 	hard := log.HardState()
-	_ = n.cfg.Repairs.Update(func(r *damage.Record) { // without the record, the stop is like a crash
+	_ = n.cfg.Repairs.Update(func(r *datadir.DamageRecord) { // without the record, the stop is like a crash
 		r.Membership = meta
-		r.Stop = &damage.Stop{
+		r.Stop = &datadir.DamageStop{
 			Self:      n.cfg.Self.NodeID,
 			Segment:   max(newest, r.Segment),
 			LastIndex: log.LastIndex(),

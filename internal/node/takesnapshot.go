@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wait"
 )
@@ -24,7 +24,7 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 		return err
 	}
 	if n.live.Applied.Load() == 0 {
-		return outcome.ErrNotMember
+		return live.ErrNotMember
 	}
 	// Use the commit index. The applied index may be too low, because Propose returns before the event loop learns that
 	// its command is applied.
@@ -37,7 +37,7 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 		if err == nil {
 			return n.cfg.Disk.Snapshots.Prune(1)
 		}
-		if !errors.Is(err, outcome.ErrDiskFull) {
+		if !errors.Is(err, live.ErrDiskFull) {
 			return err
 		}
 	}
@@ -64,8 +64,8 @@ func (n *Node) awaitSnapshot(
 		if attempt, err := n.m.Snapshots.LastResult(); attempt > seen {
 			seen = attempt
 			switch {
-			case diskio.IsFull(err), errors.Is(err, snapshot.ErrNoSpace):
-				return result{err: fmt.Errorf("%w: %w", outcome.ErrDiskFull, err)}
+			case fsys.IsFull(err), errors.Is(err, snapshot.ErrNoSpace):
+				return result{err: fmt.Errorf("%w: %w", live.ErrDiskFull, err)}
 			case member.IsUnsavable(err) && failedOnce:
 				return result{err: err}
 			case member.IsUnsavable(err):

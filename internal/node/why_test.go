@@ -10,9 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
 
@@ -25,7 +24,7 @@ func TestWhyStalled(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dir.Close()
-	repairs, err := damage.Open(dir)
+	repairs, err := datadir.OpenDamageTracker(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +38,7 @@ func TestWhyStalled(t *testing.T) {
 			n.ticked.began.Store(&long)
 		},
 	} {
-		n := newNode(Config{Repairs: repairs, Room: diskio.NewRoom(), Logger: slog.New(slog.DiscardHandler)})
+		n := newNode(Config{Repairs: repairs, Room: fsys.NewRoom(), Logger: slog.New(slog.DiscardHandler)})
 		v := &member.View{Stage: wire.InCluster}
 		v.Status.Self, v.Status.Members = self.Member, []cluster.MemberStatus{self}
 		change(v, n)

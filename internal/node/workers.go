@@ -6,7 +6,6 @@ import (
 
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
@@ -61,7 +60,7 @@ func (n *Node) applier(a *member.Applier) {
 		// The applier has taken these proposals from n.waiters, so failRequests can't finish them.
 		for _, w := range a.Unfinished() {
 			if w != nil {
-				w.Finish(nil, outcome.ErrUnknownOutcome)
+				w.Finish(nil, live.ErrUnknownOutcome)
 			}
 		}
 	}()

@@ -8,11 +8,10 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/reconstruct"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/statemachine"
@@ -46,7 +45,7 @@ type Disk struct {
 	member.Disk // without Pin
 	Dir         *datadir.Dir
 	Identity    datadir.Identity
-	Repairs     *damage.Tracker
+	Repairs     *datadir.DamageTracker
 
 	opt   Options
 	state member.State
@@ -103,7 +102,7 @@ func (d *Disk) Close() error {
 }
 
 func (d *Disk) open() (err error) {
-	if d.Repairs, err = damage.Open(d.Dir); err != nil {
+	if d.Repairs, err = datadir.OpenDamageTracker(d.Dir); err != nil {
 		return err
 	}
 	// Check the limit on repeated repairs first. Otherwise a node with a failing disk would restart and repair forever.
@@ -114,7 +113,7 @@ func (d *Disk) open() (err error) {
 		return err
 	}
 	stateErr := d.loadState()
-	if stateErr != nil && !reconstruct.IsDamage(stateErr) {
+	if stateErr != nil && !offline.IsDamage(stateErr) {
 		return stateErr
 	}
 	if stateErr != nil && d.state.Stage != wire.InCluster {
@@ -132,7 +131,7 @@ func (d *Disk) open() (err error) {
 	case stateErr != nil:
 		err = d.require(needIdentity, datadir.PartState, stateErr)
 	default:
-		if err = d.openLog(); reconstruct.IsDamage(err) {
+		if err = d.openLog(); offline.IsDamage(err) {
 			err = d.require(needIdentity, datadir.PartLog, err)
 		}
 	}
@@ -161,7 +160,7 @@ func (d *Disk) open() (err error) {
 func (d *Disk) beginRejoin() error {
 	d.need = needIdentity
 	d.peers, _ = member.KnownPeers(d.opt.Dir.Name, &d.state, d.Disk)
-	return d.Repairs.Update(func(r *damage.Record) {
+	return d.Repairs.Update(func(r *datadir.DamageRecord) {
 		r.Repair.Rejoin = true
 		r.Repair.Damage = event.DamageFound{Part: string(datadir.PartLog), Err: member.ErrOldGeneration.Error()}
 	})
@@ -170,11 +169,11 @@ func (d *Disk) beginRejoin() error {
 // withAdvice adds advice for the operator to an error about damage that this node can't repair. path is the data
 // directory. Other errors are returned unchanged.
 func withAdvice(path string, err error) error {
-	if !reconstruct.IsDamage(err) {
+	if !offline.IsDamage(err) {
 		return err
 	}
 	return wording.Errorf("%w; this node knows no other copy to repair it from: put the file back, or %s; "+
-		"if other members run, start this node with an empty data directory and {--join-only}", err, reconstruct.Advice(path))
+		"if other members run, start this node with an empty data directory and {--join-only}", err, offline.Advice(path))
 }
 
 // loadState reads the member's state file into d.state. If the file is damaged or missing, it returns that error, and
@@ -187,7 +186,7 @@ func (d *Disk) loadState() error {
 	if err == nil && !found && (snap != nil || d.Snapshots.Unreadable() != nil) {
 		err = d.Dir.Verify(datadir.PartState) // the state is saved before the first snapshot
 	}
-	if reconstruct.IsDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
+	if offline.IsDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
 		d.state = member.JoinedState(&snap.Membership, d.opt.Dir.Name)
 	}
 	return err
@@ -227,7 +226,7 @@ func (d *Disk) openLog() (err error) {
 	// Store the number of the new log segment only after the segment exists. Otherwise, after a crash in between, the
 	// segment would seem lost. Also forget where the log ended at the last clean shutdown, before new entries are
 	// appended.
-	return d.Repairs.Update(func(r *damage.Record) { r.Segment, r.Stop = newest+1, nil })
+	return d.Repairs.Update(func(r *datadir.DamageRecord) { r.Segment, r.Stop = newest+1, nil })
 }
 
 // acceptLog returns an error if a log that ends at index last has lost entries. Without this check, raftlog.Open would
@@ -296,7 +295,7 @@ func (d *Disk) openMachine() error {
 			return err
 		}
 	}
-	err := d.Repairs.Update(func(r *damage.Record) { r.Repair.Method = cmp.Or(r.Repair.Method, event.RepairRebuilt) })
+	err := d.Repairs.Update(func(r *datadir.DamageRecord) { r.Repair.Method = cmp.Or(r.Repair.Method, event.RepairRebuilt) })
 	if err != nil {
 		return err
 	}
@@ -315,7 +314,7 @@ func (d *Disk) checkMachine() error {
 	}
 	cause := machine.Verify(snapshot.FullSpeed)
 	if cause == nil {
-		return d.Repairs.Update(func(r *damage.Record) { r.MachineDamaged = false })
+		return d.Repairs.Update(func(r *datadir.DamageRecord) { r.MachineDamaged = false })
 	}
 	if !errors.Is(cause, statemachine.ErrDamaged) {
 		return cause
@@ -329,7 +328,7 @@ func (d *Disk) checkMachine() error {
 	if err := d.checkSnapshot(); err != nil && !errors.Is(err, errRepaired) {
 		return err
 	}
-	return fmt.Errorf("%w; %w", cause, damage.ErrNeedsRepair)
+	return fmt.Errorf("%w; %w", cause, datadir.ErrNeedsRepair)
 }
 
 func (d *Disk) tryOpenMachine() error {
@@ -356,7 +355,7 @@ func (d *Disk) tryOpenMachine() error {
 // other members connect.
 func (d *Disk) checkPeersFile() error {
 	cause := d.Dir.Verify(datadir.PartPeers)
-	if !reconstruct.IsDamage(cause) {
+	if !offline.IsDamage(cause) {
 		return cause
 	}
 	if err := d.Repairs.Found(datadir.PartPeers, cause); err != nil {

@@ -6,10 +6,9 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/reconstruct"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -30,8 +29,8 @@ const maxOwnRepairs = 5
 // repairFromOwnFiles tries to rebuild the damaged part from the member's other files. It returns errRepaired on
 // success, and nil if the files don't suffice. alone reports whether they show that this is the only member.
 func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, err error) {
-	r, err := reconstruct.Read(d.Dir)
-	if reconstruct.IsDamage(err) {
+	r, err := offline.ReadRemains(d.Dir)
+	if offline.IsDamage(err) {
 		return false, nil
 	}
 	if err != nil {
@@ -45,7 +44,7 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 		return inOrder(
 			func() error { return d.Repairs.Found(part, cause) },
 			func() error {
-				return d.Repairs.Update(func(r *damage.Record) { r.Repair.Method = event.RepairRebuilt })
+				return d.Repairs.Update(func(r *datadir.DamageRecord) { r.Repair.Method = event.RepairRebuilt })
 			},
 		)
 	}
@@ -71,14 +70,14 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 	case err == nil:
 		d.ownRepairs++
 		return r.Alone, errRepaired
-	case errors.Is(err, errNotEnough), reconstruct.IsDamage(err), errors.Is(err, statemachine.ErrDamaged):
+	case errors.Is(err, errNotEnough), offline.IsDamage(err), errors.Is(err, statemachine.ErrDamaged):
 		return r.Alone, nil
 	}
 	return r.Alone, err
 }
 
 // rewriteIdentity rebuilds the identity file of a cluster's only member from its entry in the membership.
-func (d *Disk) rewriteIdentity(r *reconstruct.Remains, begin func() error) error {
+func (d *Disk) rewriteIdentity(r *offline.Remains, begin func() error) error {
 	self, ok := r.Self()
 	if name := d.opt.Dir.Name; !ok || name != "" && name != self.Name {
 		return errNotEnough
@@ -100,7 +99,7 @@ func (d *Disk) rewriteIdentity(r *reconstruct.Remains, begin func() error) error
 }
 
 // rewriteSnapshot restores the manifest of the newest snapshot from its copy, or else takes a new snapshot.
-func (d *Disk) rewriteSnapshot(r *reconstruct.Remains, begin func() error) error {
+func (d *Disk) rewriteSnapshot(r *offline.Remains, begin func() error) error {
 	if len(r.Snapshots) > 0 && r.Snapshots[0].ManifestErr != nil && r.Snapshots[0].Snapshot != nil {
 		setAside := func(path string) error { return d.Repairs.SetFileAside(path, filepath.Base(path)) }
 		return inOrder(begin, func() error { return r.Snapshots[0].RestoreManifest(setAside) })
@@ -114,7 +113,7 @@ func (d *Disk) rewriteSnapshot(r *reconstruct.Remains, begin func() error) error
 }
 
 // snapshotMachine replaces all snapshots with a new snapshot of the state machine, at the index at which it was opened.
-func (d *Disk) snapshotMachine(r *reconstruct.Remains, begin func() error) (snapshot.Meta, error) {
+func (d *Disk) snapshotMachine(r *offline.Remains, begin func() error) (snapshot.Meta, error) {
 	meta, exact, err := r.MetaAt(d.Opened)
 	if err != nil {
 		return meta, err
@@ -142,12 +141,12 @@ func (d *Disk) snapshotMachine(r *reconstruct.Remains, begin func() error) (snap
 	return meta, inOrder(begin,
 		// Copy the membership to the repairs file first. The old snapshot may hold the only other copy, which a crash
 		// during the replacement would lose.
-		func() error { return d.Repairs.Update(func(r *damage.Record) { r.Membership = &meta }) },
+		func() error { return d.Repairs.Update(func(r *datadir.DamageRecord) { r.Membership = &meta }) },
 		func() error { return d.replaceSnapshots(event.RepairRebuilt) })
 }
 
 // rewriteLog replaces the log with its intact suffix, if a snapshot or the state machine covers all earlier entries.
-func (d *Disk) rewriteLog(r *reconstruct.Remains, begin func() error) error {
+func (d *Disk) rewriteLog(r *offline.Remains, begin func() error) error {
 	// Give up if the end of the log may be lost. A member with peers must never forget a vote or an acknowledged entry.
 	if r.OpenEnd || !r.Alone && (r.LostEnd || r.Log.StaleHard || r.Log.Torn) {
 		return errNotEnough
@@ -177,7 +176,7 @@ func (d *Disk) rewriteLog(r *reconstruct.Remains, begin func() error) error {
 	number := max(r.Log.Segment, d.Repairs.Record().Segment) + 1
 	// Save the number of the new log segment before creating it. After a crash, setOldLogAside needs that number to
 	// move the damaged segments to safety; otherwise raftlog.Open would delete them.
-	if err := d.Repairs.Update(func(r *damage.Record) { r.Repair.NewSegment = number }); err != nil {
+	if err := d.Repairs.Update(func(r *datadir.DamageRecord) { r.Repair.NewSegment = number }); err != nil {
 		return err
 	}
 	return r.Log.Rewrite(number, raftlog.Mark{Index: base.Index, Term: base.Term}, r.Last, r.HardState())

@@ -6,10 +6,9 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/reconstruct"
+	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -33,7 +32,7 @@ func (d *Disk) snapshotDamage() error {
 // checkSnapshot rebuilds the member's snapshot if it is needed and damaged, or records that a peer must supply one.
 func (d *Disk) checkSnapshot() error {
 	cause := d.snapshotDamage()
-	if !reconstruct.IsDamage(cause) {
+	if !offline.IsDamage(cause) {
 		return cause
 	}
 	if d.Log.LastIndex() == 0 {
@@ -72,7 +71,7 @@ func (d *Disk) openStaging() (*snapshot.Store, error) {
 // a crash between the two steps, the restarted node finds no snapshot and repeats the repair.
 func (d *Disk) replaceSnapshots(method event.RepairMethod) error {
 	return inOrder(
-		func() error { return d.Repairs.Update(func(r *damage.Record) { r.Repair.Method = method }) },
+		func() error { return d.Repairs.Update(func(r *datadir.DamageRecord) { r.Repair.Method = method }) },
 		func() error { return d.Repairs.SetAside(datadir.PartSnapshot) },
 		func() error { return d.Dir.FS().Rename(d.Dir.StagingPath(), d.Dir.SnapshotPath()) },
 		func() error { return fsys.SyncDir(d.Dir.FS(), d.Dir.Path()) },
@@ -103,18 +102,20 @@ func (d *Disk) replaceIdentity(id datadir.Identity, joined *wire.JoinReply) erro
 	approval := d.state.ApprovalByDefault
 	d.Identity, d.Log, d.Opened, d.state = id, nil, 0, member.JoinedState(joined.Membership, id.Name)
 	d.state.ApprovalByDefault = approval
-	update := func(change func(*damage.Repair)) func() error {
-		return func() error { return d.Repairs.Update(func(r *damage.Record) { change(&r.Repair) }) }
+	update := func(change func(*datadir.Repair)) func() error {
+		return func() error { return d.Repairs.Update(func(r *datadir.DamageRecord) { change(&r.Repair) }) }
 	}
 	return inOrder(
-		update(func(r *damage.Repair) { r.Method, r.DiscardMachine, r.LogIncomplete = event.RepairRejoined, true, true }),
+		update(func(r *datadir.Repair) {
+			r.Method, r.DiscardMachine, r.LogIncomplete = event.RepairRejoined, true, true
+		}),
 		// Save the state file before removing the identity file, so that the directory is still recognized as muster's
 		// after a crash. Between the two steps, the flag LogIncomplete keeps the node from starting under its old ID.
 		func() error { return member.SaveJoined(d.Dir, d.state, joined.Met) },
 		func() error { return d.Repairs.SetAside(datadir.PartIdentity, datadir.PartLog, datadir.PartSnapshot) },
 		func() error { return d.Dir.FS().RemoveAll(d.Dir.StagingPath()) },
 		// Clear LogIncomplete only after the old log is gone, or the node could run on that log after a crash.
-		update(func(r *damage.Repair) { r.LogIncomplete = false }),
+		update(func(r *datadir.Repair) { r.LogIncomplete = false }),
 		d.openLog,
 		d.reopenSnapshots,
 		func() error { return d.Dir.SaveIdentity(id) },

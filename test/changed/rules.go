@@ -104,7 +104,7 @@ var rules = []rule{
 		run:  []check{testsOf("server/internal/route", "IsGenerated"), testsOf("server", "EveryRequest")},
 	},
 	{ // repair and replacement
-		code:   "repair.go internal/repair internal/node/scrub internal/storage/reconstruct internal/core/membership",
+		code:   "repair.go internal/repair internal/node/scrub internal/storage/offline internal/core/membership",
 		tests:  "test/etcd/drill",
 		remind: "if you changed repair or replacement, run `make drill DRILL='-for 10m'`",
 	},

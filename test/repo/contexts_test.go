@@ -15,7 +15,7 @@ var contextKeys = map[string]string{
 	"admin":                      "callerKey",
 	"hashicorp":                  "barrierKey",
 	"internal/fair":              "RequestKey",
-	"internal/kvshared/pauses":   "key",
+	"internal/wait":              "pausesKey",
 	"internal/network/transport": "ownHello tlsOnly tokenOnly",
 	"internal/node":              "termKey",
 	"internal/timeline":          "requestKey",

@@ -22,7 +22,7 @@ var formats = []format{
 	{"`identity`, `state` and `peers`", "1", "0.1.0", "0cab7e0", "internal/storage/datadir", "", ""},
 	{"`state`", "2", "0.3.0", "fc3954c", "internal/storage/datadir", "maxFormat",
 		"while a feature is required, and from a restore until the node is a member"},
-	{"`repairs`", "1", "0.3.0", "68cd938", "internal/storage/damage", "", "earlier releases ignore it"},
+	{"`repairs`", "1", "0.3.0", "68cd938", "internal/storage/datadir", "", "earlier releases ignore it"},
 	{"`state-hashes`", "1", "0.4.0", "2010a73d", "internal/node/statehash", "", "earlier releases ignore it"},
 	{"`state-hashes`", "2", "0.5.0", "e1105812", "internal/node/statehash", "", "0.4.0 finds no hash in it"},
 	{"`lag`", "1", "0.5.0", "3b2e1aa2", "internal/node/member", "", "earlier releases ignore it"},

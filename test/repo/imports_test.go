@@ -9,12 +9,12 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that import only each other.
-	small = "internal/address internal/clock internal/descriptors internal/fair internal/processors internal/shell " +
+	small = "internal/address internal/clock internal/descriptors internal/fair internal/processors internal/wording " +
 		"internal/socket internal/textfile internal/timeline internal/units internal/wait internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
 	// files is access to the disk, which knows nothing of Raft.
-	files = "internal/storage/fsys internal/storage/diskio internal/storage/filekind "
+	files = "internal/storage/fsys internal/storage/filekind "
 )
 
 // allowed lists the folders that the packages in each folder may import, besides each other.
@@ -31,19 +31,18 @@ var allowed = map[string]string{
 	"internal/descriptors": "internal/wait",
 	"internal/fair":        "",
 	"internal/processors":  "internal/wait",
-	"internal/shell":       "",
+	"internal/wording":     "",
 	"internal/socket":      "",
 	"internal/textfile":    "",
 	"internal/timeline":    "",
 	"internal/units":       "",
 	"internal/wait":        "",
-	"internal/wording":     "",
 	"internal/setting":     "cluster internal/units",
 	"internal/network":     small + "cluster pki",
 	"internal/compare":     "cluster internal/wait",
-	"internal/diagnose":    "cluster event internal/network/wire internal/shell internal/wording",
+	"internal/diagnose":    "cluster event internal/network/wire internal/wording",
 	"internal/core":        "cluster event internal/diagnose internal/network/wire internal/setting",
-	"internal/storage":     "cluster event internal/descriptors internal/diagnose internal/network/wire internal/shell internal/wait internal/wording",
+	"internal/storage":     "cluster event internal/descriptors internal/diagnose internal/network/wire internal/wording internal/wait",
 	"internal/node":        small + "pki cluster event statemachine discovery internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting",
 	"internal/repair":      small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
 	".":                    small + public + "internal/core internal/compare internal/deps internal/diagnose internal/network internal/node internal/repair internal/storage internal/setting",
@@ -56,8 +55,7 @@ var allowed = map[string]string{
 	"internal/testkit":     public + "internal",
 	"test":                 public + "internal/testkit",
 
-	"internal/storage/recovery":    "cluster internal/core internal/network/wire internal/node/member internal/storage",
-	"internal/storage/reconstruct": "cluster internal/core internal/network/wire internal/node/member internal/shell internal/storage internal/wording",
+	"internal/storage/offline": "cluster internal/core internal/network/wire internal/node/member internal/storage internal/wording",
 
 	// The store and the server import neither the core nor the runtime.
 	"internal/kvshared": files,

@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -50,7 +49,7 @@ type Member interface {
 func (g *Gate) Require(ctx context.Context, f cluster.Feature) error {
 	for !g.Live.View().Membership.Features.Has(f) {
 		if g.InApplier() {
-			return outcome.ErrInApplier
+			return live.ErrInApplier
 		}
 		// The read index brings the membership up to date, and fails without a quorum.
 		if _, err := g.Cluster.ReadIndex(ctx); err != nil {
@@ -62,7 +61,7 @@ func (g *Gate) Require(ctx context.Context, f cluster.Feature) error {
 			return err
 		}
 		if err := wait.Sleep(ctx, g.Live.Heartbeat); err != nil {
-			return outcome.WithContext(ctx, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err))
+			return live.WithContext(ctx, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, err))
 		}
 	}
 	return nil
@@ -85,7 +84,7 @@ func (g *Gate) tryRequire(ctx context.Context, f cluster.Feature) error {
 	// earlier release, and apply the log differently.
 	record := func(ctx context.Context, m cluster.Member) error { return g.Record(ctx, m, f) }
 	if err := live.ForEachMember(ctx, v, record); err != nil {
-		return outcome.WithContext(ctx, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err))
+		return live.WithContext(ctx, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, err))
 	}
 	// List the members that have recorded f, so that the change is refused if a new member has joined in the meantime.
 	r := wire.Requirement{Feature: f}
@@ -190,7 +189,7 @@ func (g *Gate) unconfirmed(ctx context.Context, err error) error {
 	if g.Live.Context().Err() != nil {
 		return g.Live.StoppedErr()
 	}
-	return outcome.WithContext(ctx, g.RefusedError(string(wire.RefusedFeature), err.Error()))
+	return live.WithContext(ctx, g.RefusedError(string(wire.RefusedFeature), err.Error()))
 }
 
 // SupportedBy returns the features of the program that member m is running.

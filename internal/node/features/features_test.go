@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/features"
-	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/testkit/fakenode"
 )
 
@@ -45,7 +45,7 @@ func TestSupportedVersionIsTheLowestOfAllMembers(t *testing.T) {
 	n := fakenode.New(t, 3)
 	gate := n.Gate(cluster.Features{cluster.AppVersion(3)})
 	n.StartPeer(2, wire.Hello{Features: cluster.Features{cluster.AppVersion(4)}}, 0)
-	if _, err := gate.SupportedVersion(t.Context()); !errors.Is(err, outcome.ErrRefused) {
+	if _, err := gate.SupportedVersion(t.Context()); !errors.Is(err, live.ErrRefused) {
 		t.Errorf("while a member is down: %v, want ErrRefused", err)
 	}
 	n.StartPeer(3, wire.Hello{Features: cluster.Features{cluster.AppVersion(2)}}, 0)

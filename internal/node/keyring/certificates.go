@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -35,7 +35,7 @@ func (k *Keeper) ListCertificate(ctx context.Context, edit trust.Edit) error {
 		return r.Err
 	case <-ctx.Done():
 		// The outcome is unknown, because the edit may already have been proposed.
-		return fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, ctx.Err())
+		return fmt.Errorf("%w: %w", live.ErrUnknownOutcome, ctx.Err())
 	}
 }
 

@@ -20,7 +20,6 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/pki"
 )
@@ -158,7 +157,7 @@ func (k *Keeper) whyOwnToken() []event.Reason {
 // that was committed before the call.
 func (k *Keeper) Sync(ctx context.Context) error {
 	if k.Keyring.Own().IsWitnessToken() {
-		return outcome.ErrWitness
+		return live.ErrWitness
 	}
 	// Wait briefly for the cluster to be founded, because scripts request a certificate right after starting the nodes.
 	// If the wait times out, ReadIndex returns the error.
@@ -203,7 +202,7 @@ func (k *Keeper) Edit(ctx context.Context, why string, edit func(*trust.Record) 
 			return nil
 		}
 		_, err = k.Cluster.Change(ctx, wire.Change{Keyring: &wire.KeyringUpdate{Version: version, Sealed: sealed}, Why: why})
-		if errors.Is(err, outcome.ErrRefused) {
+		if errors.Is(err, live.ErrRefused) {
 			refusal, tried = err, version
 			continue // another change may have come first
 		}

@@ -16,7 +16,6 @@ import (
 	"github.com/musterhq/muster/internal/node/keyring"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/testkit/fakenode"
 )
@@ -112,9 +111,9 @@ func TestRevocationRequiresItsFeatureFirst(t *testing.T) {
 				t.Errorf("error %v and steps %q, want %v and %q", err, steps, wantErr, wantSteps)
 			}
 		}
-		revoke(revokeAll, outcome.ErrRefused, "")
+		revoke(revokeAll, live.ErrRefused, "")
 		f.node.StartPeer(3, current, 0)
-		revoke(func(*trust.Record) (bool, error) { return false, errors.New("invalid") }, outcome.ErrRefused, "")
+		revoke(func(*trust.Record) (bool, error) { return false, errors.New("invalid") }, live.ErrRefused, "")
 		revoke(revokeAll, nil, "record, record, record, require, keyring")
 	})
 }

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"runtime"
 	"strconv"
-
-	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // ErrClosed is the cause with which a node stops if the program has closed it.
@@ -26,9 +24,9 @@ func (s *State) Closed() bool { return errors.Is(context.Cause(s.ctx), ErrClosed
 // StoppedErr returns the error for the callers of a node that has stopped.
 func (s *State) StoppedErr() error {
 	if cause := context.Cause(s.ctx); cause != nil && !errors.Is(cause, ErrClosed) {
-		return fmt.Errorf("%w: %w", outcome.ErrStopped, cause)
+		return fmt.Errorf("%w: %w", ErrStopped, cause)
 	}
-	return outcome.ErrStopped
+	return ErrStopped
 }
 
 // Go calls f in a new goroutine that Join waits for. It must not be called from a goroutine of the embedding program,

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -231,7 +231,7 @@ func checkpointError(index uint64, err error) error {
 // canRetryCheckpoint reports whether the member may keep running, and try again later, after the state machine has
 // failed to write a snapshot with err.
 func canRetryCheckpoint(err error) bool {
-	return diskio.IsFull(err) || errors.Is(err, ErrCaptureBusy) || errors.Is(err, statemachine.ErrUnsavable)
+	return fsys.IsFull(err) || errors.Is(err, ErrCaptureBusy) || errors.Is(err, statemachine.ErrUnsavable)
 }
 
 func (a *Applier) restore(j ApplyJob) error {

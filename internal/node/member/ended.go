@@ -7,8 +7,8 @@ import (
 
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/storage/damage"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Errors that end a node for good. They are recorded in its data directory, which can't be
@@ -38,7 +38,7 @@ func (s *State) ended(name string) error {
 	case s.RolledBack != "":
 		return fmt.Errorf("%w: %s", ErrRolledBack, s.errorText(s.RolledBack, wire.RefusedRolledBack, name))
 	case s.Rejoins:
-		return fmt.Errorf("the cluster was re-formed from a member that has all of this node's data; %w", damage.ErrNeedsRepair)
+		return fmt.Errorf("the cluster was re-formed from a member that has all of this node's data; %w", datadir.ErrNeedsRepair)
 	case s.Outdated != "":
 		return fmt.Errorf("%w: %s", ErrOldGeneration, s.errorText(s.Outdated, wire.RefusedOldGeneration, name))
 	}
@@ -106,7 +106,7 @@ func (m *Member) Left(index uint64) {
 	// Persist the removal before stopping. Otherwise the node could restart as a member when no peer is up to refuse
 	// it.
 	err := m.disk.State.SaveFinalState(next)
-	if err != nil && !diskio.IsFull(err) {
+	if err != nil && !fsys.IsFull(err) {
 		m.fail(err)
 		return
 	}

@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
 
 // TestRemovedOnFullDisk checks that a removed member ends at once with ErrRemoved,
 // even if the disk has no space to record the removal.
 func TestRemovedOnFullDisk(t *testing.T) {
-	fs, room := crashfs.New(), diskio.NewRoom()
+	fs, room := crashfs.New(), fsys.NewRoom()
 	dir, err := datadir.Open("/d", datadir.Options{FS: fs, Name: "n1", Room: room})
 	must(t, err)
 	room.Begin()

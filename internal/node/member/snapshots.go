@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -191,7 +191,7 @@ func (s *Snapshots) take() {
 			return
 		}
 		err = fmt.Errorf("state machine: prepare a checkpoint: %w", err)
-		if diskio.IsFull(err) {
+		if fsys.IsFull(err) {
 			s.endAttempt(err)
 		} else {
 			s.fail(err)

@@ -9,7 +9,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -68,19 +67,19 @@ func damagedPart(err error) datadir.Part {
 }
 
 // RecordStop takes the error that is stopping the node, and returns the error to report. If the cause is damaged data,
-// RecordStop records the damage for the next start and adds [damage.ErrNeedsRepair] to the error.
+// RecordStop records the damage for the next start and adds [datadir.ErrNeedsRepair] to the error.
 func (s *Scrubber) RecordStop(cause error) error {
 	incomplete, part := errors.Is(cause, member.ErrLogIncomplete), damagedPart(cause)
 	if part == "" {
 		return cause
 	}
-	err := s.Repairs.Update(func(r *damage.Record) {
+	err := s.Repairs.Update(func(r *datadir.DamageRecord) {
 		r.Repair.LogIncomplete = incomplete
 		if s.inherited.Load() {
 			r.Count() // the repair has failed, and must not be repeated for ever
 		}
 	})
-	return cmp.Or(err, s.Repairs.Found(part, cause), fmt.Errorf("%w; %w", cause, damage.ErrNeedsRepair))
+	return cmp.Or(err, s.Repairs.Found(part, cause), fmt.Errorf("%w; %w", cause, datadir.ErrNeedsRepair))
 }
 
 // Why returns diagnostics about damaged files and their repair.

@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
@@ -32,8 +31,8 @@ type Config struct {
 	Live      *live.State
 	Member    Member
 	Dir       *datadir.Dir
-	Repairs   *damage.Tracker  // of Dir
-	Identity  datadir.Identity // replaces a damaged identity file
+	Repairs   *datadir.DamageTracker // of Dir
+	Identity  datadir.Identity       // replaces a damaged identity file
 	Log       Log
 	Snapshots Snapshots
 	Machine   statemachine.Verifier // nil if the state machine can't verify its files
@@ -242,7 +241,7 @@ func (s *Scrubber) scrubLog(pace snapshot.Pace) error {
 	// Sync the log directory first, so that the recorded number never refers to a segment that a crash can remove.
 	if err := fsys.SyncDir(s.Dir.FS(), s.Dir.LogPath()); err != nil {
 		s.Live.Stop(fmt.Errorf("%w: %w", datadir.ErrFailed, err))
-	} else if err := s.Repairs.Update(func(r *damage.Record) { r.Segment = newest }); err != nil {
+	} else if err := s.Repairs.Update(func(r *datadir.DamageRecord) { r.Segment = newest }); err != nil {
 		s.Live.Stop(err)
 	}
 	return nil

@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/scrub"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -71,7 +70,7 @@ func start(t *testing.T, interval time.Duration, log, machine part) (*scrub.Scru
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { dir.Close() })
-	repairs, err := damage.Open(dir)
+	repairs, err := datadir.OpenDamageTracker(dir)
 	if err = errors.Join(err, dir.SaveState(struct{}{}), dir.SavePeers(struct{}{})); err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +129,7 @@ func TestDamagedMachineDoesNotReplaceTheSnapshot(t *testing.T) {
 		s.SuspectSnapshot(snapshot.ErrDamaged)
 		m.expect(t, "found")
 		err := s.RecordStop(context.Cause(m.Live.Context()))
-		if repair := s.Repairs.Record().Repair; !errors.Is(err, damage.ErrNeedsRepair) || !repair.DiscardMachine {
+		if repair := s.Repairs.Record().Repair; !errors.Is(err, datadir.ErrNeedsRepair) || !repair.DiscardMachine {
 			t.Errorf("the node stops with %v, and leaves %+v for its next start", err, repair)
 		}
 	})
@@ -140,7 +139,7 @@ func TestRecurringDamageStopsTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, m := start(t, time.Second, part{err: &raftlog.CorruptError{}}, part{})
 		time.Sleep(time.Minute)
-		if err := m.Live.StoppedErr(); !errors.Is(err, damage.ErrRecurring) {
+		if err := m.Live.StoppedErr(); !errors.Is(err, datadir.ErrRecurring) {
 			t.Errorf("got %v, want a stop with ErrRecurring", err)
 		}
 	})

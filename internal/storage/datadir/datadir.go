@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -25,7 +24,7 @@ type Options struct {
 
 	// Room makes SaveState and SavePeers wait while the disk is full. If it is nil, a full
 	// disk is an error like any other.
-	Room *diskio.Room
+	Room *fsys.Room
 
 	// Offline opens the directory of a stopped node to inspect or change it. The directory
 	// must exist, and Identity.Epoch, which counts the node's starts, is not incremented.
@@ -38,7 +37,7 @@ type Dir struct {
 	fs   fsys.FS
 	path string
 	id   Identity
-	room *diskio.Room
+	room *fsys.Room
 
 	created time.Time // of the identity
 
@@ -245,7 +244,7 @@ func (d *Dir) loadDocument(name string, v any) (bool, error) {
 	return err == nil, err
 }
 
-func (d *Dir) saveDocument(name string, room *diskio.Room, v any) error {
+func (d *Dir) saveDocument(name string, room *fsys.Room, v any) error {
 	if err := d.failure(); err != nil {
 		return err
 	}

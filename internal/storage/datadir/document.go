@@ -8,7 +8,6 @@ import (
 	"io"
 	"path/filepath"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -78,7 +77,7 @@ func decode(path string, b []byte, v any) error {
 // replace replaces the content of a file, which is durable on return. After a crash,
 // the file has either the old or the new content. If the disk is full and room is not
 // nil, replace waits.
-func replace(fs fsys.FS, room *diskio.Room, dir, name string, b []byte) error {
+func replace(fs fsys.FS, room *fsys.Room, dir, name string, b []byte) error {
 	path := filepath.Join(dir, name)
 	tmp := path + tmpSuffix
 	// Sync the content before the rename, or a crash could leave an empty file under the final name.
@@ -93,7 +92,7 @@ func replace(fs fsys.FS, room *diskio.Room, dir, name string, b []byte) error {
 }
 
 // write creates a file and syncs it. It does not sync the directory.
-func write(fs fsys.FS, room *diskio.Room, path string, b []byte) error {
+func write(fs fsys.FS, room *fsys.Room, path string, b []byte) error {
 	var f fsys.File
 	err := room.Retry(func() (err error) {
 		if f, err = fs.Create(path); err != nil {
@@ -119,7 +118,7 @@ func readAll(fs fsys.FS, path string) ([]byte, error) {
 	}
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, maxDocument+1))
-	if diskio.IsLost(err) {
+	if fsys.IsLost(err) {
 		err = damaged(path, err.Error())
 	}
 	if err == nil && len(b) > maxDocument {

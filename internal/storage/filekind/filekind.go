@@ -9,7 +9,7 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // Kind is a format of a file or a directory.
@@ -131,7 +131,7 @@ func (k Kind) Describe(path string) string {
 	if k == Unknown {
 		return ""
 	}
-	return kinds[k].name + "; " + strings.ReplaceAll(kinds[k].reader, "PATH", shell.Quote(cmp.Or(path, "FILE")))
+	return kinds[k].name + "; " + strings.ReplaceAll(kinds[k].reader, "PATH", wording.ShellQuote(cmp.Or(path, "FILE")))
 }
 
 // Error reports that an input is the wrong kind of file or directory. Its text replaces that of the wrapped error.

@@ -1,6 +1,11 @@
 // Package fsys is the file system interface for a member's log, identity and snapshots.
 // [OS] implements it with the operating system. Tests use a file system in memory that
 // can fail and lose power.
+//
+// After a write to a full disk has failed ([IsFull]), the stored data is intact, and writes
+// succeed again when there is space. Writers can wait for that with a [Room]. If the process
+// or the system ran out of memory or of file descriptors ([IsTemporary]), the disk works.
+// Every other error means that the disk is broken, and that the last writes may be lost.
 package fsys
 
 import (

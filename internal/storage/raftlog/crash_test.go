@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
@@ -21,7 +21,7 @@ type life struct {
 	states  []model // the last is the current one, or the one being written
 	durable int
 	cache   int64 // bytes
-	room    *diskio.Room
+	room    *fsys.Room
 }
 
 func (v *life) now() model { return v.states[len(v.states)-1] }

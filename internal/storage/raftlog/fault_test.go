@@ -10,7 +10,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
@@ -20,7 +20,7 @@ var errDisk = errors.New("input/output error")
 // living lives for a while, or until the first error.
 func living(seed uint64, fs *crashfs.FS) (*life, error) { return livingIn(nil, seed, fs) }
 
-func livingIn(room *diskio.Room, seed uint64, fs *crashfs.FS) (*life, error) {
+func livingIn(room *fsys.Room, seed uint64, fs *crashfs.FS) (*life, error) {
 	v := &life{rng: rand.New(rand.NewPCG(seed, 3)), fs: fs, states: []model{{}}, room: room}
 	err := v.open()
 	for i := 0; i < 20 && err == nil; i++ {
@@ -48,7 +48,7 @@ func TestEveryOperationFailsOnce(t *testing.T) {
 				if err != nil && !errors.Is(err, fault.Err) {
 					t.Fatalf("%s: %v", what, err)
 				}
-				retried := failed().Kind == crashfs.Write && diskio.IsFull(fault.Err) // without the zeros ahead
+				retried := failed().Kind == crashfs.Write && fsys.IsFull(fault.Err) // without the zeros ahead
 				if err == nil && failed().Kind != crashfs.Remove && !retried {
 					t.Fatalf("%s: nobody noticed", what)
 				}
@@ -76,7 +76,7 @@ func TestFullDiskIsWaitedFor(t *testing.T) {
 		waits := 0
 		for n := 1; n <= whole.fs.Ops(); n++ {
 			for _, half := range []bool{false, true} {
-				fs, room := crashfs.New(), diskio.NewRoom()
+				fs, room := crashfs.New(), fsys.NewRoom()
 				room.Begin()
 				failed := fs.FailAt(n, crashfs.Fault{Err: syscall.EDQUOT, Half: half})
 				v, err := livingIn(room, 1, fs)

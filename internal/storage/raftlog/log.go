@@ -10,7 +10,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -52,7 +51,7 @@ type Options struct {
 
 	// Room makes writes wait while the disk is full. If it is nil, a full disk is
 	// an error like any other.
-	Room *diskio.Room
+	Room *fsys.Room
 
 	// Accept, if not nil, lets the caller reject an existing log. Open calls it with the log's last index before
 	// changing any segment, and fails if it returns an error.

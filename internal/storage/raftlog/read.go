@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 const (
@@ -156,7 +156,7 @@ func (r *diskRead) readChunk(at, n int, out []*raftpb.Entry) error {
 		if errors.Is(err, io.EOF) {
 			return s.corrupt(first.off+int64(n), "the file ends before entry %d does", r.first+uint64(at))
 		}
-		if diskio.IsLost(err) {
+		if fsys.IsLost(err) {
 			return s.corrupt(first.off, "%v", err)
 		}
 		return fmt.Errorf("%s at byte %d: %w", s.path, first.off, err)

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // read fills r from the segments.
@@ -49,7 +49,7 @@ func (r *Remains) openChain(numbers []uint32) (chain []link, err error) {
 			continue // a restart has replaced the segment
 		}
 		seg, err := r.log.openSegment(n)
-		if diskio.IsLost(err) {
+		if fsys.IsLost(err) {
 			r.Damage = cmp.Or(r.Damage, err)
 			continue
 		}

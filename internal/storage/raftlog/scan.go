@@ -3,7 +3,7 @@ package raftlog
 import (
 	"fmt"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 const scanWindow = 1 << 20 // bytes read at once during recovery
@@ -32,7 +32,7 @@ func (s *scanner) bytes(off int64, n int) ([]byte, error) {
 		s.window, s.windowOffset = s.window[:size], off
 		if got, err := s.seg.file.ReadAt(s.window, off); got < size {
 			s.window = nil
-			if diskio.IsLost(err) {
+			if fsys.IsLost(err) {
 				return nil, s.seg.corrupt(off, "%v", err)
 			}
 			return nil, fmt.Errorf("read raft log segment %s at byte %d: %w", s.seg.path, off, err)

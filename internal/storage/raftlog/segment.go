@@ -12,7 +12,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -129,7 +128,7 @@ func (l *Log) writeZeros(end int64) error {
 	ahead := aheadBytes - 8*int64(random%(aheadBytes/4/8)) // up to a quarter less, and a multiple of 8
 	n, err := fsys.WriteZeros(l.w.seg.file, zeros[:min(ahead, max(0, l.opt.SegmentBytes-end))], end)
 	size := end + int64(n)
-	if diskio.IsFull(err) {
+	if fsys.IsFull(err) {
 		if info, err := l.w.seg.file.Stat(); err == nil {
 			size = max(end, info.Size()) // the failed write may have extended the file
 		}

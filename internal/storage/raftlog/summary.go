@@ -9,7 +9,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -86,7 +85,7 @@ func (f *summaryFile) close() {
 // the zero value if there is none, as in a log written by an earlier release.
 func (l *Log) readSummary() (newest summary, err error) {
 	f, err := l.opt.FS.Open(filepath.Join(l.dir, summaryName))
-	if errors.Is(err, os.ErrNotExist) || diskio.IsLost(err) {
+	if errors.Is(err, os.ErrNotExist) || fsys.IsLost(err) {
 		return summary{}, nil
 	}
 	if err != nil {
@@ -96,7 +95,7 @@ func (l *Log) readSummary() (newest summary, err error) {
 	var highest uint64
 	for _, off := range []int64{0, summaryStride} {
 		b := make([]byte, summarySize)
-		if _, err := f.ReadAt(b, off); err != nil && !errors.Is(err, io.EOF) && !diskio.IsLost(err) {
+		if _, err := f.ReadAt(b, off); err != nil && !errors.Is(err, io.EOF) && !fsys.IsLost(err) {
 			return summary{}, fmt.Errorf("read %s: %w", summaryName, err)
 		}
 		if s, count := decodeSummary(b); count > highest {

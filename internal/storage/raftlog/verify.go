@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -32,7 +31,7 @@ func (l *Log) verifySegment(live *segment, pace func(n int) error) error {
 	// Load the end offset first and stop there, so that a concurrent append doesn't look like corruption.
 	end := live.end.Load()
 	seg, err := l.openSegment(live.number)
-	if diskio.IsLost(err) {
+	if fsys.IsLost(err) {
 		return live.corrupt(0, "%v", err)
 	}
 	if err != nil {

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 var (
@@ -33,7 +33,7 @@ func storageError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case diskio.IsFull(err):
+	case fsys.IsFull(err):
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)
 	}
 	return syncError(err)
@@ -41,7 +41,7 @@ func storageError(err error) error {
 
 // readError wraps err in ErrDamaged if it indicates data loss. err must come from reading a complete snapshot.
 func readError(err error) error {
-	if diskio.IsLost(err) {
+	if fsys.IsLost(err) {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return err

@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/internal/node/features"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -82,7 +81,7 @@ func (n *Node) Steps() string {
 // ReadIndex returns 1 if a majority of the members are running, and ErrNotLeader otherwise.
 func (n *Node) ReadIndex(context.Context) (uint64, error) {
 	if 2*(1+len(n.Peers())) <= len(n.Live.View().Membership.Members) {
-		return 0, outcome.ErrNotLeader
+		return 0, live.ErrNotLeader
 	}
 	return 1, nil
 }
@@ -100,7 +99,7 @@ func (n *Node) Change(_ context.Context, c wire.Change) (wire.ChangeReply, error
 		m.Keyring, m.KeyringVersion = c.Keyring.Sealed, c.Keyring.Version
 		n.steps = append(n.steps, "keyring")
 	default:
-		return wire.ChangeReply{}, outcome.ErrRefused
+		return wire.ChangeReply{}, live.ErrRefused
 	}
 	n.Live.Publish(&v)
 	return wire.ChangeReply{Status: wire.ChangeApplied}, nil
@@ -114,7 +113,7 @@ func (n *Node) Call(_ context.Context, _ string, to cluster.NodeID, req wire.Req
 	hello := n.hellos[to]
 	switch {
 	case hello == nil:
-		return wire.Response{}, wire.Hello{}, outcome.ErrUnreachable
+		return wire.Response{}, wire.Hello{}, live.ErrUnreachable
 	case req.Require != nil:
 		n.steps = append(n.steps, "record")
 	}
@@ -163,4 +162,4 @@ func (n *Node) Gate(supported cluster.Features) *features.Gate {
 }
 
 // RefusedError returns an ErrRefused with the given reason.
-func RefusedError(_, reason string) error { return fmt.Errorf("%w: %s", outcome.ErrRefused, reason) }
+func RefusedError(_, reason string) error { return fmt.Errorf("%w: %s", live.ErrRefused, reason) }

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -69,10 +68,10 @@ func (v *Versions) Sort(db pebble.Reader, scan func(visit func(mvcc.Change) erro
 	if err != nil {
 		return err
 	}
-	if err = v.sortInFile(mvcc.WithValues, keyBytes+valueBytes); diskio.IsFull(err) {
+	if err = v.sortInFile(mvcc.WithValues, keyBytes+valueBytes); fsys.IsFull(err) {
 		err = v.sortInFile(mvcc.KeysOnly, keyBytes)
 	}
-	if diskio.IsFull(err) {
+	if fsys.IsFull(err) {
 		v.packed, err = packed, nil
 		packed.divide()
 	}

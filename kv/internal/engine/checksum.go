@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // This file verifies each block's checksum before Pebble does, because Pebble is very slow to report a mismatch. To
@@ -60,7 +60,7 @@ func (f *checkedFile) open(disk vfs.FS, opts []vfs.OpenOption) (err error) {
 	switch {
 	case !isBlobFile(f.name):
 		return err
-	case diskio.IsLost(err):
+	case fsys.IsLost(err):
 		return f.damaged(err)
 	case err != nil:
 		return err
@@ -95,7 +95,7 @@ func (f checkedFile) readChecked(b []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(b, off)
 	var cause error
 	switch {
-	case n < len(b) && (err == io.EOF || diskio.IsLost(err)):
+	case n < len(b) && (err == io.EOF || fsys.IsLost(err)):
 		cause = fmt.Errorf("read at byte %d: %w", off+int64(n), err)
 	case n < len(b):
 	case f.blobSize > 0 && off+int64(n) == f.blobSize:

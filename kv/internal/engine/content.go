@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -52,7 +52,7 @@ func (e *Engine) MeasureContent(ctx context.Context, d *Database) (int64, error)
 	}
 	// Flush first. ContentBound adds all later flushes to this measurement, so data that is still in the memtables
 	// would be counted twice.
-	if err := e.Flush(d); err != nil && !diskio.IsFull(err) {
+	if err := e.Flush(d); err != nil && !fsys.IsFull(err) {
 		return 0, err
 	}
 	c := &contentSize{flushed: flushedBytes(d.DB.Metrics())}

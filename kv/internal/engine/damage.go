@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -31,7 +31,7 @@ func damageIn(path string, cause error) error {
 // readError classifies an error from reading the engine's files at path. Pebble doesn't flag all corruption as such, so
 // every error counts as damage, except unrelated OS errors such as "permission denied".
 func readError(path string, err error) error {
-	if err == nil || errors.Is(err, statemachine.ErrDamaged) || isSystemError(err) && !diskio.IsLost(err) {
+	if err == nil || errors.Is(err, statemachine.ErrDamaged) || isSystemError(err) && !fsys.IsLost(err) {
 		return err
 	}
 	return damageIn(path, err)

@@ -111,7 +111,7 @@ func (d *Database) Durable() (uint64, error) {
 	return st.Applied, nil
 }
 
-// Flush makes all previously applied changes durable. If the disk is full, the error satisfies [diskio.IsFull].
+// Flush makes all previously applied changes durable. If the disk is full, the error satisfies [fsys.IsFull].
 func (e *Engine) Flush(d *Database) error {
 	d.load.flushing.Add(1)
 	defer d.load.flushing.Add(-1)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/processors"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -29,7 +29,7 @@ var ErrClosed = errors.New("kv: the store is not open")
 type Engine struct {
 	Options
 	Dir   string        // set by Open
-	Room  *diskio.Room  // makes writers wait while the disk is full
+	Room  *fsys.Room    // makes writers wait while the disk is full
 	cache *pebble.Cache // set by Open
 
 	Separate  atomic.Bool // large values may be written to blob files
@@ -55,7 +55,7 @@ type Engine struct {
 // New returns an engine that is not open yet.
 func New(opt Options) *Engine {
 	return &Engine{
-		Options: opt, Room: diskio.NewRoom(), Purge: defaultPurgeLimits(), RetryDelay: defaultRetryDelay,
+		Options: opt, Room: fsys.NewRoom(), Purge: defaultPurgeLimits(), RetryDelay: defaultRetryDelay,
 		closing: make(chan struct{}), failed: make(chan struct{}), damaged: make(chan error, 1),
 	}
 }
@@ -140,7 +140,7 @@ func (e *Engine) Close() error {
 	d.readers.Wait()
 	d.purger.stop()
 	err := e.Flush(d)
-	if diskio.IsFull(err) || diskio.IsTemporary(err) {
+	if fsys.IsFull(err) || fsys.IsTemporary(err) {
 		err = nil // nothing is lost: the log still has everything that was not flushed
 	}
 	e.Room.Close()

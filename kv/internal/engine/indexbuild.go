@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -101,7 +101,7 @@ func (b *indexBuilder) build() error {
 		return err
 	}
 	// Apply looks up keys only in flushed tables, so the index entries must be flushed before the index is used.
-	for err = b.p.e.Flush(d); diskio.IsFull(err); err = b.p.e.Flush(d) {
+	for err = b.p.e.Flush(d); fsys.IsFull(err); err = b.p.e.Flush(d) {
 		if err := b.p.sleep(b.p.e.RetryDelay); err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -120,7 +120,7 @@ func (e *Engine) backgroundError(err error) {
 	switch {
 	case IsDamage(err):
 		e.Fail(readError(e.Dir, err))
-	case diskio.IsFull(err) && e.Room.Active(), errors.Is(err, errNoRoomToCompact), diskio.IsTemporary(err):
+	case fsys.IsFull(err) && e.Room.Active(), errors.Is(err, errNoRoomToCompact), fsys.IsTemporary(err):
 		e.Logger.Warn("kv: background work failed; trying again", "err", err.Error()) // slog would print Pebble's stack trace
 	default:
 		e.Fail(fmt.Errorf("background write failed: %w", err))

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -64,7 +64,7 @@ func (e *Engine) RetryOften(ctx context.Context, d *Database) {
 // compactionLacksSpace reports whether a Pebble compaction has failed on a full disk and is waiting to be retried.
 func (e *Engine) compactionLacksSpace() bool {
 	last := e.lastJobFailure.Load()
-	return last != nil && diskio.IsFull(last.err) && time.Since(last.at) < e.RetryDelay
+	return last != nil && fsys.IsFull(last.err) && time.Since(last.at) < e.RetryDelay
 }
 
 // waitToCreate delays a flush or a compaction that is about to create a table, if such a job has failed recently.
@@ -73,9 +73,9 @@ func (e *Engine) waitToCreate(flush bool) {
 	case last == nil:
 	case e.Failure() != nil:
 		e.waitToRetry(shortRetryDelay)
-	case e.noRetries.Load() && diskio.IsTemporary(last.err) && time.Since(last.at) < e.RetryDelay:
+	case e.noRetries.Load() && fsys.IsTemporary(last.err) && time.Since(last.at) < e.RetryDelay:
 		e.Fail(last.err) // Close must not wait for a flush that may fail without end
-	case flush && diskio.IsFull(last.err): // a compaction has failed; the flush waits for space by itself
+	case flush && fsys.IsFull(last.err): // a compaction has failed; the flush waits for space by itself
 	default:
 		e.waitToRetry(e.RetryDelay)
 	}

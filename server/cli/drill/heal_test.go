@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/recovery"
+	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -271,7 +271,7 @@ func (r *run) stopAll() (release func()) {
 func (e *episode) survey() (s recovercmd.Survey, damaged *member) {
 	var ofDamaged *muster.Inspection
 	for _, m := range e.everyone() {
-		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: fsys.FromContext(m.Context())})
+		report, err := offline.Inspect(servertest.DataDir, offline.Options{FS: fsys.FromContext(m.Context())})
 		r := (*muster.Inspection)(&report)
 		if err == nil {
 			_, err = salvage.MarkUnfit(m.Context(), r)
@@ -312,14 +312,14 @@ func (e *episode) reform() {
 	e.reformed.Store(true)
 	e.reach(operatorReforms)
 	e.say("the operator re-forms the cluster around %s", keep.Name)
-	opt := recovery.Options{FS: fsys.FromContext(keep.Context()), Outdated: s.Best().NeedsOutdated()}
+	opt := offline.Options{FS: fsys.FromContext(keep.Context()), Outdated: s.Best().NeedsOutdated()}
 	if !opt.Outdated { // otherwise the command says to run force-new --outdated
 		opt.Survivors = s.Members()
 	}
-	_, err := recovery.ForceNew(servertest.DataDir, opt)
-	if errors.Is(err, recovery.ErrZones) { // the command asks for --voter-zones
+	_, err := offline.ForceNew(servertest.DataDir, opt)
+	if errors.Is(err, offline.ErrZones) { // the command asks for --voter-zones
 		opt.VoterZones = e.zonesIn(keep.region())
-		_, err = recovery.ForceNew(servertest.DataDir, opt)
+		_, err = offline.ForceNew(servertest.DataDir, opt)
 	}
 	if err != nil {
 		e.fail("recovery on %s: %v", keep.Name, err)

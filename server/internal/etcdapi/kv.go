@@ -8,7 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/route"
 )
@@ -102,7 +102,7 @@ func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.C
 func (s *kvService) awaitPurged(ctx context.Context) error {
 	for first := time.Now(); ; {
 		err := s.cfg.Store.Purged(ctx)
-		if !diskio.IsFull(err) || s.cfg.Reserve == nil || !s.cfg.Reserve.AwaitRoom(ctx, first) {
+		if !fsys.IsFull(err) || s.cfg.Reserve == nil || !s.cfg.Reserve.AwaitRoom(ctx, first) {
 			return err
 		}
 	}

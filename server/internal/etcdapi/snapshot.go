@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
@@ -74,11 +74,11 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 	for {
 		select {
 		case err := <-done:
-			if diskio.IsFull(err) && format != snapshot.Etcd {
+			if fsys.IsFull(err) && format != snapshot.Etcd {
 				return status.Errorf(codes.ResourceExhausted,
 					"muster: the member can't prepare a native snapshot: %v; free some space, or use etcd's format", err)
 			}
-			if diskio.IsFull(err) {
+			if fsys.IsFull(err) {
 				return status.Error(codes.ResourceExhausted, wording.Sprintf(
 					"muster: the member can't prepare a snapshot: %v; free some space, or start it with {--snapshot-temp-dir}", err))
 			}

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
@@ -100,7 +99,7 @@ func moveMember(from, to string) error {
 
 // unfenced wraps err, a failure to move the "member" subdirectory out of etcd's reach, with advice for the operator.
 func unfenced(dir string, err error) error {
-	if diskio.IsFull(err) {
+	if fsys.IsFull(err) {
 		return err
 	}
 	return refuse(fmt.Errorf("can't move %s away, so etcd could serve outdated data from it: %w", filepath.Join(dir, "member"), err),

@@ -10,8 +10,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/shell"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
 
@@ -43,7 +43,7 @@ func refuse(err error, advice ...string) error {
 func (s Start) explain(err error) error {
 	switch _, explained := errors.AsType[*Refusal](err); {
 	case explained:
-	case diskio.IsFull(err):
+	case fsys.IsFull(err):
 		return &Refusal{Err: err, Kind: muster.ErrDisk, Advice: "Make room, and try again. etcd's files are unchanged."}
 	case errors.Is(err, etcddir.ErrRunning):
 		return refuse(fmt.Errorf("%s: %w", s.Node.DataDir, err), "Stop etcd, and try again.")
@@ -234,7 +234,7 @@ func absolute(path string) string {
 func command(args ...string) string {
 	line := " "
 	for _, arg := range args {
-		line += " " + shell.Quote(arg)
+		line += " " + wording.ShellQuote(arg)
 	}
 	return line
 }

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // cluster is a network with nodes, and a load balancer for their API servers.
@@ -103,7 +103,7 @@ func (n *node) init(image string) {
 	if image == etcdImage {
 		config = strings.Replace(imageSettings.ReplaceAllString(config, ""), "local:", "local: {}", 1)
 	}
-	n.run("(printf %s " + shell.Quote(config) + "; sed 's/$VERSION/" + oldKubernetes + "/' /work/testdata/kubeadm.yaml) >kubeadm.yaml")
+	n.run("(printf %s " + wording.ShellQuote(config) + "; sed 's/$VERSION/" + oldKubernetes + "/' /work/testdata/kubeadm.yaml) >kubeadm.yaml")
 	n.run(strings.TrimSpace(n.block("kubeadm init --config")) + preflight)
 }
 
@@ -125,7 +125,7 @@ func (n *node) configure(image string) {
 		}
 		edit += `; s,^      local:$,&\n    ` + strings.ReplaceAll(strings.TrimRight(settings, "\n"), "\n", `\n    `) + ","
 	}
-	n.run("echo " + shell.Quote(edit) + " >edit.sed")
+	n.run("echo " + wording.ShellQuote(edit) + " >edit.sed")
 	n.follow("edit configmap kubeadm-config", "export KUBE_EDITOR='sed -i -f edit.sed'")
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
@@ -76,7 +76,7 @@ func listBackups(ctx context.Context, s *client.Session, source *Source) (listin
 			nested = append(nested, source.Location(series))
 		}
 		for _, location := range nested {
-			cmdline.Printf(source.Process.Err, "warning: one series is inside of another; select it with --from %s\n", shell.Quote(location))
+			cmdline.Printf(source.Process.Err, "warning: one series is inside of another; select it with --from %s\n", wording.ShellQuote(location))
 		}
 	}
 	return listings, err

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/internal/etcddata"
@@ -260,7 +260,7 @@ func (c *restoreCall) fromMember(ctx context.Context, path string) (r restore.Re
 		return err
 	})
 	if err != nil && path != from.Dir {
-		err = cmdline.WithHint(fmt.Errorf("the restore has not finished: %w", err), "Repeat it with "+shell.Quote(path)+" as FILE.")
+		err = cmdline.WithHint(fmt.Errorf("the restore has not finished: %w", err), "Repeat it with "+wording.ShellQuote(path)+" as FILE.")
 	}
 	if err != nil {
 		return r, err
@@ -268,7 +268,7 @@ func (c *restoreCall) fromMember(ctx context.Context, path string) (r restore.Re
 	printSalvage(c.proc.Err, r.FromMember)
 	if n := r.FromMember.Unapplied; n > 0 {
 		cmdline.Printf(c.proc.Err, "\nIntact log entries after a lost one: %d. To apply them all the same, restore the file of "+
-			"`muster snapshot save FILE --data-dir %s --skip-lost-entries`.\n", n, shell.Quote(path))
+			"`muster snapshot save FILE --data-dir %s --skip-lost-entries`.\n", n, wording.ShellQuote(path))
 	}
 	return r, nil
 }

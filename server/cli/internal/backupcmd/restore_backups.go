@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/etcddata"
@@ -128,10 +128,10 @@ func (c *restoreCall) command(x archive.Extracted, bump int64, member string) st
 		args = append(args, fmt.Sprint("--mark-compacted=", c.markCompacted))
 	}
 	for _, name := range b.Changed("cluster", "initial-cluster", "initial-cluster-token", "data-dir") {
-		args = append(args, "--"+name, shell.Quote(b.Flags.Lookup(name).Value.String()))
+		args = append(args, "--"+name, wording.ShellQuote(b.Flags.Lookup(name).Value.String()))
 	}
 	if b.Flags.Changed("name") {
-		args = append(args, "--name", shell.Quote(member))
+		args = append(args, "--name", wording.ShellQuote(member))
 	}
 	return strings.Join(args, " ")
 }

@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/restore"
 )
@@ -44,11 +44,11 @@ func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
 	}
 	cmdline.Printf(w, `All nodes need the same seeds, and their own --listen and --peer-listen. Start this member:
   muster serve --name %s --cluster %s --data-dir %s --seeds %s
-`, shell.Quote(r.Name), shell.Quote(r.Cluster), shell.Quote(r.Dir), cmp.Or(seeds, "PEER-ADDRESSES"))
+`, wording.ShellQuote(r.Name), wording.ShellQuote(r.Cluster), wording.ShellQuote(r.Dir), cmp.Or(seeds, "PEER-ADDRESSES"))
 	if seeds == "" {
 		cmdline.Printf(w, `Or start this node without --seeds, as the only member of cluster %s, and the others with:
   muster serve --join-only --cluster %s --seeds PEER-ADDRESS-OF-%s
-`, r.ClusterID, shell.Quote(r.Cluster), strings.ToUpper(r.Name))
+`, r.ClusterID, wording.ShellQuote(r.Cluster), strings.ToUpper(r.Name))
 	}
 	fmt.Fprint(w, `
 No TLS settings are restored. If the old cluster had a cluster token, add --token-file FILE

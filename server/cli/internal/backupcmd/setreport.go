@@ -8,7 +8,7 @@ import (
 	"regexp"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
@@ -93,6 +93,6 @@ func (r setResult) print(w io.Writer) {
 		cmdline.Table(w, []string{"EXPIRING FULL BACKUP", "#REVISION", "#SIZE"}, rows)
 	}
 	if !r.DryRun && p.GraceLeft > 0 && r.previous.Keep != r.Settings.Keep {
-		cmdline.Printf(w, "\nTo keep them, run before then: muster backup set --keep %s\n", shell.Quote(r.previous.Keep))
+		cmdline.Printf(w, "\nTo keep them, run before then: muster backup set --keep %s\n", wording.ShellQuote(r.previous.Keep))
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/salvage"
 )
@@ -51,7 +51,7 @@ func saveStopped(
 		}
 		if file != "-" {
 			cmdline.Printf(w, "\nTo found a new cluster from the file, run: muster restore %s --data-dir NEW-DIR\n",
-				shell.Quote(file))
+				wording.ShellQuote(file))
 		}
 		if !r.Complete {
 			fmt.Fprintln(w,

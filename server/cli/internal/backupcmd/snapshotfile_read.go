@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
@@ -77,7 +77,7 @@ func readSnapshotFile(ctx context.Context, p *cmdline.Process, file string, read
 // notAFileError returns the error for a directory or a bucket that was given as a snapshot.
 func notAFileError(path string) error {
 	return cmdline.Usagef("%s is not a snapshot file; to restore the backups in it, run `muster restore --from %s`",
-		path, shell.Quote(path))
+		path, wording.ShellQuote(path))
 }
 
 // describeSnapshot returns the name to use for a file in messages. For "-", it returns the given stream name.

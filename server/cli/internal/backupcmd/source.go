@@ -15,10 +15,10 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
@@ -209,7 +209,7 @@ func (b *Source) openTarget(ctx context.Context) error {
 		fmt.Fprintln(b.Process.Err, b.describeChoices(all[1:]))
 	}
 	for _, nested := range b.NestedLocations(all[0]) {
-		cmdline.Printf(b.Process.Err, "warning: this series contains another, which may be newer; select that with --from %s\n", shell.Quote(nested))
+		cmdline.Printf(b.Process.Err, "warning: this series contains another, which may be newer; select that with --from %s\n", wording.ShellQuote(nested))
 	}
 	b.Series, b.Name = all[0], path.Base(b.Location(all[0]))
 	return nil
@@ -272,10 +272,10 @@ func (b *Source) Arguments() (args []string) {
 		if abs, err := filepath.Abs(target.Config{Location: from}.Directory()); err == nil && b.Config.IsDirectory() {
 			from = abs
 		}
-		args = append([]string{"--from", shell.Quote(from)}, S3Arguments(b.Config)...)
+		args = append([]string{"--from", wording.ShellQuote(from)}, S3Arguments(b.Config)...)
 	}
 	for _, file := range b.identities {
-		args = append(args, "--identity", shell.Quote(file))
+		args = append(args, "--identity", wording.ShellQuote(file))
 	}
 	return args
 }
@@ -289,9 +289,9 @@ func (b *Source) describeChoices(all []*archive.Series) (text string) {
 			period = fmt.Sprintf("%s to %s, revisions %d to %d", cmdline.LocalTime(first.First.Time), cmdline.LocalTime(last.Last.Time),
 				first.First.Revision, last.Last.Revision)
 		}
-		text += fmt.Sprintf("\n  --from %s\n      %s", cmdline.Escape(shell.Quote(b.Location(s))), period)
+		text += fmt.Sprintf("\n  --from %s\n      %s", cmdline.Escape(wording.ShellQuote(b.Location(s))), period)
 		for _, nested := range b.NestedLocations(s) {
-			text += fmt.Sprintf("\n  --from %s\n      a series inside of the previous one", cmdline.Escape(shell.Quote(nested)))
+			text += fmt.Sprintf("\n  --from %s\n      a series inside of the previous one", cmdline.Escape(wording.ShellQuote(nested)))
 		}
 	}
 	return text

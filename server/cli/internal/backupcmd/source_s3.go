@@ -3,7 +3,7 @@ package backupcmd
 import (
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/target"
 )
 
@@ -19,7 +19,7 @@ func addS3Flags(flags *pflag.FlagSet, c *target.Config) {
 func S3Arguments(c target.Config) (args []string) {
 	for _, flag := range [][2]string{{"--s3-endpoint", c.Endpoint}, {"--s3-region", c.Region}, {"--s3-ca-file", c.CAFile}} {
 		if flag[1] != "" {
-			args = append(args, flag[0], shell.Quote(flag[1]))
+			args = append(args, flag[0], wording.ShellQuote(flag[1]))
 		}
 	}
 	if c.PathStyle {

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -175,7 +175,7 @@ func (u *undoRun) printHowToRevert(w io.Writer) {
 
 // undoCommandLine returns the command that reverts the selected keys to a revision. The flags must already be quoted.
 func undoCommandLine(opt undo.Options, revision int64, flags []string) string {
-	key, rest := shell.QuoteBytes(opt.Prefix), strings.Join(append(flags, "--at-revision", fmt.Sprint(revision)), " ")
+	key, rest := wording.ShellQuoteBytes(opt.Prefix), strings.Join(append(flags, "--at-revision", fmt.Sprint(revision)), " ")
 	switch {
 	case opt.OneKey && opt.Prefix[0] == '-':
 		return fmt.Sprintf("muster backup undo %s -- %s", rest, key)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -190,7 +190,7 @@ func (f ClientFiles) printUsage(w io.Writer, endpoint string) {
 	if !strings.HasPrefix(url, "https://") {
 		url = "https://HOST:PORT"
 	}
-	cert, key, ca := shell.Quote(f.Cert), shell.Quote(f.Key), shell.Quote(f.CA)
+	cert, key, ca := wording.ShellQuote(f.Cert), wording.ShellQuote(f.Key), wording.ShellQuote(f.CA)
 	flags := fmt.Sprintf("--cacert %s --cert %s --key %s", ca, cert, key)
 	cmdline.Printf(w, "wrote %s, %s and %s %s\n\n", cert, key, ca, f.describe())
 	if f.User == "" {
@@ -202,7 +202,7 @@ func (f ClientFiles) printUsage(w io.Writer, endpoint string) {
 	cmdline.Printf(w, "  etcdctl --endpoints %s %s member list\n", url, flags)
 	cmdline.Printf(w, "  curl %s %s/v1/status\n", flags, url)
 	cmdline.Printf(w, "  muster cert renew --endpoint %s %s\n\n", url, flags)
-	bundle := shell.Quote(strings.TrimSuffix(f.Cert, ".crt") + ".p12")
+	bundle := wording.ShellQuote(strings.TrimSuffix(f.Cert, ".crt") + ".p12")
 	cmdline.Printf(w, "For %s/console, give the browser the result of:\n\n", url)
 	cmdline.Printf(w, "  openssl pkcs12 -export -in %s -inkey %s -out %s\n\n", cert, key, bundle)
 	cmdline.Printf(w,

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/network/certs"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
@@ -79,7 +79,7 @@ No renewal is valid after the end that --max-ttl has given the certificate.`,
 		}
 		warnOfAnonymous(p, renewed)
 		return s.Print(files, func(w io.Writer) {
-			cmdline.Printf(w, "renewed %s %s\n", shell.Quote(files.Cert), files.describe())
+			cmdline.Printf(w, "renewed %s %s\n", wording.ShellQuote(files.Cert), files.describe())
 		})
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
@@ -104,7 +104,7 @@ func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, check 
 
 // forceNewFlags returns the flags that `muster recover force-new` needs to run on the member that r describes.
 func forceNewFlags(r *muster.Inspection) string {
-	flags := "--cluster " + shell.Quote(r.Cluster)
+	flags := "--cluster " + wording.ShellQuote(r.Cluster)
 	switch {
 	case r.NeedsOutdated(): // the cluster that is given up may have been bumped already
 		flags += fmt.Sprint(" --outdated --bump-revision ", 2*archive.BumpUnit)
@@ -116,7 +116,7 @@ func forceNewFlags(r *muster.Inspection) string {
 
 // forceNewLine returns the command line that rebuilds the cluster from the single member that r describes.
 func forceNewLine(r *muster.Inspection) string {
-	return fmt.Sprintf("muster recover force-new --data-dir %s %s", shell.Quote(r.Dir), forceNewFlags(r))
+	return fmt.Sprintf("muster recover force-new --data-dir %s %s", wording.ShellQuote(r.Dir), forceNewFlags(r))
 }
 
 // describeBump returns text that explains how lost writes affect clients if the revision is raised by bump.
@@ -162,7 +162,7 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *BackupReport,
 		cmdline.Printf(w, "Damaged: %s.\n", r.Damage)
 		cmdline.Printf(w,
 			"If %s then doesn't start, keep all data directories, and run: muster snapshot save saved.db --data-dir %s\n",
-			r.Name, shell.Quote(r.Dir))
+			r.Name, wording.ShellQuote(r.Dir))
 	}
 	if bump > 0 {
 		fmt.Fprint(w, describeBump(bump))

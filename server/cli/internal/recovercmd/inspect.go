@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
@@ -99,7 +99,7 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport) {
 	cmdline.Printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
 		r.Generation, r.LastTerm, r.LastIndex)
 	cmdline.Printf(w, "To compare it with those that run, and re-form the cluster from the best, run:\n"+
-		"  muster recover quorum --data-dir %s\n", shell.Quote(r.Dir))
+		"  muster recover quorum --data-dir %s\n", wording.ShellQuote(r.Dir))
 	if r.Damage != "" {
 		fmt.Fprintln(w,
 			"This member repairs its damage when it starts after force-new. Prefer an intact member with the same numbers.")

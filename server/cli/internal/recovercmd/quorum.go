@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -112,7 +112,7 @@ func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []st
 	if c.cluster == "" && !c.yes {
 		return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 			fmt.Sprintf("It would re-form the cluster from %s.\n%sTo confirm, add --cluster %s",
-				best.Name, c.loss()+c.policyChanges()+c.missingVotes(), shell.Quote(best.Cluster)))
+				best.Name, c.loss()+c.policyChanges()+c.missingVotes(), wording.ShellQuote(best.Cluster)))
 	}
 	if err := c.Reserve(ctx, c.session.Client); err != nil {
 		return err
@@ -162,7 +162,7 @@ func (c *quorumCall) checkBest() error {
 	case best.MustStop:
 		return cmdline.WithHint(
 			fmt.Errorf("nothing was changed: %s has the most data, but can't check permissions until it is repaired", best.Name),
-			fmt.Sprintf("Stop it, and repeat this command on its machine with --data-dir %s", shell.Quote(best.Dir)))
+			fmt.Sprintf("Stop it, and repeat this command on its machine with --data-dir %s", wording.ShellQuote(best.Dir)))
 	}
 	return nil
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
@@ -113,15 +113,15 @@ interrupted, run it again.`,
 		self, _ := (&cluster.Membership{Members: old.Members}).Member(old.ID)
 		if self.WitnessToken != "" {
 			next = "start this witness with an empty data directory and a new token, because a token works only once:\n" +
-				cmdline.Escape(fmt.Sprintf("  muster token witness %s %s", shell.Quote(self.Name), shell.Quote(self.PeerAddr)))
+				cmdline.Escape(fmt.Sprintf("  muster token witness %s %s", wording.ShellQuote(self.Name), wording.ShellQuote(self.PeerAddr)))
 			if self.Zone != "" {
-				next += " --zone " + cmdline.Escape(shell.Quote(self.Zone))
+				next += " --zone " + cmdline.Escape(wording.ShellQuote(self.Zone))
 			}
 		}
 		return out.Print(map[string]string{"kept": kept, "next": next}, func(w io.Writer) {
 			if kept != "" && self.NodeRole.StoresData() {
 				cmdline.Printf(w, "The old data is kept until you delete it. To list the writes that the cluster lacks, run:\n"+
-					"  muster recover writes --data-dir %s\n", shell.Quote(kept))
+					"  muster recover writes --data-dir %s\n", wording.ShellQuote(kept))
 			}
 			fmt.Fprintln(w, "Next:", next)
 		})

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/backupcmd"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
@@ -34,14 +34,14 @@ func ReportBackups(ctx context.Context, member *muster.Inspection, flags *servef
 		return notCompared(err)
 	}
 	c := BackupReport{Comparison: CompareBackups(ctx, member, allowed, timeout)}
-	from := strings.Join(append([]string{"--from", shell.Quote(c.Series.Location)}, backupcmd.S3Arguments(c.Series)...), " ")
+	from := strings.Join(append([]string{"--from", wording.ShellQuote(c.Series.Location)}, backupcmd.S3Arguments(c.Series)...), " ")
 	switch {
 	case c.Verdict == Newer:
 		if c.Encrypted {
 			from += " --identity KEY-FILE"
 		}
 		c.Command = fmt.Sprintf("muster restore %s --name %s --cluster %s --data-dir NEW-DIR",
-			from, shell.Quote(member.Name), shell.Quote(member.Cluster))
+			from, wording.ShellQuote(member.Name), wording.ShellQuote(member.Cluster))
 	case c.Verdict == Unchecked && c.Series.Location != "":
 		c.Command = "muster backup list " + from
 	}

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/salvage"
 )
@@ -33,7 +33,7 @@ of users, roles or leases. It changes nothing.`,
 		if kept, _ := fs.Glob(os.DirFS(dir), "before-generation-*"); len(kept) > 0 && (err != nil || after == 0) {
 			text := "`muster recover rejoin` has moved the old data of this member; run:"
 			for _, name := range kept {
-				text += "\n  muster recover writes --data-dir " + shell.Quote(filepath.Join(dir, name))
+				text += "\n  muster recover writes --data-dir " + wording.ShellQuote(filepath.Join(dir, name))
 			}
 			return cmdline.Usagef("%s", text)
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -59,7 +59,7 @@ func startServer(ctx context.Context, cfg server.Config, log *slog.Logger) (*ser
 	case errors.Is(err, address.ErrInUse):
 		return nil, cmdline.WithHint(err, wording.Expand("Another program uses this port; perhaps this node is running already. "+
 			"{--listen} sets the address\nfor clients, {--peer-listen} the address for other members."))
-	case diskio.IsFull(err):
+	case fsys.IsFull(err):
 		return nil, cmdline.WithHint(err, "The disk has no free space, or no free inodes: `df` and `df -i` show which. "+
 			"Delete files outside\nthe data directory, or enlarge the disk, and start again. Acknowledged writes are kept.")
 	case err != nil:

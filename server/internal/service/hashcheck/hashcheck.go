@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/compare"
-	"github.com/musterhq/muster/internal/kvshared/pauses"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
@@ -45,7 +44,7 @@ func Respond(ctx context.Context, s Store, req []byte) ([]byte, error) {
 	if err := json.Unmarshal(req, &r); err != nil {
 		return nil, fmt.Errorf("invalid request for a hash: %w", err)
 	}
-	h, err := s.HashKV(pauses.Allow(ctx, r.Throttle), r.Revision)
+	h, err := s.HashKV(wait.AllowPauses(ctx, r.Throttle), r.Revision)
 	switch {
 	case errors.Is(err, kv.ErrFutureRev):
 		return json.Marshal(response{Behind: true})

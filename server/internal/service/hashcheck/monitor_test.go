@@ -12,8 +12,8 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/compare"
-	"github.com/musterhq/muster/internal/kvshared/pauses"
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -83,7 +83,7 @@ func (m *monitored) HashKV(ctx context.Context, rev int64) (kv.KeysHash, error) 
 	}
 	took := c.hashTime
 	if c.busy {
-		took += pauses.Allowed(ctx)
+		took += wait.PausesAllowed(ctx)
 	}
 	select {
 	case <-time.After(took):

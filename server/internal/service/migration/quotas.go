@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
@@ -83,7 +83,7 @@ func commandsToSet(have, wanted []etcdsnap.Quota) (lines string) {
 		if strings.ContainsAny(q.Prefix, "\\\"\x00") { // the command reads escapes, and a shell can't pass a zero byte
 			q.Prefix = strconv.Quote(q.Prefix)
 		}
-		lines += fmt.Sprintf("\n  muster quota set %s --keys %d --bytes %d", shell.QuoteBytes([]byte(q.Prefix)), q.MaxKeys, q.MaxBytes)
+		lines += fmt.Sprintf("\n  muster quota set %s --keys %d --bytes %d", wording.ShellQuoteBytes([]byte(q.Prefix)), q.MaxKeys, q.MaxBytes)
 	}
 	return lines
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
@@ -147,7 +147,7 @@ func (r *Reserve) reclaim(ctx context.Context) {
 		}
 		result.err = r.m.Store.Reclaim(ctx)
 		_ = r.snapshots.await(ctx)
-		if !diskio.IsFull(result.err) {
+		if !fsys.IsFull(result.err) {
 			break
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -89,7 +88,7 @@ func (n *node) start() {
 	case errors.Is(err, member.ErrRolledBack), errors.Is(err, member.ErrOldGeneration) && n.givenUp:
 		n.w.logf("%s doesn't come up: %v", n.host, err)
 		p.end(err)
-	case errors.Is(err, damage.ErrNeedsRepair) && n.givenUp:
+	case errors.Is(err, datadir.ErrNeedsRepair) && n.givenUp:
 		p.end(err)
 		n.rejoin()
 	case err == nil && n.refused:
@@ -318,7 +317,7 @@ func (p *process) end(err error) {
 		n.refusedAsOld(err)
 	} else if errors.Is(err, member.ErrOldGeneration) && n.givenUp {
 		n.refused = true
-	} else if follows := errors.Is(err, damage.ErrNeedsRepair) && n.givenUp; !follows && p.afterCrash == nil && !n.disk.faulted(err) {
+	} else if follows := errors.Is(err, datadir.ErrNeedsRepair) && n.givenUp; !follows && p.afterCrash == nil && !n.disk.faulted(err) {
 		n.w.fail("%s ended by itself: %v", n.host, err)
 	}
 }

@@ -1,5 +1,4 @@
-// Package outcome has the errors that tell a caller of a node whether its request has happened.
-package outcome
+package live
 
 import (
 	"context"

@@ -1,6 +1,6 @@
 //go:build !windows
 
-package diskio
+package fsys
 
 import "syscall"
 

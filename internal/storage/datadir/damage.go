@@ -1,6 +1,4 @@
-// Package damage records the damage that was found in a data directory, and the progress of its
-// repair. The record lets the next start continue a repair, and shows when a disk keeps failing.
-package damage
+package datadir
 
 import (
 	"cmp"
@@ -13,10 +11,12 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wording"
 )
+
+// This file records the damage that was found in a data directory, and the progress of its repair. The record lets the
+// next start continue a repair, and shows when a disk keeps failing.
 
 var (
 	// ErrNeedsRepair means that a node has stopped because of damage, and that its next start
@@ -60,8 +60,8 @@ type Repair struct {
 	NewSegment uint32 `json:"new_segment,omitempty"`
 }
 
-// Stop describes the log of a member that has shut down cleanly.
-type Stop struct {
+// DamageStop describes the log of a member that has shut down cleanly.
+type DamageStop struct {
 	Self      cluster.NodeID `json:"self"`
 	Segment   uint32         `json:"segment"` // the newest one
 	LastIndex uint64         `json:"last_index"`
@@ -69,9 +69,9 @@ type Stop struct {
 	Vote      uint64         `json:"vote"`
 }
 
-// Record holds a data directory's damage history and repair status, along with metadata for detecting future damage. A
-// [Tracker] persists it.
-type Record struct {
+// DamageRecord holds a data directory's damage history and repair status, along with metadata for detecting future damage. A
+// [DamageTracker] persists it.
+type DamageRecord struct {
 	Repair   Repair               `json:"repair,omitzero"`
 	Found    uint64               `json:"found,omitempty"`
 	Repaired uint64               `json:"repaired,omitempty"`
@@ -83,8 +83,8 @@ type Record struct {
 	// segments still form a valid log, so only this number reveals the loss.
 	Segment uint32 `json:"segment,omitempty"`
 	// Stop describes the end of the log at a clean shutdown. It is set until the log is opened again; see
-	// [Record.StopAfter].
-	Stop *Stop `json:"stop,omitempty"`
+	// [DamageRecord.StopAfter].
+	Stop *DamageStop `json:"stop,omitempty"`
 	// Membership is a spare copy of the membership at some applied index, in case the snapshot is damaged.
 	Membership *snapshot.Meta `json:"membership,omitempty"`
 	// MachineDamaged is set if the state machine was found damaged, and nothing could replace it.
@@ -93,7 +93,7 @@ type Record struct {
 
 // StopAfter returns how the log ended at the last clean shutdown, or nil if that is unknown or the log has been
 // opened since. newest is the number of the log's newest segment.
-func (r Record) StopAfter(newest uint32) *Stop {
+func (r DamageRecord) StopAfter(newest uint32) *DamageStop {
 	// Each start of the node begins a new log segment. So a newer segment means that the node has run since the
 	// shutdown that r.Stop describes, and crashed before it could clear r.Stop.
 	if r.Stop == nil || newest > r.Stop.Segment {
@@ -103,39 +103,39 @@ func (r Record) StopAfter(newest uint32) *Stop {
 }
 
 // Pending reports whether there is damage that is not repaired yet.
-func (r Record) Pending() bool { return r.Repair.Damage.Part != "" }
+func (r DamageRecord) Pending() bool { return r.Repair.Damage.Part != "" }
 
 // Count adds an occurrence of damage to the repair record.
-func (r *Record) Count() {
+func (r *DamageRecord) Count() {
 	r.Found++
 	old := func(at time.Time) bool { return time.Since(at).Abs() > day }
 	r.Times = append(slices.DeleteFunc(slices.Clone(r.Times), old), time.Now())
 }
 
-// Tracker stores the repair record of a data directory. Its methods may be called concurrently.
-type Tracker struct {
-	dir    *datadir.Dir
+// DamageTracker stores the repair record of a data directory. Its methods may be called concurrently.
+type DamageTracker struct {
+	dir    *Dir
 	mu     sync.Mutex // held during Update
-	record atomic.Pointer[Record]
+	record atomic.Pointer[DamageRecord]
 }
 
-// Open loads the data directory's record of damage and repairs. If the record itself is damaged, Open starts with an
+// OpenDamageTracker loads the data directory's record of damage and repairs. If the record itself is damaged, OpenDamageTracker starts with an
 // empty one; any unrepaired damage will be detected again.
-func Open(dir *datadir.Dir) (*Tracker, error) {
-	var r Record
-	if _, err := dir.LoadRepairs(&r); err != nil && !errors.Is(err, datadir.ErrDamaged) {
+func OpenDamageTracker(dir *Dir) (*DamageTracker, error) {
+	var r DamageRecord
+	if _, err := dir.LoadRepairs(&r); err != nil && !errors.Is(err, ErrDamaged) {
 		return nil, err
 	}
-	t := &Tracker{dir: dir}
+	t := &DamageTracker{dir: dir}
 	t.record.Store(&r)
 	return t, nil
 }
 
 // Record returns the repair record as last saved. It never waits for the disk.
-func (t *Tracker) Record() Record { return *t.record.Load() }
+func (t *DamageTracker) Record() DamageRecord { return *t.record.Load() }
 
 // Update changes the repair record, which is durable on return.
-func (t *Tracker) Update(change func(*Record)) error {
+func (t *DamageTracker) Update(change func(*DamageRecord)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.Record()
@@ -150,19 +150,19 @@ func (t *Tracker) Update(change func(*Record)) error {
 // Found records damage in a part of the data directory. It returns [ErrRecurring] if damage has recurred so often that
 // no further repair should be tried. Damage found while a repair is pending isn't counted again, because one bad block
 // can show up both in the state machine and in a snapshot that shares the file.
-func (t *Tracker) Found(part datadir.Part, cause error) error {
-	err := t.Update(func(r *Record) {
+func (t *DamageTracker) Found(part Part, cause error) error {
+	err := t.Update(func(r *DamageRecord) {
 		if !r.Pending() {
 			r.Count()
 		}
 		r.Repair.Damage = event.DamageFound{Part: string(part), Err: cause.Error()}
-		r.Repair.DiscardMachine = r.Repair.DiscardMachine || part == datadir.PartMachine
+		r.Repair.DiscardMachine = r.Repair.DiscardMachine || part == PartMachine
 	})
 	return cmp.Or(err, t.CheckLimits())
 }
 
 // CheckLimits returns [ErrRecurring] if a repair is pending, and damage was found too often lately.
-func (t *Tracker) CheckLimits() error {
+func (t *DamageTracker) CheckLimits() error {
 	r := t.Record()
 	for _, l := range limits {
 		if n := len(r.Times) - l.repairs - 1; r.Pending() && n >= 0 && time.Since(r.Times[n]).Abs() < l.within {
@@ -176,8 +176,8 @@ func (t *Tracker) CheckLimits() error {
 
 // Repaired marks the pending repair as finished, and returns the event to emit. The event is zero if the member was
 // undamaged and merely rejoined a re-formed cluster.
-func (t *Tracker) Repaired() (e event.DamageRepaired, err error) {
-	err = t.Update(func(r *Record) {
+func (t *DamageTracker) Repaired() (e event.DamageRepaired, err error) {
+	err = t.Update(func(r *DamageRecord) {
 		found := r.Repair.Damage
 		e = event.DamageRepaired{Part: found.Part, Err: found.Err, Method: cmp.Or(r.Repair.Method, event.RepairRewritten)}
 		if r.Repair.Rejoin {
@@ -192,8 +192,8 @@ func (t *Tracker) Repaired() (e event.DamageRepaired, err error) {
 
 // Abandon cancels a repair that is impossible, so that the node examines its files afresh when it next starts. An
 // operator may have restored them by then.
-func (t *Tracker) Abandon() error {
-	return t.Update(func(r *Record) {
+func (t *DamageTracker) Abandon() error {
+	return t.Update(func(r *DamageRecord) {
 		// Remember that the state machine is damaged. Otherwise the next start might open it without error and serve
 		// from it.
 		r.MachineDamaged = r.MachineDamaged || r.Repair.DiscardMachine
@@ -204,13 +204,13 @@ func (t *Tracker) Abandon() error {
 
 // SetAside moves parts of the data directory to the folder "damaged" for the pending repair. It first deletes the files
 // that an earlier, finished repair has moved there, to limit their disk usage.
-func (t *Tracker) SetAside(parts ...datadir.Part) error {
+func (t *DamageTracker) SetAside(parts ...Part) error {
 	// Save OwnsAside before moving anything, so that a repair resumed after a crash doesn't delete what it has moved.
 	if !t.Record().Repair.OwnsAside {
 		if err := t.dir.FS().RemoveAll(t.dir.AsidePath()); err != nil {
 			return err
 		}
-		if err := t.Update(func(r *Record) { r.Repair.OwnsAside = true }); err != nil {
+		if err := t.Update(func(r *DamageRecord) { r.Repair.OwnsAside = true }); err != nil {
 			return err
 		}
 	}
@@ -222,8 +222,8 @@ func (t *Tracker) SetAside(parts ...datadir.Part) error {
 	return nil
 }
 
-// SetFileAside moves the file at path to the folder "damaged", under the given name. See [Tracker.SetAside].
-func (t *Tracker) SetFileAside(path, name string) error {
+// SetFileAside moves the file at path to the folder "damaged", under the given name. See [DamageTracker.SetAside].
+func (t *DamageTracker) SetFileAside(path, name string) error {
 	if err := t.SetAside(); err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func (t *Tracker) SetFileAside(path, name string) error {
 }
 
 // ExpireAside deletes the damaged files that a finished repair has kept, if they are old or the disk is almost full.
-func (t *Tracker) ExpireAside(diskLow bool) error {
+func (t *DamageTracker) ExpireAside(diskLow bool) error {
 	r := t.Record()
 	// Keep the damaged files during a repair, even on a full disk: they may be the only copy of some data.
 	if r.Repair != (Repair{}) || r.LastTime.IsZero() || !diskLow && time.Since(r.LastTime) < keepTime {
@@ -241,7 +241,7 @@ func (t *Tracker) ExpireAside(diskLow bool) error {
 }
 
 // Why describes a pending or recently finished repair for `muster why`. It returns nil if there is none.
-func (t *Tracker) Why() []event.Reason {
+func (t *DamageTracker) Why() []event.Reason {
 	r := t.Record()
 	switch age := time.Since(r.LastTime); {
 	case r.Repair.Rejoin:

@@ -1,5 +1,4 @@
-// Package shell quotes the arguments of commands that muster prints for an operator to run.
-package shell
+package wording
 
 import (
 	"fmt"
@@ -12,18 +11,18 @@ import (
 // plainWord matches a word that needs no quotes. zsh expands an equals sign at the start of a word.
 var plainWord = regexp.MustCompile(`^([\pL\pN_@%+:,./-]=*)+$`)
 
-// Quote returns s as one word for a shell.
-func Quote(s string) string {
+// ShellQuote returns s as one word for a shell.
+func ShellQuote(s string) string {
 	if plainWord.MatchString(s) {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// QuoteBytes is like Quote, but the result has only printable characters.
-func QuoteBytes(key []byte) string {
+// ShellQuoteBytes is like Quote, but the result has only printable characters.
+func ShellQuoteBytes(key []byte) string {
 	isControl := func(r rune) bool { return !strconv.IsGraphic(r) }
-	if word := Quote(string(key)); utf8.Valid(key) && !strings.ContainsFunc(word, isControl) {
+	if word := ShellQuote(string(key)); utf8.Valid(key) && !strings.ContainsFunc(word, isControl) {
 		return word
 	}
 	var b strings.Builder

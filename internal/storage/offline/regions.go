@@ -1,4 +1,4 @@
-package recovery
+package offline
 
 import (
 	"errors"
@@ -9,7 +9,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/reconstruct"
 )
 
 var (
@@ -85,7 +84,7 @@ func Rejoin(path string, opt Options) (kept string, err error) {
 		return "", err
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
-	r, err := reconstruct.Read(dir)
+	r, err := ReadRemains(dir)
 	if err != nil {
 		return "", err
 	}

@@ -1,4 +1,4 @@
-package recovery
+package offline
 
 import (
 	"cmp"
@@ -9,10 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/reconstruct"
 )
 
 // This package doesn't repair a damaged directory, because that may need the state machine. ForceNew only records that
@@ -35,7 +33,7 @@ func openDamaged(path string, opt Options, cause error) (*stopped, error) {
 
 // readRemains fills p with what can be read of a damaged data directory.
 func (p *stopped) readRemains() error {
-	r, err := reconstruct.Read(p.dir)
+	r, err := ReadRemains(p.dir)
 	if err != nil {
 		return err
 	}
@@ -47,7 +45,7 @@ func (p *stopped) readRemains() error {
 	// Give up unless the member's identity, state, membership and last log index are known. Guessing the last index is
 	// unsafe: the entry that re-forms the cluster comes next, and could reuse an index that was already applied.
 	if id.Incarnation.IsZero() || r.OpenEnd || !r.Exact || r.State.Stage == "" {
-		return fmt.Errorf("%w; take another member's directory, or %s", p.cause, reconstruct.Advice(p.dir.Path()))
+		return fmt.Errorf("%w; take another member's directory, or %s", p.cause, Advice(p.dir.Path()))
 	}
 	p.self = wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: id.Name}
 	hard := r.HardState()
@@ -89,7 +87,7 @@ func firstLine(err error) string {
 // reformDamaged records in a damaged data directory that the cluster is to be re-formed from this member.
 func (p *stopped) reformDamaged(opt member.ReformOptions) error {
 	if p.stateErr != nil {
-		repairs, err := damage.Open(p.dir)
+		repairs, err := datadir.OpenDamageTracker(p.dir)
 		if err == nil {
 			err = repairs.Found(datadir.PartState, p.stateErr)
 		}

@@ -1,4 +1,4 @@
-package reconstruct
+package offline
 
 import (
 	"go.etcd.io/raft/v3"

@@ -1,4 +1,4 @@
-package shell
+package wording
 
 import "testing"
 
@@ -12,7 +12,7 @@ func TestQuote(t *testing.T) {
 		"a\n":             "'a\n'",
 		"":                "''",
 	} {
-		if got := Quote(word); got != want {
+		if got := ShellQuote(word); got != want {
 			t.Errorf("Quote(%q) = %s, want %s", word, got, want)
 		}
 	}

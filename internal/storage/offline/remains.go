@@ -1,13 +1,4 @@
-// Package reconstruct reads a data directory that may be damaged, and reconstructs the member's state from the intact
-// files.
-//
-// Most facts are stored twice. An entry is in the log, and in the state machine or a snapshot. The membership
-// is in the snapshot's manifest and its copy, and in a copy saved at shutdown. The identity and the state
-// of a member follow from the membership.
-//
-// The package changes no file. Package repair uses it to start a member, package recovery to re-form a cluster,
-// and muster.OpenRemains to save what is intact.
-package reconstruct
+package offline
 
 import (
 	"cmp"
@@ -20,13 +11,21 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/shell"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wording"
 )
+
+// The code in remains*.go reads a data directory that may be damaged, and reconstructs the member's state from the
+// intact files.
+//
+// Most facts are stored twice. An entry is in the log, and in the state machine or a snapshot. The membership
+// is in the snapshot's manifest and its copy, and in a copy saved at shutdown. The identity and the state
+// of a member follow from the membership.
+//
+// The code changes no file. Package repair uses it to start a member, [ForceNew] to re-form a cluster,
+// and muster.OpenRemains to save what is intact.
 
 // Remains holds everything that can still be read from a possibly damaged data directory.
 type Remains struct {
@@ -55,14 +54,14 @@ type Remains struct {
 	Alone bool
 
 	dir    *datadir.Dir
-	record damage.Record
-	stop   *damage.Stop     // nil unless the node has shut down cleanly, and has not run since
-	met    []cluster.NodeID // the other members that have connected
+	record datadir.DamageRecord
+	stop   *datadir.DamageStop // nil unless the node has shut down cleanly, and has not run since
+	met    []cluster.NodeID    // the other members that have connected
 }
 
-// Read reads the directory. The caller must close the result.
-func Read(dir *datadir.Dir) (*Remains, error) {
-	repairs, err := damage.Open(dir)
+// ReadRemains reads the directory. The caller must close the result.
+func ReadRemains(dir *datadir.Dir) (*Remains, error) {
+	repairs, err := datadir.OpenDamageTracker(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +99,7 @@ func IsDamage(err error) bool {
 // Advice tells the operator how to salvage the intact data in the data directory at path.
 func Advice(path string) string {
 	return wording.Sprintf("run `muster snapshot save saved.db --data-dir %s`, which saves what is intact and lists what is missing",
-		shell.Quote(path))
+		wording.ShellQuote(path))
 }
 
 // findEnd works out where the member's log ended, and whether that end is lost. It sets Last, OpenEnd and LostEnd.

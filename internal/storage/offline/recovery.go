@@ -1,4 +1,4 @@
-package recovery
+package offline
 
 import (
 	"bytes"
@@ -10,11 +10,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/reconstruct"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -146,7 +144,7 @@ type stopped struct {
 
 func open(path string, opt Options) (*stopped, error) {
 	p, err := openIntact(path, opt)
-	if reconstruct.IsDamage(err) {
+	if IsDamage(err) {
 		return openDamaged(path, opt, err)
 	}
 	return p, err
@@ -197,7 +195,7 @@ func (p *stopped) read() error {
 // checkLogComplete returns an error if the log's tail was lost. The remaining segments can't show that, so it consults
 // the damage record. On success it returns the log's last index at the latest clean shutdown, or 0 if unknown.
 func (p *stopped) checkLogComplete() (last uint64, err error) {
-	repairs, err := damage.Open(p.dir)
+	repairs, err := datadir.OpenDamageTracker(p.dir)
 	if err != nil {
 		return 0, err
 	}
