@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/internal/service/hashcheck"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 
 // The tests of this file check that a store or a keyring that is missing is not taken for an empty one.
@@ -42,7 +42,7 @@ func TestNodeWithoutTheStateDoesNotDescribeIt(t *testing.T) {
 // checkHasNoHash checks that s gives another member nothing to compare with its own keys or users.
 func checkHasNoHash(t *testing.T, s *Server) {
 	var response struct{ Behind bool }
-	b, err := hashcheck.Respond(t.Context(), s.store, []byte(`{"revision":2}`))
+	b, err := maintenance.RespondWithHash(t.Context(), s.store, []byte(`{"revision":2}`))
 	if err == nil && (json.Unmarshal(b, &response) != nil || !response.Behind) {
 		t.Errorf("the hash of the keys: %s", b)
 	}

@@ -17,9 +17,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/access"
 	"github.com/musterhq/muster/server/internal/console"
-	"github.com/musterhq/muster/server/internal/gate"
-	"github.com/musterhq/muster/server/internal/middleware"
 	"github.com/musterhq/muster/server/internal/route"
 )
 
@@ -28,7 +27,7 @@ import (
 func (s *Server) newHandlers(metrics http.Handler) (clients, monitoring http.Handler) {
 	own, health := s.routes(metrics), s.monitoringRoutes(metrics)
 	checked := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.admit(w, r, own.ServeHTTP) })
-	web, _ := middleware.NewAccess(s.cfg.HTTP.CORS, s.cfg.HTTP.HostWhitelist, checked) // validate has checked CORS
+	web, _ := access.NewHTTPGuard(s.cfg.HTTP.CORS, s.cfg.HTTP.HostWhitelist, checked) // validate has checked CORS
 	if s.cfg.Node.Token != "" {
 		web.RefuseOtherPages(s.cfg.TLS.Names)
 	}
@@ -57,7 +56,7 @@ func (s *Server) serveRecorded(w http.ResponseWriter, r *http.Request, next http
 
 // serveProgram checks a request to the embedding program's handlers, and passes it on. The audit log records the
 // result of the checks, but not what the program's handler does.
-func (s *Server) serveProgram(w http.ResponseWriter, r *http.Request, web *middleware.Access) {
+func (s *Server) serveProgram(w http.ResponseWriter, r *http.Request, web *access.HTTPGuard) {
 	admitted := false
 	s.serveRecorded(w, route.With(r, route.Program), func(w http.ResponseWriter, r *http.Request) {
 		if web.Check(w, r) {
@@ -72,7 +71,7 @@ func (s *Server) serveProgram(w http.ResponseWriter, r *http.Request, web *middl
 }
 
 var errNotOwnCertificate = status.Error(codes.Unauthenticated,
-	"muster: "+gate.NeedsCertificate+" for this request; send it to an address whose certificate comes from the cluster")
+	"muster: "+access.NeedsCertificate+" for this request; send it to an address whose certificate comes from the cluster")
 
 // admit calls next if the caller has the permission that the request's route needs, or else responds with an error.
 func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
@@ -159,7 +158,7 @@ func (s *Server) admitCertificate(r *http.Request) error {
 type consoleBackend struct {
 	console.API
 	grpc.ClientConnInterface
-	gate *gate.Gate
+	gate *access.Gate
 }
 
 // ReadLocal implements console.API.

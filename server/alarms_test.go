@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/service/alarm"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 
 // TestAlarmsAndHealth: a raised alarm is ill health until it is left out.
@@ -21,8 +21,8 @@ func TestAlarmsAndHealth(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		r := newRig(t)
 		eventually.True(t, "the leader takes the leases over", func() bool { return r.node.proposals() > 0 })
-		alarm.Raise(context.Background(), r.services, pb.AlarmType_NOSPACE, 1)
-		alarm.Raise(context.Background(), r.services, pb.AlarmType_NOSPACE, 1) // is raised already
+		maintenance.RaiseAlarm(context.Background(), r.services, pb.AlarmType_NOSPACE, 1)
+		maintenance.RaiseAlarm(context.Background(), r.services, pb.AlarmType_NOSPACE, 1) // is raised already
 		if n, proposals := len(r.store.Alarms()), r.node.proposals()-1; n != 1 || proposals != 1 {
 			t.Fatalf("%d alarms, %d proposals; want one of each", n, proposals)
 		}
@@ -37,7 +37,7 @@ func TestAlarmsAndHealth(t *testing.T) {
 				t.Errorf("%s: %s, want %s", path, got, want)
 			}
 		}
-		alarm.Raise(context.Background(), r.services, pb.AlarmType_CORRUPT, 1)
+		maintenance.RaiseAlarm(context.Background(), r.services, pb.AlarmType_CORRUPT, 1)
 		if got := r.answer(t, "/readyz"); !strings.HasPrefix(got, "503 ") || !strings.Contains(got, "[-]data_corruption failed: ALARM CORRUPT") {
 			t.Errorf("/readyz: %s", got)
 		}
@@ -54,7 +54,7 @@ func TestAlarmsAreLogged(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		out := &logged{}
 		r := newRigAt(t, bubble.Listen(t), func(c *Config) { c.Node.Logger = slog.New(slog.NewTextHandler(out, nil)) })
-		alarm.Raise(t.Context(), r.services, pb.AlarmType_NOSPACE, 1)
+		maintenance.RaiseAlarm(t.Context(), r.services, pb.AlarmType_NOSPACE, 1)
 		out.want(t, "muster alarm disarm")
 		cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1})
 		if err != nil {

@@ -15,9 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 	nodemetrics "github.com/musterhq/muster/metrics"
 	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/metrics"
-	"github.com/musterhq/muster/server/internal/service/compaction"
-	"github.com/musterhq/muster/server/internal/service/storeformat"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
+	"github.com/musterhq/muster/server/internal/telemetry"
 )
 
 // firstProgramRequest is the lowest request type that the embedding program may use. The type is the first byte of a
@@ -29,7 +28,7 @@ type callbacks struct {
 	requests    muster.RequestMux
 	changes     wait.Changes
 	events      admin.Recorder
-	metrics     *metrics.Metrics
+	metrics     *telemetry.Metrics
 	guard       *compare.Guard
 	backlog     fair.Monitor
 	rangeWrites *etcdapi.RangeWrites
@@ -79,10 +78,10 @@ func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
 	node.OnEvent = func(e event.Event) {
 		f, founded := e.(event.Founded)
 		if founded && c.StoreFormat != 1 {
-			_ = storeformat.Mark(fs, node.DataDir, f.Cluster) // the service says so if the cluster keeps format 1
+			_ = maintenance.MarkNewFormat(fs, node.DataDir, f.Cluster) // the service says so if the cluster keeps format 1
 		}
 		if founded && !f.Restored && c.AutoCompaction.Initial {
-			if err := compaction.Mark(fs, node.DataDir, f.Cluster); err != nil && node.Logger != nil {
+			if err := maintenance.MarkCompacting(fs, node.DataDir, f.Cluster); err != nil && node.Logger != nil {
 				node.Logger.Warn("can't record the initial retention, so the cluster may keep all history", "err", err)
 			}
 		}

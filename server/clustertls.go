@@ -12,8 +12,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/server/internal/access"
 	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/gate"
 )
 
 // clusterTLS reports whether the cluster's built-in CA issues the certificate of the client port.
@@ -35,7 +35,7 @@ func (f TLS) forClusterServer(authority *muster.Authority, hello *tls.ClientHell
 		own.Roots = x509.NewCertPool()
 	}
 	// Make the client certificate optional, so that a client without one can log in with a password or run health
-	// checks. Package gate refuses other requests that have no credentials.
+	// checks. Package access refuses other requests that have no credentials.
 	return f.withProtocols(&tls.Config{
 		Certificates:           []tls.Certificate{own.Certificate},
 		ClientAuth:             tls.VerifyClientCertIfGiven,
@@ -84,11 +84,11 @@ func isHost(host string) bool { return net.ParseIP(host) != nil || dnsName.Match
 
 // newGate returns the gate that checks client credentials on listeners with a cluster-issued certificate, or nil if
 // there are no such listeners.
-func (s *Server) newGate() *gate.Gate {
+func (s *Server) newGate() *access.Gate {
 	if !s.cfg.clusterTLS() {
 		return nil
 	}
-	g := &gate.Gate{
+	g := &access.Gate{
 		Trusts: s.authority.Trusts, Revocations: revocations{s.authority, s.store}, Gateway: s.gateway, Clock: s.services.Clock,
 		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api}, BeforeClosing: s.api.RecheckStreams,
 	}

@@ -26,7 +26,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
-	"github.com/musterhq/muster/server/internal/gate"
+	"github.com/musterhq/muster/server/internal/access"
 )
 
 // tokenMember is a member with a token.
@@ -187,7 +187,7 @@ func TestStrangersGetOnlyHealthChecks(t *testing.T) {
 				}
 			}
 			_, err := m.etcd(clientv3.Config{TLS: m.anonymous()}).Get(m.ctx, "a")
-			if err == nil || !strings.Contains(err.Error(), gate.NeedsCertificate) {
+			if err == nil || !strings.Contains(err.Error(), access.NeedsCertificate) {
 				t.Errorf("a read without credentials: %v", err)
 			}
 		}

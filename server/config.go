@@ -18,9 +18,9 @@ import (
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server/internal/access"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/etcdflags"
-	"github.com/musterhq/muster/server/internal/middleware"
 )
 
 // Config configures a server. A field with the zero value has the default that its
@@ -321,7 +321,7 @@ func (c Config) validate() error {
 		return invalid("{--listen} %q is every address of this machine, and none that could be told to others: "+
 			"say with {--advertise} where clients reach it", c.Listen)
 	}
-	if _, err := middleware.NewAccess(c.HTTP.CORS, nil, nil); err != nil {
+	if _, err := access.NewHTTPGuard(c.HTTP.CORS, nil, nil); err != nil {
 		return invalid("{--cors} %w", err)
 	}
 	switch limits, keep := c.Limits, c.AutoCompaction; {

@@ -8,9 +8,9 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/server/internal/gate"
+	"github.com/musterhq/muster/server/internal/access"
 	"github.com/musterhq/muster/server/internal/listener"
-	"github.com/musterhq/muster/server/internal/service/alarm"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 
 // Deprecated: These types have moved to package admin.
@@ -42,7 +42,7 @@ func Explain(ctx context.Context, n Explains, all bool) WhyAnswer { return admin
 //
 // Deprecated: [Server.Why] includes these explanations.
 func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
-	return alarm.Why(st, alarms)
+	return maintenance.WhyAlarm(st, alarms)
 }
 
 // SpeaksTLS is the start of the error text that a plain HTTP request gets on a TLS port.
@@ -54,4 +54,4 @@ const SpeaksTLS = listener.SpeaksTLS
 // certificate comes from the cluster.
 //
 // Deprecated: It was exported for muster's commands, which no longer use it.
-const NeedsCertificate = gate.NeedsCertificate
+const NeedsCertificate = access.NeedsCertificate

@@ -9,7 +9,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
-	"github.com/musterhq/muster/server/internal/service/hashcheck"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 
 // A member whose keys differ from those of the others is named in an alarm.
@@ -30,7 +30,7 @@ func TestCorruptCheck(t *testing.T) {
 			return r.callbacks.requests.Answer(ctx, 1, req)
 		}
 		r.node.mu.Unlock()
-		hashcheck.Service(r.services, false, hashcheck.Schedule{AtStart: true}).Run(t.Context())
+		maintenance.HashService(r.services, false, maintenance.HashSchedule{AtStart: true}).Run(t.Context())
 		if a := r.store.Alarms(); len(a) != 1 || a[0].Alarm != pb.AlarmType_CORRUPT || a[0].MemberID != 3 {
 			t.Errorf("alarms: %v", a)
 		}

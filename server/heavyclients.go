@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
@@ -153,7 +153,7 @@ func (s *Server) explain(r *http.Request, all bool) admin.WhyAnswer {
 	named := sync.OnceValue(func() bool { return s.maySeeNames(r) })
 	isFullQuota := func(r event.Reason) bool { return r.Code == event.CodePrefixQuotaFull }
 	if i := slices.IndexFunc(why.Reasons, isFullQuota); i >= 0 && named() {
-		why.Reasons = slices.Replace(why.Reasons, i, i+1, prefixes.FullQuotas(s.services, true)...)
+		why.Reasons = slices.Replace(why.Reasons, i, i+1, space.FullQuotas(s.services, true)...)
 	}
 	filled := false // all members have the same keys, so one report of them is enough
 	with := func(reasons []event.Reason, member cluster.NodeID) []event.Reason {

@@ -17,9 +17,9 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/server/internal/access"
 	"github.com/musterhq/muster/server/internal/console"
 	"github.com/musterhq/muster/server/internal/listener"
-	"github.com/musterhq/muster/server/internal/middleware"
 )
 
 // EtcdVersion is the etcd release whose API this server speaks. Clients such as
@@ -49,7 +49,7 @@ func (s *Server) newHTTP(h http.Handler) *http.Server {
 	return &http.Server{
 		Protocols:         protocols,
 		HTTP2:             s.cfg.GRPC.http2(),
-		Handler:           listener.TrackRequests(middleware.NewBodyDeadline(h)),
+		Handler:           listener.TrackRequests(access.NewBodyDeadline(h)),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       5 * time.Minute,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),

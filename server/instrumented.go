@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/telemetry"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -22,7 +22,7 @@ import (
 // background services, such as backups, are waiting for.
 type instrumentedNode struct {
 	member
-	metrics  *metrics.Metrics
+	metrics  *telemetry.Metrics
 	services *service.Member
 }
 
@@ -105,7 +105,7 @@ func (n instrumentedNode) ReadIndex(ctx context.Context) (uint64, error) {
 // instrumentedStore wraps the store to record the duration of reads in the metrics.
 type instrumentedStore struct {
 	*kv.Store
-	metrics *metrics.Metrics
+	metrics *telemetry.Metrics
 }
 
 // RangeWithin reads from the store, and records the duration in the metrics. A read that only

@@ -16,11 +16,10 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/access"
 	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/gate"
 	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/listener"
-	"github.com/musterhq/muster/server/internal/memconn"
 )
 
 // This file handles the gRPC calls to a node that is in no cluster. Such a node can't tell whether it is about to found
@@ -48,7 +47,7 @@ var errNoCluster = status.Error(codes.Unavailable, "muster: this node is in no c
 // noClusterOptions returns the interceptors that apply [Server.awaitCluster]. They must precede those of the gate,
 // which can't check a password before the node has the cluster's users.
 func (s *Server) noClusterOptions() []grpc.ServerOption {
-	return gate.Interceptors(s.awaitCluster, refuseStream)
+	return access.Interceptors(s.awaitCluster, refuseStream)
 }
 
 func (s *Server) isMember() bool { return !s.node.Glance().ClusterID.IsZero() }
@@ -121,7 +120,7 @@ func (s *Server) clusterWait(ctx context.Context, method string, waited time.Dur
 	switch {
 	case founding && silent == 0: // no other endpoint can serve yet
 		return math.MaxInt64, false
-	case p.Addr.String() == memconn.Address && !gateway.IsRelayed(ctx): // the embedding program has no other endpoint
+	case p.Addr.String() == listener.MemoryAddress && !gateway.IsRelayed(ctx): // the embedding program has no other endpoint
 		return math.MaxInt64, false
 	case !etcdapi.IsGoClient(ctx) || method == pb.Maintenance_Status_FullMethodName:
 		return max(grace-time.Since(s.started), min(seedStartTime-waited, grace-age)), false

@@ -14,8 +14,7 @@ import (
 	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/lockapi"
-	"github.com/musterhq/muster/server/internal/memconn"
-	"github.com/musterhq/muster/server/internal/metrics"
+	"github.com/musterhq/muster/server/internal/telemetry"
 )
 
 // idleTimeout bounds how long a stopping server waits for clients that keep a stream
@@ -25,10 +24,10 @@ const idleTimeout = 300 * time.Millisecond
 // port holds the listeners and servers of the client port. It knows in which order these parts must stop.
 type port struct {
 	log     *slog.Logger
-	metrics *metrics.Metrics
+	metrics *telemetry.Metrics
 
 	listener  *listener.Splitter
-	local     *memconn.Listener // for the program's clients; the splitter accepts from it as from a socket
+	local     *listener.MemoryListener // for the program's clients; the splitter accepts from it as from a socket
 	grpcBytes listener.ByteCounts
 	httpBytes listener.ByteCounts
 

@@ -7,14 +7,14 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/server/internal/service/reserve"
+	"github.com/musterhq/muster/server/internal/service/space"
 	"github.com/musterhq/muster/statemachine"
 )
 
 // reservingNode wraps a node so that commands can use the reserved disk space when the disk is full.
 type reservingNode struct {
 	member
-	reserve *reserve.Reserve
+	reserve *space.Reserve
 }
 
 // Propose passes the command to the node, and retries on a full disk while reserved space is being released.
@@ -32,7 +32,7 @@ func (n reservingNode) CommitAll(ctx context.Context, commands [][]byte) (uint64
 	return retryOnFullDisk(ctx, n.reserve, func() (uint64, error) { return n.member.CommitAll(ctx, commands) })
 }
 
-func retryOnFullDisk[T any](ctx context.Context, r *reserve.Reserve, propose func() (T, error)) (T, error) {
+func retryOnFullDisk[T any](ctx context.Context, r *space.Reserve, propose func() (T, error)) (T, error) {
 	for first := time.Now(); ; {
 		result, err := propose()
 		if !errors.Is(err, muster.ErrDiskFull) || !r.AwaitRoom(ctx, first) {
@@ -43,7 +43,7 @@ func retryOnFullDisk[T any](ctx context.Context, r *reserve.Reserve, propose fun
 
 // backupDisk implements backups.Disk.
 type backupDisk struct {
-	*reserve.Reserve
+	*space.Reserve
 	server *Server
 }
 

@@ -22,7 +22,7 @@ func (r revocations) Review(ctx context.Context) error {
 	return r.Authority.Review(ctx, func() pki.Users { return r.store.Auth() })
 }
 
-// CheckRevoked implements gate.Revocations. It treats a certificate as revoked as soon as its requester loses
+// CheckRevoked implements access.Revocations. It treats a certificate as revoked as soon as its requester loses
 // authorization, without waiting for [muster.Authority.Review]. It also considers unapplied commands in the log, such
 // as one that enables authentication.
 func (r revocations) CheckRevoked(ctx context.Context, cert *x509.Certificate) (bool, error) {

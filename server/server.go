@@ -25,24 +25,20 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/access"
 	"github.com/musterhq/muster/server/internal/audit"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/gate"
 	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/lockapi"
-	"github.com/musterhq/muster/server/internal/memconn"
-	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/service/lessor"
 	"github.com/musterhq/muster/server/internal/service/migration"
-	"github.com/musterhq/muster/server/internal/service/outages"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
-	"github.com/musterhq/muster/server/internal/service/reserve"
-	"github.com/musterhq/muster/server/internal/service/storequota"
-	"github.com/musterhq/muster/server/internal/tracing"
+	"github.com/musterhq/muster/server/internal/service/outage"
+	"github.com/musterhq/muster/server/internal/service/space"
+	"github.com/musterhq/muster/server/internal/telemetry"
 )
 
 // member is the part of a *muster.Node that a server uses.
@@ -76,17 +72,17 @@ type Server struct {
 	node      member
 	library   *muster.Node      // node, without metrics and traces
 	authority *muster.Authority // nil without a token
-	gate      *gate.Gate        // nil unless the cluster issues the certificate of the client port
+	gate      *access.Gate      // nil unless the cluster issues the certificate of the client port
 	store     *kv.Store
 	leases    *lessor.Keeper
 	callbacks *callbacks
-	tracer    *tracing.Tracer // nil: tracing is off
-	audit     *audit.Log      // nil: there is no audit log
+	tracer    *telemetry.Tracer // nil: tracing is off
+	audit     *audit.Log        // nil: there is no audit log
 	budget    *budget.Budget
 	intake    *budget.Intake
-	reserve   *reserve.Reserve  // nil if the node has no disk or no store
-	largest   *prefixes.Largest // nil on a member without data
-	outages   *outages.Log
+	reserve   *space.Reserve // nil if the node has no disk or no store
+	largest   *space.Largest // nil on a member without data
+	outages   *outage.Log
 	redirect  *redirect
 	nodeWhy   func() []event.Reason // without the reasons of the services
 	admin     *admin.Handler
@@ -148,7 +144,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		cfg.TLS.Names = cfg.clusterHosts(slices.Concat(clients, monitoring), advertised)
 	}
 
-	m := metrics.New(cfg.Metrics == "extensive")
+	m := telemetry.NewMetrics(cfg.Metrics == "extensive")
 	cb := &callbacks{metrics: m, guard: compare.NewGuard(), rangeWrites: etcdapi.NewRangeWrites(cfg.Node.Logger)}
 	store := kv.New(kv.Options{
 		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
@@ -158,7 +154,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc := cfg.Node
 	nc.MaxCommandBytes, nc.MaxPendingBytes = cfg.commandBytes(), cfg.waitingBytes()
 	nc.Features = append(cluster.Features{
-		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, prefixes.Feature, kv.FeatureFormat2,
+		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, space.QuotaFeature, kv.FeatureFormat2,
 	}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	if !cfg.storesData() {
@@ -173,7 +169,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if cfg.Tracing.Enabled {
 		nodeDeps.Timeline = new(timeline.Timeline)
 	}
-	reserve.MakeRoomToStart(cfg.fs(), nc.DataDir)
+	space.MakeRoomToStart(cfg.fs(), nc.DataDir)
 	node, err := muster.Start(ctx, nc, cfg.machine(store))
 	if err != nil {
 		return nil, errors.Join(err, closePorts())
@@ -183,7 +179,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.enableTLS(node.Authority(), clients, monitoring, advertised, refused); err != nil {
 		return nil, errors.Join(err, closePorts(), node.Close())
 	}
-	var tracer *tracing.Tracer
+	var tracer *telemetry.Tracer
 	if cfg.Tracing.Enabled {
 		if tracer, err = cfg.Tracing.newTracer(ctx, node, nodeDeps.Timeline, cfg.Node.Logger); err != nil {
 			return nil, errors.Join(err, closePorts(), node.Close())
@@ -206,7 +202,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 // newServer returns a server that isn't running yet. tracer is nil if tracing is off.
 func newServer(
 	cfg Config, node member, store *kv.Store, cb *callbacks,
-	auth etcdapi.Authentication, added *custom, tracer *tracing.Tracer,
+	auth etcdapi.Authentication, added *custom, tracer *telemetry.Tracer,
 ) *Server {
 	var reads etcdapi.Store = instrumentedStore{store, cb.metrics}
 	untraced := node
@@ -217,7 +213,7 @@ func newServer(
 	s := &Server{
 		port: port{
 			log: log, metrics: cb.metrics,
-			local: memconn.Listen(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
+			local: listener.ListenInMemory(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
 		},
 		cfg: cfg, authority: node.Authority(), store: store, callbacks: cb, tracer: tracer,
 		started: time.Now(), done: make(chan struct{}), begun: make(chan struct{}),
@@ -228,14 +224,14 @@ func newServer(
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(), Guard: cb.guard, Changes: &cb.changes,
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
-	if n, ok := untraced.(reserve.Node); ok && cfg.storesData() {
-		s.reserve = reserve.New(s.services, n)
+	if n, ok := untraced.(space.Node); ok && cfg.storesData() {
+		s.reserve = space.NewReserve(s.services, n)
 	}
 	s.redirect, s.nodeWhy = newRedirect(s), node.Why
 	instrumented := instrumentedNode{reservingNode{node, s.reserve}, cb.metrics, s.services}
 	s.node = instrumented
 	s.services.Node = dataNode{s.node}
-	s.outages = &outages.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
+	s.outages = &outage.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
 	s.audit = s.newAudit()
 	s.inProcess = gateway.NewInProcess(append(etcdapi.CountingDialOptions(), s.audit.DialOptions()...)...)
 	s.admin = s.newAdmin()
@@ -268,10 +264,10 @@ func newServer(
 	if s.authority != nil {
 		api.Credentials = revocations{s.authority, store}
 	}
-	var space *storequota.Quota
+	var storeQuota *space.StoreQuota
 	if cfg.Limits.QuotaBytes > 0 {
-		space = storequota.New(cfg.Limits.QuotaBytes, store, store.JournalSpace())
-		api.Quota = space
+		storeQuota = space.NewStoreQuota(cfg.Limits.QuotaBytes, store, store.JournalSpace())
+		api.Quota = storeQuota
 	}
 	if s.reserve != nil {
 		api.Reserve = s.reserve
@@ -280,9 +276,9 @@ func newServer(
 	s.locks = lockapi.New(s.inProcess.Conn, s.onBehalf)
 	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes(), s.intake)
 	s.gate = s.newGate()
-	s.services.Services = s.listServices(s.leases, space)
+	s.services.Services = s.listServices(s.leases, storeQuota)
 	s.grpc = s.newGRPC()
-	values := s.metrics.Handler(metrics.Source{
+	values := s.metrics.Handler(telemetry.MetricsSource{
 		Node: cb.nodeMetrics.Collector(s.node), Store: store, Quota: cfg.Limits.QuotaBytes,
 		GRPCBytes: &s.grpcBytes, Certificates: cfg.monitoredCertificates(), LeaseCounts: s.leases.Counts,
 		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords, Audit: s.audit,
@@ -291,7 +287,7 @@ func newServer(
 	clients, monitoring := s.newHandlers(values)
 	s.http, s.monitoring = s.newHTTP(clients), s.newHTTP(monitoring)
 	if tracer != nil {
-		s.http.Handler = tracing.ForwardHeaders(s.http.Handler)
+		s.http.Handler = telemetry.ForwardHeaders(s.http.Handler)
 	}
 	s.http.Handler = &grpcHandler{s, s.http.Handler}
 	return s

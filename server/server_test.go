@@ -32,7 +32,7 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/gateway"
-	"github.com/musterhq/muster/server/internal/metrics"
+	"github.com/musterhq/muster/server/internal/telemetry"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -274,7 +274,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 			{Member: cluster.Member{ID: 2, Name: "b", PeerAddr: "h2:2380", Role: cluster.Learner}, Match: 7, Progress: "snapshot", Sent: 10, Total: 20},
 		},
 	}}
-	cb := &callbacks{rangeWrites: etcdapi.NewRangeWrites(nil), metrics: metrics.New(false), guard: compare.NewGuard()}
+	cb := &callbacks{rangeWrites: etcdapi.NewRangeWrites(nil), metrics: telemetry.NewMetrics(false), guard: compare.NewGuard()}
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
 	deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
 	change(&cfg)

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/tracing"
+	"github.com/musterhq/muster/server/internal/telemetry"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -36,10 +36,10 @@ func (t Tracing) validate() error {
 	if !t.Enabled {
 		return nil
 	}
-	if t.SamplingRate < 0 || t.SamplingRate > tracing.MaxSamplingRate {
-		return invalid("{--distributed-tracing-sampling-rate} %d: want 0 to %d", t.SamplingRate, tracing.MaxSamplingRate)
+	if t.SamplingRate < 0 || t.SamplingRate > telemetry.MaxSamplingRate {
+		return invalid("{--distributed-tracing-sampling-rate} %d: want 0 to %d", t.SamplingRate, telemetry.MaxSamplingRate)
 	}
-	if err := tracing.CheckAddress(t.address()); err != nil {
+	if err := telemetry.CheckCollectorAddress(t.address()); err != nil {
 		return invalid("{--distributed-tracing-address} %q: %w", t.Address, err)
 	}
 	return nil
@@ -47,11 +47,11 @@ func (t Tracing) validate() error {
 
 // newTracer returns a tracer that builds spans from the node's timeline. The logger may be nil.
 func (t Tracing) newTracer(
-	ctx context.Context, node tracing.Node, times *timeline.Timeline, log *slog.Logger,
-) (*tracing.Tracer, error) {
+	ctx context.Context, node telemetry.Node, times *timeline.Timeline, log *slog.Logger,
+) (*telemetry.Tracer, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	log.Info("sending traces", "collector", t.address(), "sampled_per_million", t.SamplingRate)
-	return tracing.New(ctx, tracing.Config{
+	return telemetry.NewTracer(ctx, telemetry.TraceConfig{
 		Address: t.address(), SamplingRate: t.SamplingRate,
 		ServiceName: cmp.Or(t.ServiceName, "muster"), InstanceID: cmp.Or(t.InstanceID, node.Status().Self.Name), Version: muster.Version,
 		Node: node, Timeline: times, Log: log,
@@ -63,7 +63,7 @@ func (t Tracing) newTracer(
 func (s *Server) onBehalf(ctx context.Context) context.Context {
 	ctx = s.api.OnBehalf(ctx)
 	if s.tracer != nil {
-		ctx = tracing.Outgoing(ctx)
+		ctx = telemetry.Outgoing(ctx)
 	}
 	return ctx
 }
@@ -71,7 +71,7 @@ func (s *Server) onBehalf(ctx context.Context) context.Context {
 // tracedNode passes proposals and reads to the node through the tracer.
 type tracedNode struct {
 	member
-	tracer *tracing.Tracer
+	tracer *telemetry.Tracer
 }
 
 // Propose implements etcdapi.Node.
@@ -85,7 +85,7 @@ func (n tracedNode) ReadIndex(ctx context.Context) (uint64, error) { return n.tr
 // tracedStore creates spans for reads of the store.
 type tracedStore struct {
 	etcdapi.Store
-	tracer *tracing.Tracer
+	tracer *telemetry.Tracer
 }
 
 // RangeWithin implements etcdapi.Store.
@@ -103,7 +103,7 @@ func (s tracedStore) ReadTxnWithin(ctx context.Context, r *pb.TxnRequest, maxByt
 
 // traceRead calls read in a tracing span, and returns its results. If the error only says that the read needs more
 // memory, the span is not marked as failed.
-func traceRead[Resp any](ctx context.Context, t *tracing.Tracer, read func() (Resp, error)) (resp Resp, err error) {
+func traceRead[Resp any](ctx context.Context, t *telemetry.Tracer, read func() (Resp, error)) (resp Resp, err error) {
 	_ = t.ReadStore(ctx, func() error {
 		if resp, err = read(); needsMemory(err) {
 			return nil

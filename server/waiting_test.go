@@ -25,7 +25,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/server/internal/memconn"
+	"github.com/musterhq/muster/server/internal/listener"
 )
 
 // The number and size of the values under the keys "l0" and so on. Each exceeds the budget.
@@ -35,13 +35,13 @@ const listKeys, listValue = 2, 400 << 10
 type memoryRig struct {
 	*rig
 	t    *testing.T
-	port *memconn.Listener
+	port *listener.MemoryListener
 	keys pb.KVClient // reads at full speed
 }
 
 func newMemoryRig(t *testing.T) *memoryRig {
 	t.Helper()
-	port := memconn.Listen(64 << 10)
+	port := listener.ListenInMemory(64 << 10)
 	r := &memoryRig{t: t, port: port, rig: newRigAt(t, port, func(c *Config) {
 		c.Limits.ResponseBytes, c.Node.Logger = 256<<10, slog.New(slog.NewTextHandler(t.Output(), nil))
 	})}

@@ -14,10 +14,10 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/server/internal/gate"
+	"github.com/musterhq/muster/server/internal/access"
 	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/service/recovery"
+	"github.com/musterhq/muster/server/internal/service/outage"
 )
 
 // A member whose role stores no data, such as a witness, never opens its store. It serves the status, the health and the
@@ -28,7 +28,7 @@ func (c *Config) storesData() bool { return c.Node.Role.StoresData() }
 // servicesWithoutStore is like [Server.listServices] for a member without data.
 func (s *Server) servicesWithoutStore() []service.Service {
 	return []service.Service{
-		recovery.Service(s.services, s.node, s.stopThen),
+		outage.SurvivorService(s.services, s.node, s.stopThen),
 		s.tracer.Service(),
 		s.audit.Service(),
 		{Requests: map[byte]muster.RequestHandler{service.AdminRequest: s.admin.Answer}},
@@ -103,7 +103,7 @@ func serveNoStoreError(w http.ResponseWriter, r *http.Request) {
 	admin.WriteJSON(w, code, admin.Error{Code: admin.CodeWitness, Message: message, Outcome: admin.DidNotHappen})
 }
 
-// noUsers implements gate.HTTPUsers for a member that stores no data, and so knows no users. It accepts any valid
+// noUsers implements access.HTTPUsers for a member that stores no data, and so knows no users. It accepts any valid
 // certificate issued by the cluster, and rejects all passwords.
 type noUsers struct{}
 
@@ -115,4 +115,4 @@ func (noUsers) SyncUsers(context.Context) error          { return nil }
 func (noUsers) LoggedIn(context.Context) (bool, error)   { return false, errNoPasswords }
 func (noUsers) LoggedInHTTP(*http.Request) (bool, error) { return false, errNoPasswords }
 
-var errNoPasswords = status.Error(codes.Unauthenticated, "muster: "+gate.NeedsCertificate+"; a witness knows no passwords")
+var errNoPasswords = status.Error(codes.Unauthenticated, "muster: "+access.NeedsCertificate+"; a witness knows no passwords")

@@ -2,7 +2,7 @@
 //
 // A [Survey] chooses the members that are asked for a hash, [Judge] counts the hashes, [Findings] remembers the
 // differences, and a [Guard] keeps a wrong member from spreading its data. The callers only supply the hashes:
-// internal/node/statehash those of a program's state machine, and server/internal/service/hashcheck those of the
+// internal/node/statehash those of a program's state machine, and server/internal/service/maintenance those of the
 // server's store, also for backups and migrations.
 //
 // # The rule
@@ -26,9 +26,9 @@
 //
 //   - statehash.Hashes.Run compares a program's state machine, which can hash only its current state. So the leader
 //     must append a log entry, at which all members hash.
-//   - hashcheck.Monitor.Run compares the server's store, which can hash a past revision, and so needs no log entry.
+//   - maintenance.HashMonitor.Run compares the server's store, which can hash a past revision, and so needs no log entry.
 //     The members take turns, because the leader may run a release without this loop. The pause grows with the store.
-//   - hashcheck.Service runs etcd's corruption check, if the operator asks for it. It calls the Monitor's comparison,
+//   - maintenance.HashService runs etcd's corruption check, if the operator asks for it. It calls the Monitor's comparison,
 //     but at the operator's fixed interval, and even if the Monitor is off. It waits minutes for a slow member, and
 //     raises the alarm CORRUPT, which stops all writes.
 package compare

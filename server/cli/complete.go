@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
@@ -196,7 +196,7 @@ func listValues(p *cmdline.Process, cmd *cobra.Command, word string) (values []s
 			values = append(values, fmt.Sprintf("%016x", lease.ID))
 		}
 	case "<quotas>":
-		list, _ := prefixes.Client{Admin: &c.Client}.Quotas(ctx)
+		list, _ := space.QuotaClient{Admin: &c.Client}.Quotas(ctx)
 		for _, quota := range list.Quotas {
 			values = append(values, quota.Text)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 func TestQuotaAndDuCommands(t *testing.T) {
@@ -68,7 +68,7 @@ func TestRestoredClusterHasTheQuotasOfThatMoment(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if remains.Features.Has(prefixes.Feature) == (want == "no prefix") {
+			if remains.Features.Has(space.QuotaFeature) == (want == "no prefix") {
 				t.Errorf("restore %s: the node requires %q", source, remains.Features)
 			}
 			remains.Close()

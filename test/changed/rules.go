@@ -69,8 +69,8 @@ var rules = []rule{
 		run:   []check{moduleTargets["test/etcd"]},
 	},
 	{ // admission, streams, leases, stopping, elections and etcd's metrics
-		code: "server/admit.go server/sendaway.go server/server.go server/serving.go server/internal/gate " +
-			"server/internal/middleware server/internal/metrics server/internal/etcdapi server/internal/service/lessor " +
+		code: "server/admit.go server/sendaway.go server/server.go server/serving.go server/internal/access " +
+			"server/internal/access server/internal/telemetry server/internal/etcdapi server/internal/service/lessor " +
 			"internal/node/close.go internal/node/handover.go " +
 			"internal/core/replica/election.go internal/core/replica/failover.go internal/core/replica/transfer.go",
 		files: "go.*",
@@ -167,8 +167,8 @@ var rules = []rule{
 		remind: "if you changed the version or the monitoring files, run `make manifests`",
 	},
 	{ // fair queuing, prefix quotas, and moves between regions
-		code: "internal/fair kv/internal/mvcc server/heavyclients.go server/internal/gate " +
-			"server/internal/service/prefixes " + regions,
+		code: "internal/fair kv/internal/mvcc server/heavyclients.go server/internal/access " +
+			"server/internal/service/space " + regions,
 		suite: "test/deploy/controlplane",
 		run:   []check{secondTier("controlplane-test")},
 	},
@@ -192,7 +192,7 @@ var rules = []rule{
 		run:   []check{secondTier("release-test", "QUICK=1")},
 	},
 	{ // the requests that Kubernetes sends
-		code: "kv server/internal/etcdapi server/internal/service/compaction server/internal/service/lessor " +
+		code: "kv server/internal/etcdapi server/internal/service/maintenance server/internal/service/lessor " +
 			"server/servertest",
 		files: "go.*",
 		suite: "test/etcd/kubernetes",

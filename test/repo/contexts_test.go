@@ -34,7 +34,7 @@ var contextKeys = map[string]string{
 // fileOperations lists the files and folders that may take a file system from a context. They work on snapshot files,
 // backups and stopped nodes; see fsys.NewContext.
 const fileOperations = "remains.go restore.go kv/import.go kv/load.go internal/kvshared/etcdsnap " +
-	"server/internal/archive server/internal/restore server/internal/salvage server/internal/snapshot " +
+	"server/internal/archive server/internal/restore server/internal/snapshot " +
 	"server/internal/service/migration/back.go"
 
 // A dependency in a context is lost without an error if a caller passes another context.

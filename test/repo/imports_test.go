@@ -68,7 +68,7 @@ var allowed = map[string]string{
 
 	// Services import nothing of the client port.
 	"server/internal/service": small + public + files + "kv internal/kvshared internal/compare internal/diagnose " +
-		"internal/setting server/internal/archive server/internal/salvage server/internal/scratch " +
+		"internal/setting server/internal/archive server/internal/snapshot " +
 		"server/internal/snapshot server/internal/target",
 
 	// `muster snapshot print` reads the library's own files.
@@ -148,7 +148,7 @@ func TestOnlyTheServerLinksOpenTelemetry(t *testing.T) {
 	t.Chdir(root)
 	for _, p := range parseTree(t) {
 		for _, i := range p.imports {
-			if p.path != "server/internal/tracing" && strings.HasPrefix(i.path, "go.opentelemetry.io/") {
+			if p.path != "server/internal/telemetry" && strings.HasPrefix(i.path, "go.opentelemetry.io/") {
 				t.Errorf("%s: %s imports %s", i.at, p.path, i.path)
 			}
 		}

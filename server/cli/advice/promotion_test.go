@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/service/recovery"
+	"github.com/musterhq/muster/server/internal/service/outage"
 )
 
 const eastHosts, westHosts = "n1 n2 n3", "n4 n5 n6"
@@ -235,7 +235,7 @@ func TestSurvivorAcceptsOneChoice(t *testing.T) {
 		w.start("n1")
 		w.run("n1", "recover quorum --yes --endpoint n1:2379 --data-dir "+w.path("n5"))
 		w.checkRefused("n1", "recover quorum --yes", "re-forming the cluster from n5")
-		time.Sleep(recovery.HoldTime)
+		time.Sleep(outage.HoldTime)
 		w.run("n1", "recover quorum --yes")
 	})
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
-	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/snapshot"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -274,7 +274,7 @@ func (e *episode) survey() (s recovercmd.Survey, damaged *member) {
 		report, err := offline.Inspect(servertest.DataDir, offline.Options{FS: fsys.FromContext(m.Context())})
 		r := (*muster.Inspection)(&report)
 		if err == nil {
-			_, err = salvage.MarkUnfit(m.Context(), r)
+			_, err = snapshot.MarkUnfit(m.Context(), r)
 		}
 		e.say("%s has the last term %d and the last index %d; damage: %q, unfit: %q, error: %v",
 			m.Name, r.LastTerm, r.LastIndex, r.Damage, r.Unfit, err)

@@ -22,8 +22,8 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/salvage"
-	recoveryservice "github.com/musterhq/muster/server/internal/service/recovery"
+	"github.com/musterhq/muster/server/internal/service/outage"
+	"github.com/musterhq/muster/server/internal/snapshot"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -111,7 +111,7 @@ func (p *promotion) promote() error {
 		if m.isWitness() {
 			continue
 		}
-		a, err := admin.Get[recoveryservice.Survivor](p.ctx, p.root.admin(m), recoveryservice.Path)
+		a, err := admin.Get[outage.Survivor](p.ctx, p.root.admin(m), outage.SurvivorPath)
 		if err != nil {
 			return fmt.Errorf("ask %s: %w", m.Name, err)
 		}
@@ -203,7 +203,7 @@ func (p *promotion) bringBack(oldLeader *member) error {
 		if err == nil && m == oldLeader {
 			var r offline.Report
 			if r, err = offline.Inspect(kept, opt); err == nil {
-				_, err = salvage.Writes(m.Context(), kept, r.SharedRevision, func(e *mvccpb.Event) error {
+				_, err = snapshot.Writes(m.Context(), kept, r.SharedRevision, func(e *mvccpb.Event) error {
 					listed = listed || string(e.Kv.Key) == lostKey
 					return nil
 				})

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // limitedPrefix has the keys that fill their quotas.
@@ -26,7 +26,7 @@ func (c *client) fillQuotas() {
 	key := func() []byte { return fmt.Append(nil, limitedPrefix, pick(c.dice, "a/", "b/"), c.dice.IntN(4)) }
 	c.every(600*time.Millisecond, func(ctx context.Context, m *member) error {
 		if c.dice.percent(20) {
-			return c.changeQuota(ctx, prefixes.Client{Admin: c.admin(m)})
+			return c.changeQuota(ctx, space.QuotaClient{Admin: c.admin(m)})
 		}
 		put, deleted, alone := key(), key(), c.dice.percent(70)
 		err := c.write(ctx, m, c.dice.IntN(500), func(value []byte) proto.Message {
@@ -44,11 +44,11 @@ func (c *client) fillQuotas() {
 }
 
 // changeQuota sets or deletes a quota. The keys of other clients get quotas that only count them.
-func (c *client) changeQuota(ctx context.Context, quotas prefixes.Client) error {
+func (c *client) changeQuota(ctx context.Context, quotas space.QuotaClient) error {
 	prefix := pick(c.dice, limitedPrefix, limitedPrefix+"a/")
-	limits := prefixes.Limits{Keys: new(c.dice.Int64N(6)), Bytes: new(1 + c.dice.Int64N(2000))}
+	limits := space.Limits{Keys: new(c.dice.Int64N(6)), Bytes: new(1 + c.dice.Int64N(2000))}
 	if c.dice.percent(40) {
-		prefix, limits = pick(c.dice, registerPrefix, leasePrefix, largePrefix), prefixes.Limits{Bytes: new(int64(1 << 40))}
+		prefix, limits = pick(c.dice, registerPrefix, leasePrefix, largePrefix), space.Limits{Bytes: new(int64(1 << 40))}
 	}
 	if c.dice.percent(20) {
 		return errorOf(quotas.DeleteQuota(ctx, prefix))
@@ -60,7 +60,7 @@ func (c *client) changeQuota(ctx context.Context, quotas prefixes.Client) error 
 func (r *run) checkQuotas() error {
 	for _, m := range r.all() {
 		err := r.retry(func(ctx context.Context) error {
-			list, err := prefixes.Client{Admin: r.root.admin(m)}.Quotas(ctx)
+			list, err := space.QuotaClient{Admin: r.root.admin(m)}.Quotas(ctx)
 			for i := 0; i < len(list.Quotas) && err == nil; i++ {
 				err = r.checkQuota(ctx, m, list.Quotas[i])
 			}
@@ -73,7 +73,7 @@ func (r *run) checkQuotas() error {
 	return nil
 }
 
-func (r *run) checkQuota(ctx context.Context, m *member, q prefixes.Quota) error {
+func (r *run) checkQuota(ctx context.Context, m *member, q space.Quota) error {
 	span := keyrange.Prefix([]byte(q.Text))
 	resp, err := pb.NewKVClient(r.root.conn(m)).Range(ctx, &pb.RangeRequest{Key: span.From, RangeEnd: span.End()})
 	if err != nil {
@@ -92,7 +92,7 @@ func (r *run) checkQuota(ctx context.Context, m *member, q prefixes.Quota) error
 	for _, found := range resp.Kvs {
 		size += int64(len(found.Key) + len(found.Value))
 	}
-	du, err := prefixes.Client{Admin: r.root.admin(m)}.Usage(ctx, q.Text, 0)
+	du, err := space.QuotaClient{Admin: r.root.admin(m)}.Usage(ctx, q.Text, 0)
 	if err == nil && (q.Counting || q.Keys != resp.Count || q.Bytes != size || du.Total.Keys != q.Keys || du.Total.Bytes != size) {
 		return fmt.Errorf("%s has %d keys of %d bytes, but the quota %+v and the usage %+v", m.Name, resp.Count, size, q, du.Total)
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/restore"
-	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/snapshot"
 	"github.com/musterhq/muster/server/internal/target"
@@ -214,7 +213,7 @@ func (e *episode) salvage(m *member) {
 	const path = "/virtual/saved.db"
 	defer e.stopAll()()
 	e.reach(operatorSalvages)
-	report, err := salvage.Save(m.Context(), servertest.DataDir, path, salvage.Options{})
+	report, err := snapshot.Salvage(m.Context(), servertest.DataDir, path, snapshot.SalvageOptions{})
 	e.say("the operator saves what is intact on %s: %+v, error: %v", m.Name, report, err)
 	if err != nil {
 		e.fail("nothing can be saved after damage to one file of %s: %v", m.Name, err)

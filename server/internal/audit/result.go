@@ -50,7 +50,7 @@ func resultOf(err error, mayHaveChanged bool) result {
 			return r.result
 		}
 	}
-	if status.Code(err) == codes.Unauthenticated { // also the errors of package gate
+	if status.Code(err) == codes.Unauthenticated { // also the errors of package access
 		return unauthenticated
 	}
 	if !mayHaveChanged || is(rpctypes.ErrGRPCNoLeader) || is(rpctypes.ErrGRPCUnhealthy) {

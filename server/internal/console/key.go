@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/keyhistory"
 )
 
 const (
@@ -71,7 +70,7 @@ func (c *Console) get(ctx context.Context, r keyRequest) (resp getResponse, err 
 	if err == nil && r.Against != 0 {
 		comparing.Lock()
 		defer comparing.Unlock()
-		resp.Diff, resp.Value = keyhistory.Diff(other.GetValue(), resp.Value), nil
+		resp.Diff, resp.Value = Diff(other.GetValue(), resp.Value), nil
 	}
 	return resp, err
 }
@@ -101,7 +100,7 @@ func (c *Console) history(ctx context.Context, r keyRequest) (resp historyRespon
 		if err := u.auth.MayRead(u.caller, r.Key, nil); err != nil {
 			return err
 		}
-		for change, err := range keyhistory.Changes(c.Store.LastChange, r.Key, r.Revision) {
+		for change, err := range Changes(c.Store.LastChange, r.Key, r.Revision) {
 			switch {
 			case err != nil:
 				return err

@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 const (
@@ -54,7 +54,7 @@ func (c *Console) list(ctx context.Context, r listRequest) (listResponse, error)
 func (c *Console) listPage(ctx context.Context, u user, r listRequest) (listResponse, error) {
 	resp, size := listResponse{Entries: []entry{}}, 0
 	rest := keyrange.Prefix(r.Prefix).Intersect(keyrange.Span{From: r.From})
-	for readable, _ := prefixes.Permitted(u.auth, u.caller.Name); len(readable) > 0; {
+	for readable, _ := space.Permitted(u.auth, u.caller.Name); len(readable) > 0; {
 		key, err := c.firstKey(ctx, rest.Intersect(readable[0]))
 		if err != nil {
 			return resp, err

@@ -9,7 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // user is the caller of a web console request, with the auth state against which its permissions are checked.
@@ -63,7 +63,7 @@ func spansOf(keys keyrange.Spans) []span {
 // session returns the sender's name and permissions.
 func (c *Console) session(ctx context.Context, _ struct{}) (resp sessionResponse, err error) {
 	_, err = c.read(ctx, func(u user) error {
-		read, write := prefixes.Permitted(u.auth, u.caller.Name)
+		read, write := space.Permitted(u.auth, u.caller.Name)
 		resp = sessionResponse{u.caller.Name, spansOf(read), spansOf(write)}
 		return nil
 	})

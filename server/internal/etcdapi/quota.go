@@ -24,7 +24,7 @@ type Quota interface {
 	Reclaim(ctx context.Context) error
 }
 
-// Reserve keeps enough space on a member's disk for deletes and compactions. Package reserve documents its methods.
+// Reserve keeps enough space on a member's disk for deletes and compactions. space.Reserve documents its methods.
 type Reserve interface {
 	Admit(ctx context.Context, cost int64) (bool, error)
 	Done(cost int64)

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/memconn"
+	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -129,7 +129,7 @@ func (n *fakeNode) Transfer(_ context.Context, id cluster.NodeID) error {
 // rig is a server with a fake node and an in-memory listener.
 type rig struct {
 	node    *fakeNode
-	lis     *memconn.Listener
+	lis     *listener.MemoryListener
 	tempDir string // of the store
 	api     *Server
 	srv     *grpc.Server
@@ -172,7 +172,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	// Stop must wait for the handlers, because the store is closed next.
 	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(Refuse), grpc.WaitForHandlers(true))...)
 	api.Register(srv)
-	r := &rig{node: n, lis: memconn.Listen(1 << 20), tempDir: tempDir, api: api, srv: srv, tokens: cfg.Auth.Tokens}
+	r := &rig{node: n, lis: listener.ListenInMemory(1 << 20), tempDir: tempDir, api: api, srv: srv, tokens: cfg.Auth.Tokens}
 	done := make(chan struct{})
 	go func() { defer close(done); srv.Serve(r.lis) }()
 	t.Cleanup(func() {

@@ -22,8 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/etcddir"
-	"github.com/musterhq/muster/server/internal/salvage"
-	"github.com/musterhq/muster/server/internal/service/reserve"
+	"github.com/musterhq/muster/server/internal/service/space"
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
@@ -93,7 +92,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 	}
 	stored, err := muster.Inspect(dir)
 	if err != nil {
-		return out, salvage.ExplainDirectory(ctx, dir, err)
+		return out, snapshot.ExplainDirectory(ctx, dir, err)
 	}
 	if !KeepsNode(dir) {
 		s := Start{Node: &muster.Config{DataDir: dir}}
@@ -113,7 +112,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 		return out, err
 	}
 	staging := filepath.Join(dir, exportDir)
-	if err := cmp.Or(os.RemoveAll(staging), reserve.Remove(fsys.OS, dir), os.Mkdir(staging, 0o700)); err != nil {
+	if err := cmp.Or(os.RemoveAll(staging), space.RemoveReserve(fsys.OS, dir), os.Mkdir(staging, 0o700)); err != nil {
 		return out, err
 	}
 	lock, err := lockNode(staging)
@@ -228,7 +227,7 @@ func stageDatabase(ctx context.Context, dir, staging string, opt ExportOptions) 
 	if err := os.MkdirAll(filepath.Dir(db), 0o700); err != nil {
 		return 0, 0, err
 	}
-	saved, err := salvage.Save(ctx, dir, db, salvage.Options{Progress: opt.Progress, Inspect: func(s *kv.Store) (err error) {
+	saved, err := snapshot.Salvage(ctx, dir, db, snapshot.SalvageOptions{Progress: opt.Progress, Inspect: func(s *kv.Store) (err error) {
 		if n := len(s.Quotas()); n > 0 {
 			opt.Log.Warn("etcd has no quotas for prefixes, so they no longer apply", "quotas", n)
 		}

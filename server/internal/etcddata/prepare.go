@@ -28,7 +28,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/etcddir"
 	"github.com/musterhq/muster/server/internal/restore"
-	"github.com/musterhq/muster/server/internal/service/reserve"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // Start describes a node that is about to start, for [Prepare].
@@ -50,7 +50,7 @@ func Prepare(ctx context.Context, s Start) error {
 	if err := checkNoExport(dir); err != nil {
 		return err
 	}
-	reserve.MakeRoomToStart(fsys.OS, dir)
+	space.MakeRoomToStart(fsys.OS, dir)
 	r, err := resumeRecord(dir, s.Log)
 	if err != nil {
 		return err

@@ -9,14 +9,14 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/musterhq/muster/server/internal/memconn"
+	"github.com/musterhq/muster/server/internal/listener"
 )
 
 // InProcess is a connection in memory to the gRPC server of the same process.
 // Requests on it pass the same interceptors as those of clients, but carry no
 // certificate.
 type InProcess struct {
-	Listener *memconn.Listener // for the gRPC server to serve
+	Listener *listener.MemoryListener // for the gRPC server to serve
 	Conn     *grpc.ClientConn
 	calls    atomic.Int64 // unary calls in flight
 }
@@ -32,7 +32,7 @@ const (
 
 // NewInProcess opens an in-process gRPC connection. opts are used in addition to the built-in dial options.
 func NewInProcess(opts ...grpc.DialOption) *InProcess {
-	p := &InProcess{Listener: memconn.Listen(bufferBytes)}
+	p := &InProcess{Listener: listener.ListenInMemory(bufferBytes)}
 	var err error
 	p.Conn, err = grpc.NewClient("passthrough:///in-process", append(opts,
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.Listener.Dial(ctx) }),

@@ -57,7 +57,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	out := &messageWriter{ctx: ctx, request: request, header: http.Header{}}
 	conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{
 		Subprotocols:       []string{"Bearer"},
-		InsecureSkipVerify: true, // package middleware has checked the origin
+		InsecureSkipVerify: true, // package access has checked the origin
 		// Skip the pong while a message is being sent to a slow client: the WebSocket library closes the connection if
 		// a pong takes more than five seconds.
 		OnPingReceived: func(context.Context, []byte) bool { return !out.sending.Load() },

@@ -20,7 +20,6 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/memconn"
 )
 
 // preface is how every HTTP/2 connection begins. No HTTP/1 request begins like this.
@@ -51,8 +50,8 @@ type ByteCounts struct{ Received, Sent atomic.Uint64 }
 // per connection does the TLS handshake and finds out the protocol, so a silent client
 // delays no other client.
 type Splitter struct {
-	GRPC *memconn.Queue // connections of gRPC clients
-	HTTP *memconn.Queue // all others, with HTTP/1 or HTTP/2
+	GRPC *Queue // connections of gRPC clients
+	HTTP *Queue // all others, with HTTP/1 or HTTP/2
 
 	cfg    Config
 	errors clientErrors
@@ -68,7 +67,7 @@ type Splitter struct {
 func Split(cfg Config, ports ...net.Listener) *Splitter {
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Splitter{
-		GRPC: memconn.NewQueue(ctx, ports[0].Addr()), HTTP: memconn.NewQueue(ctx, ports[0].Addr()),
+		GRPC: newQueue(ctx, ports[0].Addr()), HTTP: newQueue(ctx, ports[0].Addr()),
 		cfg: cfg, errors: newClientErrors(cfg), ports: ports, stop: stop,
 	}
 	for _, p := range ports {
@@ -144,7 +143,7 @@ func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
 
 // identify reads just enough of a connection to decide which server gets it. The
 // connection that it returns begins with the bytes that were read.
-func (s *Splitter) identify(c net.Conn) (out *conn, to *memconn.Queue, err error) {
+func (s *Splitter) identify(c net.Conn) (out *conn, to *Queue, err error) {
 	read, isHTTP2, err := readPreface(c)
 	if err != nil {
 		return nil, nil, err

@@ -18,9 +18,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // Source is the data that [Run] restores.
@@ -77,8 +77,8 @@ type Result struct {
 	// operator sets a public key, or explicitly chooses plain text.
 	KeyRequired bool `json:"key_required,omitempty"`
 
-	FromBackups *archive.Extracted `json:"-"` // set for [Backups]
-	FromMember  *salvage.Report    `json:"-"` // set for [Member]
+	FromBackups *archive.Extracted      `json:"-"` // set for [Backups]
+	FromMember  *snapshot.SalvageReport `json:"-"` // set for [Member]
 }
 
 // Run restores a source into dir, the data directory of an initial member of a new cluster. After an error it can be
@@ -147,7 +147,7 @@ func (j *job) prepare(files string) (index uint64, err error) {
 		r.StartRevision, _ = s.Revision()
 		r.Revision, r.Alarms = r.StartRevision-r.BumpRevision, []string{}
 		if len(s.Quotas()) > 0 {
-			j.required = append(j.required, prefixes.Feature)
+			j.required = append(j.required, space.QuotaFeature)
 		}
 		for _, a := range s.Alarms() {
 			if kind := a.GetAlarm().String(); !slices.Contains(r.Alarms, kind) {

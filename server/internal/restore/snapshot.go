@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
@@ -43,11 +42,11 @@ func (s Snapshot) restore(ctx context.Context, j *job) error {
 	})
 }
 
-// Member is a source for a restore: a stopped member's data directory, even a damaged one (see package salvage). If the
+// Member is a source for a restore: a stopped member's data directory, even a damaged one (see snapshot.Salvage). If the
 // restore writes to that same directory, the old files move to a subdirectory, and Options.BeforeWrite is not called.
 type Member struct {
 	Dir   string
-	Save  salvage.Options
+	Save  snapshot.SalvageOptions
 	Read  snapshot.Options
 	Moved func(to string) // if not nil, is called when the member's files have been moved
 }
@@ -58,7 +57,7 @@ func (m Member) restore(ctx context.Context, j *job) error {
 		j.opt.BeforeWrite = m.retire
 	}
 	m.Save.Inspect = j.noteEncryption
-	report, err := salvage.Stream(ctx, m.Dir, snapshot.TempDirFor(j.fs, j.dir), m.Save, func(file io.Reader) error {
+	report, err := snapshot.StreamSalvaged(ctx, m.Dir, snapshot.TempDirFor(j.fs, j.dir), m.Save, func(file io.Reader) error {
 		return Snapshot{File: file, Read: m.Read}.restore(ctx, j)
 	})
 	j.result.Source, j.result.FromMember, j.result.Missing = KindMember, &report, report.Missing()

@@ -17,7 +17,7 @@ type Rule struct {
 // Permission says who may send a request.
 //
 // On an address whose certificate comes from the cluster, each permission except Public and Login also requires a
-// client certificate or a user's password. Package gate checks that.
+// client certificate or a user's password. Package access checks that.
 type Permission byte
 
 const (

@@ -39,8 +39,8 @@ const (
 	LeaseRequest        = 'L'
 	MigrationRequest    = 'm'
 	MigrationKeyRequest = 'M'
-	OutagesRequest      = 'o' // recent failures; see package outages
-	RoomRequest         = 'r' // whether the disk has room; see package reserve
+	OutagesRequest      = 'o' // recent failures; see package outage
+	RoomRequest         = 'r' // whether the disk has room; see package space
 	ServingRequest      = 's' // whether the member can serve clients
 	TokenHashRequest    = '#' // releases 0.3.0 to 0.5.0 ask whether the member accepts hashed login tokens
 	TopRequest          = 'T' // the accounts of clients; see package top

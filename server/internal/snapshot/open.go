@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/scratch"
 )
 
 // Options configures how [Describe] and [Open] read a snapshot. The zero value is valid.
@@ -70,7 +69,7 @@ func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir s
 		return err
 	}
 	defer f.Close()
-	return scratch.Use(fsys.FromContext(ctx), opt.TempDir, func(dir string) error {
+	return UseScratch(fsys.FromContext(ctx), opt.TempDir, func(dir string) error {
 		if err := f.Extract(ctx, dir); err != nil {
 			return err
 		}

@@ -21,7 +21,6 @@ import (
 	"github.com/musterhq/muster/server/internal/etcddata"
 	"github.com/musterhq/muster/server/internal/etcdflags"
 	"github.com/musterhq/muster/server/internal/restore"
-	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
@@ -250,7 +249,7 @@ func (c *restoreCall) fromEtcd(ctx context.Context, path string) (r restore.Resu
 }
 
 func (c *restoreCall) fromMember(ctx context.Context, path string) (r restore.Result, err error) {
-	from := restore.Member{Dir: path, Save: salvage.Options{Progress: salvageProgress(c.proc)}, Read: c.read}
+	from := restore.Member{Dir: path, Save: snapshot.SalvageOptions{Progress: salvageProgress(c.proc)}, Read: c.read}
 	from.Moved = func(to string) {
 		path = to
 		cmdline.Printf(c.proc.Err, "The member's files are now in %s. If the restore fails, repeat it from there.\n", to)

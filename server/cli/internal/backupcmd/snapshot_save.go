@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
@@ -22,7 +21,7 @@ func saveCommand(p *cmdline.Process) *cobra.Command {
 	var overwrite bool
 	var dir string
 	var flags formatFlags
-	var stopped salvage.Options
+	var stopped snapshot.SalvageOptions
 	var cmd *cobra.Command
 	cmd = client.ServerCommand(p, &cobra.Command{
 		Use:   "save FILE",

@@ -9,17 +9,17 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // saveStopped runs `muster snapshot save --data-dir`.
 func saveStopped(
-	ctx context.Context, p *cmdline.Process, out *cmdline.Printer, dir, file string, opt salvage.Options,
+	ctx context.Context, p *cmdline.Process, out *cmdline.Printer, dir, file string, opt snapshot.SalvageOptions,
 ) error {
 	if dir == "" {
 		return cmdline.Usagef("--data-dir is empty: it names the data directory of the stopped member")
 	}
-	var r salvage.Report
+	var r snapshot.SalvageReport
 	opt.Progress = salvageProgress(p)
 	err := cmdline.Interruptible(ctx, func(ctx context.Context) (err error) {
 		if file == "-" {
@@ -28,7 +28,7 @@ func saveStopped(
 		}
 		return writeWhole(file, func(part string) (err error) {
 			opt.Name = file
-			r, err = salvage.Save(ctx, dir, part, opt)
+			r, err = snapshot.Salvage(ctx, dir, part, opt)
 			return err
 		})
 	})
@@ -37,7 +37,7 @@ func saveStopped(
 	}
 	result := struct {
 		File string `json:"file"`
-		salvage.Report
+		snapshot.SalvageReport
 		Missing []string `json:"missing"`
 	}{file, r, r.Missing()}
 	err = out.Print(result, func(w io.Writer) {
@@ -62,8 +62,8 @@ func saveStopped(
 }
 
 // streamStopped writes a snapshot of the stopped member in dir to standard output.
-func streamStopped(ctx context.Context, p *cmdline.Process, dir string, opt salvage.Options) (salvage.Report, error) {
-	return salvage.Stream(ctx, dir, "", opt, func(f io.Reader) error {
+func streamStopped(ctx context.Context, p *cmdline.Process, dir string, opt snapshot.SalvageOptions) (snapshot.SalvageReport, error) {
+	return snapshot.StreamSalvaged(ctx, dir, "", opt, func(f io.Reader) error {
 		_, err := io.Copy(p.Out, f)
 		return err
 	})

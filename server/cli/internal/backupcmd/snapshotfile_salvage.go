@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // salvageProgress returns a function that prints how much of a stopped member's data is saved.
@@ -15,7 +15,7 @@ func salvageProgress(p *cmdline.Process) func(percent int) {
 }
 
 // printSalvage prints the damage found in a stopped member's data. The caller reports lost data with cmdline.IfMissing.
-func printSalvage(w io.Writer, r *salvage.Report) {
+func printSalvage(w io.Writer, r *snapshot.SalvageReport) {
 	cmdline.Printf(w, "source: %s at log index %d, and the log up to index %d\n", r.From, r.FromIndex, r.Index)
 	if len(r.Damage) > 0 {
 		fmt.Fprintln(w, "\nDamaged:")

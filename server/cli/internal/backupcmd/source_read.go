@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/scratch"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // Relist lists the backup files again, and updates b.Series.
@@ -97,8 +97,8 @@ func (b *Source) revisionArgument(revision any) string {
 
 // InScratch creates a temporary directory under --temp-dir, passes it to the callback, and then removes it.
 func (b *Source) InScratch(use func(dir string) error) error {
-	err := scratch.Use(fsys.OS, b.tempDir, use)
-	if errors.Is(err, scratch.ErrCreate) {
+	err := snapshot.UseScratch(fsys.OS, b.tempDir, use)
+	if errors.Is(err, snapshot.ErrScratch) {
 		return cmdline.WithHint(err, "--temp-dir names another place for temporary files.")
 	}
 	return err

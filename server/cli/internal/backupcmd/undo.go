@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // undoRun holds the flags and the state of `muster backup undo`.
@@ -151,8 +151,8 @@ func (u *undoRun) readRoom(ctx context.Context, member pb.MaintenanceClient) (ro
 	room.Alarm, room.Used, room.Limit = len(alarms.GetAlarms()) > 0, st.GetDbSizeInUse(), st.GetDbSizeQuota()
 	ctx, cancel := u.session.Timeout(ctx)
 	defer cancel()
-	list, err := prefixes.Client{Admin: u.session.Reader()}.Quotas(ctx)
-	if slices.ContainsFunc(list.Quotas, func(q prefixes.Quota) bool { return q.UsageHidden }) {
+	list, err := space.QuotaClient{Admin: u.session.Reader()}.Quotas(ctx)
+	if slices.ContainsFunc(list.Quotas, func(q space.Quota) bool { return q.UsageHidden }) {
 		list.Quotas, err = nil, errors.New("a quota also covers keys that you may not read")
 	}
 	if room.Quotas, room.QuotasHidden = list.Quotas, err != nil; err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // Du returns the command `muster du`.
@@ -30,8 +30,8 @@ PREFIX may be a name as this command prints it, with escapes such as \xff.`,
 		Example: "  muster du /registry/",
 		Args:    cmdline.Args(0, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
-		if limit < 0 || limit > prefixes.MaxChildren {
-			return cmdline.Usagef("--limit %d: want a number from 0 to %d", limit, prefixes.MaxChildren)
+		if limit < 0 || limit > space.MaxChildren {
+			return cmdline.Usagef("--limit %d: want a number from 0 to %d", limit, space.MaxChildren)
 		}
 		prefix, err := prefixOf(ctx, s, args)
 		if err != nil {
@@ -43,14 +43,14 @@ PREFIX may be a name as this command prints it, with escapes such as \xff.`,
 		}
 		return s.Print(u, func(w io.Writer) { printUsage(w, u) })
 	})
-	cmd.Flags().IntVar(&limit, "limit", prefixes.DefaultChildren, "how many prefixes and keys to list; the rest are added up")
+	cmd.Flags().IntVar(&limit, "limit", space.DefaultChildren, "how many prefixes and keys to list; the rest are added up")
 	timeout := cmd.Flag("timeout")
 	timeout.DefValue = "1m"                 // the member reads every key
 	_ = timeout.Value.Set(timeout.DefValue) // the value is valid
 	return cmd
 }
 
-func clientOf(s *client.Session) prefixes.Client { return prefixes.Client{Admin: &s.Client.Client} }
+func clientOf(s *client.Session) space.QuotaClient { return space.QuotaClient{Admin: &s.Client.Client} }
 
 // prefixOf returns the key prefix in the optional argument. An argument such as `CORP\tom` is ambiguous: \t may be an
 // escaped tab, or two literal characters as in release 0.4.0. prefixOf picks the reading for which the cluster has a
@@ -68,7 +68,7 @@ func prefixOf(ctx context.Context, s *client.Session, args []string) (string, er
 		return "", err
 	}
 	for _, prefix := range []string{parsed, literal} {
-		if slices.ContainsFunc(list.Quotas, func(q prefixes.Quota) bool { return string(q.Raw) == prefix }) {
+		if slices.ContainsFunc(list.Quotas, func(q space.Quota) bool { return string(q.Raw) == prefix }) {
 			return prefix, nil
 		}
 		if u, err := clientOf(s).Usage(ctx, prefix, 0); err != nil || u.Total != (kv.Usage{}) {
@@ -81,7 +81,7 @@ func prefixOf(ctx context.Context, s *client.Session, args []string) (string, er
 	return literal, nil
 }
 
-func printUsage(w io.Writer, u prefixes.Usage) {
+func printUsage(w io.Writer, u space.Usage) {
 	var rows [][]string
 	add := func(u kv.Usage, name string) {
 		rows = append(rows, []string{

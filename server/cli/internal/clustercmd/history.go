@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/keyhistory"
+	"github.com/musterhq/muster/server/internal/console"
 )
 
 // previewLength is how many characters of each value the table of a key's history shows.
@@ -59,13 +59,13 @@ The table shortens long values; --output json has them in full.
 		}
 		var h history
 		var newer []byte // the value of the last of h.Versions
-		for kv, err := range keyhistory.Changes(lastChange(ctx, s.Etcd, &h.Compacted), []byte(args[0]), *rev) {
+		for kv, err := range console.Changes(lastChange(ctx, s.Etcd, &h.Compacted), []byte(args[0]), *rev) {
 			if err != nil {
 				return err
 			}
 			n := len(h.Versions)
 			if *diff && n > 0 && h.Versions[n-1].Diff == nil {
-				h.Versions[n-1].Diff = new(keyhistory.Diff(kv.Value, newer))
+				h.Versions[n-1].Diff = new(console.Diff(kv.Value, newer))
 			}
 			if n > 0 && n == *limit {
 				h.Next, h.Compacted = h.Versions[n-1].ModRevision-1, 0
@@ -73,7 +73,7 @@ The table shortens long values; --output json has them in full.
 			}
 			h.Versions, newer = append(h.Versions, newKeyVersion(s, kv)), kv.Value
 			if *diff && kv.Version == 1 {
-				h.Versions[n].Diff = new(keyhistory.Diff(nil, kv.Value))
+				h.Versions[n].Diff = new(console.Diff(nil, kv.Value))
 			}
 		}
 		switch {
@@ -88,7 +88,7 @@ The table shortens long values; --output json has them in full.
 
 // lastChange returns a function that walks the changes of one key from newest to oldest, using only etcd's API, which
 // every member serves. If it reaches compacted history, it stores the compaction revision in *compacted.
-func lastChange(ctx context.Context, conn *client.Conn, compacted *int64) keyhistory.LastChange {
+func lastChange(ctx context.Context, conn *client.Conn, compacted *int64) console.LastChange {
 	var deletions []*mvccpb.KeyValue
 	return func(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 		resp, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key, Revision: rev})

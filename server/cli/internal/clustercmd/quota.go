@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // Quota returns the command `muster quota`.
@@ -53,14 +53,14 @@ cluster afterwards.`,
 	decimal.Var(cmd.Flags(), &maxKeys, "keys", "maximum number of keys; 0 removes this limit")
 	config.SizeVar(cmd.Flags(), &maxBytes, "bytes", 0, "maximum size of the keys and their current values; 0 removes this limit")
 	return client.ServerCommand(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
-		var limits prefixes.Limits
+		var limits space.Limits
 		if cmd.Flags().Changed("keys") {
 			limits.Keys = &maxKeys
 		}
 		if cmd.Flags().Changed("bytes") {
 			limits.Bytes = &maxBytes
 		}
-		if limits == (prefixes.Limits{}) {
+		if limits == (space.Limits{}) {
 			return cmdline.Usagef("give --keys, --bytes or both")
 		}
 		if maxKeys < 0 || maxBytes < 0 {
@@ -96,7 +96,7 @@ func listQuotas(p *cmdline.Process) *cobra.Command {
 	})
 }
 
-func printQuotas(w io.Writer, quotas []prefixes.Quota) {
+func printQuotas(w io.Writer, quotas []space.Quota) {
 	if len(quotas) == 0 {
 		fmt.Fprintln(w, "no prefix has a quota that applies to you")
 		return
@@ -107,7 +107,7 @@ func printQuotas(w io.Writer, quotas []prefixes.Quota) {
 		if q.UsageHidden {
 			used = "hidden"
 		} else if !q.Counting {
-			keys, size, used = fmt.Sprint(q.Keys), units.ApproximateSize(q.Bytes), prefixes.Percent(q.UsedRatio)
+			keys, size, used = fmt.Sprint(q.Keys), units.ApproximateSize(q.Bytes), space.Percent(q.UsedRatio)
 		}
 		if q.MaxKeys > 0 {
 			maxKeys = fmt.Sprint(q.MaxKeys)

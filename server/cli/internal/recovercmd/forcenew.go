@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 func forceNewCommand(p *cmdline.Process) *cobra.Command {
@@ -53,7 +53,7 @@ failure, run it again or start the member: both complete the change.
 			return proposeForceNew(ctx, p, dir, check)
 		}
 		var backups BackupReport
-		r, err := salvage.Recover(ctx, dir, opt, func(member *muster.Inspection) (err error) {
+		r, err := snapshot.Recover(ctx, dir, opt, func(member *muster.Inspection) (err error) {
 			if backups, err = check.run(ctx, member); err == nil && backups.IsWarning() {
 				backups.Print(p.Err)
 			}
@@ -94,7 +94,7 @@ func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, check 
 	}
 	printInspection(p.Err, &r, &backups)
 	if r.Unfit != "" && !r.NeedsOutdated() {
-		return salvage.UnfitError(&r)
+		return snapshot.UnfitError(&r)
 	}
 	return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/salvage"
-	"github.com/musterhq/muster/server/internal/service/recovery"
+	"github.com/musterhq/muster/server/internal/service/outage"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // restartTimeout is how long `muster recover quorum` waits for a member to restart and have a leader.
@@ -124,7 +124,7 @@ func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []st
 		err = c.reformRunning(ctx)
 	} else {
 		var r muster.Reformation
-		r, err = salvage.Recover(ctx, best.Dir, muster.RecoverOptions{
+		r, err = snapshot.Recover(ctx, best.Dir, muster.RecoverOptions{
 			Command: command, Survivors: c.Members(), VoterZones: c.VoterZones, Revision: best.Revision,
 		}, nil)
 		c.Generation = r.Generation
@@ -155,10 +155,10 @@ func (c *quorumCall) checkBest() error {
 	without := fmt.Sprintf("To go on without %s, stop it, and repeat this command without its directory.", best.Name)
 	switch {
 	case best.NeedsOutdated():
-		return cmdline.WithHint(salvage.UnfitError(&best.Inspection), fmt.Sprintf("%s\nTo use it all the same, stop it and run: %s",
+		return cmdline.WithHint(snapshot.UnfitError(&best.Inspection), fmt.Sprintf("%s\nTo use it all the same, stop it and run: %s",
 			without, forceNewLine(&best.Inspection)))
 	case best.Unfit != "":
-		return cmdline.WithHint(salvage.UnfitError(&best.Inspection), without)
+		return cmdline.WithHint(snapshot.UnfitError(&best.Inspection), without)
 	case best.MustStop:
 		return cmdline.WithHint(
 			fmt.Errorf("nothing was changed: %s has the most data, but can't check permissions until it is repaired", best.Name),
@@ -186,10 +186,10 @@ func (c *quorumCall) reformRunning(ctx context.Context) error {
 	best, client := c.Best(), c.session.Client
 	requestCtx, cancel := client.Timeout(ctx)
 	defer cancel()
-	req := recovery.Request{
+	req := outage.RecoveryRequest{
 		ID: best.ID, Generation: best.Generation, BumpRevision: c.BumpRevision, Survivors: c.Members(), VoterZones: c.VoterZones,
 	}
-	if _, err := client.Only(best.Endpoint).Post(requestCtx, recovery.Path, req); err != nil {
+	if _, err := client.Only(best.Endpoint).Post(requestCtx, outage.SurvivorPath, req); err != nil {
 		return err
 	}
 	ctx, cancel = context.WithTimeout(ctx, restartTimeout)
@@ -197,7 +197,7 @@ func (c *quorumCall) reformRunning(ctx context.Context) error {
 	for wait.Sleep(ctx, 100*time.Millisecond) == nil {
 		switch now, err := askSurvivor(ctx, client, best.Endpoint); {
 		case err != nil || now.ID != best.ID:
-		case now.Generation > best.Generation && now.Quorum == recovery.Leader:
+		case now.Generation > best.Generation && now.Quorum == outage.Leader:
 			c.Generation = now.Generation
 			return nil
 		case now.Generation == best.Generation && now.Epoch != best.Epoch:

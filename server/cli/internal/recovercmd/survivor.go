@@ -5,16 +5,16 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // inspectSurvivor is like [muster.Inspect], and also checks that the member's data suffices for a start.
 func inspectSurvivor(ctx context.Context, dir string) (muster.Inspection, error) {
 	r, err := muster.Inspect(dir)
 	if err != nil {
-		return r, salvage.ExplainDirectory(ctx, dir, err)
+		return r, snapshot.ExplainDirectory(ctx, dir, err)
 	}
-	_, err = salvage.MarkUnfit(ctx, &r)
+	_, err = snapshot.MarkUnfit(ctx, &r)
 	return r, err
 }
 
@@ -23,7 +23,7 @@ func committedRevision(ctx context.Context, member *muster.Inspection) (revision
 	if remains, err := muster.OpenRemains(ctx, member.Dir); err == nil {
 		defer remains.Close()
 		remains.LastIndex = member.Committed
-		_ = salvage.Read(ctx, remains, member.Dir, func(s *kv.Store) { revision, _ = s.Revision() })
+		_ = snapshot.ReadSalvaged(ctx, remains, member.Dir, func(s *kv.Store) { revision, _ = s.Revision() })
 	}
 	return revision
 }

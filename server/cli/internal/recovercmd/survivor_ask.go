@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/service/recovery"
+	"github.com/musterhq/muster/server/internal/service/outage"
 )
 
 // earlierRelease is the hint shown when a running member's release is too old to report its state for a recovery.
@@ -34,7 +34,7 @@ func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []strin
 			return nil, err
 		}
 		self, _ := (&cluster.Membership{Members: r.Members}).Member(r.ID)
-		q.nodes = append(q.nodes, Asked{Survivor: recovery.Survivor{Inspection: r, PeerAddr: self.PeerAddr}})
+		q.nodes = append(q.nodes, Asked{Survivor: outage.Survivor{Inspection: r, PeerAddr: self.PeerAddr}})
 	}
 	q.ask(ctx, endpoints)
 	s := &Survey{Survivors: q.members(func(*Asked) bool { return true }), Unasked: []Unasked{}}
@@ -136,12 +136,12 @@ func (q *survey) ask(ctx context.Context, endpoints []string) bool {
 func askSurvivor(ctx context.Context, c *client.Client, endpoint string) (Asked, error) {
 	ctx, cancel := c.Timeout(ctx)
 	defer cancel()
-	s, err := admin.Get[recovery.Survivor](ctx, c.Only(endpoint), recovery.Path)
+	s, err := admin.Get[outage.Survivor](ctx, c.Only(endpoint), outage.SurvivorPath)
 	return Asked{s, endpoint}, err
 }
 
 // Reserve tells the running survivors which member the cluster will be rebuilt from. They then refuse any other
-// choice for [recovery.HoldTime]. Survivors are always contacted in the same order, so that one of two concurrent
+// choice for [outage.HoldTime]. Survivors are always contacted in the same order, so that one of two concurrent
 // recoveries succeeds. A survivor that rejects the caller's credentials is skipped, because its list of users may be
 // outdated.
 func (s *Survey) Reserve(ctx context.Context, c *client.Client) error {
@@ -151,21 +151,21 @@ func (s *Survey) Reserve(ctx context.Context, c *client.Client) error {
 // KeepReserved renews the reservations made by [Survey.Reserve] until ctx ends. They could otherwise expire while the
 // member chosen for the recovery restarts.
 func (s *Survey) KeepReserved(ctx context.Context, c *client.Client) {
-	for wait.Sleep(ctx, recovery.HoldTime/3) == nil {
+	for wait.Sleep(ctx, outage.HoldTime/3) == nil {
 		_ = s.reserve(ctx, c, s.Survivors[1:]) // fails once the survivors restart to join
 	}
 }
 
 func (s *Survey) reserve(ctx context.Context, c *client.Client, survivors []Asked) error {
-	ctx, cancel := context.WithTimeout(ctx, recovery.HoldTime/2) // no acceptance may expire before the last one
+	ctx, cancel := context.WithTimeout(ctx, outage.HoldTime/2) // no acceptance may expire before the last one
 	defer cancel()
 	for _, a := range slices.SortedStableFunc(slices.Values(survivors), byName) {
 		if a.Endpoint == "" || a.MustStop || a.Unfit != "" {
 			continue
 		}
-		req := recovery.Request{ID: a.ID, Generation: a.Generation, Epoch: a.Epoch, Chosen: s.Best().Name}
+		req := outage.RecoveryRequest{ID: a.ID, Generation: a.Generation, Epoch: a.Epoch, Chosen: s.Best().Name}
 		requestCtx, cancel := c.Timeout(ctx)
-		_, err := c.Only(a.Endpoint).Post(requestCtx, recovery.Path, req)
+		_, err := c.Only(a.Endpoint).Post(requestCtx, outage.SurvivorPath, req)
 		cancel()
 		response := new(admin.Error)
 		denied := errors.As(err, &response) &&

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/snapshot"
 	"github.com/musterhq/muster/server/internal/target"
 )
 
@@ -84,10 +84,10 @@ func readStore(ctx context.Context, member *muster.Inspection, read func(*kv.Sto
 	if member.LogInDoubt { // force-new gives up the entries after the intact end
 		remains.LastIndex = min(remains.LastIndex, member.LastIndex)
 	}
-	if err = salvage.Read(ctx, remains, member.Dir, read); err == nil || ctx.Err() != nil {
+	if err = snapshot.ReadSalvaged(ctx, remains, member.Dir, read); err == nil || ctx.Err() != nil {
 		return err
 	}
-	return salvage.Read(ctx, remains, "", read) // the member's disk may be full or read-only
+	return snapshot.ReadSalvaged(ctx, remains, "", read) // the member's disk may be full or read-only
 }
 
 // compare compares the stopped member with the backups, and stores the result in c.

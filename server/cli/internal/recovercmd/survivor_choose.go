@@ -6,12 +6,12 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/server/internal/service/recovery"
+	"github.com/musterhq/muster/server/internal/service/outage"
 )
 
 // Asked is a node whose state is known, either from its response or from its data directory.
 type Asked struct {
-	recovery.Survivor
+	outage.Survivor
 	Endpoint string `json:"endpoint,omitempty"` // "" if the node is stopped
 }
 
@@ -50,16 +50,16 @@ var ErrQuorum = errors.New("nothing was changed, because the cluster has a quoru
 
 // CheckQuorum returns [ErrQuorum] if the members have a leader, or can elect one.
 func (s *Survey) CheckQuorum() error {
-	reports := func(q recovery.Quorum) int {
+	reports := func(q outage.Quorum) int {
 		return slices.IndexFunc(s.Survivors, func(a Asked) bool { return a.Quorum == q })
 	}
-	if i := reports(recovery.Leader); i >= 0 {
+	if i := reports(outage.Leader); i >= 0 {
 		return fmt.Errorf("%w: %s has a leader", ErrQuorum, s.Survivors[i].Name)
 	}
-	if reports(recovery.Blocked) >= 0 {
+	if reports(outage.Blocked) >= 0 {
 		return nil
 	}
-	if i := reports(recovery.Electing); i >= 0 {
+	if i := reports(outage.Electing); i >= 0 {
 		return fmt.Errorf("%w: %s is connected to a majority of the voters", ErrQuorum, s.Survivors[i].Name)
 	}
 	// Check whether the survivors could elect a leader without a recovery. The candidate is the most up-to-date intact

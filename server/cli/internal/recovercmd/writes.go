@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 func writesCommand(p *cmdline.Process) *cobra.Command {
@@ -44,7 +44,7 @@ of users, roles or leases. It changes nothing.`,
 			return cmdline.Usagef("%s doesn't record up to which revision a re-formed cluster has its writes; add --after", dir)
 		}
 		cmdline.Printf(p.Err, "Writes after revision %d:\n", after)
-		missing, err := salvage.Writes(ctx, dir, after, func(e *mvccpb.Event) error {
+		missing, err := snapshot.Writes(ctx, dir, after, func(e *mvccpb.Event) error {
 			return out.Print(map[string]any{"type": e.Type.String(), "kv": e.Kv}, func(w io.Writer) {
 				fmt.Fprintf(w, "%d %s %q", e.Kv.ModRevision, e.Type, e.Kv.Key)
 				if e.Type == mvccpb.Event_PUT {

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/internal/etcddata"
 	"github.com/musterhq/muster/server/internal/etcdflags"
-	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // forcedFile exists in the data directory if the last start had --force-new-cluster.
@@ -81,7 +81,7 @@ func reform(
 		return "", cmdline.WithHint(cmdline.Usagef("--force-new-cluster would split the cluster, because %s", cause),
 			"Start this member without the flag, or stop the others first. `muster why` explains what the cluster waits for.")
 	}
-	r, err := salvage.Recover(ctx, stored.Dir, muster.RecoverOptions{}, func(member *muster.Inspection) error {
+	r, err := snapshot.Recover(ctx, stored.Dir, muster.RecoverOptions{}, func(member *muster.Inspection) error {
 		if c := recovercmd.ReportBackups(ctx, member, flags, recovercmd.DefaultTimeout); c.IsWarning() {
 			c.Print(p.Err)
 		}

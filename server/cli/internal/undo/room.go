@@ -10,12 +10,12 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // Room describes the cluster's space limits, within which the writes of a [Plan] must stay.
 type Room struct {
-	Quotas       []prefixes.Quota
+	Quotas       []space.Quota
 	QuotasHidden bool  // the user may not see the usage of all quotas that apply
 	Used, Limit  int64 // bytes of the store; Limit is 0 if the store has no quota
 	Alarm        bool  // NOSPACE is raised

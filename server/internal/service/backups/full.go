@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/service/hashcheck"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 
 // takeFull uploads a full backup, unless the store has not changed since the last one.
@@ -89,7 +89,7 @@ func (u *uploader) writeFull(ctx context.Context, v journal.View, at time.Time) 
 	}
 	// Ask the other members for their hashes before the upload, because a compaction would change them.
 	members, keys := u.Node.Status(), kv.KeysHash{Revision: st.Revision, Compacted: st.Compacted}
-	survey := compare.StartSurvey(ctx, members, hashcheck.KeysAt(u.Node, keys))
+	survey := compare.StartSurvey(ctx, members, maintenance.KeysAt(u.Node, keys))
 	defer survey.Close()
 	file, taken.Summary, err = archive.WriteFull(ctx, u.target, v, archive.FullOptions{
 		WriteOptions: u.writeOptions(), Time: at, SizeHint: u.Store.Used(),

@@ -19,7 +19,6 @@ import (
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/restore"
-	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
@@ -69,8 +68,8 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 					restoreFrom(restore.Member{Dir: cfg.Node.DataDir})
 					restoreFrom(restore.Member{Dir: cfg.Node.DataDir})
 				case "native", "converted":
-					opt := salvage.Options{Format: snapshot.Native}
-					_, err = salvage.Stream(c.context(), cfg.Node.DataDir, t.TempDir(), opt, func(file io.Reader) error {
+					opt := snapshot.SalvageOptions{Format: snapshot.Native}
+					_, err = snapshot.StreamSalvaged(c.context(), cfg.Node.DataDir, t.TempDir(), opt, func(file io.Reader) error {
 						if how == "converted" {
 							var converted bytes.Buffer
 							c.check(snapshot.WithStore(c.context(), file, snapshot.Options{}, func(s snapshot.Loaded) error {

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/service/hashcheck"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 
 // otherMembers is the node of member 1. Members 2 and 3 give these responses, or none if theirs is nil.
@@ -68,7 +68,7 @@ func TestBackupFailsIfAllOtherMembersContradictIt(t *testing.T) {
 		{same, same}: "n3", {same, other}: "n2", {nil, nil}: "", {other, other}: "error", {nil, other}: "error",
 	} {
 		node := otherMembers{responses: responses}
-		survey := compare.StartSurvey(t.Context(), node.Status(), hashcheck.KeysAt(node, kv.KeysHash{Revision: 5}))
+		survey := compare.StartSurvey(t.Context(), node.Status(), maintenance.KeysAt(node, kv.KeysHash{Revision: 5}))
 		got, err := agreedBy(node.Status(), survey.Finish(uint64(same.Hash), time.Hour), 5)
 		survey.Close()
 		if err != nil {

@@ -115,7 +115,7 @@ func (s *backups) trackHeld(ctx context.Context) {
 }
 
 // isWorthReclaiming reports whether compacted history is known to take more than half of the store's tables, and the
-// disk has room to rewrite them. If the disk lacks that room, freeing the space is left to package reserve.
+// disk has room to rewrite them. If the disk lacks that room, freeing the space is left to space.Reserve.
 func (s *backups) isWorthReclaiming() bool {
 	used := s.Store.Used()
 	if s.Store.Files().Bytes < 2*used+1<<20 {

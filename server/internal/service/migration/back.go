@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/scratch"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // Back copies the writes of a muster cluster (from) to an etcd cluster (to), which must
@@ -67,7 +67,7 @@ var (
 func isPermanent(err error) bool {
 	for _, target := range []error{
 		errDiffers, errHistoryLost, errSameCluster, errAlarm, errLimits, errOldEtcd, errTempDir, errDisarmed, errQuotas,
-		scratch.ErrCreate,
+		snapshot.ErrScratch,
 	} {
 		if errors.Is(err, target) {
 			return true
@@ -196,7 +196,7 @@ func (b *back) finish(ctx context.Context) (int64, error) {
 
 // verify takes a snapshot of each cluster and compares their history, users, passwords and roles.
 func (b *back) verify(ctx context.Context) error {
-	return scratch.Use(fsys.FromContext(ctx), "", func(dir string) error {
+	return snapshot.UseScratch(fsys.FromContext(ctx), "", func(dir string) error {
 		b.report("comparing snapshots of both sides in " + dir)
 		theirs, err := b.etcd.snapshot(ctx, dir, "etcd", func(string) {})
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // A migration's source may be another muster cluster with prefix quotas. These are not visible through etcd's API, and
@@ -39,7 +39,7 @@ func (r *remote) listQuotas(ctx context.Context) (quotas []etcdsnap.Quota, err e
 		}
 		return resp, err
 	}
-	list, err := prefixes.Client{Admin: client}.Quotas(ctx)
+	list, err := space.QuotaClient{Admin: client}.Quotas(ctx)
 	for _, q := range list.Quotas {
 		quotas = append(quotas, etcdsnap.Quota{Prefix: string(q.Raw), MaxKeys: q.MaxKeys, MaxBytes: q.MaxBytes})
 	}

@@ -1,0 +1,147 @@
+package maintenance
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// AlarmService returns the service that logs and explains the alarms that any member has raised. It calls record
+// when an alarm is raised or cleared.
+func AlarmService(m *service.Member, record func(kind, text string)) service.Service {
+	return service.Service{
+		Run: func(ctx context.Context) {
+			var logged []*pb.AlarmMember
+			count := 0
+			for m.Changes.Await(ctx, wait.UntilTick(time.Second), func() bool { return len(m.Store.Alarms()) != count }) {
+				count = len(m.Store.Alarms())
+				logged = logChanges(m, logged, record)
+			}
+		},
+		Why: func() []event.Reason {
+			reasons := WhyAlarm(m.Node.Status(), m.Store.Alarms())
+			if m.Node.Glance().Leader == 0 {
+				diagnose.AfterElection(reasons)
+			}
+			return reasons
+		},
+	}
+}
+
+// WhyAlarm returns a reason for each alarm: what the alarm prevents, and how to
+// clear it.
+func WhyAlarm(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
+	voters := 0
+	for _, m := range st.Members {
+		if m.Role == cluster.Voter {
+			voters++
+		}
+	}
+	corrupt := slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.GetAlarm() == pb.AlarmType_CORRUPT })
+	var out []event.Reason
+	for _, a := range alarms {
+		id := cluster.NodeID(a.GetMemberID())
+		who := "member " + id.String()
+		m, known := st.Known(id)
+		if known {
+			who = m.Name
+		}
+		var r event.Reason
+		switch {
+		case a.GetAlarm() == pb.AlarmType_NOSPACE && corrupt:
+			r = diagnose.AlarmNoSpaceCorrupt(who)
+		case a.GetAlarm() == pb.AlarmType_NOSPACE && !known:
+			r = diagnose.AlarmNoSpaceGone(who)
+		case a.GetAlarm() == pb.AlarmType_NOSPACE:
+			r = diagnose.AlarmNoSpace(who)
+		case a.GetAlarm() != pb.AlarmType_CORRUPT:
+			r = diagnose.AlarmUnknown(who, a.GetAlarm().String())
+		case id == etcdsnap.MigrationAlarm:
+			r = diagnose.MigratedAway()
+		case id == 0:
+			r = diagnose.AlarmCorruptUnknown(st.Cluster)
+		case !known:
+			r = diagnose.AlarmCorruptGone(who)
+		case m.Role == cluster.Voter && voters == 1: // wiping it could destroy the last copy
+			r = diagnose.AlarmCorruptLast(who)
+		case m.Role == cluster.Voter && voters == 2: // wiping it would cost the quorum for good
+			r = diagnose.AlarmCorruptNeeded(who, m.ID)
+		default:
+			r = diagnose.AlarmCorrupt(who)
+		}
+		if known {
+			r.Peer, r.Addr = m.ID, m.PeerAddr
+		}
+		out = append(out, r)
+	}
+	return out
+}
+
+// IsAlarmRaised reports whether an alarm about the member id is raised in m's store.
+func IsAlarmRaised(m *service.Member, kind pb.AlarmType, id cluster.NodeID) bool {
+	return contains(m.Store.Alarms(), &pb.AlarmMember{Alarm: kind, MemberID: uint64(id)})
+}
+
+// RaiseAlarm raises an alarm about the member id, unless it is raised already.
+func RaiseAlarm(ctx context.Context, m *service.Member, kind pb.AlarmType, id cluster.NodeID) {
+	if IsAlarmRaised(m, kind, id) || m.Node.Status().ClusterID.IsZero() {
+		return
+	}
+	if err := propose(ctx, m, pb.AlarmRequest_ACTIVATE, kind, id); err != nil {
+		m.Log.Warn("an alarm could not be raised and will be retried", "alarm", kind.String(), "err", err)
+	}
+}
+
+// ClearAlarm clears an alarm about the member id, and reports whether it is cleared now.
+func ClearAlarm(ctx context.Context, m *service.Member, kind pb.AlarmType, id cluster.NodeID) bool {
+	return !IsAlarmRaised(m, kind, id) || propose(ctx, m, pb.AlarmRequest_DEACTIVATE, kind, id) == nil
+}
+
+func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_AlarmAction, kind pb.AlarmType, id cluster.NodeID) error {
+	cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: action, Alarm: kind, MemberID: uint64(id)})
+	if err != nil {
+		return err
+	}
+	return service.Propose(ctx, m.Node, m.RequestTimeout, cmd)
+}
+
+// logChanges logs the alarms that were raised or cleared since the last call, by any
+// member. It takes the alarms of the last call and returns the current ones.
+func logChanges(m *service.Member, last []*pb.AlarmMember, record func(kind, text string)) []*pb.AlarmMember {
+	now := m.Store.Alarms()
+	// A closed store returns no alarms. It may close at any time, so check that it is open after reading them.
+	if revision, _ := m.Store.Revision(); revision == 0 {
+		return last
+	}
+	for _, a := range now {
+		if !contains(last, a) {
+			r := WhyAlarm(m.Node.Status(), []*pb.AlarmMember{a})[0]
+			m.Log.Warn(r.Text, "event", "alarm_raised", "way_out", r.WayOut)
+			record("alarm_raised", r.Text)
+		}
+	}
+	for _, a := range last {
+		if !contains(now, a) {
+			text := "the alarm " + a.GetAlarm().String() + " was cleared"
+			m.Log.Info(text, "event", "alarm_cleared")
+			record("alarm_cleared", text)
+		}
+	}
+	return now
+}
+
+func contains(list []*pb.AlarmMember, a *pb.AlarmMember) bool {
+	return slices.ContainsFunc(list, func(b *pb.AlarmMember) bool {
+		return a.GetAlarm() == b.GetAlarm() && a.GetMemberID() == b.GetMemberID()
+	})
+}

@@ -1,0 +1,230 @@
+package outage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/snapshot"
+)
+
+// SurvivorPath is the HTTP path for inspecting a member, and for recovering the cluster from it.
+const SurvivorPath = "/v1/recover"
+
+// meetTime is how long a member may need after its start to connect to the other members.
+const meetTime = 2 * time.Second
+
+// HoldTime is how long a surviving member refuses competing recoveries after it has agreed to one.
+const HoldTime = 30 * time.Second
+
+// Quorum says what a running member knows about the quorum of its cluster.
+type Quorum string
+
+// These are the values of [Quorum].
+const (
+	Leader   Quorum = "leader"   // a quorum has just confirmed a leader
+	Electing Quorum = "electing" // a quorum of the voters has just responded to the member
+	Blocked  Quorum = "blocked"  // no leader is elected, because writes may be missing, or the cluster is a duplicate
+	Missing  Quorum = "missing"  // too few voters respond
+)
+
+// Survivor describes a member that is left after the loss of the quorum. The fields after Inspection are set only if
+// the member is running.
+type Survivor struct {
+	muster.Inspection
+	Quorum   Quorum `json:"quorum,omitempty"`
+	PeerAddr string `json:"peer_addr,omitempty"`
+	Revision int64  `json:"revision,omitempty"`
+	Backups  bool   `json:"backups,omitempty"` // the cluster takes backups
+	// MustStop is set if the member must be stopped before its data can be used to recover the cluster. Such a member
+	// is awaiting repair and may have an outdated user list, so it can't authorize a [RecoveryRequest].
+	MustStop bool `json:"must_stop,omitempty"`
+}
+
+// RecoveryRequest asks a member to re-form the cluster from its own log.
+type RecoveryRequest struct {
+	// ID and Generation are the receiver's expected node ID and recovery count, from an earlier inspection. The request
+	// takes effect only if both still match, so a duplicate or misdirected request is harmless.
+	ID         cluster.NodeID `json:"id"`
+	Generation uint64         `json:"generation"`
+
+	BumpRevision int64            `json:"bump_revision"`
+	Survivors    []cluster.Member `json:"survivors"`             // see muster.RecoverOptions
+	VoterZones   []string         `json:"voter_zones,omitempty"` // likewise
+
+	// Chosen, if set, names the member that the cluster will be recovered from, and the request only announces that
+	// choice. For [HoldTime], the receiver then refuses recovery from any other member. The choice doesn't survive a
+	// restart, so Epoch must match the receiver's epoch, which changes on each restart.
+	Chosen string `json:"chosen,omitempty"`
+	Epoch  uint64 `json:"epoch,omitempty"`
+}
+
+// choice records the member from which the cluster is about to be recovered. It keeps two concurrent recoveries that
+// reach the same surviving member from creating two clusters.
+type choice struct {
+	mu         sync.Mutex
+	name       string
+	generation uint64
+	until      time.Time
+	begun      bool // this member is the chosen one, and is stopping
+}
+
+// accept records that the cluster will be recovered from the named member. It fails if another recovery is under way.
+func (c *choice) accept(name string, generation uint64, begin bool) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if left := time.Until(c.until); left > 0 && generation == c.generation && (name != c.name || c.begun) {
+		return fmt.Errorf("%w: another command is re-forming the cluster from %s; start %[2]s if it is stopped, "+
+			"or try again in %v if it is lost", muster.ErrRefused, c.name, left.Truncate(time.Second)+time.Second)
+	}
+	c.name, c.generation, c.until, c.begun = name, generation, time.Now().Add(HoldTime), begin
+	return nil
+}
+
+// Node has the methods of *muster.Node that this service needs besides [service.Node].
+type Node interface {
+	Inspect(ctx context.Context) (muster.Inspection, error)
+	Status() *cluster.Status // includes the members without data
+	Why() []event.Reason
+}
+
+// SurvivorService returns the service behind `muster recover quorum`. stopThen must begin to stop the node without blocking,
+// and call its argument once the data directory is closed. The server exits with the error of that call.
+func SurvivorService(m *service.Member, node Node, stopThen func(func() error)) service.Service {
+	started, chosen := time.Now(), new(choice)
+	return service.Service{Routes: map[string]admin.Func{
+		"GET /v1/recover": func(ctx context.Context, _ *http.Request) (any, error) { return describe(ctx, m, node) },
+		"POST /v1/recover": func(ctx context.Context, r *http.Request) (any, error) {
+			var req RecoveryRequest
+			if err := admin.ReadJSON(r, &req); err != nil {
+				return nil, err
+			}
+			command, err := kv.EncodeBump(req.BumpRevision)
+			if err != nil {
+				return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+			}
+			// Give a newly started member time to connect to its peers. Otherwise it could wrongly conclude that the
+			// quorum is lost, or accept credentials that were revoked while it was down.
+			if err := wait.Sleep(ctx, meetTime-time.Since(started)); err != nil {
+				return nil, fmt.Errorf("%w: this member has just started; try again", muster.ErrRefused)
+			}
+			if req.Chosen != "" {
+				self, err := node.Inspect(ctx)
+				if err != nil {
+					return nil, err
+				}
+				if self.ID != req.ID || self.Generation != req.Generation || self.Epoch != req.Epoch {
+					return nil, fmt.Errorf("%w: it has restarted since it was compared; try again", muster.ErrRefused)
+				}
+				return admin.Done{Done: self.Name + " accepts " + req.Chosen}, chosen.accept(req.Chosen, self.Generation, false)
+			}
+			s, err := describe(ctx, m, node)
+			if err != nil {
+				return nil, err
+			}
+			if cause := s.refusal(&req); cause != "" {
+				return nil, fmt.Errorf("%w: the cluster is not re-formed from %s: %s", muster.ErrRefused, s.Name, cause)
+			}
+			opt := muster.RecoverOptions{Command: command, Survivors: req.Survivors, VoterZones: req.VoterZones, Revision: s.Revision}
+			if _, err := s.VoterZonesAfter(opt); err != nil {
+				return nil, err
+			}
+			if err := chosen.accept(s.Name, s.Generation, true); err != nil {
+				return nil, err
+			}
+			stopThen(func() error { return reform(s.Dir, opt) })
+			return admin.Done{Done: s.Name + " restarts, and re-forms the cluster"}, nil
+		},
+	}}
+}
+
+func describe(ctx context.Context, m *service.Member, node Node) (s Survivor, err error) {
+	s.Quorum = quorum(ctx, m, node)
+	if s.Inspection, err = node.Inspect(ctx); err != nil {
+		return s, err
+	}
+	if s.Quorum == Electing && s.MissedGenerations > 0 {
+		s.Quorum = Missing
+	}
+	st := node.Status()
+	s.PeerAddr, s.Backups = st.Self.PeerAddr, m.Store.Journal().State().On
+	s.Revision, _ = m.Store.Revision()
+	s.MustStop = st.ClusterID.IsZero() && m.Store.Applied() < s.LastIndex
+	return s, nil
+}
+
+func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
+	// Send real requests, because the status still shows a leader and connections for some time after they are lost.
+	ctx, cancel := context.WithTimeout(ctx, min(max(m.ElectionTimeout, time.Second), 2*time.Second))
+	defer cancel()
+	st, voters := node.Status(), 0
+	responses := make(chan bool, len(st.Members))
+	for _, v := range st.Members {
+		if v.Role == cluster.Voter {
+			voters++
+			go func() { responses <- v.ID == st.Self.ID || v.Connected && responds(ctx, m, v.ID) }()
+		}
+	}
+	if st.Leader != 0 {
+		if _, err := m.Node.ReadIndex(ctx); err == nil {
+			return Leader
+		}
+	}
+	blocking := []string{event.CodeWitnessAhead, event.CodeLogInDoubt, event.CodeConflictLogsDiffer, event.CodeConflictFoundedAgain}
+	if slices.ContainsFunc(node.Why(), func(r event.Reason) bool { return slices.Contains(blocking, r.Code) }) {
+		return Blocked
+	}
+	responding := 0
+	for range voters {
+		if <-responses {
+			responding++
+		}
+	}
+	// If a majority of the voters responds, an election should succeed. A joint configuration also needs a majority of
+	// the old voters, whom the status doesn't list. Assume that the old majority is lost after ten election timeouts
+	// without a leader.
+	if responding > voters/2 && (!st.Joint || m.Node.Glance().Leaderless < 10*m.ElectionTimeout) {
+		return Electing
+	}
+	return Missing
+}
+
+// responds reports whether another member responds to a request, even if only with an error.
+func responds(ctx context.Context, m *service.Member, id cluster.NodeID) bool {
+	_, err := m.Node.Ask(ctx, id, append([]byte{service.AdminRequest}, "/v1/status"...))
+	return ctx.Err() == nil && !errors.Is(err, muster.ErrUnreachable) && !errors.Is(err, muster.ErrUnknownOutcome)
+}
+
+// refusal returns why the member doesn't carry out the request, or "".
+func (s *Survivor) refusal(req *RecoveryRequest) string {
+	switch {
+	case s.ID != req.ID || s.Generation != req.Generation:
+		return "the request is for another member or generation"
+	case s.Quorum == Leader:
+		return "it has a leader and a quorum"
+	case s.MustStop:
+		return "it can't check permissions until it is repaired"
+	}
+	return s.Unfit
+}
+
+// reform re-forms the cluster from the stopped member in dir. Even on success it returns [muster.ErrNeedsRepair], which
+// causes the member to be restarted.
+func reform(dir string, opt muster.RecoverOptions) error {
+	_, err := snapshot.Recover(context.Background(), dir, opt, nil)
+	if err != nil {
+		return fmt.Errorf("the cluster could not be re-formed from this member: %w; %w", err, muster.ErrNeedsRepair)
+	}
+	return fmt.Errorf("an operator has re-formed the cluster from this member; %w", muster.ErrNeedsRepair)
+}

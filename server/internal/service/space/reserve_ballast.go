@@ -1,0 +1,161 @@
+package space
+
+import (
+	"cmp"
+	"crypto/subtle"
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// ballastDir is the subdirectory of the data directory that holds the ballast: files that reserve disk space.
+const ballastDir = "reserve"
+
+// ballast is a set of files with random content. They hold space and inodes that no other program can take, and are
+// deleted one by one when the member needs room. The files are never synced, because their loss does no harm.
+// Only one goroutine may use a ballast.
+type ballast struct {
+	fs    fsys.FS
+	dir   string
+	files []ballastFile
+}
+
+type ballastFile struct {
+	number int // its name
+	size   int64
+}
+
+func newBallast(fs fsys.FS, dataDir string) *ballast {
+	b := &ballast{fs: fs, dir: filepath.Join(dataDir, ballastDir)}
+	b.load()
+	return b
+}
+
+// load finds the ballast files on the disk. It ignores files with other names.
+func (b *ballast) load() {
+	names, _ := b.fs.List(b.dir) // the directory may be missing
+	b.files = nil
+	for _, name := range names {
+		number, err := strconv.Atoi(name[:len(name)-len(filepath.Ext(name))])
+		if err != nil || filepath.Base(b.path(number)) != name {
+			continue
+		}
+		if info, err := b.fs.Stat(b.path(number)); err == nil {
+			b.files = append(b.files, ballastFile{number, info.Size()})
+		}
+	}
+}
+
+func (b *ballast) path(number int) string {
+	return filepath.Join(b.dir, strconv.Itoa(number)+".ballast")
+}
+
+func (b *ballast) size() amount {
+	sum := amount{inodes: int64(len(b.files))}
+	for _, f := range b.files {
+		sum.bytes += f.size
+	}
+	return sum
+}
+
+// ballastParts is the number of steps in which the disk space of the ballast files is released.
+const ballastParts = 8
+
+// grow reserves disk space by adding ballast files until they have about the target size. One call writes at most 16
+// MiB.
+func (b *ballast) grow(target amount) error {
+	part := min(max(target.bytes/ballastParts, 4<<10), 16<<20)
+	for written := int64(0); written < 16<<20; {
+		var size int64
+		switch have := b.size(); {
+		case have.bytes+part/2 < target.bytes:
+			size = part
+		case have.inodes >= target.inodes:
+			return nil
+		}
+		if err := b.add(size); err != nil {
+			return err
+		}
+		written += size
+	}
+	return nil
+}
+
+func (b *ballast) add(size int64) error {
+	number := 0
+	for _, f := range b.files {
+		number = max(number, f.number+1)
+	}
+	if len(b.files) == 0 {
+		if _, err := b.fs.Stat(filepath.Dir(b.dir)); err != nil {
+			return err // don't create a data directory that was removed
+		}
+		if err := b.fs.MkdirAll(b.dir, 0o700); err != nil {
+			return err
+		}
+	}
+	f, err := b.fs.Create(b.path(number))
+	if err != nil {
+		return err
+	}
+	// Fill the file with data that a file system can't compress, so that it really takes up space. Generating that many
+	// random bytes is slow, so make each block by XORing one random buffer with a shifted copy of itself.
+	block := make([]byte, min(size, 64<<10))
+	random := make([]byte, 2*len(block))
+	_, _ = rand.NewChaCha8([32]byte{byte(number), byte(number >> 8)}).Read(random) // never fails
+	for left, offset := size, len(block); left > 0 && err == nil; left, offset = left-int64(len(block)), offset-1 {
+		subtle.XORBytes(block, random[:len(block)], random[offset:])
+		_, err = f.Write(block[:min(left, int64(len(block)))])
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return errors.Join(err, b.fs.Remove(b.path(number)))
+	}
+	b.files = append(b.files, ballastFile{number, size})
+	return nil
+}
+
+// release deletes ballast files until the wanted disk space is freed, or no file is left. It reports whether it deleted
+// any.
+func (b *ballast) release(want amount) (released bool) {
+	slices.SortFunc(b.files, func(x, y ballastFile) int { return cmp.Compare(x.size, y.size) })
+	for len(b.files) > 0 && (want.bytes > 0 || want.inodes > 0) {
+		i := 0
+		if last := len(b.files) - 1; want.bytes > 0 && b.files[last].size > 0 {
+			i = slices.IndexFunc(b.files, func(f ballastFile) bool { return f.size > 0 })
+		} else if want.inodes <= 0 {
+			break
+		}
+		if err := b.fs.Remove(b.path(b.files[i].number)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		want = amount{want.bytes - b.files[i].size, want.inodes - 1}
+		b.files, released = slices.Delete(b.files, i, i+1), true
+	}
+	return released
+}
+
+// RemoveReserve deletes the files that reserve space in dataDir. A member creates them again when it starts.
+func RemoveReserve(fs fsys.FS, dataDir string) error {
+	return fs.RemoveAll(filepath.Join(dataDir, ballastDir))
+}
+
+// MakeRoomToStart deletes enough of the files that reserve space in dataDir for a member to start on a full disk.
+func MakeRoomToStart(fs fsys.FS, dataDir string) {
+	const startBytes, startInodes = 512 << 10, 12
+	u, err := fs.Usage(dataDir)
+	if err != nil {
+		return // a new node
+	}
+	want := amount{bytes: startBytes - int64(min(u.Free, startBytes))}
+	if u.Inodes > 0 {
+		want.inodes = startInodes - int64(min(u.FreeInodes, startInodes))
+	}
+	if want != (amount{}) {
+		newBallast(fs, dataDir).release(want)
+	}
+}

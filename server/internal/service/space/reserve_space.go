@@ -1,0 +1,117 @@
+package space
+
+// amount is an amount of disk space.
+type amount struct{ bytes, inodes int64 }
+
+// space is one measurement of a member's free disk space and of the size of its store.
+type space struct {
+	total   amount // zero bytes: unknown; zero inodes: the file system has no such limit
+	free    amount
+	ballast amount // held by the ballast, and not part of free
+
+	storeBytes int64 // including unflushed data
+	tables     int64 // files of the store
+	unflushed  int64 // bytes
+	rewriting  int64 // bytes of unfinished rewrites; they count as available, because the reserve is meant for them
+	rewrites   int64 // number of rewrites so far
+}
+
+// marginInodes is the number of inodes that are kept free for a new log segment, a flush, and the files of a snapshot
+// other than tables.
+const marginInodes = 24
+
+// margin returns the disk space that is kept free for the log, for flushes, and for the puts in flight.
+func (s space) margin() amount {
+	return amount{min(max(s.total.bytes/16, 2<<20), 64<<20), marginInodes}
+}
+
+// ballastTarget returns how much disk space the ballast files should reserve. It is enough to flush the store, to take
+// a snapshot, and to rewrite tables that hold mostly history.
+func (s space) ballastTarget() amount {
+	return amount{
+		bytes:  min(2<<20+min(2*s.storeBytes, 80<<20)+s.storeBytes/16, s.total.bytes/8, 512<<20),
+		inodes: min(marginInodes+2*s.tables, s.total.inodes/4, 512),
+	}
+}
+
+// needed returns how much disk space the member must keep in reserve, including its ballast files.
+//
+// Freeing deleted data temporarily takes extra space: the store rewrites its SSTables, and the old ones stay until the
+// next snapshot. A store of up to about 256 MiB may be rewritten all at once, doubling its size. A larger store is
+// rewritten in steps with snapshots in between, and needs room for only one step.
+//
+// Each SSTable also needs a spare inode, because snapshots hard-link it, and some file systems count links as inodes.
+// `snapshot save` needs no space; see kv.Store.Export.
+func (s space) needed() amount {
+	rewrite := amount{
+		bytes:  min(s.storeBytes, 256<<20+s.storeBytes/8, 1<<30+s.storeBytes/64),
+		inodes: s.tables + min(s.tables, 256),
+	}
+	margin, ballast := s.margin(), s.ballastTarget()
+	return amount{
+		bytes:  margin.bytes + s.unflushed + rewrite.bytes + ballast.bytes,
+		inodes: margin.inodes + rewrite.inodes + ballast.inodes,
+	}
+}
+
+// available returns the disk space that the member can use.
+func (s space) available() amount {
+	return amount{s.free.bytes + s.ballast.bytes + s.rewriting, s.free.inodes + s.ballast.inodes}
+}
+
+// headroom returns the available disk space beyond the member's reserve. It is negative while space is short.
+func (s space) headroom() amount {
+	have, need := s.available(), s.needed()
+	return amount{have.bytes - need.bytes, have.inodes - need.inodes}
+}
+
+// less reports whether a has fewer bytes or inodes than b. Each is compared only if the file system limits it.
+func (s space) less(a, b amount) bool {
+	return s.total.bytes > 0 && a.bytes < b.bytes || s.total.inodes > 0 && a.inodes < b.inodes
+}
+
+// tight reports whether disk space is short, or will be soon.
+func (s space) tight() bool { return s.less(s.headroom(), s.margin()) }
+
+// fluctuation returns how much the free disk space varies in normal operation, when no keys are deleted: the Raft log
+// grows, and each snapshot truncates it.
+func (s space) fluctuation() amount { return amount{3 * s.margin().bytes, marginInodes} }
+
+// plentiful reports whether the free disk space beyond the reserve exceeds its normal fluctuation.
+func (s space) plentiful() bool { return !s.less(s.headroom(), s.fluctuation()) }
+
+// recoveredFrom reports whether a shortage of bytes or inodes is over. lowest is the minimum headroom above the reserve
+// during the shortage. Headroom must have grown by more than its normal fluctuation, or the NOSPACE alarm would flap
+// without anyone freeing space.
+func (s space) recoveredFrom(lowest amount) bool {
+	var want amount
+	margin, fluctuation := s.margin(), s.fluctuation()
+	if lowest.bytes < 0 {
+		want.bytes = max(lowest.bytes+fluctuation.bytes, margin.bytes/2)
+	}
+	if lowest.inodes < 0 {
+		want.inodes = max(lowest.inodes+fluctuation.inodes, margin.inodes/2)
+	}
+	return !s.less(s.headroom(), want)
+}
+
+// short reports whether the member has less disk space than it must keep in reserve.
+func (s space) short() bool { return s.less(s.headroom(), amount{}) }
+
+// nearlyFull reports whether writes will soon have to wait for disk space.
+func (s space) nearlyFull() bool { return s.short() && s.less(s.free, s.margin()) }
+
+// allowance returns how many bytes clients may put before the disk is measured again. That is only a fraction of the
+// spare disk space, because each byte costs space several times: it is stored in the log, the store and the snapshot,
+// and a larger store needs a larger reserve.
+func (s space) allowance() int64 {
+	if s.total.bytes == 0 {
+		return 1 << 30
+	}
+	const tableBytes = 128 << 10 // of a small table
+	room := s.headroom()
+	if s.total.inodes > 0 && room.inodes < room.bytes/tableBytes {
+		room.bytes = room.inodes * tableBytes
+	}
+	return max(room.bytes/8, s.margin().bytes/8)
+}

@@ -1,0 +1,41 @@
+package space
+
+import "testing"
+
+const mib = 1 << 20
+
+// withStore returns the space of a disk that holds only a store, its log and the ballast.
+func withStore(disk, store int64) space {
+	s := space{total: amount{bytes: disk}, storeBytes: store, unflushed: min(store, 8*mib)}
+	log := 3 * min(disk/32, 64*mib)
+	s.free.bytes = disk - store - log
+	return s
+}
+
+// docs/operate/failures/disks.md has these figures.
+func TestShareOfTheDiskThatAStoreMayUse(t *testing.T) {
+	for _, tc := range []struct{ disk, fits, tooLarge int64 }{
+		{200, 65, 75}, {1024, 430, 480}, {2048, 1200, 1300}, {4096, 2900, 3100}, {10240, 8200, 8600}, {1 << 20, 1_020_000, 1_040_000},
+	} {
+		if withStore(tc.disk*mib, tc.fits*mib).short() || !withStore(tc.disk*mib, tc.tooLarge*mib).short() {
+			t.Errorf("on a disk of %d MiB, the largest store is not between %d and %d MiB", tc.disk, tc.fits, tc.tooLarge)
+		}
+	}
+}
+
+func TestOnlyTheResourceThatWasShortMustRecover(t *testing.T) {
+	s := withStore(80*mib, 23*mib)
+	s.total.inodes, s.free.inodes = 400, 300
+	if s.short() || s.plentiful() {
+		t.Fatalf("the headroom is %v, want a few MiB", s.headroom())
+	}
+	for lowest, want := range map[amount]bool{
+		{bytes: 1, inodes: -10}:         true,
+		{bytes: -20 * mib, inodes: 100}: true,  // another program had taken the space
+		{bytes: -1, inodes: 100}:        false, // a snapshot has shortened the log
+	} {
+		if got := s.recoveredFrom(lowest); got != want {
+			t.Errorf("after a headroom of %v, recoveredFrom returns %t", lowest, got)
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package space
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/time/rate"
+
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
+)
+
+// Store is the part of a *kv.Store that a [StoreQuota] needs.
+type Store interface {
+	Used() int64    // bytes
+	Written() int64 // bytes since the store was opened
+	Reclaim(ctx context.Context) error
+	Revision() (current, compacted int64)
+	Alarms() []*pb.AlarmMember
+}
+
+// StoreQuota decides whether the store has room for a request. It estimates the store's size as the last measurement by
+// [StoreQuota.Check] plus the bytes written since then. It implements etcdapi.Quota.
+//
+// Compacted history that is kept only for backups doesn't count. So a cluster with backups measures the store without
+// that history before it refuses a request or raises the alarm.
+type StoreQuota struct {
+	limit   int64 // bytes
+	store   Store
+	backups Backups
+	base    atomic.Int64 // Used minus Written at the last measurement
+	refused atomic.Int64 // cost of the last refused request, until there is room for it
+
+	content atomic.Pointer[contentSize] // nil before the first measurement of the content
+
+	mu      sync.Mutex
+	running *contentMeasurement // nil: none
+
+	// These fields are used only by the method Check.
+	reclaimed time.Time     // when Check last reclaimed space
+	pause     time.Duration // until it does so again
+	compacted int64         // revision up to which history was compacted then
+}
+
+// NewStoreQuota returns a quota of limit bytes.
+func NewStoreQuota(limit int64, store Store, backups Backups) *StoreQuota {
+	q := &StoreQuota{limit: limit, store: store, backups: backups}
+	q.measure()
+	return q
+}
+
+func (q *StoreQuota) measure() (used int64) {
+	written := q.store.Written() // before Used: what is written meanwhile counts twice rather than not at all
+	used = q.store.Used()
+	q.base.Store(used - written)
+	if used+q.refused.Load() < q.limit {
+		q.refused.Store(0)
+	}
+	return used
+}
+
+// Admit reports whether the store stays below the quota if it grows by cost bytes. It may wait for up to contentWait.
+func (q *StoreQuota) Admit(cost int64) bool {
+	if q.base.Load()+q.store.Written()+cost < q.limit {
+		return true
+	}
+	if q.backups.WasEverOn() && q.contentHasRoom(cost) {
+		return true
+	}
+	q.refused.Store(cost)
+	return false
+}
+
+// Limit returns the quota in bytes.
+func (q *StoreQuota) Limit() int64 { return q.limit }
+
+// Reclaim frees the space of compacted history if the store is low on space.
+func (q *StoreQuota) Reclaim(ctx context.Context) error {
+	if q.backups.WasEverOn() {
+		defer q.awaitContent() // so that the sizes are current after a defragmentation
+	}
+	if !q.lowOnSpace(q.measure()) {
+		return nil
+	}
+	defer q.measure()
+	return q.store.Reclaim(ctx)
+}
+
+// lowOnSpace reports whether space should be reclaimed: the store is at its limit, the
+// last refused request would still not fit, or the NOSPACE alarm is raised.
+func (q *StoreQuota) lowOnSpace(used int64) bool {
+	return used+q.refused.Load() >= q.limit || slices.ContainsFunc(q.store.Alarms(), func(a *pb.AlarmMember) bool {
+		return a.GetAlarm() == pb.AlarmType_NOSPACE
+	})
+}
+
+// Bounds of the exponential backoff between attempts that reclaim little space.
+const (
+	minPause = 5 * time.Second
+	maxPause = 10 * time.Minute
+)
+
+// Check measures the store and reports whether the quota is exceeded. While space is
+// short, it reclaims space: the storage engine alone would free it much later. It is
+// called about once a second, by one goroutine.
+func (q *StoreQuota) Check(ctx context.Context, now time.Time) (exceeded bool) {
+	exceeded = q.isExceeded(ctx)
+	used := q.measure()
+	if !q.lowOnSpace(used) {
+		q.pause = 0
+		return false
+	}
+	if _, compacted := q.store.Revision(); compacted != q.compacted { // there is more to reclaim
+		q.compacted, q.pause = compacted, 0
+	}
+	if now.Sub(q.reclaimed) < q.pause {
+		return exceeded
+	}
+	q.reclaimed = now
+	_ = q.store.Reclaim(ctx) // a store that can't be written to stops the member
+	after := q.measure()
+	q.pause = max(q.pause, minPause)
+	if after > used-used/100 {
+		q.pause = wait.Backoff(q.pause, minPause, maxPause)
+	}
+	return q.isExceeded(ctx)
+}
+
+// Service returns the service that raises the alarm NOSPACE when the quota is exceeded. If q is nil, it does nothing. A
+// learner in the standby region only warns, because the alarm would stop the whole cluster's writes.
+func (q *StoreQuota) Service(m *service.Member) service.Service {
+	return service.Service{Run: func(ctx context.Context) {
+		warning := rate.Sometimes{Interval: maxPause}
+		for q != nil && wait.Tick(ctx, time.Second) == nil {
+			if !q.Check(ctx, time.Now()) {
+				continue
+			}
+			if st := m.Node.Status(); st.Policy.IsRemote(st.Self) {
+				warning.Do(func() { m.Log.Warn("the store exceeds this member's quota; raise the quota before the member votes") })
+			} else {
+				maintenance.RaiseAlarm(ctx, m, pb.AlarmType_NOSPACE, m.Node.Glance().KnownAs())
+			}
+		}
+	}}
+}

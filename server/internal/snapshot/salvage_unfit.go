@@ -1,0 +1,90 @@
+package snapshot
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
+)
+
+// Recover is like [muster.Recover], but refuses a member that would be unable to start afterwards. Otherwise the
+// operator might discard the other members, and with them the last intact copy. The optional callback gets the member's
+// inspection before anything is changed, and can abort the recovery by returning an error.
+func Recover(
+	ctx context.Context, dir string, opt muster.RecoverOptions, inspected func(*muster.Inspection) error,
+) (muster.Reformation, error) {
+	r, err := muster.Inspect(dir)
+	if err != nil {
+		return muster.Reformation{}, ExplainDirectory(ctx, dir, err)
+	}
+	if inspected != nil {
+		if err := inspected(&r); err != nil {
+			return muster.Reformation{}, err
+		}
+	}
+	switch unfit, err := MarkUnfit(ctx, &r); {
+	case err != nil:
+		return muster.Reformation{}, err
+	case unfit:
+		return muster.Reformation{}, UnfitError(&r)
+	}
+	return muster.Recover(dir, opt)
+}
+
+// UnfitError returns an error that says why the cluster can't be rebuilt from the member. r.Unfit must be set.
+func UnfitError(r *muster.Inspection) error {
+	return fmt.Errorf("%w: the cluster can't be re-formed from %s: %s", muster.ErrData, r.Name, r.Unfit)
+}
+
+// MarkUnfit sets r.Unfit if the inspected member could not start after force-new. A start needs an intact store or
+// snapshot, and all log entries after it. MarkUnfit reports whether it has set r.Unfit.
+//
+// [muster.Inspect] can't tell that, because it opens no state machine. MarkUnfit reads the whole snapshot, and the
+// whole store if the snapshot doesn't suffice. It changes no file.
+func MarkUnfit(ctx context.Context, r *muster.Inspection) (bool, error) {
+	if r.Unfit != "" && !r.NeedsOutdated() {
+		return false, nil
+	}
+	remains, err := muster.OpenRemains(ctx, r.Dir)
+	if err != nil {
+		return false, err
+	}
+	defer remains.Close()
+	if r.LogInDoubt { // force-new gives up the entries after the intact end
+		remains.LastIndex = min(remains.LastIndex, r.LastIndex)
+	}
+	cause, err := whyIncomplete(ctx, remains)
+	if cause == "" {
+		return false, err
+	}
+	r.Unfit = "it could not start, because " + cause + "; take another member's directory, or run " +
+		"`muster snapshot save saved.db --data-dir DIR`, which saves what is intact and lists what is missing"
+	return true, nil
+}
+
+// whyIncomplete returns why the state at the end of the log can't be rebuilt from intact files, or "".
+func whyIncomplete(ctx context.Context, remains *muster.Remains) (string, error) {
+	suffices := func(applied uint64) bool { return len(remains.Lost(applied)) == 0 }
+	snapshots := remains.Snapshots
+	if suffices(0) || len(snapshots) > 0 && snapshots[0].Damage == nil && suffices(snapshots[0].Index) {
+		return "", nil
+	}
+	fs := fsys.FromContext(ctx)
+	store, err := kv.InspectStopped(ctx, storefs.For(fs), remains.MachineDir)
+	if err != nil {
+		return "", err
+	}
+	if files, _ := fs.List(remains.MachineDir); !store.Exists() && len(files) > 0 {
+		return "", nil // the files may be those of another state machine
+	}
+	switch lost := remains.Lost(store.Applied); {
+	case len(store.Damage) > 0:
+		return "its store is damaged, and its snapshot and its log don't suffice to rebuild it", nil
+	case len(lost) > 0:
+		return fmt.Sprintf("entry %d is not intact in its log, its store or its snapshot", lost[len(lost)-1].Last), nil
+	}
+	return "", nil
+}

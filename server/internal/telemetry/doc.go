@@ -1,0 +1,2 @@
+// Package telemetry has the server's metrics and traces.
+package telemetry
