@@ -126,7 +126,7 @@ console-test: ## check the console's types, and test it in Chromium
 	cd test/console && npm ci --no-audit --no-fund && npm test
 
 # SeaweedFS waits about 20 seconds after each start, so the two packages run at the same time.
-BACKUP_TEST := TEST_SLOW=1 go $(TEST) -p 2 ./server/internal/target ./test/process -run
+BACKUP_TEST := TEST_SLOW=1 go $(TEST) -p 2 ./server/internal/backup/target ./test/process -run
 backup-test: ## test backups with real S3 servers: rclone, and weed, the program of SeaweedFS
 	hash rclone weed
 	MUSTER_TEST_WEED= MUSTER_TEST_RCLONE=$$(command -v rclone) $(BACKUP_TEST) 'TestContract/rclone|TestBackupRestoresEveryMoment'
@@ -147,7 +147,7 @@ docs: ## generate the references, and the other tables of the documentation that
 	TEST_WRITE_DOCS=1 go $(TEST) -p 1 -run 'IsGenerated$$' \
 		$$(grep -rlF --include='*_test.go' 'generated.Block(' ./internal ./server ./test/repo | xargs -n 1 dirname | sort -u)
 	go $(TEST) ./internal/diagnose -run TestDocs -rewrite
-	go $(TEST) ./server/internal/route -run IsGenerated -update
+	go $(TEST) ./server/internal/clientport/route -run IsGenerated -update
 manifests: ## generate the plain manifests, and the chart's version and monitoring files
 	$(DEPLOY_TEST) ./test/deploy/chart -run Generated -update
 figures: ## generate the pictures in docs and the tables of bench/README.md from bench/results

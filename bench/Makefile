@@ -22,7 +22,7 @@ bench-others: ## print the figures of bench/README.md that are not generated
 	go run ./scale -fast
 	go -C .. test ./test/process -run '^$$' -bench Against -benchtime 12x
 	go -C .. test ./test/process -run '^$$' -bench BackupBySize -benchtime 1x
-	go -C .. test ./server/internal/audit -run '^$$' -bench Put
+	go -C .. test ./server/internal/clientport/audit -run '^$$' -bench Put
 
 # The command for each file of bench/results.
 measure-large = ./etcd -only large -duration 1m -timeout 4h $(BENCH)

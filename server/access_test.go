@@ -37,8 +37,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/pki"
-	"github.com/musterhq/muster/server/internal/route"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // rank is how much a caller may do in a cluster with users. Each rank includes the lower ones.

@@ -17,9 +17,9 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/access"
-	"github.com/musterhq/muster/server/internal/console"
-	"github.com/musterhq/muster/server/internal/route"
+	"github.com/musterhq/muster/server/internal/clientport/access"
+	"github.com/musterhq/muster/server/internal/clientport/console"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // newHandlers returns the handlers for the HTTP requests of the client port and of the port for metrics. The handlers

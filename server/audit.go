@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/server/internal/audit"
+	"github.com/musterhq/muster/server/internal/clientport/audit"
 )
 
 // Audit configures the audit log: one line of JSON for each request that this member gets, which says who

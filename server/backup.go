@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/target"
 )
 
 // Backup configures the cluster's backups; see docs/operate/backup.md. The settings belong to the cluster.

@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	nodemetrics "github.com/musterhq/muster/metrics"
-	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
-	"github.com/musterhq/muster/server/internal/telemetry"
 )
 
 // firstProgramRequest is the lowest request type that the embedding program may use. The type is the first byte of a

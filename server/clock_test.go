@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/target"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/server/internal/access"
-	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/access"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
 
 // clusterTLS reports whether the cluster's built-in CA issues the certificate of the client port.

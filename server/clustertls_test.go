@@ -26,7 +26,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
-	"github.com/musterhq/muster/server/internal/access"
+	"github.com/musterhq/muster/server/internal/clientport/access"
 )
 
 // tokenMember is a member with a token.

@@ -18,9 +18,9 @@ import (
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/internal/access"
-	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/clientport/access"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
 // Config configures a server. A field with the zero value has the default that its

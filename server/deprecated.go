@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/server/internal/access"
-	"github.com/musterhq/muster/server/internal/listener"
+	"github.com/musterhq/muster/server/internal/clientport/access"
+	"github.com/musterhq/muster/server/internal/clientport/listener"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 

@@ -13,15 +13,15 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/config"
-	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/etcddata"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
 // ErrEtcdCluster is returned by [Start] if the data directory belongs to an etcd cluster with several members. Only
 // [Restore] can import such a directory. The error matches [muster.ErrData].
-var ErrEtcdCluster = etcddata.ErrCluster
+var ErrEtcdCluster = takeover.ErrCluster
 
 // Etcd configures a server that replaces an etcd server. The zero value is valid.
 //
@@ -147,9 +147,9 @@ func (c *Config) prepareEtcdData(ctx context.Context) error {
 	for _, w := range c.Etcd.Warnings {
 		log.Warn(w)
 	}
-	if c.Node.DataDir == "" || !c.Etcd.MemberDir && !etcddata.IsPending(c.Node.DataDir) {
+	if c.Node.DataDir == "" || !c.Etcd.MemberDir && !takeover.IsPending(c.Node.DataDir) {
 		return nil
 	}
 	ctx = fsys.NewContext(ctx, c.fs())
-	return etcddata.Prepare(ctx, etcddata.Start{Node: &c.Node, EtcdFlags: c.Etcd.MemberDir, WALDir: c.Etcd.WALDir, Log: log})
+	return takeover.Prepare(ctx, takeover.Start{Node: &c.Node, EtcdFlags: c.Etcd.MemberDir, WALDir: c.Etcd.WALDir, Log: log})
 }

@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/listener"
-	"github.com/musterhq/muster/server/internal/route"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/listener"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // GRPC configures the gRPC server. The defaults are those of etcd.

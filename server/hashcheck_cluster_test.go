@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/mustertest"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/target"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 	"github.com/musterhq/muster/statemachine"
 )

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/fair"
-	"github.com/musterhq/muster/server/internal/route"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/space"
 	"github.com/musterhq/muster/server/internal/service/top"

@@ -17,9 +17,9 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/server/internal/access"
-	"github.com/musterhq/muster/server/internal/console"
-	"github.com/musterhq/muster/server/internal/listener"
+	"github.com/musterhq/muster/server/internal/clientport/access"
+	"github.com/musterhq/muster/server/internal/clientport/console"
+	"github.com/musterhq/muster/server/internal/clientport/listener"
 )
 
 // EtcdVersion is the etcd release whose API this server speaks. Clients such as

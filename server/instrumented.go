@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/telemetry"
 	"github.com/musterhq/muster/statemachine"
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/etcddata"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
 // confidential reports whether clients need credentials to read the store.
@@ -21,7 +21,7 @@ func (c *Config) confidential(store *kv.Store) bool {
 }
 
 // peerScheme returns the scheme of the members' peer URLs.
-func (c *Config) peerScheme() string { return etcddata.PeerScheme(&c.Node) }
+func (c *Config) peerScheme() string { return takeover.PeerScheme(&c.Node) }
 
 // peerPortWarning returns a warning if members use TLS, but neither a certificate nor a token proves that a peer
 // belongs to the cluster. The warning doesn't say who may join, because that depends on the cluster's policy, which is

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/socket"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/internal/listener"
+	"github.com/musterhq/muster/server/internal/clientport/listener"
 )
 
 // endpoint is one address that the server listens on.

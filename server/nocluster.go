@@ -16,10 +16,10 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/access"
-	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/gateway"
-	"github.com/musterhq/muster/server/internal/listener"
+	"github.com/musterhq/muster/server/internal/clientport/access"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/gateway"
+	"github.com/musterhq/muster/server/internal/clientport/listener"
 )
 
 // This file handles the gRPC calls to a node that is in no cluster. Such a node can't tell whether it is about to found

@@ -10,11 +10,11 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/gateway"
-	"github.com/musterhq/muster/server/internal/listener"
-	"github.com/musterhq/muster/server/internal/lockapi"
-	"github.com/musterhq/muster/server/internal/telemetry"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/gateway"
+	"github.com/musterhq/muster/server/internal/clientport/listener"
+	"github.com/musterhq/muster/server/internal/clientport/lockapi"
+	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 )
 
 // idleTimeout bounds how long a stopping server waits for clients that keep a stream

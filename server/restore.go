@@ -7,9 +7,9 @@ import (
 	"os"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server/internal/etcddata"
-	"github.com/musterhq/muster/server/internal/restore"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/restore"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
 // RestoreOptions configures [Restore]. The zero value is valid.
@@ -58,11 +58,11 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 		MarkCompacted: &opt.MarkCompacted,
 	}
 	log := slog.New(slog.DiscardHandler)
-	if etcddata.IsDirectory(file) {
-		if etcddata.HasServed(dir) {
+	if takeover.IsDirectory(file) {
+		if takeover.HasServed(dir) {
 			return muster.Restoration{}, fmt.Errorf("%w: %s has a member that may have received writes", muster.ErrData, dir)
 		}
-		return opt.finish(etcddata.Import(context.Background(), file, opt.EtcdWALDir, dir, options, log))
+		return opt.finish(takeover.Import(context.Background(), file, opt.EtcdWALDir, dir, options, log))
 	}
 	f, err := os.Open(file)
 	if err != nil {
@@ -70,7 +70,7 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 	}
 	defer f.Close()
 	from := restore.Snapshot{File: f, Read: snapshot.Options{SkipHashCheck: opt.SkipHashCheck, Progress: opt.Progress}}
-	return opt.finish(etcddata.Restore(context.Background(), from, dir, options, false, log))
+	return opt.finish(takeover.Restore(context.Background(), from, dir, options, false, log))
 }
 
 // SnapshotStatus describes the content of a snapshot.

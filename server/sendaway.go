@@ -14,9 +14,9 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/listener"
-	"github.com/musterhq/muster/server/internal/route"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/listener"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // notSent makes etcd's Go client retry a request at its next endpoint, even if it is a write; see isSafeRetryMutableRPC

@@ -30,9 +30,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/gateway"
-	"github.com/musterhq/muster/server/internal/telemetry"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/gateway"
+	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 	"github.com/musterhq/muster/statemachine"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/timeline"
-	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/telemetry"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 	"github.com/musterhq/muster/statemachine"
 )
 

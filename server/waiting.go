@@ -8,8 +8,8 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/server/internal/budget"
-	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/clientport/budget"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
 
 // responseBytes returns ResponseBytes, or its default.

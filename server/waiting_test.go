@@ -25,7 +25,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/server/internal/listener"
+	"github.com/musterhq/muster/server/internal/clientport/listener"
 )
 
 // The number and size of the values under the keys "l0" and so on. Each exceeds the budget.

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/server/internal/access"
-	"github.com/musterhq/muster/server/internal/route"
+	"github.com/musterhq/muster/server/internal/clientport/access"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/outage"
 )

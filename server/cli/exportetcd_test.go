@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/etcddir"
+	"github.com/musterhq/muster/server/internal/etcd/etcddir"
 )
 
 // test/etcd/procedures starts a real etcd on fenced and exported directories.

@@ -24,7 +24,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/clustercmd"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
 var listInterface = flag.String("list-interface", "", "write the commands, flags, variables, keys and JSON fields of this build to the file")

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/backupcmd"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/restore"
+	"github.com/musterhq/muster/server/internal/backup/restore"
 )
 
 const releasedFiles = "../../test/process/testdata/released/"
@@ -70,9 +70,9 @@ func TestRestoredNodesAgreeWithThoseOfEarlierReleases(t *testing.T) {
 		etcd := newEtcdMember(t, "a")
 		etcd.restore()
 		for source, want := range map[string]string{
-			releasedFiles + "cfc75f0/store.snapshot":               "042b143b3e424cf5dba016ff",
-			releasedFiles + "a3e23442/store.snapshot":              "d94d7fa514cc4163b99eb078",
-			"../../server/internal/archive/testdata/format1/plain": "a2d68516b6a3a007afffeef3",
+			releasedFiles + "cfc75f0/store.snapshot":                      "042b143b3e424cf5dba016ff",
+			releasedFiles + "a3e23442/store.snapshot":                     "d94d7fa514cc4163b99eb078",
+			"../../server/internal/backup/archive/testdata/format1/plain": "a2d68516b6a3a007afffeef3",
 			etcd.dir: "fae42d3e6dcd67d3bec3426b",
 		} {
 			var r restore.Result

@@ -63,14 +63,14 @@ var rules = []rule{
 		run: []check{secondTier("crash")},
 	},
 	{ // the store and etcd's API
-		code: "kv internal/kvshared server/*.go server/internal/*api server/internal/gateway " +
+		code: "kv internal/kvshared server/*.go server/internal/*api server/internal/clientport/gateway " +
 			"server/internal/service/lessor",
 		files: "test/etcd/go.* test/etcd/tools bench/etcdserver",
 		run:   []check{moduleTargets["test/etcd"]},
 	},
 	{ // admission, streams, leases, stopping, elections and etcd's metrics
-		code: "server/admit.go server/sendaway.go server/server.go server/serving.go server/internal/access " +
-			"server/internal/access server/internal/telemetry server/internal/etcdapi server/internal/service/lessor " +
+		code: "server/admit.go server/sendaway.go server/server.go server/serving.go server/internal/clientport/access " +
+			"server/internal/clientport/access server/internal/clientport/telemetry server/internal/clientport/etcdapi server/internal/service/lessor " +
 			"internal/node/close.go internal/node/handover.go " +
 			"internal/core/replica/election.go internal/core/replica/failover.go internal/core/replica/transfer.go",
 		files: "go.*",
@@ -100,8 +100,8 @@ var rules = []rule{
 		run: []check{testsOf("test/released", "ReleasedLibrary")},
 	},
 	{ // routes
-		code: "admin server/admin.go server/*http.go server/internal/route",
-		run:  []check{testsOf("server/internal/route", "IsGenerated"), testsOf("server", "EveryRequest")},
+		code: "admin server/admin.go server/*http.go server/internal/clientport/route",
+		run:  []check{testsOf("server/internal/clientport/route", "IsGenerated"), testsOf("server", "EveryRequest")},
 	},
 	{ // repair and replacement
 		code:   "repair.go internal/repair internal/node/scrub internal/storage/offline internal/core/membership",
@@ -109,16 +109,16 @@ var rules = []rule{
 		remind: "if you changed repair or replacement, run `make drill DRILL='-for 10m'`",
 	},
 	{ // migration and snapshot files
-		code: "internal/kvshared/*snap* internal/kvshared/migrationstate server/internal/etcddata " +
-			"server/internal/etcddir server/internal/snapshot server/internal/service/migration " +
+		code: "internal/kvshared/*snap* internal/kvshared/migrationstate server/internal/etcd/takeover " +
+			"server/internal/etcd/etcddir server/internal/backup/snapshot server/internal/service/migration " +
 			"server/cli/internal/clustercmd server/cli/internal/snapshot*",
 		files: "test/etcd/build-release test/etcd/migration test/etcd/procedures",
 		tests: "test/etcd/migration",
 		run:   []check{secondTier("compat-releases")},
 	},
 	{
-		code:  "**/backup* server/internal/archive server/internal/restore server/internal/target internal/testkit/s3test",
-		files: "go.* server/internal/target/contract_test.go",
+		code:  "**/backup* server/internal/backup/archive server/internal/backup/restore server/internal/backup/target internal/testkit/s3test",
+		files: "go.* server/internal/backup/target/contract_test.go",
 		run:   []check{secondTier("backup-test")},
 	},
 	{ // the witness, system calls, and lengths that are read from files or the network
@@ -126,7 +126,7 @@ var rules = []rule{
 		run: []check{secondTier("arm-test")},
 	},
 	{ // etcd's flags, and who votes
-		code:  "server/internal/etcdflags server/cli/internal/serve* internal/core/membership cluster/node_role.go",
+		code:  "server/internal/etcd/etcdflags server/cli/internal/serve* internal/core/membership cluster/node_role.go",
 		tests: "test/etcd/procedures test/etcd/flags",
 	},
 	{ // the commands of etcdctl
@@ -140,7 +140,7 @@ var rules = []rule{
 		run: []check{command("TEST_DEEP=1 go test -count=1 -timeout=15m -run=OneTokenUnderLoad ./test/process")},
 	},
 	{ // Flags, settings, metrics and reasons. The test of each generated page imports the page's source.
-		code:   "**/metrics **/*flags internal/setting internal/diagnose server/internal/route",
+		code:   "**/metrics **/*flags internal/setting internal/diagnose server/internal/clientport/route",
 		remind: "if a test finds a generated page out of date, run `make docs`",
 	},
 	{ // the advice of a reason
@@ -152,8 +152,8 @@ var rules = []rule{
 		run: []check{secondTier("advice")},
 	},
 	{
-		code:   "admin server/internal/console server/internal/route server/cli/internal/clustercmd",
-		files:  "server/internal/console/page test/console",
+		code:   "admin server/internal/clientport/console server/internal/clientport/route server/cli/internal/clustercmd",
+		files:  "server/internal/clientport/console/page test/console",
 		run:    []check{secondTier("console-test")},
 		remind: "`npm run format` in test/console formats the console's files",
 	},
@@ -167,7 +167,7 @@ var rules = []rule{
 		remind: "if you changed the version or the monitoring files, run `make manifests`",
 	},
 	{ // fair queuing, prefix quotas, and moves between regions
-		code: "internal/fair kv/internal/mvcc server/heavyclients.go server/internal/access " +
+		code: "internal/fair kv/internal/mvcc server/heavyclients.go server/internal/clientport/access " +
 			"server/internal/service/space " + regions,
 		suite: "test/deploy/controlplane",
 		run:   []check{secondTier("controlplane-test")},
@@ -181,7 +181,7 @@ var rules = []rule{
 		remind: "if you changed the chart, run `make manifests`",
 	},
 	{
-		code:  "server/internal/etcdflags server/internal/etcddata server/internal/etcddir server/cli/internal/serve*",
+		code:  "server/internal/etcd/etcdflags server/internal/etcd/takeover server/internal/etcd/etcddir server/cli/internal/serve*",
 		files: "contrib/etcd tools/release/image", suite: "test/deploy/kubeadm",
 		run: []check{secondTier("kubeadm-test")},
 	},
@@ -192,7 +192,7 @@ var rules = []rule{
 		run:   []check{secondTier("release-test", "QUICK=1")},
 	},
 	{ // the requests that Kubernetes sends
-		code: "kv server/internal/etcdapi server/internal/service/maintenance server/internal/service/lessor " +
+		code: "kv server/internal/clientport/etcdapi server/internal/service/maintenance server/internal/service/lessor " +
 			"server/servertest",
 		files: "go.*",
 		suite: "test/etcd/kubernetes",
@@ -221,7 +221,7 @@ var rules = []rule{
 	},
 	{
 		code: "kv internal/core/replica internal/node/*.go internal/network/transport internal/socket " +
-			"internal/storage/raftlog server/internal/etcdapi",
+			"internal/storage/raftlog server/internal/clientport/etcdapi",
 		remind: "if you changed a fast path, run `make bench-etcd` or `make bench-lib` before and after",
 	},
 	{files: ".golangci.yml tools/go.*", run: []check{partOfFull("make lint")}},

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { mkdtempSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { backupLine } from "../../server/internal/console/page/backups.js";
+import { backupLine } from "../../server/internal/clientport/console/page/backups.js";
 import { checkLook, open, screenshot, see } from "./browser.js";
 import { newMembers, tempDir } from "./members.js";
 

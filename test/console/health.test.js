@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { clusterHealth } from "../../server/internal/console/page/health.js";
+import { clusterHealth } from "../../server/internal/clientport/console/page/health.js";
 
 /** Returns the verdict of n1 on three voters that give these reason codes. n1 reaches only the others' peer ports. */
 function verdict(codes) {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { encode, escapeKey, notations, parseEscaped } from "../../server/internal/console/page/bytes.js";
-import { indentJSON } from "../../server/internal/console/page/format.js";
+import { encode, escapeKey, notations, parseEscaped } from "../../server/internal/clientport/console/page/bytes.js";
+import { indentJSON } from "../../server/internal/clientport/console/page/format.js";
 
 test("every notation returns the same bytes from a text field", () => {
   const pieces = [

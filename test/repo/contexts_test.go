@@ -12,19 +12,19 @@ import (
 // contextKeys lists the keys of the context values that each package sets or reads, in sorted order. Each value
 // describes one request, connection or operation.
 var contextKeys = map[string]string{
-	"admin":                      "callerKey",
-	"hashicorp":                  "barrierKey",
-	"internal/fair":              "RequestKey",
-	"internal/wait":              "pausesKey",
-	"internal/network/transport": "ownHello tlsOnly tokenOnly",
-	"internal/node":              "termKey",
-	"internal/timeline":          "requestKey",
-	"server":                     "tlsState",
-	"server/internal/audit":      "callKey httpRequestKey streamKey",
-	"server/internal/etcdapi":    "callKey countedKey refusalKey",
-	"server/internal/gateway":    "callContextKey",
-	"server/internal/listener":   "slotKey",
-	"server/internal/route":      "requestKey",
+	"admin":                               "callerKey",
+	"hashicorp":                           "barrierKey",
+	"internal/fair":                       "RequestKey",
+	"internal/wait":                       "pausesKey",
+	"internal/network/transport":          "ownHello tlsOnly tokenOnly",
+	"internal/node":                       "termKey",
+	"internal/timeline":                   "requestKey",
+	"server":                              "tlsState",
+	"server/internal/clientport/audit":    "callKey httpRequestKey streamKey",
+	"server/internal/clientport/etcdapi":  "callKey countedKey refusalKey",
+	"server/internal/clientport/gateway":  "callContextKey",
+	"server/internal/clientport/listener": "slotKey",
+	"server/internal/clientport/route":    "requestKey",
 
 	// These two are exceptions.
 	"internal/storage/fsys":   "contextKey", // see fileOperations
@@ -34,7 +34,7 @@ var contextKeys = map[string]string{
 // fileOperations lists the files and folders that may take a file system from a context. They work on snapshot files,
 // backups and stopped nodes; see fsys.NewContext.
 const fileOperations = "remains.go restore.go kv/import.go kv/load.go internal/kvshared/etcdsnap " +
-	"server/internal/archive server/internal/restore server/internal/snapshot " +
+	"server/internal/backup/archive server/internal/backup/restore server/internal/backup/snapshot " +
 	"server/internal/service/migration/back.go"
 
 // A dependency in a context is lost without an error if a caller passes another context.

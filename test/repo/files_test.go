@@ -20,26 +20,26 @@ var fileCall = regexp.MustCompile(`^(os\.(Ch(dir|mod|own|times)|CopyFS|Create.*|
 
 // realFiles lists the folders and files that may use the files of the operating system, and why.
 var realFiles = map[string]string{
-	"internal/storage/fsys":                  "it implements the file system",
-	"internal/storage/datadir/datadir.go":    "it resolves symbolic links",
-	"internal/storage/snapshot/draft.go":     "it recognises hard links",
-	"internal/kvshared/storefs":              "it implements the file system for Pebble",
-	"server/internal/etcddir":                "it reads the data directory of etcd",
-	"server/internal/etcddata":               "it manages the data directory of etcd",
-	"server/internal/etcdflags/initial.go":   "it looks for the files of etcd",
-	"server/internal/etcdflags/solitary.go":  "its record must outlive the data directory",
-	"server/internal/config/token.go":        "it reads a file of the configuration",
-	"internal/kvshared/etcdsnap/realfile.go": "bbolt needs a real file",
-	"server/internal/target/directory.go":    "it resolves symbolic links",
-	"internal/node/statehash/replay.go":      "it reads the executable",
-	"kv/options.go":                          "it sets the default",
-	"kv/internal/engine/osfs_other.go":       "it is the default",
-	"kv/internal/engine/osfs_windows.go":     "it is the default",
-	"server/restore.go":                      "it reads the file that a user names",
-	"server/cli":                             "commands read the files that a user names",
-	"server/internal/testkit":                "only tests use it",
-	"server/internal/audit/file.go":          "it opens pipes, and appends beside other writers",
-	"server/internal/etcdapi/jwt.go":         "it reads a file of the configuration",
+	"internal/storage/fsys":                      "it implements the file system",
+	"internal/storage/datadir/datadir.go":        "it resolves symbolic links",
+	"internal/storage/snapshot/draft.go":         "it recognises hard links",
+	"internal/kvshared/storefs":                  "it implements the file system for Pebble",
+	"server/internal/etcd/etcddir":               "it reads the data directory of etcd",
+	"server/internal/etcd/takeover":              "it manages the data directory of etcd",
+	"server/internal/etcd/etcdflags/initial.go":  "it looks for the files of etcd",
+	"server/internal/etcd/etcdflags/solitary.go": "its record must outlive the data directory",
+	"server/internal/config/token.go":            "it reads a file of the configuration",
+	"internal/kvshared/etcdsnap/realfile.go":     "bbolt needs a real file",
+	"server/internal/backup/target/directory.go": "it resolves symbolic links",
+	"internal/node/statehash/replay.go":          "it reads the executable",
+	"kv/options.go":                              "it sets the default",
+	"kv/internal/engine/osfs_other.go":           "it is the default",
+	"kv/internal/engine/osfs_windows.go":         "it is the default",
+	"server/restore.go":                          "it reads the file that a user names",
+	"server/cli":                                 "commands read the files that a user names",
+	"server/internal/testkit":                    "only tests use it",
+	"server/internal/clientport/audit/file.go":   "it opens pipes, and appends beside other writers",
+	"server/internal/clientport/etcdapi/jwt.go":  "it reads a file of the configuration",
 }
 
 // mostRealCalls is the limit for a file in realFiles that otherwise uses package fsys.
@@ -49,7 +49,7 @@ const mostRealCalls = 1
 // reaches in another way escapes those faults.
 func TestFilesGoThroughTheSeam(t *testing.T) {
 	t.Chdir(root)
-	limited := []string{"server/internal/target/directory.go", "server/internal/audit/file.go"}
+	limited := []string{"server/internal/backup/target/directory.go", "server/internal/clientport/audit/file.go"}
 	exempt := slices.Collect(maps.Keys(realFiles))
 	for _, p := range parseTree(t) {
 		inFolder := func(folder string) bool { return within(p.path, folder) }

@@ -68,8 +68,8 @@ var allowed = map[string]string{
 
 	// Services import nothing of the client port.
 	"server/internal/service": small + public + files + "kv internal/kvshared internal/compare internal/diagnose " +
-		"internal/setting server/internal/archive server/internal/snapshot " +
-		"server/internal/snapshot server/internal/target",
+		"internal/setting server/internal/backup/archive server/internal/backup/snapshot " +
+		"server/internal/backup/snapshot server/internal/backup/target",
 
 	// `muster snapshot print` reads the library's own files.
 	"server/cli/internal/backupcmd": small + public + files + "kv server internal/kvshared internal/storage/snapshot",
@@ -132,7 +132,7 @@ func TestAdapterUsesThePublicAPI(t *testing.T) {
 func TestNoEtcdClientOutsideTests(t *testing.T) {
 	t.Chdir(root)
 	for _, p := range parseTree(t) {
-		if p.path == "server/internal/lockapi" || p.path == "server/servertest" {
+		if p.path == "server/internal/clientport/lockapi" || p.path == "server/servertest" {
 			continue
 		}
 		for _, i := range p.imports {
@@ -148,7 +148,7 @@ func TestOnlyTheServerLinksOpenTelemetry(t *testing.T) {
 	t.Chdir(root)
 	for _, p := range parseTree(t) {
 		for _, i := range p.imports {
-			if p.path != "server/internal/telemetry" && strings.HasPrefix(i.path, "go.opentelemetry.io/") {
+			if p.path != "server/internal/clientport/telemetry" && strings.HasPrefix(i.path, "go.opentelemetry.io/") {
 				t.Errorf("%s: %s imports %s", i.at, p.path, i.path)
 			}
 		}

@@ -15,7 +15,7 @@ func TestRoutesAreInTheTable(t *testing.T) {
 	var served, listed []string
 	for _, p := range parseTree(t) {
 		list := &served
-		if p.path == "server/internal/route" {
+		if p.path == "server/internal/clientport/route" {
 			list = &listed
 		}
 		for _, file := range p.files {
@@ -29,6 +29,6 @@ func TestRoutesAreInTheTable(t *testing.T) {
 	slices.Sort(served)
 	slices.Sort(listed)
 	if len(served) == 0 || !slices.Equal(served, listed) {
-		t.Errorf("the source has the routes\n%q\nand server/internal/route lists\n%q", served, listed)
+		t.Errorf("the source has the routes\n%q\nand server/internal/clientport/route lists\n%q", served, listed)
 	}
 }

@@ -106,7 +106,7 @@ var idleGauges = []string{
 }
 
 // requestFunctions run only while a server handles a request.
-var requestFunctions = []string{"grpc.(*Server).handleStream", "net/http.(*conn).serve", "server/internal/etcdapi."}
+var requestFunctions = []string{"grpc.(*Server).handleStream", "net/http.(*conn).serve", "server/internal/clientport/etcdapi."}
 
 // checkIdle closes all connections of clients. Those of vanished clients stay open on the servers' side.
 func (r *run) checkIdle() error {

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 

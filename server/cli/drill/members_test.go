@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 

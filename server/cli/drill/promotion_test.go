@@ -21,9 +21,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/history"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service/outage"
-	"github.com/musterhq/muster/server/internal/snapshot"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 

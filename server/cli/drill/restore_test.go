@@ -13,11 +13,11 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/restore"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/restore"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/snapshot"
-	"github.com/musterhq/muster/server/internal/target"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 

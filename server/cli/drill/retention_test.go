@@ -10,9 +10,9 @@ import (
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/target"
 )
 
 // This file combines backups with a small quota, a short retention and a target that fails.

@@ -62,7 +62,7 @@ type Service struct {
 	// Requests handles requests from other members, by type.
 	Requests map[byte]muster.RequestHandler
 	// Routes maps URL patterns under /v1/ to HTTP handlers. A route is restricted to root unless package
-	// server/internal/route lists it.
+	// server/internal/clientport/route lists it.
 	Routes map[string]admin.Func
 	// Why returns reasons for `muster why`. It must not block.
 	Why func() []event.Reason

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/restore"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/restore"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 func keygenCommand(p *cmdline.Process) *cobra.Command {

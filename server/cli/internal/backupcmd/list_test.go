@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 func TestExpiredChangesAreNotListedAsAGap(t *testing.T) {

@@ -18,10 +18,10 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
-	"github.com/musterhq/muster/server/internal/etcddata"
-	"github.com/musterhq/muster/server/internal/etcdflags"
-	"github.com/musterhq/muster/server/internal/restore"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/restore"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
 // Restore returns the command `muster restore`.
@@ -205,7 +205,7 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 	run := c.fromSnapshot
 	switch info, err := os.Stat(path); {
 	case path == "-":
-	case etcddata.IsDirectory(path):
+	case takeover.IsDirectory(path):
 		run = c.fromEtcd
 	case !muster.LastStart(path).IsZero():
 		run = c.fromMember
@@ -219,7 +219,7 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 	if c.backups != nil && c.backups.GivenFlag() != "" {
 		return cmdline.Usagef("--%s needs --from TARGET; it does not apply to a snapshot", c.backups.GivenFlag())
 	}
-	if c.flags.Changed("wal-dir") && !etcddata.IsDirectory(path) {
+	if c.flags.Changed("wal-dir") && !takeover.IsDirectory(path) {
 		cmdline.Printf(c.proc.Err, "warning: --wal-dir has no effect: the log is in %s\n", c.dir)
 	}
 	r, err := run(ctx, path)
@@ -234,7 +234,7 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 
 func (c *restoreCall) fromSnapshot(ctx context.Context, path string) (r restore.Result, err error) {
 	err = readSnapshotFile(ctx, c.proc, path, func(ctx context.Context, file io.Reader) (err error) {
-		r, err = etcddata.Restore(ctx, restore.Snapshot{File: file, Read: c.read}, c.dir, c.opt, c.hasEtcdLayout(), c.log)
+		r, err = takeover.Restore(ctx, restore.Snapshot{File: file, Read: c.read}, c.dir, c.opt, c.hasEtcdLayout(), c.log)
 		return err
 	})
 	return r, err
@@ -242,7 +242,7 @@ func (c *restoreCall) fromSnapshot(ctx context.Context, path string) (r restore.
 
 func (c *restoreCall) fromEtcd(ctx context.Context, path string) (r restore.Result, err error) {
 	err = cmdline.Interruptible(ctx, func(ctx context.Context) (err error) {
-		r, err = etcddata.Import(ctx, path, c.flags.Lookup("wal-dir").Value.String(), c.dir, c.opt, c.log)
+		r, err = takeover.Import(ctx, path, c.flags.Lookup("wal-dir").Value.String(), c.dir, c.opt, c.log)
 		return err
 	})
 	return r, err
@@ -255,7 +255,7 @@ func (c *restoreCall) fromMember(ctx context.Context, path string) (r restore.Re
 		cmdline.Printf(c.proc.Err, "The member's files are now in %s. If the restore fails, repeat it from there.\n", to)
 	}
 	err = cmdline.Interruptible(ctx, func(ctx context.Context) (err error) {
-		r, err = etcddata.Restore(ctx, from, c.dir, c.opt, c.hasEtcdLayout(), c.log)
+		r, err = takeover.Restore(ctx, from, c.dir, c.opt, c.hasEtcdLayout(), c.log)
 		return err
 	})
 	if err != nil && path != from.Dir {

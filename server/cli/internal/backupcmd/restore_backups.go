@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/etcddata"
-	"github.com/musterhq/muster/server/internal/restore"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/restore"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
 // BackupResult is the result of `muster restore --from`.
@@ -55,7 +55,7 @@ func (c *restoreCall) fromBackups(ctx context.Context) error {
 				Config: b.Config,
 				Warn:   c.warn,
 			}
-			r.Result, err = etcddata.Restore(ctx, from, c.dir, c.opt, false, c.log)
+			r.Result, err = takeover.Restore(ctx, from, c.dir, c.opt, false, c.log)
 			return err
 		})
 	})

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/etcddata"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
 // ExportEtcd returns the command `muster export-etcd`.
@@ -27,7 +27,7 @@ muster's files are moved to a subdirectory. The disk needs up to five times the 
 and values. If the command is interrupted, repeat it.`,
 		Args: cmdline.NoArgs,
 	}
-	var opt etcddata.ExportOptions
+	var opt takeover.ExportOptions
 	flags := cmd.Flags()
 	out := cmdline.NewPrinter(p.Out, flags)
 	dir := flags.String("data-dir", "", "data directory of the stopped member")
@@ -45,9 +45,9 @@ and values. If the command is interrupted, repeat it.`,
 		}
 		opt.Progress = salvageProgress(p)
 		defer p.ShowElapsed("exporting")()
-		var r etcddata.Exported
+		var r takeover.Exported
 		err = cmdline.Interruptible(cmd.Context(), func(ctx context.Context) (err error) {
-			r, err = etcddata.Export(ctx, *dir, opt)
+			r, err = takeover.Export(ctx, *dir, opt)
 			return err
 		})
 		if err != nil {
@@ -58,7 +58,7 @@ and values. If the command is interrupted, repeat it.`,
 	return cmd
 }
 
-func printExport(w io.Writer, dir string, r *etcddata.Exported) {
+func printExport(w io.Writer, dir string, r *takeover.Exported) {
 	if r.Unchanged {
 		cmdline.Printf(w, "%s is a data directory of etcd already.\n", dir)
 		return

@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/restore"
+	"github.com/musterhq/muster/server/internal/backup/restore"
 )
 
 // printRestore prints the result of a restore, and the next steps. For a restore from backups, command is the command

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 func convertCommand(p *cmdline.Process) *cobra.Command {

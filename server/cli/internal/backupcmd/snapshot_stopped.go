@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 // saveStopped runs `muster snapshot save --data-dir`.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 func TestInterruptedRestoreDoesNotWaitForItsInput(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 // salvageProgress returns a function that prints how much of a stopped member's data is saved.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 // checkFileName checks that a snapshot may be saved under the given file name. An empty file, such as one from mktemp, may

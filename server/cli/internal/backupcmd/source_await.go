@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // OpenCurrent is like Open, but also waits for the cluster to back up its pending changes. It returns the cluster's

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 // Relist lists the backup files again, and updates b.Series.

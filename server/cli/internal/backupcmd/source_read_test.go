@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
-	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 func TestBackupFileFromTheFutureDoesNotEndTheWaitForAShipment(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 func TestSeriesWithoutFilesIsNotAChoice(t *testing.T) {

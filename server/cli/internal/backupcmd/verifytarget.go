@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // checkTarget runs `muster backup verify --from`. It reads every backup file of the selected cluster, looks for

@@ -20,7 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/server/internal/console"
+	"github.com/musterhq/muster/server/internal/clientport/console"
 )
 
 const (

@@ -78,7 +78,7 @@ func TestOwnerOfTheSocketIsFound(t *testing.T) {
 }
 
 func TestAllRequestsOfThePageAreForwarded(t *testing.T) {
-	files, _ := filepath.Glob("../../../internal/console/page/*")
+	files, _ := filepath.Glob("../../../internal/clientport/console/page/*")
 	if len(files) == 0 {
 		t.Fatal("the page has moved")
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/console"
+	"github.com/musterhq/muster/server/internal/clientport/console"
 )
 
 // previewLength is how many characters of each value the table of a key's history shows.

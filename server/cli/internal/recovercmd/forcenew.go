@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 func forceNewCommand(p *cmdline.Process) *cobra.Command {

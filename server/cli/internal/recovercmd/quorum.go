@@ -18,9 +18,9 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service/outage"
-	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // restartTimeout is how long `muster recover quorum` waits for a member to restart and have a leader.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 // inspectSurvivor is like [muster.Inspect], and also checks that the member's data suffices for a start.

@@ -12,10 +12,10 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/snapshot"
-	"github.com/musterhq/muster/server/internal/target"
 )
 
 // Verdict is the result of comparing a member with the backups of its cluster.

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 func writesCommand(p *cmdline.Process) *cobra.Command {

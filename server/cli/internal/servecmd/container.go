@@ -9,7 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/config"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
 // The code in container*.go lets muster's container image replace the images of etcd and of Bitnami. It translates

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/internal/config"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
 // etcdCommand is the hidden command behind `muster serve --etcd-flags`. It needs its own flag parser, because etcd

@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
-	"github.com/musterhq/muster/server/internal/etcddata"
-	"github.com/musterhq/muster/server/internal/etcdflags"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
 // forcedFile exists in the data directory if the last start had --force-new-cluster.
@@ -40,10 +40,10 @@ func forceNewCluster(
 		return fmt.Sprintf("--force-new-cluster has no effect, because the previous start had it too: remove the flag. "+
 			"To give up the other members again, stop this one and run `muster recover force-new --data-dir %s`", dir), nil
 	}
-	if etcddata.LacksNode(dir) {
+	if takeover.LacksNode(dir) {
 		return "", nil // the start is refused, and the flag must still act when the node's files have been added
 	}
-	if etcddata.KeepsNode(dir) { // otherwise there is no cluster yet, or its data is about to be moved away
+	if takeover.KeepsNode(dir) { // otherwise there is no cluster yet, or its data is about to be moved away
 		stored, err := muster.Inspect(dir)
 		switch {
 		case err != nil:

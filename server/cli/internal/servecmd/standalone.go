@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/internal/config"
-	"github.com/musterhq/muster/server/internal/etcddata"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
 // standalone is the [mode] of a member outside a StatefulSet, with muster's flags or with etcd's.
@@ -39,8 +39,8 @@ func serveStandalone(
 	m.signals = signals
 	go notifier.KeepAlive(ctx, aliveness(m.responds, func() { tryWrite(cfg.Node.DataDir) }))
 
-	start := etcddata.Start{Node: &cfg.Node, EtcdFlags: flags.EtcdFlags, WALDir: flags.EtcdWALDir, Log: log}
-	err = cancelOnSignal(ctx, signals, func(ctx context.Context) error { return etcddata.Prepare(ctx, start) })
+	start := takeover.Start{Node: &cfg.Node, EtcdFlags: flags.EtcdFlags, WALDir: flags.EtcdWALDir, Log: log}
+	err = cancelOnSignal(ctx, signals, func(ctx context.Context) error { return takeover.Prepare(ctx, start) })
 	if errors.Is(err, errSignal) {
 		log.Info("stopped before the node has started; the next start repeats an unfinished import")
 		_ = notifier.Stopping("stopped before the node has started")

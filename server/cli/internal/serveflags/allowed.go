@@ -2,7 +2,7 @@ package serveflags
 
 import (
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 // AllowedTargets returns the backup locations that --backup-allow permits, for reading backups before a server runs.

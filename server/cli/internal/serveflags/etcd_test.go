@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/config"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
 // parseEtcd returns what Parse makes of etcd's flags, and the configuration for a server.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
 func TestMain(m *testing.M) {

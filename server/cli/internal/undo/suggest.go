@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // Suggester finds likely mistakes in a history of changes: the largest delete, the longest burst of deletes, and the

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 // openTarget opens a backup target if this member's allowlist permits it. Always open targets this way: the backup

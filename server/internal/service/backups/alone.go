@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 // Regular backups rely on Raft to choose the uploader and to record its progress. This file lets a member back up its

@@ -3,8 +3,8 @@ package backups
 import (
 	"time"
 
-	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 // Settings say where and how often a cluster is backed up. Durations are as in 10s, 1h or 7d. Empty

@@ -23,9 +23,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/target"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 

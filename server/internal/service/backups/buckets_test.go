@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 // Buckets maps a location to the target.Target that members get for it.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 // Client calls the routes under /v1/backup of any member.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // Each script has steps that are separated by semicolons. A step is the start of the member a, b or c (which is

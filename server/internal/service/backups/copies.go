@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/journal"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // A clone, a cluster that runs on copies of the members' disks, has the same backup state as the original. It must

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // maxCopyDelay is the longest that a backup file is kept after being merged into a larger one. The delay gives running

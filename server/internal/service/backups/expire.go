@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // leftoverAge is the age at which the partial files of an interrupted upload are deleted. It is long enough that the

@@ -5,9 +5,9 @@ import (
 	"context"
 	"slices"
 
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/target"
 )
 
 // keyRequired is a placeholder for the public keys when earlier backups were encrypted but their keys are unknown. It

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // maxHolds is the maximum number of named restore points. They are stored in the backup service's state, which must

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // Listing describes the backup files of a series.

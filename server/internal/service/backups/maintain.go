@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // maintainer looks after the backup files on the target, in periodic passes. A pass lists the files, checks them for

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 // probeRequest asks a member whether it can write to a backup target.

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/target"
 )
 
 // backups is the backup service on one member.

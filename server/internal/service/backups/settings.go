@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/units"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // policy is [Settings] in parsed form.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
-	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 // Destination says where a cluster writes its backups, or where it last wrote them.

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
 // verifyUploaded verifies f, the full backup that was uploaded last. If it is damaged, another one is due.

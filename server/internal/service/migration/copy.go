@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 // withSnapshot downloads a snapshot of etcd to a temporary file, passes the file to the

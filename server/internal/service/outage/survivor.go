@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // SurvivorPath is the HTTP path for inspecting a member, and for recovering the cluster from it.

@@ -1,0 +1,179 @@
+// Package restore creates the data directory of a new cluster from a [Snapshot], from [Backups], or from the data
+// directory of an [Etcd]. The directory of a stopped [Member] is restored through a snapshot.
+//
+// A source only verifies its data, writes it as the files of a store, and identifies it. Revisions, alarms and the
+// settings for backups are then treated alike for all sources.
+//
+// Paths refer to the file system that the context carries; see package fsys.
+package restore
+
+import (
+	"context"
+	"slices"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
+	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
+	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/service/space"
+)
+
+// Source is the data that [Run] restores.
+type Source interface {
+	restore(ctx context.Context, j *job) error
+}
+
+// Kind names a type of [Source].
+type Kind string
+
+// These are the kinds of sources.
+const (
+	KindSnapshot Kind = "snapshot"
+	KindBackups  Kind = "backups"
+	KindEtcd     Kind = "etcd"
+	KindMember   Kind = "member"
+)
+
+// Options configures [Run]. The zero value is valid.
+type Options struct {
+	Name, Cluster, Seeds string // see muster.RestoreOptions
+
+	// BumpRevision and MarkCompacted are as in kv.FoundingOptions. If they are nil, a restore from [Backups] raises the
+	// revision and compacts. Other restores do neither, like etcdutl.
+	BumpRevision  *int64
+	MarkCompacted *bool
+
+	// BeforeWrite, if not nil, is called after the source has been checked, and before the node's files are written.
+	BeforeWrite func() error
+	// EtcdProgress, if not nil, is called while the database of an [Etcd] is read.
+	EtcdProgress func(percent int)
+}
+
+// Result describes a restore.
+type Result struct {
+	muster.Restoration
+	Source Kind `json:"source"`
+	// Missing describes the data that the source is known to lack. It is not nil.
+	Missing []string `json:"missing"`
+
+	Revision      int64 `json:"revision"` // of the state in the source
+	BumpRevision  int64 `json:"bump_revision"`
+	MarkCompacted bool  `json:"mark_compacted"`
+	StartRevision int64 `json:"start_revision"` // of the new cluster
+	// NextBump is the value of BumpRevision to use if this source is restored again after clients have used the new
+	// cluster.
+	NextBump int64 `json:"next_bump_revision"`
+
+	Alarms []string `json:"alarms"` // the kinds of alarms that are raised in the new cluster
+	// Backups is always "off": a restored cluster doesn't inherit the backup settings. If it did, a cluster that is
+	// restored for a test would write to the backup storage of the original cluster.
+	Backups string `json:"backups"`
+	// KeyRequired is set if the old cluster's backups were encrypted. The new cluster then takes no backups until an
+	// operator sets a public key, or explicitly chooses plain text.
+	KeyRequired bool `json:"key_required,omitempty"`
+
+	FromBackups *archive.Extracted      `json:"-"` // set for [Backups]
+	FromMember  *snapshot.SalvageReport `json:"-"` // set for [Member]
+}
+
+// Run restores a source into dir, the data directory of an initial member of a new cluster. After an error it can be
+// called again; see [muster.RestoreFrom].
+func Run(ctx context.Context, from Source, dir string, opt Options) (Result, error) {
+	j := &job{dir: dir, opt: opt, fs: fsys.FromContext(ctx), result: Result{Backups: "off", Missing: []string{}}}
+	j.chooseRevisions(0)
+	if err := from.restore(ctx, j); err != nil {
+		return Result{}, err
+	}
+	return j.result, nil
+}
+
+// job is the state of one call of [Run]. Its methods are the steps that all sources share.
+type job struct {
+	dir    string
+	opt    Options
+	fs     fsys.FS
+	result Result
+
+	required cluster.Features // by the restored store; set by prepare
+}
+
+// chooseRevisions sets the restore's revision bump, and whether the history is marked as compacted. defaultBump is the
+// source's default, which the options can override.
+func (j *job) chooseRevisions(defaultBump int64) {
+	r := &j.result
+	r.BumpRevision = valueOr(j.opt.BumpRevision, defaultBump)
+	r.MarkCompacted = valueOr(j.opt.MarkCompacted, defaultBump > 0 && r.BumpRevision > 0)
+	r.NextBump = r.BumpRevision + max(defaultBump, archive.BumpUnit)
+}
+
+func valueOr[T any](p *T, otherwise T) T {
+	if p == nil {
+		return otherwise
+	}
+	return *p
+}
+
+func (j *job) beforeWrite() error {
+	if j.opt.BeforeWrite == nil {
+		return nil
+	}
+	return j.opt.BeforeWrite()
+}
+
+// prepare turns the store in the given directory into the new cluster's initial state, and returns its log index. Like
+// etcdutl, it keeps any alarms that the source has.
+func (j *job) prepare(files string) (index uint64, err error) {
+	r, fs := &j.result, storefs.For(j.fs)
+	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
+	if r.KeyRequired { // a node restored by an earlier release can't found a cluster with this node
+		opt.BackupRecord, j.required = backups.RecordRequiringKey, cluster.Features{backups.Feature, backups.Feature2}
+	}
+	image, err := snapshotv1.Open(fs, files, snapshotv1.Header{})
+	if err != nil {
+		return 0, err
+	}
+	if image.HasBlobFiles() {
+		j.required = append(j.required, kv.FeatureFormat2)
+	}
+	if index, err = kv.PrepareFounding(fs, files, opt); err != nil {
+		return 0, err
+	}
+	return index, kv.ReadSnapshot(fs, files, func(s *kv.Store) error {
+		r.StartRevision, _ = s.Revision()
+		r.Revision, r.Alarms = r.StartRevision-r.BumpRevision, []string{}
+		if len(s.Quotas()) > 0 {
+			j.required = append(j.required, space.QuotaFeature)
+		}
+		for _, a := range s.Alarms() {
+			if kind := a.GetAlarm().String(); !slices.Contains(r.Alarms, kind) {
+				r.Alarms = append(r.Alarms, kind)
+			}
+		}
+		return nil
+	})
+}
+
+// noteEncryption sets Result.KeyRequired if s is the store of a cluster that encrypts its backups.
+func (j *job) noteEncryption(s *kv.Store) error {
+	j.result.KeyRequired = s.Journal().State().Encrypts()
+	return nil
+}
+
+// create creates the restored node's data directory. The callback must write the restored store to an empty directory
+// and return its log index.
+//
+// Restored nodes form a cluster only if their log indexes and ids match. Different releases may restore them, so a
+// [Source] must never change how it computes those two values.
+func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) (err error) {
+	node := muster.RestoreOptions{Name: j.opt.Name, Cluster: j.opt.Cluster, Seeds: j.opt.Seeds, Source: id}
+	j.result.Restoration, err = muster.RestoreWithFeatures(ctx, j.dir, node, func(files string) (uint64, cluster.Features, error) {
+		index, err := write(files)
+		return index, j.required, err
+	})
+	return err
+}

@@ -1,0 +1,74 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
+)
+
+// Snapshot is a snapshot file of muster or etcd, which may be compressed or in an archive.
+type Snapshot struct {
+	File io.Reader
+	Read snapshot.Options // the default of TempDir is the result of [snapshot.TempDirFor]
+}
+
+func (s Snapshot) restore(ctx context.Context, j *job) error {
+	s.Read.TempDir = cmp.Or(s.Read.TempDir, snapshot.TempDirFor(j.fs, j.dir))
+	file, err := snapshot.Open(ctx, s.File, s.Read)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if err := j.beforeWrite(); err != nil {
+		return err
+	}
+	j.result.Source, file.NoHistory = KindSnapshot, j.result.MarkCompacted
+	// All members that restore this snapshot must compute the same ID for the result. Build it from the snapshot's
+	// checksum and the restore options, because the resulting Pebble files differ from one restore to the next.
+	id := fmt.Sprintf("%x %d %t", file.Sum, j.result.BumpRevision, j.result.MarkCompacted)
+	return j.create(ctx, id, func(files string) (uint64, error) {
+		if err := file.Extract(ctx, files); err != nil {
+			return 0, err
+		}
+		j.result.KeyRequired = j.result.KeyRequired || file.EncryptedBackups
+		return j.prepare(files)
+	})
+}
+
+// Member is a source for a restore: a stopped member's data directory, even a damaged one (see snapshot.Salvage). If the
+// restore writes to that same directory, the old files move to a subdirectory, and Options.BeforeWrite is not called.
+type Member struct {
+	Dir   string
+	Save  snapshot.SalvageOptions
+	Read  snapshot.Options
+	Moved func(to string) // if not nil, is called when the member's files have been moved
+}
+
+func (m Member) restore(ctx context.Context, j *job) error {
+	from, fromErr := j.fs.Stat(m.Dir)
+	if to, err := j.fs.Stat(j.dir); cmp.Or(fromErr, err) == nil && fsys.SameFile(from, to) {
+		j.opt.BeforeWrite = m.retire
+	}
+	m.Save.Inspect = j.noteEncryption
+	report, err := snapshot.StreamSalvaged(ctx, m.Dir, snapshot.TempDirFor(j.fs, j.dir), m.Save, func(file io.Reader) error {
+		return Snapshot{File: file, Read: m.Read}.restore(ctx, j)
+	})
+	j.result.Source, j.result.FromMember, j.result.Missing = KindMember, &report, report.Missing()
+	return err
+}
+
+func (m Member) retire() error {
+	name := "replaced-" + time.Now().UTC().Format("20060102T150405.000Z")
+	moved, err := muster.Retire(m.Dir, name)
+	if moved && m.Moved != nil {
+		m.Moved(filepath.Join(m.Dir, name))
+	}
+	return err
+}

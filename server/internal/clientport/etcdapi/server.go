@@ -1,0 +1,333 @@
+package etcdapi
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"log/slog"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/time/rate"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/clientport/budget"
+	"github.com/musterhq/muster/server/internal/service/top"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Node is the muster node that serves the requests. Its methods may be called
+// concurrently. Package muster documents them and their errors.
+type Node interface {
+	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
+	Commit(ctx context.Context, command []byte) (uint64, error)
+	ReadIndex(ctx context.Context) (uint64, error)
+	ReadAhead(ctx context.Context) (uint64, error)
+	Status() *cluster.Status
+	Glance() cluster.Glance
+	Why() []event.Reason
+
+	Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error)
+	Promote(ctx context.Context, id cluster.NodeID) error
+	Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error
+	RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error
+	Transfer(ctx context.Context, to cluster.NodeID) error
+}
+
+// Store is the state machine of the node. Package kv documents its methods.
+type Store interface {
+	RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error)
+	RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error
+	ReadTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error)
+	Revision() (current, compacted int64)
+	Purged(ctx context.Context) error
+	NewWatches() *kv.Watches
+	WatchStats() kv.WatchStats
+	Lease(id int64) (kv.Lease, bool)
+	EachLeaseKey(ctx context.Context, id int64, visit func(key []byte) error) error
+	Auth() *kv.Auth
+	AuthOutlook(through uint64) kv.AuthOutlook
+	Migration() *migrationstate.Record
+	Alarms() []*pb.AlarmMember
+	HashContent(ctx context.Context) (sum uint32, rev int64, err error)
+	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
+	Export(ctx context.Context, progress func(percent int)) (*kv.Export, error)
+	ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Export, error)
+}
+
+const (
+	// DefaultMaxRequestBytes is the default limit for one write, as in etcd.
+	DefaultMaxRequestBytes = 3 << 19 // 1.5 MiB
+	// overheadBytes is the allowance for gRPC overhead on top of the maximum request size, as in etcd.
+	overheadBytes = 512 << 10
+
+	// maxHeaderBytes limits the metadata of a request, like the default of net/http.
+	maxHeaderBytes = 1 << 20
+	// streamWorkers is the number of goroutines that gRPC keeps for requests. That
+	// avoids growing a new stack for each request. A request that waits for a quorum
+	// occupies a worker, and so does an open watch stream. With 256 workers, reads by
+	// 1000 clients took 10 to 20 % less CPU time than with 32 or none. 1024 workers
+	// needed the same time and 25 MiB more memory.
+	streamWorkers = 256
+	// maxStreamWindow and connWindow are the HTTP/2 flow-control windows in bytes. Fixed windows turn off gRPC's
+	// bandwidth estimation, which costs a lone client a ping per request. gRPC still widens a stream's window for a
+	// larger message.
+	maxStreamWindow = 256 << 10
+	connWindow      = 16 << 20
+	// unreadRequests is how many full HTTP/2 stream windows should fit in the memory budget for large requests. It
+	// determines the window size, since each unread request can buffer a full window.
+	unreadRequests  = 512
+	minStreamWindow = 64 << 10 // the minimum of gRPC
+)
+
+// Config configures a Server. Fields without a default are required.
+type Config struct {
+	Node   Node
+	Store  Store
+	Leases Leases
+	// Size returns the size of the store on disk, and how much of it is in use, in
+	// bytes.
+	Size func() (total, used int64)
+	// Compress returns a shorter encoding of a command, or the command itself. Optional.
+	Compress func(command []byte) []byte
+	// Quota limits the size of the store. Optional.
+	Quota Quota
+	// Reserve refuses puts before the disk is full. Optional.
+	Reserve Reserve
+	// SnapshotBytesPerSecond limits the rate at which all snapshots together are sent
+	// to clients. The default is no limit.
+	SnapshotBytesPerSecond int64
+	// Version is the server version that Maintenance.Status returns.
+	Version string
+	// RequestTimeout limits how long a request waits for a leader and a quorum. The default is 7 s, as in etcd: 5 s
+	// plus two election timeouts.
+	RequestTimeout time.Duration
+	// MinLeaseTTL is the minimum TTL of a lease in seconds. The default is 2, as in
+	// etcd: one and a half election timeouts of 1 s, rounded up.
+	MinLeaseTTL int64
+	// PeerScheme is the scheme of the members' peer URLs. The default is http.
+	PeerScheme string
+	// MovingToTLS is [muster.Node.MovingToTLS]. It may be nil.
+	MovingToTLS func() bool
+	// MaxRequestBytes limits one write. The default is [DefaultMaxRequestBytes].
+	MaxRequestBytes int
+	// ProgressInterval is the interval of progress notifications of watches. The
+	// default is [DefaultProgressInterval], the minimum 100 ms.
+	ProgressInterval time.Duration
+	// Ready, if set, blocks until the member has caught up with a leader for the first time since startup. Streams that
+	// require a leader wait until it returns.
+	Ready func(context.Context) error
+	// ElectionTimeout is the cluster's election timeout. Requests and streams with
+	// clientv3.WithRequireLeader end after 2.5 election timeouts without a leader. The
+	// default is 1 s.
+	ElectionTimeout time.Duration
+	Auth            Authentication
+	// MaxTxnOps limits the operations of a transaction. The default is [kv.MaxTxnOps].
+	MaxTxnOps int
+	// Budget is the memory for responses. The default has [budget.DefaultLimit] bytes.
+	Budget *budget.Budget
+	// Intake is the memory budget for incoming requests. The default has [budget.DefaultLimit] bytes and never refuses
+	// a request.
+	Intake *budget.Intake
+	// Log receives warnings about requests that are refused because of overload. Optional.
+	Log *slog.Logger
+	// RangeWrites estimates the cost of writes to key ranges. If it is nil, all such writes count as expensive.
+	RangeWrites *RangeWrites
+	// Relay takes a handler's context, and returns the [Relay] that made the call, such as the JSON gateway, or nil.
+	// The field is optional.
+	Relay func(context.Context) Relay
+
+	// RelayedTLS returns the original client's TLS state for a call from the JSON gateway, if that client's certificate
+	// identifies a user. Otherwise it returns nil. Optional.
+	RelayedTLS func(context.Context) *tls.ConnectionState
+
+	// Exempt reports whether a gRPC method belongs to another service on the same server. Its calls need
+	// no leader and no permission. Optional.
+	Exempt func(method string) bool
+
+	// LeaderAgrees reports whether the leader confirms that this member has the cluster's current users and
+	// credentials. Optional.
+	LeaderAgrees func(context.Context) bool
+
+	// Closing reports whether the server is about to close the connection of a stream. Watch streams ask after each
+	// call of [Server.RecheckStreams]. Optional.
+	Closing func(context.Context) bool
+
+	// Credentials is nil unless the cluster issues certificates.
+	Credentials Credentials
+
+	// CheckData returns an error if this member is known to hold wrong data. It may be nil.
+	CheckData func() error
+}
+
+// Server implements etcd's services. Its methods may be called concurrently.
+type Server struct {
+	cfg Config
+
+	secret         string // identifies requests that the process sends to itself; see OnBehalf
+	start          startState
+	caughtUp       atomic.Bool
+	confirmed      atomic.Bool   // this member was found to have the current users; see mayUseOwnState
+	hasLog         atomic.Bool   // the log has caught up with a leader since the start, even if it is not applied
+	authEnabled    chan struct{} // closed by EnableAuth
+	passwords      *budget.Slots
+	scans          *budget.Slots
+	repairs        *rate.Limiter    // see goesFirst
+	rootHash       func() []byte    // returns the hash of Authentication.RootPassword
+	firstLeaderDue func() time.Time // returns when the calls stop waiting for the first leader
+	ledCalls       ledCalls
+	ledRenewals    ledCalls                      // the keep-alive streams; see KnowsLeader
+	lastEvents     atomic.Pointer[encodedEvents] // sent last on any watch stream
+
+	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists
+
+	codec        codec
+	recorder     *top.Recorder
+	refusals     atomic.Uint64 // see overloaded
+	refusedAt    atomic.Int64  // in Unix nanoseconds
+	refusalLines rate.Sometimes
+
+	snapshots       chan struct{} // has one element for each snapshot that is being sent
+	snapshotLimit   *rate.Limiter
+	snapshotTimeout time.Duration
+
+	recheck atomic.Pointer[chan struct{}] // closed and replaced by RecheckStreams
+	ending  chan struct{}                 // closed by EndStreams
+	endOnce sync.Once
+}
+
+// New returns a Server. It does not start any goroutine.
+func New(cfg Config) *Server {
+	cfg.RequestTimeout = cmp.Or(cfg.RequestTimeout, 7*time.Second)
+	cfg.MaxRequestBytes = cmp.Or(cfg.MaxRequestBytes, DefaultMaxRequestBytes)
+	cfg.PeerScheme = cmp.Or(cfg.PeerScheme, "http")
+	cfg.MinLeaseTTL = cmp.Or(cfg.MinLeaseTTL, 2)
+	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, DefaultProgressInterval), minProgressInterval)
+	cfg.ElectionTimeout = cmp.Or(cfg.ElectionTimeout, time.Second)
+	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps)
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.Intake == nil {
+		cfg.Intake = budget.NewIntake(budget.DefaultLimit, math.MaxInt64)
+	}
+	if cfg.Exempt == nil {
+		cfg.Exempt = func(string) bool { return false }
+	}
+	if cfg.RangeWrites == nil {
+		cfg.RangeWrites = NewRangeWrites(nil)
+	}
+	if cfg.Budget == nil {
+		cfg.Budget = budget.New(budget.DefaultLimit, cfg.Log)
+	}
+	s := &Server{
+		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()),
+		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),
+		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
+		passwords:      newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
+		scans: budget.NewProcessors(), repairs: rate.NewLimiter(1, 1),
+		codec: newCodec(), refusalLines: rate.Sometimes{Interval: time.Second},
+		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
+		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
+	}
+	s.recorder = top.NewRecorder(accountSource{s})
+	s.recheck.Store(new(make(chan struct{})))
+	return s
+}
+
+// Options returns the gRPC options that the services need, with the limits of etcd.
+func (s *Server) Options() []grpc.ServerOption {
+	return []grpc.ServerOption{
+		grpc.NumStreamWorkers(streamWorkers),
+		grpc.StaticStreamWindowSize(int32(s.streamWindow())),
+		grpc.StaticConnWindowSize(connWindow),
+		grpc.ForceServerCodecV2(s.codec),
+		grpc.MaxRecvMsgSize(s.MaxMessageBytes()),
+		grpc.MaxHeaderListSize(maxHeaderBytes),
+		grpc.MaxSendMsgSize(math.MaxInt32),
+		grpc.ChainUnaryInterceptor(s.admitUnary),
+		grpc.ChainStreamInterceptor(s.requireLeaderStream, s.admitStream),
+	}
+}
+
+// MaxMessageBytes returns the maximum size of a message from a client.
+func (s *Server) MaxMessageBytes() int { return s.cfg.MaxRequestBytes + overheadBytes }
+
+// Register adds the services to a gRPC server made with [Server.Options] and [Refuse].
+func (s *Server) Register(r grpc.ServiceRegistrar) {
+	r.RegisterService(s.withIntake(pb.KV_ServiceDesc), &kvService{Server: s})
+	r.RegisterService(s.withIntake(pb.Lease_ServiceDesc), &leaseService{Server: s})
+	r.RegisterService(s.withIntake(pb.Auth_ServiceDesc), &authService{Server: s})
+	r.RegisterService(s.withIntake(pb.Cluster_ServiceDesc), &clusterService{Server: s})
+	r.RegisterService(s.withIntake(pb.Maintenance_ServiceDesc), &maintenanceService{Server: s})
+	pb.RegisterWatchServer(r, &watchService{Server: s})
+}
+
+// EndStreams ends all watch and keepalive streams, and refuses new ones. It also refuses
+// the requests that wait for memory. The clients continue at another member.
+func (s *Server) EndStreams() {
+	s.endOnce.Do(func() { close(s.ending) })
+	s.cfg.Budget.Close()
+}
+
+// withRequestTimeout returns the context for waiting for a leader or a quorum. As in
+// etcd, the timeout applies even if the client's deadline is later, so that the client
+// can try another member.
+func (s *Server) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= s.cfg.RequestTimeout {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, s.cfg.RequestTimeout)
+}
+
+// maxResponseTime caps the margin that is left before a client's deadline, so that the response arrives in time.
+const maxResponseTime = 250 * time.Millisecond
+
+// WithHoldDeadline returns a context that limits how long a request waits for a cluster, a leader or memory. It expires
+// shortly before the client's deadline, so that the response arrives in time. Without a client deadline, only Status is
+// limited, to the request timeout: it must respond in order to explain why the node has not joined.
+func (s *Server) WithHoldDeadline(ctx context.Context, method string) (context.Context, context.CancelFunc) {
+	deadline, ok := ctx.Deadline()
+	switch {
+	case ok:
+		return context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/4, maxResponseTime)))
+	case method == pb.Maintenance_Status_FullMethodName:
+		return s.withRequestTimeout(ctx)
+	}
+	return context.WithCancel(ctx)
+}
+
+// withClientDeadline returns ctx unchanged if the client has set a deadline, and otherwise adds the server's request
+// timeout. It is used for membership changes.
+func (s *Server) withClientDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return s.withRequestTimeout(ctx)
+}
+
+// fill completes a response header. It keeps a revision that is already set.
+func (s *Server) fill(h *pb.ResponseHeader) {
+	st := s.cfg.Node.Glance()
+	h.ClusterId = st.ClusterID.Uint64()
+	h.MemberId = uint64(st.KnownAs())
+	h.RaftTerm = st.Term
+	if h.Revision == 0 {
+		h.Revision, _ = s.cfg.Store.Revision()
+	}
+}
+
+func (s *Server) header() *pb.ResponseHeader { return s.headerAt(0) }
+
+// headerAt returns a response header with the given revision. Zero means the current revision.
+func (s *Server) headerAt(revision int64) *pb.ResponseHeader {
+	h := &pb.ResponseHeader{Revision: revision}
+	s.fill(h)
+	return h
+}

@@ -1,0 +1,200 @@
+package etcdapi
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/clientport/budget"
+)
+
+// batchMemory tracks the memory reserved for the next batch of events on a watch stream. A batch grows beyond
+// [budget.Small] only while the memory budget has room to spare. So when many streams lag, they get small batches
+// instead of waiting, and a stream whose client doesn't read holds little memory.
+type batchMemory struct {
+	account  *budget.Account     // nil before the first watch
+	held     *budget.Reservation // nil while the batch is small
+	reserved int64               // the size of held
+
+	paused  []pausedWatches          // memory has been requested for the first
+	granted chan *budget.Reservation // receives that memory; nil while no watch is paused
+}
+
+// pausedWatches are watches that wait for enough memory to send their next revision. Meanwhile, the stream serves its
+// other watches and its requests.
+type pausedWatches struct {
+	ids   []int64
+	bytes int64
+}
+
+// fits reports whether the batch may grow to the given number of bytes.
+func (m *batchMemory) fits(bytes int) bool {
+	n := int64(bytes)
+	if n <= max(budget.Small, m.reserved) {
+		return true
+	}
+	n += n / 2 // so that not every event asks the budget
+	if m.held == nil {
+		if m.held = m.account.TryReserve(n); m.held == nil {
+			return false
+		}
+	} else if !m.held.TryGrow(n) {
+		return false
+	}
+	m.reserved = n
+	return true
+}
+
+// take returns the memory reservation of the current batch of watch events, or nil, and prepares for the next batch.
+func (m *batchMemory) take() *budget.Reservation {
+	held := m.held
+	m.held, m.reserved = nil, 0
+	return held
+}
+
+// grantTimeout is how long a stream has to claim the memory reserved for its paused watches. If the stream is still
+// blocked sending other events after that, the memory is released.
+const grantTimeout = time.Second
+
+// request starts a goroutine that reserves memory for the watches that have waited longest for it, and sends the
+// reservation on m.granted. If the stream doesn't receive it within grantTimeout, the goroutine releases the memory
+// and sends nil instead. The goroutine ends with ctx.
+func (m *batchMemory) request(ctx context.Context) {
+	granted, account, bytes := make(chan *budget.Reservation), m.account, m.paused[0].bytes
+	m.granted = granted
+	go func() {
+		held, err := account.Reserve(ctx, bytes)
+		if err != nil {
+			return // the stream ends too
+		}
+		select {
+		case granted <- held:
+			return
+		case <-time.After(grantTimeout):
+		case <-ctx.Done():
+		}
+		held.Release()
+		select {
+		case granted <- nil:
+		case <-ctx.Done():
+		}
+	}()
+}
+
+// resume unpauses the watches that have waited longest for memory, and gives them the reservation. If the reservation
+// is nil, they stay paused and the memory is requested again. The caller must call poll next.
+func (ws *watchStream) resume(ctx context.Context, held *budget.Reservation) {
+	m := &ws.memory
+	if held != nil {
+		m.held, m.reserved = held, m.paused[0].bytes
+		ws.source.Resume(m.paused[0].ids)
+		m.paused = m.paused[1:]
+	}
+	if m.granted = nil; len(m.paused) > 0 {
+		m.request(ctx)
+	}
+}
+
+// poll returns the next batch of watch events, if there is one, and its memory reservation, if it has one. Watches
+// whose next revision does not fit are paused.
+func (ws *watchStream) poll(ctx context.Context) (b *kv.WatchBatch, held *budget.Reservation, more bool, err error) {
+	m := &ws.memory
+	for {
+		b, more, err = ws.pollInTurn()
+		held = m.take()
+		if err != nil || b == nil {
+			held.Release()
+			return nil, nil, more, ws.toGRPC(err)
+		}
+		w := ws.watches[b.IDs[0]]
+		if held != nil || b.Needs > 0 {
+			m.account.SetPrefix(string(w.prefix))
+		}
+		if b.Needs == 0 {
+			w.wanted = 0
+			return b, held, more, nil
+		}
+		held.Release()
+		w.wanted = max(int64(b.Needs+b.Needs/8), 4*w.wanted) // Needs counts only the events that were read
+		if !b.Partial {
+			if m.paused = append(m.paused, pausedWatches{b.IDs, w.wanted}); len(m.paused) == 1 {
+				m.request(ctx)
+			}
+			return nil, nil, more, nil
+		}
+		// The stream is partway through sending a fragmented revision, and no other response may come between the
+		// fragments. So block the whole stream, not just these watches, until memory is available.
+		switch m.held, err = m.account.Reserve(ctx, w.wanted); {
+		case errors.Is(err, budget.ErrClosed):
+			return nil, nil, false, ws.toGRPC(err)
+		case err != nil:
+			return nil, nil, false, context.Cause(ctx)
+		}
+		m.reserved = w.wanted
+	}
+}
+
+// isSmall reports whether a response with these events needs no memory reservation once it is encoded.
+func isSmall(events []*mvccpb.Event) bool {
+	const overhead = 24 // typical for the tags, lengths and numbers of a key
+	n := 0
+	for _, e := range events {
+		n += overhead + len(e.GetKv().GetKey()) + len(e.GetKv().GetValue())
+		if prev := e.GetPrevKv(); prev != nil {
+			n += overhead + len(prev.Key) + len(prev.Value)
+		}
+	}
+	return n <= budget.Small
+}
+
+// sendLarge sends a large response to each watch in ids. The caller leaves resp.WatchId unset. sendLarge takes
+// ownership of the response's memory reservation.
+func (ws *watchStream) sendLarge(resp *pb.WatchResponse, ids []int64, held *budget.Reservation) error {
+	limit := ws.MaxMessageBytes()
+	wantsFragments := func(id int64) bool {
+		return ws.watches[id].fragment && proto.Size(resp)+ws.watches[id].id.Len()+fragmentFieldBytes >= limit
+	}
+	if ws.relay(ws.stream.Context()) == nil && !slices.ContainsFunc(ids, wantsFragments) {
+		return ws.sendShared(resp, ids, held)
+	}
+	defer held.Release()
+	held.StartSending()
+	send := func(m *pb.WatchResponse) error {
+		return ws.sendCharged(ws.stream, held.Account(), m, int64(proto.Size(m)+len(m.Events)*kv.WatchEventBytes))
+	}
+	for _, id := range ids {
+		own := &pb.WatchResponse{Header: resp.Header, WatchId: id, Events: resp.Events, Fragment: resp.Fragment}
+		var err error
+		if wantsFragments(id) {
+			err = sendFragments(own, limit, send)
+		} else {
+			err = send(own)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendShared sends one encoding of a large response to several watches.
+func (ws *watchStream) sendShared(resp *pb.WatchResponse, ids []int64, held *budget.Reservation) error {
+	l, err := encodeLarge(resp, held)
+	if err != nil {
+		return err
+	}
+	defer l.free()
+	clear(resp.Events) // held now covers only the encoding
+	for _, id := range ids {
+		if err := ws.stream.SendMsg(append(l.buffers(ws.stream.Context()), ws.watches[id].id)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

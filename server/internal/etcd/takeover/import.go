@@ -1,0 +1,193 @@
+package takeover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/internal/backup/restore"
+	"github.com/musterhq/muster/server/internal/etcd/etcddir"
+)
+
+// IsDirectory reports whether path looks like an etcd data directory: it has etcd's database file, or muster's stub in
+// its place.
+func IsDirectory(path string) bool {
+	_, err := os.Stat(etcddir.Database(path))
+	return err == nil
+}
+
+// HasServed reports whether dir has a node that may have received writes.
+func HasServed(dir string) bool { return hasNode(dir) && hasServed(dir) }
+
+// Import converts the data directory of a stopped etcd member into a muster node in dir. The member may belong to a
+// multi-member cluster. If from == dir, any existing muster files are moved aside. walDir is etcd's --wal-dir.
+func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, log *slog.Logger) (restore.Result, error) {
+	s := Start{Node: &muster.Config{DataDir: from, Name: opt.Name, Cluster: opt.Cluster}, WALDir: walDir}
+	source, err := inspectMember(from)
+	files, missing := from, []string{}
+	if err == nil && source.hasStub() {
+		// An earlier import has moved etcd's files to a subdirectory. Import them again from there, unless the muster
+		// node may have accepted writes since then, which those files would lack.
+		r, _ := loadRecord(from)
+		if files = filepath.Join(from, r.EtcdFiles); r.EtcdFiles == "" || HasServed(from) || !hasNode(from) && !r.Importing {
+			return restore.Result{}, s.refuseStub()
+		}
+	} else if source.mark.ID != "" {
+		missing = append(missing, "any writes that muster has taken in "+source.mark.DataDir+" since it imported these files")
+	}
+	etcd, err := etcddir.Open(files, walDir)
+	if err != nil {
+		return restore.Result{}, s.explain(err)
+	}
+	defer etcd.Close()
+	if _, err := resumeRecord(dir, log); err != nil {
+		return restore.Result{}, err
+	}
+	if err := checkTarget(from, dir); err != nil {
+		return restore.Result{}, err
+	}
+	if etcd.HasV2Keys {
+		missing = append(missing, "the keys of etcd's v2 API, which are not imported")
+	}
+	out, err := importDir(ctx, etcd, dir, opt, true, log)
+	if err != nil {
+		return out, s.explain(err)
+	}
+	out.Missing = missing
+	log.Info("imported etcd's data", "revision", out.StartRevision, "last_term", etcd.LastTerm, "last_index", etcd.LastIndex)
+	return out, nil
+}
+
+// checkTarget returns an error if an import into dir would overwrite muster data that must be kept.
+func checkTarget(from, dir string) error {
+	if !hasNode(dir) {
+		return nil
+	}
+	source, sourceErr := os.Stat(from)
+	target, targetErr := os.Stat(dir)
+	r, now, err := load(dir)
+	switch err := cmp.Or(sourceErr, targetErr, err); {
+	case err != nil:
+		return err
+	case !os.SameFile(source, target) && !r.wasRemoved(dir):
+		return refuse(fmt.Errorf("%s already has the data of a node", dir), "Choose another --data-dir.")
+	case r.describes(now) && hasServed(dir):
+		return refuse(fmt.Errorf("%s has been imported already, and the node may have received writes since", dir),
+			"To go back to etcd's data all the same, remove "+filepath.Join(dir, recordFile)+" and repeat the command.")
+	}
+	return nil
+}
+
+// importDir converts etcd's data into a muster node in dir. An existing node is replaced only after the conversion
+// succeeds. If fixedFounders is set, etcd's member list takes precedence over the configured seeds.
+func importDir(
+	ctx context.Context, etcd *etcddir.Dir, dir string, opt restore.Options, fixedFounders bool, log *slog.Logger,
+) (restore.Result, error) {
+	var r memberRecord
+	var now memberDir
+	opt.BeforeWrite = func() (err error) {
+		if r, now, err = load(dir); err != nil {
+			return err
+		}
+		next := memberRecord{Member: now, Importing: true, FixedFounders: fixedFounders, WALDir: absolute(etcd.WALDir)}
+		if now.hasStub() {
+			next.EtcdFiles = r.EtcdFiles
+		}
+		next.Imported = etcd.IsAt(filepath.Join(dir, next.EtcdFiles))
+		return replaceNode(dir, &r, next, log)
+	}
+	out, err := restore.Run(ctx, restore.Etcd{Dir: etcd}, dir, opt)
+	if err != nil {
+		return out, err
+	}
+	return out, r.confirm(dir, now)
+}
+
+// Restore is like [restore.Run], but also supports data directories managed by scripts written for etcd. In a new
+// directory, it creates etcd's "member" subdirectory only if likeEtcdutl is true.
+func Restore(
+	ctx context.Context, from restore.Source, dir string, opt restore.Options, likeEtcdutl bool, log *slog.Logger,
+) (restore.Result, error) {
+	opt.BeforeWrite = func() error { return beforeRestore(dir, log) }
+	out, err := restore.Run(ctx, from, dir, opt)
+	if err != nil {
+		return out, err
+	}
+	return out, supersede(dir, likeEtcdutl)
+}
+
+// supersede records that the newly restored node in dir replaces any etcd files or earlier node in that directory.
+func supersede(dir string, likeEtcdutl bool) error {
+	now, err := inspectMember(dir)
+	_, noRecord := os.Stat(filepath.Join(dir, recordFile))
+	if err != nil || now.Content == nothing && noRecord != nil && !likeEtcdutl {
+		return err
+	}
+	old, _ := loadRecord(dir) // a damaged record is replaced
+	if err := (&memberRecord{Retired: old.Retired}).adopt(dir, now); err != nil {
+		return err
+	}
+	if now.hasEtcdFiles() {
+		_ = renewMark(dir) // etcd's files may be read-only; each start tries again, and warns
+		return nil
+	}
+	if err := renewMark(dir); err != nil {
+		return err
+	}
+	return writeStub(dir)
+}
+
+// checkStopped returns an error if a node runs on a data directory.
+func checkStopped(dir string) error {
+	lock, err := lockNode(dir)
+	if err != nil {
+		return err
+	}
+	return lock.Close()
+}
+
+// lockNode keeps nodes from starting on a data directory until the result is closed.
+func lockNode(dir string) (io.Closer, error) {
+	path, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return nil, err
+	}
+	lock, err := fsys.OS.Lock(filepath.Join(path, "LOCK"))
+	if errors.Is(err, fsys.ErrLocked) {
+		return nil, refuse(fmt.Errorf("%s is in use by another node", dir), "Stop that node first.")
+	}
+	return lock, err
+}
+
+// seeds returns a peer address of each member of etcd, separated by commas, or "" if there is
+// only one member.
+func seeds(etcd *etcddir.Dir) string {
+	if len(etcd.Members) < 2 {
+		return ""
+	}
+	var addrs []string
+	for _, m := range etcd.Members {
+		if u, err := url.Parse(first(m.PeerURLs)); err == nil {
+			addrs = append(addrs, strings.ToLower(u.Host))
+		}
+	}
+	slices.Sort(addrs)
+	return strings.Join(addrs, ",")
+}
+
+func first(list []string) string {
+	if len(list) == 0 {
+		return ""
+	}
+	return list[0]
+}
