@@ -38,7 +38,7 @@ func TestFilesSelectTheirChecks(t *testing.T) {
 		"docs/try/getting-started.md":                  {`test/process`, `!make|lint`},
 		"docs/library/types.md":                        {`cd test/containers .* go test`},
 		"docs/from-etcd/kubernetes.md":                 {`^make kubeadm-test$`, `!go test.*deploy`},
-		"docs/reference/exit-codes.md":                 {`internal/exit .*TestExitCodesPageIsGenerated`},
+		"docs/reference/exit-codes.md":                 {`internal/cmdline .*TestExitCodesPageIsGenerated`},
 		"internal/core/formation/a.go":                 {`^make explore$`, `^make sim$`, `^go test.* ./server `, `TEST_DEEP=1`},
 		"internal/core/formation/a_test.go":            {`go test.*/formation `, `lint run .*/formation$`, `!explore|./server`},
 		"internal/core/formation/testdata/a":           {`go test.*/formation `, `!./server|make check`},

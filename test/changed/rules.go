@@ -63,15 +63,15 @@ var rules = []rule{
 		run: []check{secondTier("crash")},
 	},
 	{ // the store and etcd's API
-		code: "kv internal/kvshared server/*.go server/internal/*api server/internal/clientport/gateway " +
+		code: "kv internal/kvshared server/*.go server/internal/clientport/*api server/internal/clientport/gateway " +
 			"server/internal/service/lessor",
 		files: "test/etcd/go.* test/etcd/tools bench/etcdserver",
 		run:   []check{moduleTargets["test/etcd"]},
 	},
 	{ // admission, streams, leases, stopping, elections and etcd's metrics
 		code: "server/admit.go server/sendaway.go server/server.go server/serving.go server/internal/clientport/access " +
-			"server/internal/clientport/access server/internal/clientport/telemetry server/internal/clientport/etcdapi server/internal/service/lessor " +
-			"internal/node/close.go internal/node/handover.go " +
+			"server/internal/clientport/telemetry/metrics*.go server/internal/clientport/etcdapi " +
+			"server/internal/service/lessor internal/node/close.go internal/node/handover.go " +
 			"internal/core/replica/election.go internal/core/replica/failover.go internal/core/replica/transfer.go",
 		files: "go.*",
 		suite: "test/etcd/comparison",
@@ -111,13 +111,13 @@ var rules = []rule{
 	{ // migration and snapshot files
 		code: "internal/kvshared/*snap* internal/kvshared/migrationstate server/internal/etcd/takeover " +
 			"server/internal/etcd/etcddir server/internal/backup/snapshot server/internal/service/migration " +
-			"server/cli/internal/clustercmd server/cli/internal/snapshot*",
+			"server/cli/internal/clustercmd/migrate*.go server/cli/internal/backupcmd/snapshot*.go",
 		files: "test/etcd/build-release test/etcd/migration test/etcd/procedures",
 		tests: "test/etcd/migration",
 		run:   []check{secondTier("compat-releases")},
 	},
 	{
-		code:  "**/backup* server/internal/backup/archive server/internal/backup/restore server/internal/backup/target internal/testkit/s3test",
+		code:  "**/backup* internal/testkit/s3test",
 		files: "go.* server/internal/backup/target/contract_test.go",
 		run:   []check{secondTier("backup-test")},
 	},
@@ -130,9 +130,8 @@ var rules = []rule{
 		tests: "test/etcd/procedures test/etcd/flags",
 	},
 	{ // the commands of etcdctl
-		code: "server/cli/*.go server/cli/internal/*cmd server/cli/internal/client server/cli/internal/clustercmd " +
-			"server/cli/internal/cmdline",
-		run: []check{testsOf("test/etcd/ctl", "Swapped")},
+		code: "server/cli/*.go server/cli/internal/*cmd server/cli/internal/client server/cli/internal/cmdline",
+		run:  []check{testsOf("test/etcd/ctl", "Swapped")},
 	},
 	{ // certificates
 		code: "authority.go certificates.go peertls.go *token.go pki internal/network/certs internal/network/trust " +
@@ -140,7 +139,7 @@ var rules = []rule{
 		run: []check{command("TEST_DEEP=1 go test -count=1 -timeout=15m -run=OneTokenUnderLoad ./test/process")},
 	},
 	{ // Flags, settings, metrics and reasons. The test of each generated page imports the page's source.
-		code:   "**/metrics **/*flags internal/setting internal/diagnose server/internal/clientport/route",
+		code:   metrics + " **/*flags internal/setting internal/diagnose server/internal/clientport/route",
 		remind: "if a test finds a generated page out of date, run `make docs`",
 	},
 	{ // the advice of a reason
@@ -152,13 +151,13 @@ var rules = []rule{
 		run: []check{secondTier("advice")},
 	},
 	{
-		code:   "admin server/internal/clientport/console server/internal/clientport/route server/cli/internal/clustercmd",
+		code:   "admin server/internal/clientport/console server/internal/clientport/route server/cli/internal/clustercmd/console*.go",
 		files:  "server/internal/clientport/console/page test/console",
 		run:    []check{secondTier("console-test")},
 		remind: "`npm run format` in test/console formats the console's files",
 	},
 	{
-		code: "**/metrics", files: "contrib/monitoring", suite: "test/deploy/monitoring",
+		code: metrics, files: "contrib/monitoring", suite: "test/deploy/monitoring",
 		run: []check{secondTier("monitoring-test")},
 	},
 	{ // the sources of `make manifests`; start.go has the version
@@ -167,8 +166,8 @@ var rules = []rule{
 		remind: "if you changed the version or the monitoring files, run `make manifests`",
 	},
 	{ // fair queuing, prefix quotas, and moves between regions
-		code: "internal/fair kv/internal/mvcc server/heavyclients.go server/internal/clientport/access " +
-			"server/internal/service/space " + regions,
+		code: "internal/fair kv/internal/mvcc/quota.go server/heavyclients.go server/internal/clientport/access " +
+			"server/internal/service/space/prefix*.go " + regions,
 		suite: "test/deploy/controlplane",
 		run:   []check{secondTier("controlplane-test")},
 	},
@@ -186,14 +185,14 @@ var rules = []rule{
 		run: []check{secondTier("kubeadm-test")},
 	},
 	{ // packages and the image
-		code:  "cmd/muster server/cli/internal/servecmd server/cli/internal/servecmd",
+		code:  "cmd/muster server/cli/internal/servecmd",
 		files: "go.* .goreleaser.yaml tools/release contrib/compose contrib/package contrib/systemd",
 		suite: "test/deploy/release",
 		run:   []check{secondTier("release-test", "QUICK=1")},
 	},
 	{ // the requests that Kubernetes sends
-		code: "kv server/internal/clientport/etcdapi server/internal/service/maintenance server/internal/service/lessor " +
-			"server/servertest",
+		code: "kv server/internal/clientport/etcdapi server/internal/service/maintenance/compaction*.go " +
+			"server/internal/service/lessor server/servertest",
 		files: "go.*",
 		suite: "test/etcd/kubernetes",
 		run:   []check{secondTier("compat-kubernetes")},
@@ -239,7 +238,10 @@ var rules = []rule{
 	{files: "*.md docs LICENSE .gitignore .github"},
 }
 
-const regions = "**/*regions.go internal/core/membership/*zone*.go"
+const (
+	regions = "**/*regions.go internal/core/membership/*zone*.go"
+	metrics = "metrics server/internal/clientport/telemetry/metrics*.go"
+)
 
 // command returns a check that runs line, split at spaces with no quoting. The line may begin with NAME=value.
 func command(line string) check { return check{args: strings.Fields(line)} }

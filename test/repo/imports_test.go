@@ -9,7 +9,7 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that import only each other.
-	small = "internal/address internal/clock internal/descriptors internal/fair internal/processors internal/wording " +
+	small = "internal/address internal/clock internal/descriptors internal/fair internal/processors " +
 		"internal/socket internal/textfile internal/timeline internal/units internal/wait internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
@@ -68,8 +68,7 @@ var allowed = map[string]string{
 
 	// Services import nothing of the client port.
 	"server/internal/service": small + public + files + "kv internal/kvshared internal/compare internal/diagnose " +
-		"internal/setting server/internal/backup/archive server/internal/backup/snapshot " +
-		"server/internal/backup/snapshot server/internal/backup/target",
+		"internal/setting server/internal/backup/archive server/internal/backup/snapshot server/internal/backup/target",
 
 	// `muster snapshot print` reads the library's own files.
 	"server/cli/internal/backupcmd": small + public + files + "kv server internal/kvshared internal/storage/snapshot",
