@@ -63,8 +63,8 @@ func Seeds(n int) int {
 	return Share(n)
 }
 
-// NoRace skips a test under the race detector, except at full depth. It is for tests that are costly there and show the
-// detector nothing new: they process much data in one goroutine, or repeat one case with many faults or inputs.
+// NoRace skips a test under the race detector, except at full depth. It is for tests that are costly there, and run the
+// same goroutines as cheaper tests do: with more data, for a longer time, or with many faults or inputs.
 func NoRace(t interface{ Skip(...any) }) {
 	if race.Enabled && !Full() {
 		t.Skip("costly under the race detector: TEST_DEEP=1 runs it")

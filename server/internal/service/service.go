@@ -1,5 +1,5 @@
 // Package service runs the features that the server adds to its store, such as the expiry of leases
-// or a migration. Each is a package in this folder, with a function that returns a [Service], and one
+// or a migration. Each has a function that returns a [Service], in a package of this folder, and one
 // line in server/services.go.
 //
 // A service calls the node through the library's public API, and imports nothing of the client port.
