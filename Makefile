@@ -22,9 +22,11 @@ clean: ## remove what was built, and the record of the gate's steps
 check: ## the first tier: .ci/run, without installing anything
 	.ci/run -no-install
 check-changed: ## the checks for the files that differ from main (CHANGED=-n only lists them)
-	GOLANGCI_LINT_CACHE='$(LINT_CACHE)' go run ./test/changed $(CHANGED)
+	go build -o bin/changed ./test/changed
+	GOLANGCI_LINT_CACHE='$(LINT_CACHE)' exec bin/changed $(CHANGED)
 gate: ## all checks that a release needs; repeat it to resume (GATE=-n lists the steps, GATE=STEP runs one)
-	GOFLAGS="$$(go env GOFLAGS) -trimpath -count=1" CGO_ENABLED=0 go run ./test/changed -gate $(GATE)
+	go build -o bin/changed ./test/changed
+	GOFLAGS="$$(go env GOFLAGS) -trimpath -count=1" CGO_ENABLED=0 exec bin/changed -gate $(GATE)
 
 # The first tier.
 

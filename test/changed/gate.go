@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 )
 
 // faultPrograms are the programs with which tests cut networks, and fill or stall disks.
@@ -64,6 +65,18 @@ func secondTier(target string, args ...string) check {
 	return c
 }
 
+// gateEnvironment returns the environment of the gate's steps. It lacks the variables that let a make target do less or
+// ignore errors, because such a run must not be recorded as a pass.
+func gateEnvironment() []string {
+	removed := strings.Fields("MAKEFLAGS GNUMAKEFLAGS SEEDS FUZZ FUZZTIME DRILL COMPARISON KUBERNETES APISERVER QUICK BENCH")
+	env := slices.DeleteFunc(os.Environ(), func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		return slices.Contains(removed, name)
+	})
+	// Without these variables, a test that lacks root or a client program is skipped.
+	return append(env, "MUSTER_REQUIRE_ROOT_TESTS=1", "MUSTER_REQUIRE_CLIENTS=1")
+}
+
 // runGate runs the steps that o names. If o names none, it runs all steps that have not yet passed for this commit.
 // A step that can't run fails.
 func runGate(r runner, all []check, o options) error {
@@ -72,7 +85,7 @@ func runGate(r runner, all []check, o options) error {
 	}
 	for _, name := range o.args {
 		if findTarget(all, name) < 0 {
-			return fmt.Errorf("the gate has no step %s; -n lists the steps", name)
+			return fmt.Errorf("the gate has no step %s; `make gate GATE=-n` lists the steps", name)
 		}
 	}
 	commit, err := cleanCommit(r.dir)
@@ -80,8 +93,7 @@ func runGate(r runner, all []check, o options) error {
 		return err
 	}
 	rec := record{r.dir, commit}
-	// Without these variables, a test that lacks root or a client program is skipped.
-	r.strict, r.env = true, []string{"MUSTER_REQUIRE_ROOT_TESTS=1", "MUSTER_REQUIRE_CLIENTS=1"}
+	r.strict, r.env = true, gateEnvironment()
 	var steps []step
 	for i, c := range all {
 		name := c.target()

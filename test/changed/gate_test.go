@@ -51,3 +51,15 @@ func TestGateResumesOnlyForTheSameCommit(t *testing.T) {
 	steps[1] = check{args: steps[1].args, programs: "missing-tool", optional: true}
 	try("", all, false, "needs missing-tool", "!ran b", "passed 1 of 2")
 }
+
+func TestGateIgnoresVariablesThatShortenAStep(t *testing.T) {
+	newRepository(t)
+	t.Setenv("SEEDS", "1")
+	t.Setenv("MAKEFLAGS", "i")
+	var out strings.Builder
+	err := runGate(runner{out: &out, dir: "."}, []check{command("env -u PWD")}, options{})
+	if got := out.String(); err != nil || strings.Contains(got, "SEEDS=") || strings.Contains(got, "MAKEFLAGS=") ||
+		!strings.Contains(got, "MUSTER_REQUIRE_ROOT_TESTS=1") {
+		t.Errorf("got error %v, or the wrong variables", err)
+	}
+}

@@ -111,13 +111,14 @@ var rules = []rule{
 	{ // migration and snapshot files
 		code: "internal/kvshared/*snap* internal/kvshared/migrationstate server/internal/etcd/takeover " +
 			"server/internal/etcd/etcddir server/internal/backup/snapshot server/internal/service/migration " +
-			"server/cli/internal/clustercmd/migrate*.go server/cli/internal/backupcmd/snapshot*.go",
+			"server/cli/internal/clustercmd/migrate*.go server/cli/internal/backupcmd/snapshot*.go " +
+			"server/cli/internal/backupcmd/etcdutl.go",
 		files: "test/etcd/build-release test/etcd/migration test/etcd/procedures",
 		tests: "test/etcd/migration",
 		run:   []check{secondTier("compat-releases")},
 	},
 	{
-		code:  "**/backup* internal/testkit/s3test",
+		code:  "**/backup* **/*_backups.go internal/testkit/s3test",
 		files: "go.* server/internal/backup/target/contract_test.go",
 		run:   []check{secondTier("backup-test")},
 	},

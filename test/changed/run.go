@@ -1,14 +1,17 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -49,14 +52,17 @@ type runner struct {
 	dir    string // the repository's root
 	isRoot bool
 	strict bool     // whether a check that can't run fails
-	env    []string // further variables for each check
+	env    []string // the environment of each check; nil: that of this process
 
 	// finished, if not nil, is called after each check that has run. If it returns an error, the check fails.
 	finished func(c check, passed bool) error
 }
 
 // runAll runs all steps, even after a failure, and prints a summary. It returns errFailed if a step failed.
+// SIGTERM ends the running step, and runAll then returns at once.
 func (r runner) runAll(steps []step) error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
 	var summary strings.Builder
 	count := map[string]int{}
 	for _, s := range steps {
@@ -67,7 +73,9 @@ func (r runner) runAll(steps []step) error {
 			if r.strict {
 				result = "FAILED"
 			}
-		} else if err := r.run(s.check); err != nil {
+		} else if err := r.run(ctx, s.check); ctx.Err() != nil {
+			return context.Cause(ctx)
+		} else if err != nil {
 			result, detail = "FAILED", ": "+err.Error()
 		}
 		count[result]++
@@ -104,11 +112,11 @@ func (r runner) missing(c check) string {
 	return ""
 }
 
-func (r runner) run(c check) error {
-	cmd := exec.Command("env", c.args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(r.dir, c.dir), r.out, r.out
+func (r runner) run(ctx context.Context, c check) error {
+	cmd := exec.CommandContext(ctx, "env", c.args...)
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // make passes it on
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = filepath.Join(r.dir, c.dir), r.env, r.out, r.out
 	cmd.Env = append(cmd.Environ(), "PATH="+r.tools()+string(os.PathListSeparator)+os.Getenv("PATH"))
-	cmd.Env = append(cmd.Env, r.env...)
 	err := cmd.Run()
 	if r.finished != nil {
 		err = errors.Join(err, r.finished(c, err == nil))
