@@ -1,4 +1,5 @@
-// Package wait provides cancellable sleeps, backoff between retries, and non-blocking notifications.
+// Package wait provides cancellable sleeps, backoff between retries, non-blocking notifications, waiting for a
+// condition, and pauses that throttle background work.
 package wait
 
 import (

@@ -1,4 +1,5 @@
-// Package wording names settings and commands in the words of the program that runs the node.
+// Package wording names settings and commands in the words of the program that runs the node. It also quotes the
+// arguments of commands for a shell.
 //
 // A message is written for `muster serve`, with each flag in braces: "set {--seeds}". [Expand] turns that
 // into "set Config.Seeds", "set --seeds" or "set --initial-cluster". Only templates are expanded, before

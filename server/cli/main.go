@@ -1,8 +1,8 @@
 // Package cli implements the program muster. It has the root command, the help and the version.
 //
 // Each group of commands is a package below internal whose name ends in cmd; root.go lists the commands. They share
-// these packages: process (input, output and signals), output (printing), usage (checks of arguments) and session
-// (the connection to a member). The tests in this directory run whole command lines.
+// the packages cmdline (the process, checks of arguments, printing) and client (the connection to a member). The tests
+// in this directory run whole command lines.
 package cli
 
 import (

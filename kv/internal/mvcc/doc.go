@@ -1,5 +1,5 @@
 // Package mvcc defines how package kv encodes keys, versions and the event log in
-// Pebble, and reads and writes them. Only kv imports it.
+// Pebble, and reads and writes them. Only kv and the packages below it import it.
 //
 // # Keyspaces
 //

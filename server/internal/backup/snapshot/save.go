@@ -1,5 +1,6 @@
 // Package snapshot saves, verifies, describes and restores snapshot files: copies of the
-// whole store, from which a new cluster can be founded.
+// whole store, from which a new cluster can be founded. [Salvage] makes such a file from
+// what is intact in the data directory of a stopped member.
 //
 // A snapshot is a database in etcd's format (package etcdsnap) or in the native format
 // (package snapshotv1), followed by its SHA-256. The functions that read a snapshot

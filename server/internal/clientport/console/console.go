@@ -1,4 +1,4 @@
-// Package console serves the web page at /console.
+// Package console serves the web page at /console. The page shares [Changes] and [Diff] with `muster history`.
 //
 // The HTML, CSS and JavaScript files are in ./page, and need no build step. The
 // page gets the state of the cluster from routes of package server. Its key browser sends

@@ -6,7 +6,7 @@ import { clock, count, number, size } from "./format.js";
 import { bar, failure, figureTable, pathLinks, shortName } from "./prefixes.js";
 import { currentRoute, folderOf, keyLink, prefixLink, quote } from "./route.js";
 
-// Package prefixes describes the fields.
+// Package space describes the fields.
 /** @typedef {{keys: number, bytes: number, history_versions: number, history_bytes: number}} Size */
 /** @typedef {Size & {name_base64: string, is_prefix: boolean}} Child */
 /** @typedef {{total: Size, children: Child[], other_children: number, others: Size}} Usage */
