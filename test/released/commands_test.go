@@ -2,6 +2,7 @@ package released
 
 import (
 	"go/ast"
+	"go/format"
 	"go/parser"
 	"go/token"
 	"os"
@@ -76,11 +77,23 @@ func unchangedCommandTests(t *testing.T, release testproc.Release) (names []stri
 	return names
 }
 
+// cliPackages matches the names that tests take from the packages below server/cli/internal, in release 0.5.0 and today.
+var cliPackages = regexp.MustCompile(`\b(?:cmdline\.Exit|(?:exit|process|memory|cmdline|survivor|\w+cmd)\.)([A-Z])`)
+
+// withoutPackages removes the package from these names, so that a test counts as unchanged if they have only moved.
+func withoutPackages(source string) string {
+	aligned, err := format.Source([]byte(cliPackages.ReplaceAllString(source, "$1")))
+	if err != nil {
+		return source
+	}
+	return string(aligned)
+}
+
 // unchangedTests returns the tests that are equal in two versions of a Go file. It returns none if a declaration
 // other than a test or an import has changed.
 func unchangedTests(t *testing.T, released, today string) (names []string) {
 	t.Helper()
-	released, today = withoutMarks.Replace(released), withoutMarks.Replace(today)
+	released, today = withoutPackages(withoutMarks.Replace(released)), withoutPackages(withoutMarks.Replace(today))
 	file, err := parser.ParseFile(token.NewFileSet(), "", released, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
