@@ -127,7 +127,7 @@ type restorePoint struct {
 	At time.Time `json:"at,omitzero"` // as --at was understood
 }
 
-// restorePoint combines the extracted state x with the backup folder's name and the requested time. It prints warnings
+// RestorePoint combines the extracted state x with the backup folder's name and the requested time. It prints warnings
 // if files were damaged, or if x may differ from the requested state.
 func (b *Source) RestorePoint(x archive.Extracted) restorePoint {
 	for _, damage := range x.Skipped {

@@ -136,7 +136,7 @@ func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
 		out.addr, out.host = c.RemoteAddr().String(), host
 		context.AfterFunc(out.closed, func() { closed(nil) })
 		if to.Add(ctx, out) != nil {
-			out.Close()
+			_ = out.Close() // the port is closing
 		}
 	}
 }

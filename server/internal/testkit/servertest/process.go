@@ -116,7 +116,7 @@ func shrinkBuffers(store *kv.Store) {
 		"hub.Limits.Queue": 32 << 10, "hub.Limits.Tail": 16 << 10,
 		"applier.limits.firstBatch": 4 << 10, "applier.limits.laterBatches": 2 << 10,
 	} {
-		field := reflect.ValueOf(store)
+		field := reflect.ValueOf(store).Elem().FieldByName("parts").Elem()
 		for name := range strings.SplitSeq(path, ".") {
 			field = reflect.Indirect(field).FieldByName(name)
 		}
