@@ -54,7 +54,7 @@ LINT := GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER))
 # The linter analyzes all that a module imports, so the tests of Kubernetes are linted only at full depth.
 LINTED := . tools/release hashicorp bench test/containers test/etcd $(call depth,,test/etcd/kubernetes)
 lint: $(LINTER) ## run the linters of .golangci.yml
-	for module in $(LINTED); do echo "lint $$module"; (cd $$module && $(LINT) ./...) || exit; done
+	for module in $(LINTED); do echo "lint $$module"; (cd $$module && $(LINT) ./...) || failed=1; done; exit $${failed:-0}
 # The linter is pinned in a module of its own, so that its dependencies stay out of ours.
 bin/golangci-lint: tools/go.mod tools/go.sum
 	go -C tools build -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
