@@ -38,8 +38,8 @@ func (c *Changes) Notify() {
 
 // Await waits until the condition holds or the timeout expires. It returns false if ctx has ended.
 //
-// The condition must be quick and must not block. It is evaluated on the goroutine that applies commands, so that a
-// write wakes only the services it affects.
+// The condition must be quick and must not block. It is evaluated on the goroutine that calls Notify, so that a
+// change wakes only the callers that it affects.
 func (c *Changes) Await(ctx context.Context, timeout time.Duration, ready func() bool) bool {
 	w := &waiter{ready, make(chan struct{})}
 	c.mu.Lock()

@@ -65,7 +65,7 @@ func WithHint(err error, hint string) error {
 	return &ExitError{Err: err, Code: ExitCodeOf(err), Hint: hint}
 }
 
-// IfMissing returns an error with the exit code Incomplete, or nil if missing is empty. Each string describes data that
+// IfMissing returns an error with the code [ExitIncomplete], or nil if missing is empty. Each string describes data that
 // a command, such as a restore, could not recover.
 func IfMissing(missing []string) error {
 	if len(missing) == 0 {
