@@ -14,11 +14,12 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
-// With one entry for each sync, the burst would need 12 s, which is more than the server's timeout. The test is not
-// parallel, because a lack of CPU time would lead to refusals too.
+// With one entry for each sync, the burst would need 40 s, and the server's timeout is 25 s. A lack of CPU time would
+// lead to refusals too, so these times are long and the test is not parallel. Its namesake in server/test/virtual uses
+// the default timeouts.
 func TestSlowDiskCarriesABurstOfLargePuts(t *testing.T) {
 	depth.Slow(t)
-	disk := &delay.Delay{Duration: 300 * time.Millisecond}
+	disk := &delay.Delay{Duration: time.Second}
 	disk.Suspended.Store(true)
 	if err := disk.Syncs(func() (<-chan struct{}, error) { return t.Context().Done(), nil }); err != nil {
 		t.Skipf("this machine can't slow a disk down: %v", err)
@@ -26,12 +27,12 @@ func TestSlowDiskCarriesABurstOfLargePuts(t *testing.T) {
 	ms := founders(t, 3)
 	for _, m := range ms {
 		m.Wrap = disk.Syncs
-		// A log write that starts a segment needs four syncs. With the default timeout it would count as a stall.
-		m.start("--election-timeout", "2s")
+		// A log write that starts a segment needs four syncs, and must not count as a stall.
+		m.start("--election-timeout", "10s")
 	}
 	ready(t, ms...)
 	put := func(c *clientv3.Client, key, value string) {
-		ctx, cancel := context.WithTimeout(t.Context(), attempt)
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
 		if _, err := c.Put(ctx, key, value); err != nil {
 			t.Errorf("put %s: %v", key, err)
