@@ -119,8 +119,8 @@ type DamageTracker struct {
 	record atomic.Pointer[DamageRecord]
 }
 
-// OpenDamageTracker loads the data directory's record of damage and repairs. If the record itself is damaged, OpenDamageTracker starts with an
-// empty one; any unrepaired damage will be detected again.
+// OpenDamageTracker loads the data directory's record of damage and repairs. If the record itself is damaged,
+// the tracker starts with an empty one; any unrepaired damage will be detected again.
 func OpenDamageTracker(dir *Dir) (*DamageTracker, error) {
 	var r DamageRecord
 	if _, err := dir.LoadRepairs(&r); err != nil && !errors.Is(err, ErrDamaged) {

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// JournalWriter changes the backup journal during an Apply call. It keeps the changes in memory until [JournalWriter.Write] adds them
-// to the last batch of the call.
+// JournalWriter changes the backup journal during an Apply call. It keeps the changes in memory until
+// [JournalWriter.Write] adds them to the last batch of the call.
 type JournalWriter struct {
 	StoredJournalState // including the changes that are not written yet
 

@@ -23,8 +23,8 @@ import (
 // and reports what is missing. It changes nothing in the directory.
 //
 // The store, each snapshot and the empty state are starting points, from which the log is applied as far as it is
-// intact. If the log can be applied to its end from an intact starting point, nothing is missing. Otherwise Save also
-// tries the intact blocks of the damaged starting points, and saves the state with the highest revision.
+// intact. If the log can be applied to its end from an intact starting point, nothing is missing. Otherwise Salvage
+// also tries the intact blocks of the damaged starting points, and saves the state with the highest revision.
 //
 // Paths refer to the file system that the context carries; see package fsys.
 

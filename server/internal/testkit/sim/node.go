@@ -133,8 +133,9 @@ func (n *node) wipe() {
 }
 
 // stopSecondFounding keeps a node that founded the cluster alone, and then lost its disk, from founding a second
-// cluster. Such a node learns of the existing cluster only if a member dials it (see "Limits" in docs/operate/members/formation.md).
-// If none has done so in time, stopSecondFounding restarts the node in join-only mode, as an operator would.
+// cluster. Such a node learns of the existing cluster only if a member dials it (see "Limits" in
+// docs/operate/members/formation.md). If none has done so in time, stopSecondFounding restarts the node in join-only
+// mode, as an operator would.
 func (p *process) stopSecondFounding() {
 	n, w := p.node, p.node.w
 	if n.lives == 0 || !p.view.AboutToFound || p.dialled || p.ticks < int(listenFor/heartbeat)-1 {
