@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"testing"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -101,6 +102,13 @@ func (r *run) drawOptions() {
 		}
 	}
 	r.say("settings: %v, latency %v, sync %v", names, r.options.latency, r.options.sync)
+}
+
+// Small buffers are set by reflection, and the one seed of a quick drill doesn't draw them.
+func TestServerStartsWithSmallBuffers(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		c.Found(1, func(h *servertest.Host) { h.SmallBuffers = true })
+	})
 }
 
 // permission returns the permission to read and write all keys with a prefix.
