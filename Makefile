@@ -26,7 +26,7 @@ check-changed: ## the checks for the files that differ from main (CHANGED=-n onl
 	GOLANGCI_LINT_CACHE='$(LINT_CACHE)' exec bin/changed $(CHANGED)
 gate: ## all checks that a release needs; repeat it to resume (GATE=-n lists the steps, GATE=STEP runs one)
 	go build -o bin/changed ./test/changed
-	GOFLAGS="$$(go env GOFLAGS) -trimpath -count=1" CGO_ENABLED=0 exec bin/changed -gate $(GATE)
+	GOFLAGS="$$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -count=1" CGO_ENABLED=0 exec bin/changed -gate $(GATE)
 
 # The first tier.
 
@@ -51,10 +51,14 @@ LINTER ?= bin/golangci-lint
 LINT_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/golangci-lint/checkout$(subst /,-,$(CURDIR))
 # The memory limit bounds the linter's heap if GOGC is high, as in CI.
 LINT := GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run --config $(CURDIR)/.golangci.yml
-# The linter analyzes all that a module imports, so the tests of Kubernetes are linted only at full depth.
-LINTED := . tools/release hashicorp bench test/containers test/etcd $(call depth,,test/etcd/kubernetes)
+# The linter analyzes all that a module imports. In one workspace, it analyzes the common imports only once. The
+# modules' go.sum files cover all code that it reads. The tests of Kubernetes are linted only at full depth.
+LINTED := . ./bench ./hashicorp ./test/containers ./test/etcd ./tools/release
+WORKSPACE := GOWORK=$(CURDIR)/bin/lint.work GOSUMDB=off
 lint: $(LINTER) ## run the linters of .golangci.yml
-	for module in $(LINTED); do echo "lint $$module"; (cd $$module && $(LINT) ./...) || failed=1; done; exit $${failed:-0}
+	mkdir -p bin && rm -f bin/lint.work && $(WORKSPACE) go work init $(LINTED)
+	$(WORKSPACE) $(LINT) $(LINTED:%=%/...)
+	$(call depth,,cd test/etcd/kubernetes && $(LINT) ./...)
 # The linter is pinned in a module of its own, so that its dependencies stay out of ours.
 bin/golangci-lint: tools/go.mod tools/go.sum
 	go -C tools build -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint

@@ -28,7 +28,7 @@ jobs:
       GOCACHE: /cache/build
       GOMODCACHE: /cache/modules
       LINT_CACHE: /cache/lint
-      GOFLAGS: -trimpath -count=1 # as in .ci/run
+      GOFLAGS: -trimpath -gcflags=all=-dwarf=false -count=1 # as in .ci/run
       CGO_ENABLED: "0"
     steps:
       # This checks out a merge commit, whose first parent is the target branch.
