@@ -11,7 +11,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -241,7 +240,6 @@ func scanVersionsBetween(
 		return true, err
 	}
 	for next != nil {
-		processors.UseAll()
 		lower, next, left = next, nil, iteratorBytes
 		if err := mvcc.VisitEntries(db, lower, upper, step); err != nil {
 			return err

@@ -6,7 +6,6 @@ import (
 
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -19,8 +18,6 @@ func (n *Node) appender() {
 		if jobs == nil {
 			return
 		}
-		// Let a leader's transport send the entries before this sync, so that the followers sync in parallel.
-		processors.BeforeBlocking()
 		for len(jobs) > 0 {
 			n.writing.start()
 			start := time.Now()

@@ -32,7 +32,6 @@ func Main() {
 		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	}
 	p := &cmdline.Process{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: config.Environment(os.Environ()), Exit: os.Exit}
-	p.OwnsRuntime = true
 	args, _ := servecmd.ContainerCommand(os.Args[0], os.Args[1:], p.Env)
 	wording.SetProgram(servecmd.Program(args))
 	os.Exit(int(runAs(p, os.Args[0], os.Args[1:])))

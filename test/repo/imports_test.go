@@ -9,7 +9,7 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that import only each other.
-	small = "internal/address internal/clock internal/descriptors internal/fair internal/processors " +
+	small = "internal/address internal/clock internal/descriptors internal/fair " +
 		"internal/socket internal/textfile internal/timeline internal/units internal/wait internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
@@ -30,7 +30,6 @@ var allowed = map[string]string{
 	"internal/deps":        small + "statemachine internal/compare internal/storage/fsys",
 	"internal/descriptors": "internal/wait",
 	"internal/fair":        "",
-	"internal/processors":  "internal/wait",
 	"internal/wording":     "",
 	"internal/socket":      "",
 	"internal/textfile":    "",
@@ -59,8 +58,7 @@ var allowed = map[string]string{
 
 	// The store and the server import neither the core nor the runtime.
 	"internal/kvshared": files,
-	"kv": files + "statemachine internal/kvshared internal/descriptors internal/fair " +
-		"internal/processors internal/wait",
+	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/fair internal/wait",
 	"server":            small + public + files + "kv internal/kvshared internal/compare internal/deps internal/diagnose internal/network/certs internal/setting",
 	"server/cli":        small + public + files + "kv server internal/deps internal/kvshared internal/network/certs internal/testkit/loopback",
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -15,7 +16,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/internal/kvshared/storefs"
-	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -283,7 +283,7 @@ func (c *copier) copyTables(progress func(percent int)) error {
 	}
 	var others []*copiedTable
 	g, ctx := errgroup.WithContext(c.ctx)
-	g.SetLimit(min(max(processors.Count()/2, 2), 4))
+	g.SetLimit(min(max(runtime.GOMAXPROCS(0)/2, 2), 4))
 	c.ctx = ctx
 	g.Go(func() (err error) {
 		others, err = c.writeOthers()

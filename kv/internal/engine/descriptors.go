@@ -3,19 +3,19 @@ package engine
 import (
 	"cmp"
 	"io"
+	"runtime"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/internal/descriptors"
-	"github.com/musterhq/muster/internal/processors"
 )
 
 // openPebble opens a database that keeps about the given number of tables open. Pebble's own option for
 // that, MaxOpenFiles, can't go below 64.
 func openPebble(dir string, o *pebble.Options, tables int) (*pebble.DB, error) {
 	const minShardTables = 16
-	o.FileCache = pebble.NewFileCache(max(min(processors.Count(), tables/minShardTables), 1), tables)
+	o.FileCache = pebble.NewFileCache(max(min(runtime.GOMAXPROCS(0), tables/minShardTables), 1), tables)
 	defer o.FileCache.Unref() // the database has its own reference
 	return pebble.Open(dir, o)
 }

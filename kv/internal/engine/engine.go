@@ -15,7 +15,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
-	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/statemachine"
@@ -97,7 +96,6 @@ func (e *Engine) Open(dir string, attach func(*Database) error) (err error) {
 	if err != nil {
 		return fmt.Errorf("kv: open store %s: %w", dir, err)
 	}
-	processors.UseAll() // Pebble derives the number of cache shards from GOMAXPROCS
 	e.cache = pebble.NewCache(e.CacheBytes)
 	d, err := e.openDatabase(name)
 	if err == nil {

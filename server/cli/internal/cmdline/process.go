@@ -23,8 +23,6 @@ type Process struct {
 	Exit     func(code int)
 	Signals  chan os.Signal // if not nil, replaces the signals of the operating system
 	Network  muster.Network // if not nil, replaces the network of the operating system
-	// OwnsRuntime is set if the command is alone in its process, and so may change the settings of the Go runtime.
-	OwnsRuntime bool
 }
 
 // advised is an error whose text consists of a cause, and advice for the operator.

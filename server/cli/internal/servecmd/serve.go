@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/deps"
-	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
@@ -98,9 +97,6 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 	defer cancel()
 	if p.Env["GOGC"] == "" {
 		cmdline.TuneGC(ctx)
-	}
-	if p.OwnsRuntime && p.Env["GOMAXPROCS"] == "" {
-		go processors.Adapt(ctx)
 	}
 	cfg.Fatal = func(err error) {
 		log.Error("the store failed", "err", err)

@@ -2,11 +2,11 @@ package budget
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/fair"
-	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/internal/socket"
 )
 
@@ -32,7 +32,7 @@ func NewSlots(n int) *Slots { return &Slots{free: int64(n)} }
 // NewProcessors returns a semaphore with one slot for each processor. A request that holds a slot may block, for
 // example on the disk, and leave its processor idle. To use that time, the semaphore admits additional requests
 // whenever a processor is idle.
-func NewProcessors() *Slots { return &Slots{free: int64(processors.Count()), processors: true} }
+func NewProcessors() *Slots { return &Slots{free: int64(runtime.GOMAXPROCS(0)), processors: true} }
 
 // Run calls work when a slot is free. If ctx ends first, Run returns the error of ctx.
 func (s *Slots) Run(ctx context.Context, c Client, work func()) error {
@@ -89,7 +89,6 @@ func newSlotWaiter(f fair.Flow, cost, slots int64) *fair.Waiter[slotWaiter] {
 
 // wait queues w by calling add(w), and releases the caller's slots. It then blocks until w is admitted or ctx ends.
 func (s *Slots) wait(ctx context.Context, w *fair.Waiter[slotWaiter], add func(*fair.Waiter[slotWaiter]), held int64) error {
-	processors.UseAll() // the request is a long one, or others are ahead of it
 	s.mu.Lock()
 	add(w)
 	s.free += held

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
+	"runtime"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -11,14 +12,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/fair"
-	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 
 // newPasswordSlots returns a semaphore that limits password hashing to half of the CPUs. Hashing is deliberately slow
 // and any client can trigger it, so it could otherwise starve other requests.
-func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, processors.Count()/2)) }
+func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, runtime.GOMAXPROCS(0)/2)) }
 
 // WaitingForPasswords describes the requests that wait for a password to be hashed.
 func (s *Server) WaitingForPasswords() fair.Waiting { return s.passwords.Waiting() }

@@ -5,6 +5,7 @@ package gateway
 import (
 	"context"
 	"net/http"
+	goruntime "runtime"
 	"sync"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
@@ -14,7 +15,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/musterhq/muster/internal/processors"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 
@@ -38,7 +38,7 @@ type Gateway struct {
 // New returns a gateway to the gRPC server behind conn. maxMessage is that server's message size limit in bytes. Large
 // requests must first reserve memory from the given [budget.Intake].
 func New(conn *grpc.ClientConn, maxMessage int, intake *budget.Intake) *Gateway {
-	g := &Gateway{maxMessage: jsonPerByte * int64(maxMessage), decoders: budget.NewSlots(processors.Count()), intake: intake}
+	g := &Gateway{maxMessage: jsonPerByte * int64(maxMessage), decoders: budget.NewSlots(goruntime.GOMAXPROCS(0)), intake: intake}
 	g.closed, g.close = context.WithCancel(context.Background())
 	mux := runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, limited{marshaler(), g.maxMessage}),
