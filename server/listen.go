@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
-	"github.com/musterhq/muster/internal/socket"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/clientport/listener"
 )
@@ -102,7 +101,7 @@ func (c Config) listen(endpoints []*endpoint, purpose string, flag wording.Name)
 			return errors.Join(fmt.Errorf("listen for %s on %s: %w (choose another with %s)", purpose, e.addr, err, flag),
 				closeAll(endpoints[:i]))
 		}
-		e.Listener = deps.Of(c.Node.Internal).Descriptors.Listen(socket.WrapListener(e.Listener), descriptors.Client)
+		e.Listener = deps.Of(c.Node.Internal).Descriptors.Listen(e.Listener, descriptors.Client)
 	}
 	return nil
 }

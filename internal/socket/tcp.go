@@ -1,3 +1,4 @@
+// Package socket opens TCP connections between members, and lets a busy goroutine yield to those with ready sockets.
 package socket
 
 import (
@@ -16,16 +17,11 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interv
 // Listen listens at addr.
 func (TCP) Listen(addr string) (net.Listener, error) {
 	lc := net.ListenConfig{KeepAliveConfig: keepAlive}
-	l, err := lc.Listen(context.Background(), "tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	return WrapListener(l), nil
+	return lc.Listen(context.Background(), "tcp", addr)
 }
 
 // Dial connects to addr.
 func (TCP) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	d := net.Dialer{KeepAliveConfig: keepAlive}
-	c, err := d.DialContext(ctx, "tcp", addr)
-	return Wrap(c), err
+	return d.DialContext(ctx, "tcp", addr)
 }

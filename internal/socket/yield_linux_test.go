@@ -1,11 +1,29 @@
 package socket
 
 import (
+	"net"
 	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
 )
+
+// connect returns the two ends of a TCP connection.
+func connect(t *testing.T) (a, b net.Conn) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if a, err = net.Dial("tcp", l.Addr().String()); err != nil {
+		t.Fatal(err)
+	}
+	if b, err = l.Accept(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { a.Close(); b.Close() })
+	return a, b
+}
 
 // If Yield only called runtime.Gosched, the reading goroutine would run only after thousands of calls.
 func TestYieldLetsAReaderRun(t *testing.T) {
