@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/musterhq/muster/internal/testkit/testkube"
 	"github.com/musterhq/muster/internal/testkit/testproc"
@@ -31,8 +32,12 @@ type container struct {
 	terminate, kill context.CancelFunc
 }
 
+// lastContainer numbers the containers of all tests. A number names the container's network link, which the kernel
+// deletes only some time after the container has ended.
+var lastContainer atomic.Int32
+
 func (k *kubernetes) newContainer(p pod) *container {
-	c := &container{pod: p, spec: p.Spec.Containers[0], k: k, id: k.lastAddr.Add(1), volumes: map[string]string{}}
+	c := &container{pod: p, spec: p.Spec.Containers[0], k: k, id: lastContainer.Add(1), volumes: map[string]string{}}
 	c.ip, c.dir = fmt.Sprintf("10.99.%d.%d", 1+c.id/256, c.id%256), filepath.Join(k.dir, p.Metadata.UID)
 	c.process.Log = c.dir + ".log"
 	c.exists, c.kill = context.WithCancel(k.t.Context())

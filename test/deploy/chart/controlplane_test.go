@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,7 +28,6 @@ type kubernetes struct {
 	plane *testkube.ControlPlane
 	group sync.WaitGroup
 
-	lastAddr   atomic.Int32
 	containers sync.Map // UID of a pod -> *container
 	slices     sync.Map // UID of an EndpointSlice -> endpointSlice
 	broken     sync.Map // has NAMESPACE/NAME of the pods that must not start
