@@ -1,4 +1,5 @@
-// Package socket opens TCP connections between members, and lets a busy goroutine yield to those with ready sockets.
+// Package socket opens TCP connections between members. It also provides [Yield], with which a long computation lets
+// other goroutines handle network traffic.
 package socket
 
 import (

@@ -32,8 +32,8 @@ type container struct {
 	terminate, kill context.CancelFunc
 }
 
-// lastContainer numbers the containers of all tests. A number names the container's network link, which the kernel
-// deletes only some time after the container has ended.
+// lastContainer is the ID of the newest container. IDs must be unique across tests, because the ID is part of the name
+// of the container's network link, and the kernel deletes that link asynchronously.
 var lastContainer atomic.Int32
 
 func (k *kubernetes) newContainer(p pod) *container {
