@@ -49,7 +49,7 @@ type receipt struct {
 var errBad = errors.New("bad item")
 
 func (l *list) apply(i item, info typed.Info) (receipt, error) {
-	if i == "bad" {
+	if strings.HasPrefix(string(i), "bad") {
 		return receipt{}, fmt.Errorf("command %d: %w", info.Seq, errBad)
 	}
 	l.Items = append(l.Items, string(i))

@@ -2,6 +2,7 @@ package typed
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed/internal/exact"
@@ -18,6 +19,11 @@ type contents[S, R any] struct {
 
 	results    resultHashes // of the commands since the start or the last Load; not in snapshots
 	unreported []byte       // see reports.save; only set to pass it to or from a snapshot
+}
+
+// info describes the last command.
+func (c *contents[S, R]) info() Info {
+	return Info{Seq: c.seq, Time: time.Unix(0, c.time).UTC(), Version: c.version}
 }
 
 func newState[S any]() *S {

@@ -7,7 +7,6 @@ import (
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/time/rate"
 
@@ -28,6 +27,7 @@ type machine[S, C, R any] struct {
 	mu       sync.RWMutex
 	contents contents[S, R]
 	waiters  waiters
+	readers  []*changeQueue[R] // one for each loop over Replica.Changes
 
 	// keysMu lets a submission look up idempotency keys (contents.keys) without mu. Changing the keys needs both locks.
 	// The application's code runs with mu held, but never with keysMu. So if that code submits a command by mistake, it
@@ -129,7 +129,7 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	}
 
 	c.seq++
-	value, rejected := m.call(Info{Seq: c.seq, Time: time.Unix(0, c.time).UTC(), Version: c.version}, undecoded)
+	value, rejected := m.call(c.info(), undecoded)
 	if e.awaitsReport && e.program <= m.opt.AppVersion {
 		m.reports.addUnreported(c.seq)
 	}
@@ -154,6 +154,9 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	}
 	m.publish()
 	m.wakeWaiters(value, rejected)
+	if len(m.readers) > 0 {
+		m.queueChange(e, o)
+	}
 	return o
 }
 
@@ -228,5 +231,8 @@ func (m *machine[S, C, R]) Load(r io.Reader) error {
 	m.reports.load(loaded.seq, loaded.unreported)
 	m.publish()
 	m.waiters.wakeAll()
+	for _, q := range m.readers {
+		q.discard()
+	}
 	return nil
 }

@@ -70,7 +70,8 @@ type Replica[S, C, R any] struct {
 
 	versions versionCheck
 	attached chan struct{} // closed by Attach
-	caughtUp atomic.Bool   // the machine was up to date at some time
+	replayed atomic.Bool   // applyCommitted has succeeded
+	caughtUp atomic.Bool   // catchUp has succeeded
 
 	mu    sync.Mutex
 	free  []*slot
@@ -168,6 +169,11 @@ func (r *Replica[S, C, R]) Attach(node *muster.Node) {
 	case r.machine.format.node.CompareAndSwap(nil, node):
 		close(r.attached)
 		go r.machine.sendReports(node)
+		go func() { // catch up now, so that a first Wait works even if the quorum is lost later
+			if ctx := context.Background(); retry(ctx, func() error { return node.Ready(ctx) }) == nil {
+				_ = r.applyCommitted(ctx) // after an error, the next caller tries again
+			}
+		}()
 	case r.Node() != node:
 		panic("typed: Attach of a second node; each start of a node needs a new Replica")
 	}
@@ -199,8 +205,8 @@ func (r *Replica[S, C, R]) Read(ctx context.Context, read func(state *S)) error 
 	return nil
 }
 
-// catchUp waits until the machine has applied everything that was committed before the call.
-func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
+// applyCommitted waits until the machine has applied everything that was committed before the call.
+func (r *Replica[S, C, R]) applyCommitted(ctx context.Context) error {
 	node, err := r.waitForNode(ctx)
 	if err != nil {
 		return err
@@ -213,8 +219,17 @@ func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
+	r.replayed.Store(true)
+	return nil
+}
+
+// catchUp calls applyCommitted, and waits until members with an older version can no longer reject those commands.
+func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
+	if err := r.applyCommitted(ctx); err != nil {
+		return err
+	}
 	reports := &r.machine.reports
-	if err := reports.await(ctx, node, reports.lastUnreported()); err != nil && !errors.Is(err, errNoReport) {
+	if err := reports.await(ctx, r.Node(), reports.lastUnreported()); err != nil && !errors.Is(err, errNoReport) {
 		return err // older members may still dismiss that command
 	}
 	r.caughtUp.Store(true)

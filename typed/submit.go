@@ -13,8 +13,8 @@ import (
 )
 
 // Submit replicates a command, and returns the result of the apply function. It retries until ctx
-// ends, through changes of the leader, lost messages and overload. However often it retries, the
-// command is applied at most once. The result shares no memory with the state.
+// ends, through changes of the leader, lost messages, overload and full disks. However often
+// it retries, the command is applied at most once. The result shares no memory with the state.
 //
 // With a context from [muster.Node.Lead], the command is applied in that term or never.
 //

@@ -11,9 +11,13 @@ import (
 	"github.com/musterhq/muster"
 )
 
-// Wait calls done with this member's state, at once and then after changes, until done returns
-// true. Several commands may be applied between two calls. The rules of [Replica.ReadStale] apply
-// to done. Errors: [muster.ErrStopped], and the error of ctx.
+// Wait calls done with this member's state, and again after changes, until done returns true. Several commands may be
+// applied between two calls. The rules of [Replica.ReadStale] apply to done.
+// Errors: [muster.ErrStopped], [muster.ErrWitness], and the error of ctx.
+//
+// The state is never older than what was committed when the node started, so done doesn't see the replay of the log
+// after a restart. So Wait blocks until the member has reached a leader once. From then on it needs no quorum, and
+// the state may lag behind the cluster's.
 //
 // Each command wakes each call of Wait. For many calls at once, such as long polls, use [Replica.WaitFor].
 func (r *Replica[S, C, R]) Wait(ctx context.Context, done func(state *S) bool) error {
@@ -40,10 +44,7 @@ func (r *Replica[S, C, R]) WaitFor(ctx context.Context, topic string, done func(
 type topical[C, R any] interface{ Topics(C, R) []string }
 
 func (r *Replica[S, C, R]) wait(ctx context.Context, topic string, done func(*S) bool) error {
-	node, err := r.waitForNode(ctx)
-	if err == nil && !node.Status().Self.NodeRole.StoresData() {
-		return muster.ErrWitness
-	}
+	node, err := r.awaitReplay(ctx)
 	for waiters := &r.machine.waiters; err == nil && ctx.Err() == nil; {
 		var s *signal
 		r.ReadStale(func(state *S) {
@@ -59,6 +60,18 @@ func (r *Replica[S, C, R]) wait(ctx context.Context, topic string, done func(*S)
 		}
 	}
 	return cmp.Or(err, ctx.Err())
+}
+
+// awaitReplay waits until the machine has applied everything that was committed when the node started.
+func (r *Replica[S, C, R]) awaitReplay(ctx context.Context) (*muster.Node, error) {
+	if r.replayed.Load() {
+		return r.Node(), nil
+	}
+	err := r.applyCommitted(ctx)
+	if err != nil && ctx.Err() != nil && r.Node() != nil {
+		err = ctx.Err() // callers may compare it with ==
+	}
+	return r.Node(), err
 }
 
 // receive waits for c. It returns an error if ctx ends or the node stops first.
