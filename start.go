@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/repair"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
@@ -133,6 +134,7 @@ func (s *starting) start() (*Node, error) {
 		limit = min(limit, logBytesWithoutData)
 	}
 	s.cfg.SnapshotLogBytes = min(cfg.SnapshotLogBytes, limit)
+	ballast.MakeRoomToStart(s.FS, cfg.DataDir)
 	var err error
 	s.disk, err = repair.Open(cfg.DataDir, repair.Options{
 		Dir: datadir.Options{FS: s.FS, Name: cfg.Name, Room: s.room},

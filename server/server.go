@@ -169,7 +169,6 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if cfg.Tracing.Enabled {
 		nodeDeps.Timeline = new(timeline.Timeline)
 	}
-	space.MakeRoomToStart(cfg.fs(), nc.DataDir)
 	node, err := muster.Start(ctx, nc, cfg.machine(store))
 	if err != nil {
 		return nil, errors.Join(err, closePorts())

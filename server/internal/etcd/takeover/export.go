@@ -19,11 +19,11 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/etcd/etcddir"
-	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // exportDir is the subdirectory in which Export prepares etcd's files. Export locks it like a node's data directory.
@@ -112,7 +112,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 		return out, err
 	}
 	staging := filepath.Join(dir, exportDir)
-	if err := cmp.Or(os.RemoveAll(staging), space.RemoveReserve(fsys.OS, dir), os.Mkdir(staging, 0o700)); err != nil {
+	if err := cmp.Or(os.RemoveAll(staging), ballast.Remove(fsys.OS, dir), os.Mkdir(staging, 0o700)); err != nil {
 		return out, err
 	}
 	lock, err := lockNode(staging)

@@ -25,10 +25,10 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/restore"
 	"github.com/musterhq/muster/server/internal/etcd/etcddir"
-	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // Start describes a node that is about to start, for [Prepare].
@@ -50,7 +50,7 @@ func Prepare(ctx context.Context, s Start) error {
 	if err := checkNoExport(dir); err != nil {
 		return err
 	}
-	space.MakeRoomToStart(fsys.OS, dir)
+	ballast.MakeRoomToStart(fsys.OS, dir)
 	r, err := resumeRecord(dir, s.Log)
 	if err != nil {
 		return err

@@ -13,6 +13,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
@@ -55,14 +57,14 @@ type Reserve struct {
 	releaseAll atomic.Bool
 
 	// Each background task has its own goroutine, so that a task that waits for the disk doesn't block the others.
-	checks, adjustments, snapshots, reclaims, yields, transfers *task
+	checks, adjustments, snapshots, reclaims, yields, transfers *wait.Task
 
 	// These fields are used only by the method check.
 	silent   map[cluster.NodeID]time.Time // since when each voter has not responded
 	failedAt time.Time                    // when the alarm last could not be raised
 
 	// These fields are used only by the method adjustBallast.
-	ballast *ballast
+	ballast *ballast.Ballast
 	loaded  time.Time
 }
 
@@ -108,12 +110,12 @@ func NewReserve(m *service.Member, node Node) *Reserve {
 	r.reclaimed.Store(&reclaimResult{})
 	r.held.Store(&amount{})
 	r.released.Store(&time.Time{})
-	r.checks = newTask(r.check, checkInterval, 2*time.Millisecond)
-	r.adjustments = newTask(r.adjustBallast, checkInterval, 10*time.Millisecond)
-	r.snapshots = newTask(r.snapshot, 0, 10*time.Millisecond)
-	r.reclaims = newTask(r.reclaim, 0, 10*time.Millisecond)
-	r.yields = newTask(r.yield, 0, 10*time.Millisecond)
-	r.transfers = newTask(r.stepDown, 0, 3*m.ElectionTimeout)
+	r.checks = wait.NewTask(r.check, checkInterval, 2*time.Millisecond)
+	r.adjustments = wait.NewTask(r.adjustBallast, checkInterval, 10*time.Millisecond)
+	r.snapshots = wait.NewTask(r.snapshot, 0, 10*time.Millisecond)
+	r.reclaims = wait.NewTask(r.reclaim, 0, 10*time.Millisecond)
+	r.yields = wait.NewTask(r.yield, 0, 10*time.Millisecond)
+	r.transfers = wait.NewTask(r.stepDown, 0, 3*m.ElectionTimeout)
 	return r
 }
 
@@ -128,20 +130,20 @@ func (r *Reserve) Service() service.Service {
 		Why:      r.why,
 		Gauges: func(gauge service.Gauge) {
 			gauge("muster_disk_reserve_bytes", "Space that the member keeps for deletes and compactions.",
-				float64(r.state.Load().needed().bytes))
+				float64(r.state.Load().needed().Bytes))
 		},
 	}
 }
 
 func (r *Reserve) run(ctx context.Context) {
 	var tasks sync.WaitGroup
-	for _, t := range []*task{r.adjustments, r.snapshots, r.reclaims, r.yields, r.transfers} {
-		tasks.Go(func() { t.loop(ctx) })
+	for _, t := range []*wait.Task{r.adjustments, r.snapshots, r.reclaims, r.yields, r.transfers} {
+		tasks.Go(func() { t.Loop(ctx) })
 	}
 	tasks.Go(func() {
-		_ = r.adjustments.await(ctx) // the ballast counts as available
-		r.checks.wake()
-		r.checks.loop(ctx)
+		_ = r.adjustments.Await(ctx) // the ballast counts as available
+		r.checks.Wake()
+		r.checks.Loop(ctx)
 	})
 	ended := make(chan struct{})
 	go func() {
@@ -161,10 +163,10 @@ func (r *Reserve) why() []event.Reason {
 		return nil
 	}
 	have, need := st.available(), st.needed()
-	if st.total.bytes > 0 && have.bytes < need.bytes {
-		return []event.Reason{diagnose.DiskReserve(event.Bytes(have.bytes), r.m.DataDir, event.Bytes(need.bytes))}
+	if st.total.Bytes > 0 && have.Bytes < need.Bytes {
+		return []event.Reason{diagnose.DiskReserve(event.Bytes(have.Bytes), r.m.DataDir, event.Bytes(need.Bytes))}
 	}
-	inodes := func(a amount) string { return event.Count(int(a.inodes), "inode") }
+	inodes := func(a amount) string { return event.Count(int(a.Inodes), "inode") }
 	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}
 }
 
@@ -180,12 +182,12 @@ func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 	if alarmed {
 		want = st.fluctuation()
 	}
-	if st.total.bytes == 0 || st.headroom().bytes >= max(want.bytes, st.storeBytes/4) {
+	if st.total.Bytes == 0 || st.headroom().Bytes >= max(want.Bytes, st.storeBytes/4) {
 		return st.short(), false // inodes may be short
 	}
 	// Blame the store for the lack of space if it takes up at least a third of the used bytes. Its Raft log and
 	// snapshots can account for the rest.
-	return true, 3*st.storeBytes >= st.total.bytes-st.available().bytes
+	return true, 3*st.storeBytes >= st.total.Bytes-st.available().Bytes
 }
 
 // Admit reports whether the store can grow by cost bytes without using the reserved disk space. It may wait for a
@@ -194,7 +196,7 @@ func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 func (r *Reserve) Admit(ctx context.Context, cost int64) (bool, error) {
 	for checked := false; ; checked = true {
 		st := r.state.Load()
-		fits := st.spared || st.total.bytes == 0 || 2*cost <= st.available().bytes-st.margin().bytes/2
+		fits := st.spared || st.total.Bytes == 0 || 2*cost <= st.available().Bytes-st.margin().Bytes/2
 		if !st.undecided && (st.refuses || !fits) {
 			if checked {
 				return false, nil
@@ -211,7 +213,7 @@ func (r *Reserve) Admit(ctx context.Context, cost int64) (bool, error) {
 func (r *Reserve) awaitCheck(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, r.m.RequestTimeout)
 	defer cancel()
-	return r.checks.await(ctx)
+	return r.checks.Await(ctx)
 }
 
 // take tries to admit a put of the given size in bytes, and reports whether it succeeded. Each disk space check allows
@@ -236,14 +238,14 @@ func (r *Reserve) Applied() {
 		return
 	}
 	if st := r.state.Load(); r.m.Store.Written()-st.written > st.allowance()/2 {
-		r.checks.wake()
+		r.checks.Wake()
 	}
 }
 
 // Check measures the disk now. If space is short, it asks whether the other voters have room. It stops if ctx ends.
 func (r *Reserve) Check(ctx context.Context) {
 	if r != nil {
-		_ = r.checks.await(ctx) // the last measurement remains valid
+		_ = r.checks.Await(ctx) // the last measurement remains valid
 	}
 }
 
@@ -265,7 +267,7 @@ func (r *Reserve) Unreserved(free int64) int64 {
 		return free
 	}
 	st := r.state.Load()
-	return min(free, max(0, free+st.ballast.bytes-st.needed().bytes))
+	return min(free, max(0, free+st.ballast.Bytes-st.needed().Bytes))
 }
 
 // measure measures the disk and the store. A disk that can't be measured counts as having room.
@@ -280,10 +282,10 @@ func (r *Reserve) measure() space {
 		rewrites:   files.Rewrites,
 	}
 	if free, total, err := r.node.DiskSpace(); err == nil {
-		s.free.bytes, s.total.bytes = min(free, math.MaxInt64/2), total
+		s.free.Bytes, s.total.Bytes = min(free, math.MaxInt64/2), total
 	}
 	if u, err := r.m.Files().Usage(r.m.DataDir); err == nil {
-		s.free.inodes, s.total.inodes = int64(min(u.FreeInodes, math.MaxInt32)), int64(min(u.Inodes, math.MaxInt32))
+		s.free.Inodes, s.total.Inodes = int64(min(u.FreeInodes, math.MaxInt32)), int64(min(u.Inodes, math.MaxInt32))
 	}
 	return s
 }
@@ -293,7 +295,7 @@ func (r *Reserve) check(ctx context.Context) {
 	last := r.state.Load()
 	st := &state{written: r.m.Store.Written(), alarmed: last.alarmed, heldAt: last.heldAt}
 	st.space = r.measure()
-	if r.backupsHold(st.margin().bytes) {
+	if r.backupsHold(st.margin().Bytes) {
 		st.heldAt = time.Now()
 	}
 	becameShort := st.short() && !last.refuses && !last.spared
@@ -302,7 +304,7 @@ func (r *Reserve) check(ctx context.Context) {
 		r.holdPuts(st, last)
 	}
 	if st.tight() && st.rewrites != r.snapshotRewrites.Load() { // the snapshot keeps tables that the store has replaced
-		r.snapshots.wake()
+		r.snapshots.Wake()
 		if becameShort {
 			r.awaitSnapshot(ctx)
 			st.written = r.m.Store.Written()
@@ -310,18 +312,18 @@ func (r *Reserve) check(ctx context.Context) {
 		}
 	}
 	if st.lowest = st.headroom(); st.alarmed {
-		st.lowest = amount{min(st.lowest.bytes, last.lowest.bytes), min(st.lowest.inodes, last.lowest.inodes)}
+		st.lowest = amount{Bytes: min(st.lowest.Bytes, last.lowest.Bytes), Inodes: min(st.lowest.Inodes, last.lowest.Inodes)}
 	}
 	if (st.tight() || st.alarmed || r.reclaimIsRequested()) && r.reclaimIsDue() {
-		r.reclaims.wake()
+		r.reclaims.Wake()
 	}
 	if st.lacksRoom() {
 		st.spared, st.roomy = r.othersHaveRoom(ctx)
-		if st.mustReclaim() && st.ballast.bytes > 0 && r.reclaimed.Load().running {
+		if st.mustReclaim() && st.ballast.Bytes > 0 && r.reclaimed.Load().running {
 			// The store is being rewritten to free space, and the disk has filled up since that began. Release all
 			// reserved space, or the rewrite may never finish.
 			r.releaseAll.Store(true)
-			r.adjustments.wake()
+			r.adjustments.Wake()
 		}
 		r.takeFromBackups(ctx, st, last)
 	} else {
@@ -334,15 +336,15 @@ func (r *Reserve) check(ctx context.Context) {
 	if began := r.yieldBegan.Load(); began != nil && !freeing && !last.refuses {
 		freeing, since = true, *began
 	}
-	soonFreed := freeing && st.written-since < st.margin().bytes/2 && !last.nearlyFull()
+	soonFreed := freeing && st.written-since < st.margin().Bytes/2 && !last.nearlyFull()
 	st.refuses = st.short() && !st.spared && !soonFreed
 	r.setAlarm(ctx, st)
 	r.state.Store(st)
 	if st.spared && st.nearlyFull() {
-		r.transfers.wake()
+		r.transfers.Wake()
 	}
-	if st.plentiful() && st.ballast.bytes < st.ballastTarget().bytes/4*3 {
-		_ = r.adjustments.await(ctx) // fast writers must not outrun the ballast
+	if st.plentiful() && st.ballast.Bytes < st.ballastTarget().Bytes/4*3 {
+		_ = r.adjustments.Await(ctx) // fast writers must not outrun the ballast
 	}
 }
 
@@ -362,7 +364,7 @@ func (r *Reserve) awaitSnapshot(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	_ = r.snapshots.await(ctx) // the caller measures the result
+	_ = r.snapshots.Await(ctx) // the caller measures the result
 }
 
 // setAlarm raises or clears this member's alarm NOSPACE, and updates st.alarmed.

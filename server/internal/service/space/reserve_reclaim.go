@@ -60,7 +60,7 @@ func (r *Reserve) awaitStuck(ctx context.Context) error {
 }
 
 func (r *Reserve) reclaimNow(ctx context.Context) error {
-	if err := r.checks.await(ctx); err != nil {
+	if err := r.checks.Await(ctx); err != nil {
 		return err
 	}
 	if r.state.Load().plentiful() {
@@ -71,13 +71,13 @@ func (r *Reserve) reclaimNow(ctx context.Context) error {
 	}
 	if r.state.Load().nearlyFull() {
 		r.releaseAll.Store(true)
-		r.adjustments.wake()
+		r.adjustments.Wake()
 	}
 	r.awaitCompaction(ctx)
-	if err := r.reclaims.await(ctx); err != nil {
+	if err := r.reclaims.Await(ctx); err != nil {
 		return err
 	}
-	if err := r.checks.await(ctx); err != nil {
+	if err := r.checks.Await(ctx); err != nil {
 		return err
 	}
 	return r.reclaimed.Load().err
@@ -140,13 +140,13 @@ func (r *Reserve) reclaim(ctx context.Context) {
 	for range reclaimAttempts {
 		if r.state.Load().mustReclaim() {
 			r.releaseAll.Store(true)
-			_ = r.adjustments.await(ctx) // it fails only when the member stops
+			_ = r.adjustments.Await(ctx) // it fails only when the member stops
 		}
 		if r.m.Store.Files().Rewrites != r.snapshotRewrites.Load() {
-			_ = r.snapshots.await(ctx)
+			_ = r.snapshots.Await(ctx)
 		}
 		result.err = r.m.Store.Reclaim(ctx)
-		_ = r.snapshots.await(ctx)
+		_ = r.snapshots.Await(ctx)
 		if !fsys.IsFull(result.err) {
 			break
 		}
@@ -158,7 +158,7 @@ func (r *Reserve) reclaim(ctx context.Context) {
 	}
 	result.running, result.ended = false, time.Now()
 	r.reclaimed.Store(&result)
-	r.checks.wake()
+	r.checks.Wake()
 }
 
 // snapshot takes a new snapshot to free disk space: the old snapshot's hard links keep deleted SSTables on disk.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -25,30 +26,30 @@ const (
 // It deletes none while space is merely low, because the program that is filling the disk would take that space too.
 func (r *Reserve) adjustBallast(context.Context) {
 	if r.ballast == nil || time.Since(r.loaded) > reloadInterval {
-		r.ballast, r.loaded = newBallast(r.m.Files(), r.m.DataDir), time.Now()
+		r.ballast, r.loaded = ballast.Open(r.m.Files(), r.m.DataDir), time.Now()
 	}
 	b, st := r.ballast, r.state.Load()
-	defer func() { r.held.Store(new(b.size())) }()
+	defer func() { r.held.Store(new(b.Size())) }()
 	target, sinceRelease := st.ballastTarget(), time.Since(*r.released.Load())
 	released := false
 	switch {
 	case r.releaseAll.Swap(false):
-		released = b.release(b.size())
+		released = b.Release(b.Size())
 	case r.writeWaits(st):
-		r.checks.wake()
-		released = sinceRelease >= releasePause && b.release(r.nextPart())
+		r.checks.Wake()
+		released = sinceRelease >= releasePause && b.Release(r.nextPart())
 	case st.total == amount{}: // the disk is not measured yet, so the target is unknown
 	case st.short() || sinceRelease < growDelay && !st.plentiful() || r.m.Node.Glance().ClusterID.IsZero():
-	case b.size().bytes > 2*target.bytes: // the store has shrunk
-		b.release(amount{bytes: b.size().bytes - target.bytes})
+	case b.Size().Bytes > 2*target.Bytes: // the store has shrunk
+		b.Release(amount{Bytes: b.Size().Bytes - target.Bytes})
 	default:
-		if err := b.grow(target); err != nil {
+		if err := b.Grow(target); err != nil {
 			r.m.Log.Debug("the reserve files could not be written", "err", err)
 		}
 	}
 	if released {
 		r.released.Store(new(time.Now()))
-		r.m.Log.Warn("the disk is short of space, so reserve files were deleted", "left", event.Bytes(b.size().bytes))
+		r.m.Log.Warn("the disk is short of space, so reserve files were deleted", "left", event.Bytes(b.Size().Bytes))
 	}
 }
 
@@ -64,19 +65,19 @@ func (r *Reserve) writeWaits(st *state) bool {
 
 // nextPart returns how much reserved disk space to release for a write that waits for space.
 func (r *Reserve) nextPart() (part amount) {
-	s, have := r.measure(), r.ballast.size()
+	s, have := r.measure(), r.ballast.Size()
 	target := s.ballastTarget()
 	var keep amount
 	if !r.state.Load().refuses && len(r.m.Node.Status().Members) > 1 {
 		// The cluster still accepts writes, which would soon consume any released space. Release only half of the
 		// reserve, so that in-flight requests can finish, and keep the rest for a restart or a compaction.
-		keep = amount{target.bytes / 2, target.inodes / 2}
+		keep = amount{Bytes: target.Bytes / 2, Inodes: target.Inodes / 2}
 	}
-	if s.total.inodes > 0 && s.free.inodes < marginInodes && have.inodes > keep.inodes {
-		part.inodes = max(target.inodes/ballastParts, 4)
+	if s.total.Inodes > 0 && s.free.Inodes < marginInodes && have.Inodes > keep.Inodes {
+		part.Inodes = max(target.Inodes/ballast.Parts, 4)
 	}
-	if s.free.bytes < s.margin().bytes && have.bytes > keep.bytes {
-		part.bytes = max(target.bytes/ballastParts, 1)
+	if s.free.Bytes < s.margin().Bytes && have.Bytes > keep.Bytes {
+		part.Bytes = max(target.Bytes/ballast.Parts, 1)
 	}
 	return part
 }
@@ -85,7 +86,7 @@ func (r *Reserve) nextPart() (part amount) {
 // retry may succeed if reserved disk space was just released, or if the node has yet to retry its blocked disk write.
 // first is the time of the command's first attempt.
 func (r *Reserve) AwaitRoom(ctx context.Context, first time.Time) bool {
-	if r == nil || r.adjustments.await(ctx) != nil {
+	if r == nil || r.adjustments.Await(ctx) != nil {
 		return false
 	}
 	hope := time.Since(first) < releasePause || time.Since(*r.released.Load()) < 2*releasePause

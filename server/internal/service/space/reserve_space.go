@@ -1,7 +1,8 @@
 package space
 
-// amount is an amount of disk space.
-type amount struct{ bytes, inodes int64 }
+import "github.com/musterhq/muster/internal/storage/ballast"
+
+type amount = ballast.Amount
 
 // space is one measurement of a member's free disk space and of the size of its store.
 type space struct {
@@ -22,15 +23,15 @@ const marginInodes = 24
 
 // margin returns the disk space that is kept free for the log, for flushes, and for the puts in flight.
 func (s space) margin() amount {
-	return amount{min(max(s.total.bytes/16, 2<<20), 64<<20), marginInodes}
+	return amount{Bytes: min(max(s.total.Bytes/16, 2<<20), 64<<20), Inodes: marginInodes}
 }
 
 // ballastTarget returns how much disk space the ballast files should reserve. It is enough to flush the store, to take
 // a snapshot, and to rewrite tables that hold mostly history.
 func (s space) ballastTarget() amount {
 	return amount{
-		bytes:  min(2<<20+min(2*s.storeBytes, 80<<20)+s.storeBytes/16, s.total.bytes/8, 512<<20),
-		inodes: min(marginInodes+2*s.tables, s.total.inodes/4, 512),
+		Bytes:  min(2<<20+min(2*s.storeBytes, 80<<20)+s.storeBytes/16, s.total.Bytes/8, 512<<20),
+		Inodes: min(marginInodes+2*s.tables, s.total.Inodes/4, 512),
 	}
 }
 
@@ -44,30 +45,30 @@ func (s space) ballastTarget() amount {
 // `snapshot save` needs no space; see kv.Store.Export.
 func (s space) needed() amount {
 	rewrite := amount{
-		bytes:  min(s.storeBytes, 256<<20+s.storeBytes/8, 1<<30+s.storeBytes/64),
-		inodes: s.tables + min(s.tables, 256),
+		Bytes:  min(s.storeBytes, 256<<20+s.storeBytes/8, 1<<30+s.storeBytes/64),
+		Inodes: s.tables + min(s.tables, 256),
 	}
 	margin, ballast := s.margin(), s.ballastTarget()
 	return amount{
-		bytes:  margin.bytes + s.unflushed + rewrite.bytes + ballast.bytes,
-		inodes: margin.inodes + rewrite.inodes + ballast.inodes,
+		Bytes:  margin.Bytes + s.unflushed + rewrite.Bytes + ballast.Bytes,
+		Inodes: margin.Inodes + rewrite.Inodes + ballast.Inodes,
 	}
 }
 
 // available returns the disk space that the member can use.
 func (s space) available() amount {
-	return amount{s.free.bytes + s.ballast.bytes + s.rewriting, s.free.inodes + s.ballast.inodes}
+	return amount{Bytes: s.free.Bytes + s.ballast.Bytes + s.rewriting, Inodes: s.free.Inodes + s.ballast.Inodes}
 }
 
 // headroom returns the available disk space beyond the member's reserve. It is negative while space is short.
 func (s space) headroom() amount {
 	have, need := s.available(), s.needed()
-	return amount{have.bytes - need.bytes, have.inodes - need.inodes}
+	return amount{Bytes: have.Bytes - need.Bytes, Inodes: have.Inodes - need.Inodes}
 }
 
 // less reports whether a has fewer bytes or inodes than b. Each is compared only if the file system limits it.
 func (s space) less(a, b amount) bool {
-	return s.total.bytes > 0 && a.bytes < b.bytes || s.total.inodes > 0 && a.inodes < b.inodes
+	return s.total.Bytes > 0 && a.Bytes < b.Bytes || s.total.Inodes > 0 && a.Inodes < b.Inodes
 }
 
 // tight reports whether disk space is short, or will be soon.
@@ -75,7 +76,7 @@ func (s space) tight() bool { return s.less(s.headroom(), s.margin()) }
 
 // fluctuation returns how much the free disk space varies in normal operation, when no keys are deleted: the Raft log
 // grows, and each snapshot truncates it.
-func (s space) fluctuation() amount { return amount{3 * s.margin().bytes, marginInodes} }
+func (s space) fluctuation() amount { return amount{Bytes: 3 * s.margin().Bytes, Inodes: marginInodes} }
 
 // plentiful reports whether the free disk space beyond the reserve exceeds its normal fluctuation.
 func (s space) plentiful() bool { return !s.less(s.headroom(), s.fluctuation()) }
@@ -86,11 +87,11 @@ func (s space) plentiful() bool { return !s.less(s.headroom(), s.fluctuation()) 
 func (s space) recoveredFrom(lowest amount) bool {
 	var want amount
 	margin, fluctuation := s.margin(), s.fluctuation()
-	if lowest.bytes < 0 {
-		want.bytes = max(lowest.bytes+fluctuation.bytes, margin.bytes/2)
+	if lowest.Bytes < 0 {
+		want.Bytes = max(lowest.Bytes+fluctuation.Bytes, margin.Bytes/2)
 	}
-	if lowest.inodes < 0 {
-		want.inodes = max(lowest.inodes+fluctuation.inodes, margin.inodes/2)
+	if lowest.Inodes < 0 {
+		want.Inodes = max(lowest.Inodes+fluctuation.Inodes, margin.Inodes/2)
 	}
 	return !s.less(s.headroom(), want)
 }
@@ -105,13 +106,13 @@ func (s space) nearlyFull() bool { return s.short() && s.less(s.free, s.margin()
 // spare disk space, because each byte costs space several times: it is stored in the log, the store and the snapshot,
 // and a larger store needs a larger reserve.
 func (s space) allowance() int64 {
-	if s.total.bytes == 0 {
+	if s.total.Bytes == 0 {
 		return 1 << 30
 	}
 	const tableBytes = 128 << 10 // of a small table
 	room := s.headroom()
-	if s.total.inodes > 0 && room.inodes < room.bytes/tableBytes {
-		room.bytes = room.inodes * tableBytes
+	if s.total.Inodes > 0 && room.Inodes < room.Bytes/tableBytes {
+		room.Bytes = room.Inodes * tableBytes
 	}
-	return max(room.bytes/8, s.margin().bytes/8)
+	return max(room.Bytes/8, s.margin().Bytes/8)
 }

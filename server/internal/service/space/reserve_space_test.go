@@ -6,9 +6,9 @@ const mib = 1 << 20
 
 // withStore returns the space of a disk that holds only a store, its log and the ballast.
 func withStore(disk, store int64) space {
-	s := space{total: amount{bytes: disk}, storeBytes: store, unflushed: min(store, 8*mib)}
+	s := space{total: amount{Bytes: disk}, storeBytes: store, unflushed: min(store, 8*mib)}
 	log := 3 * min(disk/32, 64*mib)
-	s.free.bytes = disk - store - log
+	s.free.Bytes = disk - store - log
 	return s
 }
 
@@ -25,14 +25,14 @@ func TestShareOfTheDiskThatAStoreMayUse(t *testing.T) {
 
 func TestOnlyTheResourceThatWasShortMustRecover(t *testing.T) {
 	s := withStore(80*mib, 23*mib)
-	s.total.inodes, s.free.inodes = 400, 300
+	s.total.Inodes, s.free.Inodes = 400, 300
 	if s.short() || s.plentiful() {
 		t.Fatalf("the headroom is %v, want a few MiB", s.headroom())
 	}
 	for lowest, want := range map[amount]bool{
-		{bytes: 1, inodes: -10}:         true,
-		{bytes: -20 * mib, inodes: 100}: true,  // another program had taken the space
-		{bytes: -1, inodes: 100}:        false, // a snapshot has shortened the log
+		{Bytes: 1, Inodes: -10}:         true,
+		{Bytes: -20 * mib, Inodes: 100}: true,  // another program had taken the space
+		{Bytes: -1, Inodes: 100}:        false, // a snapshot has shortened the log
 	} {
 		if got := s.recoveredFrom(lowest); got != want {
 			t.Errorf("after a headroom of %v, recoveredFrom returns %t", lowest, got)

@@ -24,7 +24,7 @@ func (r *Reserve) yield(ctx context.Context) {
 	// Ask the backup service to release its retained history, and wait for the space to be reclaimed. Also wait if a
 	// reclaim is due or running, because the service may have just released the history on its own.
 	if r.yieldBackups(ctx) || r.reclaimIsDue() || r.reclaimed.Load().running {
-		_ = r.reclaims.await(ctx) // it fails only when the member stops
+		_ = r.reclaims.Await(ctx) // it fails only when the member stops
 	}
 }
 
@@ -40,10 +40,10 @@ func (r *Reserve) takeFromBackups(ctx context.Context, st, last *state) {
 		r.holdPuts(st, last)
 		ctx, cancel := context.WithTimeout(ctx, r.m.RequestTimeout/3)
 		defer cancel()
-		_ = r.yields.await(ctx) // the result is measured
+		_ = r.yields.Await(ctx) // the result is measured
 		st.written = r.m.Store.Written()
 		st.space = r.measure()
 	case j.Holds(compacted) || st.short() && !last.short():
-		r.yields.wake()
+		r.yields.Wake()
 	}
 }

@@ -1,4 +1,6 @@
-package space
+// Package ballast holds disk space in files, so that no other program can take it. Messages and the manual call them
+// reserve files.
+package ballast
 
 import (
 	"cmp"
@@ -13,31 +15,35 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// ballastDir is the subdirectory of the data directory that holds the ballast: files that reserve disk space.
-const ballastDir = "reserve"
+// Amount is an amount of disk space.
+type Amount struct{ Bytes, Inodes int64 }
 
-// ballast is a set of files with random content. They hold space and inodes that no other program can take, and are
+// subdir is the subdirectory of the data directory that holds the ballast: files that reserve disk space.
+const subdir = "reserve"
+
+// Ballast is a set of files with random content. They hold space and inodes that no other program can take, and are
 // deleted one by one when the member needs room. The files are never synced, because their loss does no harm.
 // Only one goroutine may use a ballast.
-type ballast struct {
+type Ballast struct {
 	fs    fsys.FS
 	dir   string
-	files []ballastFile
+	files []file
 }
 
-type ballastFile struct {
+type file struct {
 	number int // its name
 	size   int64
 }
 
-func newBallast(fs fsys.FS, dataDir string) *ballast {
-	b := &ballast{fs: fs, dir: filepath.Join(dataDir, ballastDir)}
+// Open returns the ballast of a data directory, which may not exist.
+func Open(fs fsys.FS, dataDir string) *Ballast {
+	b := &Ballast{fs: fs, dir: filepath.Join(dataDir, subdir)}
 	b.load()
 	return b
 }
 
 // load finds the ballast files on the disk. It ignores files with other names.
-func (b *ballast) load() {
+func (b *Ballast) load() {
 	names, _ := b.fs.List(b.dir) // the directory may be missing
 	b.files = nil
 	for _, name := range names {
@@ -46,36 +52,37 @@ func (b *ballast) load() {
 			continue
 		}
 		if info, err := b.fs.Stat(b.path(number)); err == nil {
-			b.files = append(b.files, ballastFile{number, info.Size()})
+			b.files = append(b.files, file{number, info.Size()})
 		}
 	}
 }
 
-func (b *ballast) path(number int) string {
+func (b *Ballast) path(number int) string {
 	return filepath.Join(b.dir, strconv.Itoa(number)+".ballast")
 }
 
-func (b *ballast) size() amount {
-	sum := amount{inodes: int64(len(b.files))}
+// Size returns the space that the files hold.
+func (b *Ballast) Size() Amount {
+	sum := Amount{Inodes: int64(len(b.files))}
 	for _, f := range b.files {
-		sum.bytes += f.size
+		sum.Bytes += f.size
 	}
 	return sum
 }
 
-// ballastParts is the number of steps in which the disk space of the ballast files is released.
-const ballastParts = 8
+// Parts is the number of steps in which the disk space of the ballast files is released.
+const Parts = 8
 
-// grow reserves disk space by adding ballast files until they have about the target size. One call writes at most 16
+// Grow reserves disk space by adding ballast files until they have about the target size. One call writes at most 16
 // MiB.
-func (b *ballast) grow(target amount) error {
-	part := min(max(target.bytes/ballastParts, 4<<10), 16<<20)
+func (b *Ballast) Grow(target Amount) error {
+	part := min(max(target.Bytes/Parts, 4<<10), 16<<20)
 	for written := int64(0); written < 16<<20; {
 		var size int64
-		switch have := b.size(); {
-		case have.bytes+part/2 < target.bytes:
+		switch have := b.Size(); {
+		case have.Bytes+part/2 < target.Bytes:
 			size = part
-		case have.inodes >= target.inodes:
+		case have.Inodes >= target.Inodes:
 			return nil
 		}
 		if err := b.add(size); err != nil {
@@ -86,7 +93,7 @@ func (b *ballast) grow(target amount) error {
 	return nil
 }
 
-func (b *ballast) add(size int64) error {
+func (b *Ballast) add(size int64) error {
 	number := 0
 	for _, f := range b.files {
 		number = max(number, f.number+1)
@@ -115,33 +122,33 @@ func (b *ballast) add(size int64) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return errors.Join(err, b.fs.Remove(b.path(number)))
 	}
-	b.files = append(b.files, ballastFile{number, size})
+	b.files = append(b.files, file{number, size})
 	return nil
 }
 
-// release deletes ballast files until the wanted disk space is freed, or no file is left. It reports whether it deleted
+// Release deletes ballast files until the wanted disk space is freed, or no file is left. It reports whether it deleted
 // any.
-func (b *ballast) release(want amount) (released bool) {
-	slices.SortFunc(b.files, func(x, y ballastFile) int { return cmp.Compare(x.size, y.size) })
-	for len(b.files) > 0 && (want.bytes > 0 || want.inodes > 0) {
+func (b *Ballast) Release(want Amount) (released bool) {
+	slices.SortFunc(b.files, func(x, y file) int { return cmp.Compare(x.size, y.size) })
+	for len(b.files) > 0 && (want.Bytes > 0 || want.Inodes > 0) {
 		i := 0
-		if last := len(b.files) - 1; want.bytes > 0 && b.files[last].size > 0 {
-			i = slices.IndexFunc(b.files, func(f ballastFile) bool { return f.size > 0 })
-		} else if want.inodes <= 0 {
+		if last := len(b.files) - 1; want.Bytes > 0 && b.files[last].size > 0 {
+			i = slices.IndexFunc(b.files, func(f file) bool { return f.size > 0 })
+		} else if want.Inodes <= 0 {
 			break
 		}
 		if err := b.fs.Remove(b.path(b.files[i].number)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
-		want = amount{want.bytes - b.files[i].size, want.inodes - 1}
+		want = Amount{want.Bytes - b.files[i].size, want.Inodes - 1}
 		b.files, released = slices.Delete(b.files, i, i+1), true
 	}
 	return released
 }
 
-// RemoveReserve deletes the files that reserve space in dataDir. A member creates them again when it starts.
-func RemoveReserve(fs fsys.FS, dataDir string) error {
-	return fs.RemoveAll(filepath.Join(dataDir, ballastDir))
+// Remove deletes the files that reserve space in dataDir. A member creates them again when it starts.
+func Remove(fs fsys.FS, dataDir string) error {
+	return fs.RemoveAll(filepath.Join(dataDir, subdir))
 }
 
 // MakeRoomToStart deletes enough of the files that reserve space in dataDir for a member to start on a full disk.
@@ -151,11 +158,11 @@ func MakeRoomToStart(fs fsys.FS, dataDir string) {
 	if err != nil {
 		return // a new node
 	}
-	want := amount{bytes: startBytes - int64(min(u.Free, startBytes))}
+	want := Amount{Bytes: startBytes - int64(min(u.Free, startBytes))}
 	if u.Inodes > 0 {
-		want.inodes = startInodes - int64(min(u.FreeInodes, startInodes))
+		want.Inodes = startInodes - int64(min(u.FreeInodes, startInodes))
 	}
-	if want != (amount{}) {
-		newBallast(fs, dataDir).release(want)
+	if want != (Amount{}) {
+		Open(fs, dataDir).Release(want)
 	}
 }
