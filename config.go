@@ -171,8 +171,9 @@ type Config struct {
 	// counts as 64 bytes more than its command. Above the limit, callers get ErrOverloaded. It
 	// must be at least MaxCommandBytes. Default 256 MiB.
 	MaxPendingBytes int64
-	// DiskSpace returns the free and the total space for DataDir in bytes. Node.Why warns if
-	// little is free. Default: the values of the file system, which don't include quotas.
+	// DiskSpace returns the free and the total space for DataDir in bytes. Node.Why warns if little is free, and
+	// commands get ErrDiskFull before the space runs out. DiskSpace may be called concurrently. Default: the values of
+	// the file system, which don't include quotas.
 	DiskSpace func() (free, total int64, err error)
 
 	// CertificateTTL is the lifetime of the certificates that a node with a Token issues for

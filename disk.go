@@ -5,6 +5,7 @@ import (
 	"math"
 	"path/filepath"
 
+	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -20,6 +21,13 @@ import (
 // Errors: ErrNotMember, ErrInCallback, ErrStopped, those of the disk, and the error of ctx. If two attempts, a second
 // apart, fail with [statemachine.ErrUnsavable], TakeSnapshot returns the second error.
 func (n *Node) TakeSnapshot(ctx context.Context) error { return n.node().TakeSnapshot(ctx) }
+
+// WithReserve returns a context whose commands are not refused to protect the reserve of disk space; see
+// [ErrDiskFull]. Use it only for commands that delete data, or that correct a state which can't be saved. A command
+// still fails if the disk is completely full.
+func WithReserve(ctx context.Context) context.Context {
+	return context.WithValue(ctx, node.UseReserve{}, true)
+}
 
 // maxSegmentBytes is the size of a segment of the log on a large disk.
 const maxSegmentBytes = 64 << 20

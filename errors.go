@@ -35,8 +35,9 @@ var (
 	// deadline. The request had no effect.
 	ErrOverloaded = live.ErrOverloaded
 
-	// ErrDiskFull means that the disk of this member is full, or that a quota is used up. The
-	// request did not happen. The member accepts writes again when there is space.
+	// ErrDiskFull means that the disk of this member is full, or that a quota is used up. It also means that a command
+	// would use the space that the members reserve to start and to take a snapshot; see [WithReserve]. The request
+	// did not happen. The member accepts writes again when there is space.
 	ErrDiskFull = live.ErrDiskFull
 
 	// ErrTooFewCopies means that a member with data is down or behind, and [cluster.Policy.MinCopies] forbids

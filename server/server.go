@@ -165,7 +165,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cb.addTo(&nc)
 	cfg.markNewCluster(cfg.fs(), &nc)
 	nodeDeps := deps.Edit(&nc.Internal)
-	nodeDeps.Guard, nodeDeps.Monitor = cb.guard, &cb.backlog
+	nodeDeps.Guard, nodeDeps.Monitor, nodeDeps.OwnReserve = cb.guard, &cb.backlog, true
 	if cfg.Tracing.Enabled {
 		nodeDeps.Timeline = new(timeline.Timeline)
 	}

@@ -137,7 +137,7 @@ func (m *machine[S, C, R]) query(ctx context.Context, node *muster.Node, d *disp
 
 // proposeOnce makes one attempt, with a timeout, to propose an entry. The entry must be safe to apply repeatedly.
 func proposeOnce(ctx context.Context, node *muster.Node, e *envelope) error {
-	_, _, err := new(slot).attempt(ctx, node, e.encode(), firstTimeout)
+	_, _, err := new(slot).attempt(muster.WithReserve(ctx), node, e.encode(), firstTimeout)
 	return err
 }
 

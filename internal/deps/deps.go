@@ -25,6 +25,8 @@ type Dependencies struct {
 	Monitor  *fair.Monitor      // shows the server which requests wait in the node
 	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
 
+	OwnReserve bool // the server keeps a reserve of disk space, so the node keeps none
+
 	// Tests set these fields to replace the operating system, for both the node and the server.
 	FS          fsys.FS
 	Clock       clock.Clock

@@ -41,6 +41,16 @@ var (
 	DiskReserveInodes = reason[func(available, directory, reserve string) Reason](event.CodeDiskReserve, "",
 		"each file takes an inode, whatever its size: delete files of other programs on that file system; "+
 			"if the data directory has most of the files, compact the history")
+	DiskReserveSnapshot = reason[func(name, available, reserve string) Reason](event.CodeDiskReserve,
+		"{name} has {available} left on its disk, and keeps {reserve} to start and to take a snapshot; "+
+			"commands are refused unless a quorum of voters has room",
+		"free some space there, outside the data directory, or enlarge the disk; "+
+			"or let the program delete data, with a context from muster.WithReserve")
+	DiskReserveUnsavable = reason[func(name, available, reserve string) Reason](event.CodeDiskReserve,
+		"{name} can't take a snapshot, so its log has grown until only {available} are left on its disk; "+
+			"it keeps {reserve} to start and to take a snapshot, and commands are refused if it votes",
+		"fix what `muster why` reports as the cause of the failed snapshots, and restart one member at a time with "+
+			"the corrected program; each member then takes a snapshot and deletes its log")
 	DiskFull = reason[func(err error) Reason](event.CodeDiskFull,
 		"the disk of this node's data directory is full, and it takes no writes: {error}",
 		"free some space there, outside the data directory, or raise the file system's quota; the node then continues by itself")

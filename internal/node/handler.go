@@ -83,6 +83,9 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 	if req.Reach != nil {
 		return n.answerReach(peer)
 	}
+	if req.Room != nil && peer.Self.WitnessToken == "" {
+		return n.reserve.respond(peer)
+	}
 	if req.Hash != nil && peer.Self.WitnessToken == "" {
 		return hashedNode{n}.respond(peer, *req.Hash)
 	}
@@ -113,6 +116,9 @@ func (n *Node) peerName(id cluster.NodeID) string { return n.live.View().Name(id
 // linkChanged notifies the member that the state of its connections to a peer has changed.
 func (n *Node) linkChanged(id cluster.NodeID, e wire.LinkEvent) {
 	n.call(func() { n.m.LinkChanged(id, e) })
+	if e == wire.DialAnswered {
+		n.reserve.checks.Wake() // the peer may have less disk space than the others
+	}
 }
 
 // tlsFailed records a connection that failed because of TLS.

@@ -60,6 +60,7 @@ func (n *Node) loop() {
 		n.lag.publish(n.m.Completeness())
 		if ticked {
 			n.m.AfterTick()
+			n.reportSilence()
 			n.backlog.tick(n.cfg.Heartbeat)
 			n.callbacks.checkApplier()
 		}

@@ -47,6 +47,7 @@ type Config struct {
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
 	Room            *fsys.Room                            // makes writes wait while the disk is full
+	KeepsReserve    bool                                  // of disk space; the server has one of its own
 	MaxCommandBytes int
 	HashInterval    time.Duration  // between two comparisons of the states; 0 or less: no comparison
 	Monitor         *fair.Monitor  // nil unless the server starts the node
@@ -118,7 +119,9 @@ type Node struct {
 	lag      lag
 	sources  []*source
 	streams  streams
+	silent   map[cluster.NodeID]silence // used only by the event loop
 	disk     diskMonitor
+	reserve  reserve
 	tracer   tracer
 	writing  stopwatch // runs while the log is written
 	ticked   stopwatch // restarted at each tick of the event loop
@@ -148,6 +151,7 @@ func newNode(cfg Config) *Node {
 		applies:   newQueue[member.ApplyJob](),
 		events:    newQueue[event.Event](),
 		reading:   map[uint64]*read{},
+		silent:    map[cluster.NodeID]silence{},
 		lag:       lag{start: time.Now()},
 		loopEnded: make(chan struct{}),
 	}
@@ -217,7 +221,8 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.tracer.recordIndexes(a)
 	n.disk.waitWhenFull() // before any goroutine writes; otherwise a full disk would stop the node
-	n.discover()          // before the transport starts: requests of peers read n.sources
+	n.reserve.start(cfg.KeepsReserve)
+	n.discover() // before the transport starts: requests of peers read n.sources
 	n.tr.Start()
 	n.live.Go(n.loop)
 	n.live.Go(n.appender)

@@ -27,6 +27,7 @@ func (n *Node) connectParts() {
 	n.preview.machine, _ = cfg.Disk.Machine.(statemachine.Previewer)
 	n.disk = diskMonitor{live: n.live, space: cfg.DiskSpace, room: cfg.Room, emit: n.emit}
 	n.disk.machine, _ = cfg.Disk.Machine.(statemachine.Waiter)
+	n.reserve.n = n
 	n.captures.live = n.live
 	n.captures.machine, _ = cfg.Disk.Machine.(statemachine.Capturer)
 	n.tracer = tracer{cfg.Timeline}

@@ -63,12 +63,18 @@ func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err e
 	}
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	ps := make([]*proposal, len(cmds))
+	var size int64
 	for i, cmd := range cmds {
+		size += int64(len(cmd))
 		if err := n.checkCommand(ctx, cmd); err != nil {
 			return 0, err
 		}
 		ps[i] = &proposal{cmd: cmd, term: term, early: true, done: make(chan struct{}, 1)}
 	}
+	if err := n.reserve.admit(ctx, size); err != nil {
+		return 0, err
+	}
+	defer n.reserve.done(size)
 	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, ps...) }) {
 		return 0, n.live.StoppedErr()
 	}
@@ -172,6 +178,10 @@ func (n *Node) releaseShare(client *fair.Request, share fair.Share, err error) {
 
 // proposeOnce proposes a command that has passed admission control, and waits for the result.
 func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early bool) (statemachine.Result, error) {
+	if err := n.reserve.admit(ctx, int64(len(cmd))); err != nil {
+		return nil, err
+	}
+	defer n.reserve.done(int64(len(cmd)))
 	p, ok := n.spareProposals.Get().(*proposal)
 	if !ok {
 		p = &proposal{done: make(chan struct{}, 1)}

@@ -29,7 +29,7 @@ func (n *Node) state(v *member.View) *diagnose.State {
 	s := &diagnose.State{
 		Status: v.Status, Membership: v.Membership.Clone(),
 		Core: slices.Concat(v.Why, n.scrubber.Why(), n.Keyring.Why(), n.TLSMove.Why(),
-			whyDescriptors(n.cfg.Descriptors), n.Clocks.Why(), n.hashes.WhyReplayDiffers()),
+			whyDescriptors(n.cfg.Descriptors), n.Clocks.Why(), n.hashes.WhyReplayDiffers(), n.reserve.why()),
 		OtherClusters: v.OtherClusters,
 		Reach: cluster.Reach{
 			Self: v.Status.Self.ID, Name: v.Status.Self.Name, Leader: v.Status.Leader, State: v.Status.State,

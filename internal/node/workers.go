@@ -29,6 +29,7 @@ func (n *Node) appender() {
 				n.live.Stop(err)
 				return
 			}
+			n.reserve.appended(jobs[:written])
 			n.backlog.synced(jobs[:written], time.Since(start))
 			n.tracer.recordWrites(jobs[:written], start)
 			// Report the jobs only after the write, and in order. Raft then counts this member towards the entries'

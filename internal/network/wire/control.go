@@ -19,6 +19,7 @@ type Request struct {
 	Require *Require   `json:"require,omitempty"`
 	Reach   *Reach     `json:"reach,omitempty"`
 	Hash    *StateHash `json:"hash,omitempty"`
+	Room    *Room      `json:"room,omitempty"`
 }
 
 // Response is the response to a [Request]. Exactly one field is set: either Nack, or
@@ -33,6 +34,7 @@ type Response struct {
 	Require *RequireReply `json:"require,omitempty"`
 	Reach   *ReachReply   `json:"reach,omitempty"`
 	Hash    *StateHash    `json:"hash,omitempty"`
+	Room    *RoomReply    `json:"room,omitempty"`
 	Nack    *Nack         `json:"nack,omitempty"`
 }
 
@@ -50,6 +52,17 @@ const (
 
 // Error implements error.
 func (n *Nack) Error() string { return fmt.Sprintf("%s: %s", n.Code, n.Reason) }
+
+// Room asks a member how much disk space it has. Releases before 0.6.0 respond with a [Nack].
+type Room struct{}
+
+// RoomReply is the response to [Room]. The sizes are in bytes.
+type RoomReply struct {
+	Available int64 `json:"available"`
+	Needed    int64 `json:"needed"`              // to start and to take a snapshot
+	Margin    int64 `json:"margin"`              // the part of Needed that is not for the snapshot
+	Unsavable bool  `json:"unsavable,omitempty"` // the state machine has failed to write the last snapshot
+}
 
 // StateHash is the sender's state machine hash at a [HashPoint], a log index at which every member hashes its state. In
 // a response, Index is 0 if the sender has no hash for the requested index.

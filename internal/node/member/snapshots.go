@@ -29,6 +29,7 @@ type Snapshots struct {
 
 	taking      bool
 	began       uint64 // tick at which taking was set
+	took        uint64 // duration of the last attempt, in ticks
 	err         error  // why the last snapshot could not be taken
 	retryAt     uint64 // no attempt before this tick
 	loggedBytes int64  // size of the entries logged since the last snapshot
@@ -172,6 +173,20 @@ func (s *Snapshots) Request(index uint64) (_ *snapshot.Snapshot, release func())
 	return s.Acquire(index)
 }
 
+// FreeSpace shortens the log, because the disk is nearly full. It compacts the log up to the newest snapshot, and takes
+// another snapshot if minBytes were logged since. If urgent is set, any new entry is enough, because a command may have
+// deleted data; such attempts take only a small share of the time.
+func (s *Snapshots) FreeSpace(minBytes int64, urgent bool) {
+	if s.rep == nil || s.current.snap == nil {
+		return
+	}
+	s.retention.compactLog(s.current.snap.Index)
+	logged := s.disk.Log.BytesAfter(s.current.snap.Index)
+	if logged >= minBytes || urgent && logged > 0 && s.ticks > s.began+pauseFactor*s.took {
+		s.take()
+	}
+}
+
 // take begins to take a snapshot, unless one is being taken or it is too early for another attempt.
 func (s *Snapshots) take() {
 	if s.taking || s.ticks < max(s.retryAt, s.pauseEnd) {
@@ -263,7 +278,7 @@ func (s *Snapshots) endAttempt(err error) {
 	}
 	previous := s.err
 	s.rep.SetUnsavable(errors.Is(previous, statemachine.ErrUnsavable) && errors.Is(err, statemachine.ErrUnsavable))
-	s.taking, s.err, s.finished = false, err, s.attempts
+	s.taking, s.err, s.finished, s.took = false, err, s.attempts, s.ticks-s.began
 	if errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, statemachine.ErrDamaged) {
 		err = fmt.Errorf("%w: %w", statemachine.ErrDamaged, err) // the files came from the state machine
 	}
@@ -275,6 +290,7 @@ func (s *Snapshots) endAttempt(err error) {
 	}
 	if err != nil {
 		s.scheduleRetry(previous)
+		s.publish() // the reserve of disk space depends on the error
 	}
 }
 
@@ -285,7 +301,7 @@ func (s *Snapshots) scheduleRetry(previous error) {
 	if IsUnsavable(s.err) {
 		s.retryAt++ // wait at least the full retryAfter, although part of this tick has passed
 		if IsUnsavable(previous) {
-			s.pauseEnd = s.ticks + pauseFactor*(s.ticks-s.began)
+			s.pauseEnd = s.ticks + pauseFactor*s.took
 		}
 	}
 	if previous == nil || IsUnsavable(previous) != IsUnsavable(s.err) || s.ticks >= s.warnAt {

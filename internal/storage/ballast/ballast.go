@@ -151,9 +151,18 @@ func Remove(fs fsys.FS, dataDir string) error {
 	return fs.RemoveAll(filepath.Join(dataDir, subdir))
 }
 
+// Margin returns the number of bytes that a member keeps free on a disk of the given size, for the commands in flight
+// and for the files that it writes besides snapshots.
+func Margin(total int64) int64 { return min(max(total/16, 2<<20), 64<<20) }
+
+// A member needs this much space to start.
+const startBytes, startInodes = 512 << 10, 12
+
+// TwoStarts is the space that lets a member start twice on a full disk.
+var TwoStarts = Amount{2 * startBytes, 2 * startInodes}
+
 // MakeRoomToStart deletes enough of the files that reserve space in dataDir for a member to start on a full disk.
 func MakeRoomToStart(fs fsys.FS, dataDir string) {
-	const startBytes, startInodes = 512 << 10, 12
 	u, err := fs.Usage(dataDir)
 	if err != nil {
 		return // a new node

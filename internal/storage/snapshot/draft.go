@@ -37,8 +37,35 @@ func (d *Draft) Dir() string { return filepath.Join(d.dir, dataDir) }
 func (d *Draft) Abort() {
 	if !d.ended {
 		d.ended = true
+		d.store.aborted.Store(d.store.disk.size(d.dir))
 		_ = d.store.disk.remove(d.dir) // the next Open removes what is left
 	}
+}
+
+// AbortedBytes returns how much was written of the last snapshot if that has failed, and otherwise 0.
+func (s *Store) AbortedBytes() int64 { return s.aborted.Load() }
+
+// TemporaryBytes returns the size of all files besides the newest snapshot: unfinished snapshots, and old ones that
+// are not deleted yet.
+func (s *Store) TemporaryBytes() (size int64) {
+	names, _ := s.disk.fs.List(s.dir) // after an error, no file counts
+	for _, name := range names {
+		if newest := s.Newest(); newest == nil || newest.Dir() != filepath.Join(s.dir, name, dataDir) {
+			size += s.disk.size(filepath.Join(s.dir, name))
+		}
+	}
+	return size
+}
+
+// size returns the total size of the files below dir, or 0 if they can't be listed.
+func (d disk) size(dir string) (size int64) {
+	files, _, _ := d.tree(dir)
+	for _, name := range files {
+		if info, err := d.fs.Stat(filepath.Join(dir, name)); err == nil {
+			size += info.Size()
+		}
+	}
+	return size
 }
 
 // Commit makes the unfinished snapshot the store's newest snapshot, which is durable on return. If there is already a

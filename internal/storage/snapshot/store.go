@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
@@ -26,6 +27,8 @@ type Store struct {
 	mu        sync.Mutex
 	snapshots []*Snapshot // sorted by index
 	drafts    int         // number of drafts so far
+
+	aborted atomic.Int64 // see AbortedBytes
 
 	receiving sync.Mutex // guards partial and its directory; nobody waits for it
 	partial   *partial   // the partly received snapshot, if this process has received some of it

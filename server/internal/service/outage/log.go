@@ -62,7 +62,9 @@ func (l *Log) Record(kind, text string) { l.add(record{time.Now(), kind, text, l
 
 // Events returns the recorded outages together with the node's events, oldest first.
 func (l *Log) Events() []admin.Recorded {
-	all := l.NodeEvents.Events()
+	all := slices.DeleteFunc(l.NodeEvents.Events(), func(e admin.Recorded) bool { // member_down and member_up say the same
+		return e.Kind == event.MemberSilent{}.Kind() || e.Kind == event.MemberBack{}.Kind()
+	})
 	for _, r := range l.add() {
 		all = append(all, admin.Recorded{Time: r.Time, Kind: r.Type, Text: r.Message, Event: r})
 	}

@@ -23,7 +23,7 @@ const marginInodes = 24
 
 // margin returns the disk space that is kept free for the log, for flushes, and for the puts in flight.
 func (s space) margin() amount {
-	return amount{Bytes: min(max(s.total.Bytes/16, 2<<20), 64<<20), Inodes: marginInodes}
+	return amount{Bytes: ballast.Margin(s.total.Bytes), Inodes: marginInodes}
 }
 
 // ballastTarget returns how much disk space the ballast files should reserve. It is enough to flush the store, to take

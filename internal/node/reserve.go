@@ -1,0 +1,255 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// reserve keeps enough disk space to start and to take a snapshot, which is the only way to shorten the log.
+//
+// A member whose space gets tight takes its snapshots early. If that doesn't help, commands are refused. A command
+// fills the disks of all members, so the member on which it is proposed asks the voters how much room they have.
+type reserve struct {
+	n      *Node
+	checks *wait.Task
+	again  *time.Timer // wakes checks
+
+	state    atomic.Pointer[reserveState]
+	logged   atomic.Int64 // bytes that this process has appended to the log
+	inFlight atomic.Int64 // bytes of the commands between admit and done
+}
+
+// reserveState is the result of one check of the disks.
+type reserveState struct {
+	own       diskRoom
+	limiting  diskRoom // the disk that decides whether commands are refused
+	tight     bool     // some disk is short of space, or soon will be
+	logged    int64    // reserve.logged before the check
+	allowance int64    // bytes that may be logged until the next check
+}
+
+// diskRoom is the space on the disk of a member.
+type diskRoom struct {
+	wire.RoomReply
+	member cluster.Member
+}
+
+// plenty is the space on a disk that can't be measured.
+var plenty = wire.RoomReply{Available: math.MaxInt64 / 4}
+
+func (d diskRoom) spare() int64 { return d.Available - d.Needed }
+func (d diskRoom) short() bool  { return d.spare() < 0 }
+func (d diskRoom) tight() bool  { return d.spare() < d.Margin }
+
+// allowance is only a fraction of the spare space, because each logged byte also enlarges the next snapshot and maybe
+// the state machine's files, and because all members admit commands at the same time.
+func (d diskRoom) allowance() int64 { return max(d.spare(), d.Margin) / 8 }
+
+func (d diskRoom) why() event.Reason {
+	explain := diagnose.DiskReserveSnapshot
+	if d.Unsavable {
+		explain = diagnose.DiskReserveUnsavable
+	}
+	return diagnose.About(d.member.ID, "", explain(d.member.Name, event.Bytes(d.Available), event.Bytes(d.Needed)))
+}
+
+// reserveError is the error of a command that would use the reserve.
+type reserveError event.Reason
+
+func (e reserveError) Error() string { return "out of disk space: " + e.Text + "; " + e.WayOut }
+func (reserveError) Unwrap() error   { return live.ErrDiskFull }
+
+// UseReserve is the key of a context value that lets commands use the reserve; see muster.WithReserve.
+type UseReserve struct{}
+
+// start starts the checks. A reserve that is off admits all commands.
+func (r *reserve) start(on bool) {
+	r.checks = wait.NewTask(r.check, 0, 2*time.Millisecond)
+	if !on {
+		return
+	}
+	r.state.Store(&reserveState{}) // without an allowance, commands wait for the first check
+	r.again = time.AfterFunc(0, r.checks.Wake)
+	r.n.live.Go(func() { r.checks.Loop(r.n.ctx) })
+	r.n.live.Go(r.watch)
+}
+
+// watch notices other programs that fill the disk, and keeps a little space in files, so that they can't prevent the
+// next start.
+func (r *reserve) watch() {
+	n := r.n
+	err := n.live.Wait(n.ctx, live.HasLeader)
+	for r.checks.Wake(); err == nil; err = wait.Tick(n.ctx, diskInterval) {
+		own, last := r.measure(), r.state.Load()
+		if own.Available < 1<<30 && !own.short() {
+			_ = ballast.Open(n.cfg.Dir.FS(), n.cfg.Dir.Path()).Grow(ballast.TwoStarts) // it is tried again
+		}
+		// An idle member with enough room doesn't ask the others.
+		if r.logged.Load()-last.logged > 64<<10 || own.tight() || own.allowance() < last.allowance/2 {
+			r.checks.Wake()
+		}
+	}
+}
+
+// admit waits until a command of the given size may be proposed. Unless it returns an error, the caller must call done
+// when the command is in the log.
+func (r *reserve) admit(ctx context.Context, size int64) error {
+	for {
+		st, others := r.state.Load(), r.inFlight.Add(size)-size
+		if st == nil {
+			return nil
+		}
+		left, d := st.allowance-(r.logged.Load()-st.logged), st.limiting
+		// The last command may use half of the margin. It counts twice, for the log and for the snapshot.
+		refused := d.short() || left > 0 && 2*size > d.spare()+d.Margin/2
+		if !refused && left > 0 && (others == 0 || others+size <= left) || ctx.Value(UseReserve{}) != nil {
+			return nil
+		}
+		if r.done(size); refused {
+			return reserveError(d.why())
+		}
+		if wait.Sleep(ctx, time.Millisecond) != nil || r.n.ctx.Err() != nil { // for the next check, or for other commands
+			return cmp.Or(ctx.Err(), r.n.live.StoppedErr())
+		}
+	}
+}
+
+func (r *reserve) done(size int64) { r.inFlight.Add(-size) }
+
+// appended counts the entries that the appender has written, and asks for a check before the allowance is used up.
+func (r *reserve) appended(jobs []member.AppendJob) {
+	st := r.state.Load()
+	if st == nil {
+		return
+	}
+	var size int
+	for i := range jobs {
+		for _, e := range jobs[i].Append.Entries {
+			size += len(e.GetData()) + ProposalOverhead
+		}
+	}
+	if r.logged.Add(int64(size))-st.logged > st.allowance/2 {
+		r.checks.Wake()
+	}
+}
+
+func (r *reserve) why() (out []event.Reason) {
+	st := r.state.Load()
+	if st != nil && st.own.short() {
+		out = append(out, st.own.why())
+	}
+	if st != nil && st.limiting.short() && st.limiting != st.own {
+		out = append(out, st.limiting.why())
+	}
+	return out
+}
+
+// measure returns the space on this member's disk.
+func (r *reserve) measure() diskRoom {
+	disk, v := r.n.cfg.Disk, r.n.live.View()
+	d := diskRoom{plenty, v.Status.Self}
+	free, total, err := r.n.cfg.DiskSpace()
+	if err != nil || total <= 0 {
+		return d
+	}
+	d.Available, d.Margin, d.Unsavable = min(free, plenty.Available), ballast.Margin(total), member.IsUnsavable(v.SnapshotErr)
+	d.Needed = d.Margin
+	newest := disk.Snapshots.Newest()
+	if v.SharesFiles || newest == nil {
+		return d
+	}
+	// Expect the state to have grown by the size of the commands since the newest snapshot.
+	grown := disk.Log.Size()
+	if d.Available < 4*(d.Margin+newest.Size()+grown) { // only then is it worth the time to be exact
+		grown = disk.Log.BytesAfter(newest.Index)
+		d.Available += disk.Snapshots.TemporaryBytes() // the reserve is meant for them
+	}
+	if d.Unsavable {
+		grown *= 2 // the size of the state is only a guess, and the corrected program needs room for further commands
+	}
+	d.Needed += max(newest.Size()+grown, disk.Snapshots.AbortedBytes())
+	return d
+}
+
+// check measures the disks, frees space on this member's if it is tight, and decides whether commands are refused.
+func (r *reserve) check(ctx context.Context) {
+	st := &reserveState{logged: r.logged.Load(), own: r.measure(), allowance: plenty.Available}
+	if own := st.own; own.tight() {
+		r.n.call(func() { r.n.m.Snapshots.FreeSpace(own.Margin/2, own.short()) })
+	}
+	voters, needed := r.askVoters(ctx, st.own)
+	st.limiting = limitingDisk(voters, needed)
+	for _, d := range append(voters, st.own) {
+		st.tight, st.allowance = st.tight || d.tight(), min(st.allowance, d.allowance())
+	}
+	r.state.Store(st)
+	if st.tight {
+		r.again.Reset(5 * r.n.live.Heartbeat)
+	}
+}
+
+// limitingDisk returns the disk that must have room for a command to be accepted. A command needs the given number of
+// the voters, so the others may run out of space: they can still catch up from a snapshot when they have room again.
+// That doesn't hold for a voter whose state can't be saved.
+func limitingDisk(voters []diskRoom, needed int) diskRoom {
+	slices.SortStableFunc(voters, func(a, b diskRoom) int { return cmp.Compare(b.spare(), a.spare()) })
+	limiting := diskRoom{RoomReply: plenty}
+	for i, d := range voters {
+		if i < needed || d.Unsavable {
+			limiting = d
+		}
+	}
+	return limiting
+}
+
+// askVoters returns the disk space of the voters with data that respond, and how many of them a commit needs.
+func (r *reserve) askVoters(ctx context.Context, own diskRoom) (voters []diskRoom, needed int) {
+	ctx, cancel := context.WithTimeout(ctx, r.n.live.ElectionTimeout)
+	defer cancel()
+	st, v := r.n.Status(), r.n.live.View()
+	all := make([]diskRoom, len(st.Members))
+	needed = len(v.Membership.Voters())/2 + 1
+	var asking sync.WaitGroup
+	for i, m := range st.Members {
+		switch {
+		case m.Role != cluster.Voter || !m.Connected:
+		case !m.NodeRole.StoresData():
+			needed--
+		case m.ID == st.Self.ID:
+			all[i] = own
+		default:
+			asking.Go(func() {
+				if resp, _, err := r.n.tr.Call(ctx, v.Addr(m.Member), m.ID, wire.Request{Room: &wire.Room{}}); err == nil {
+					all[i] = diskRoom{*cmp.Or(resp.Room, &plenty), m.Member} // an earlier release keeps no reserve
+				}
+			})
+		}
+	}
+	asking.Wait()
+	voters = slices.DeleteFunc(all, func(d diskRoom) bool { return d.member.ID == 0 })
+	return voters, max(needed, st.Policy.Or(r.n.cfg.Policy).MinCopies, 1)
+}
+
+// respond handles the request that another member sends with askVoters.
+func (r *reserve) respond(peer wire.Hello) wire.Response {
+	if v := r.n.live.View(); r.state.Load() == nil || !v.InCluster() || peer.ClusterID != v.Status.ClusterID {
+		return member.NotMemberResponse()
+	}
+	var d diskRoom
+	r.n.live.RunOwned(func() { d = r.measure() })
+	return wire.Response{Room: &d.RoomReply}
+}

@@ -1,0 +1,202 @@
+package scenario_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/mustertest"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// heap is a state that has only a size. A command adds its own size if it begins with '+', and empties the state if it
+// begins with '-'.
+type heap struct {
+	size      int64
+	unsavable bool
+}
+
+func (h *heap) Apply(command []byte) statemachine.Result {
+	switch command[0] {
+	case '+':
+		h.size += int64(len(command))
+	case '-':
+		h.size = 0
+	}
+	return nil
+}
+
+func (h *heap) Save(w io.Writer) error {
+	if h.unsavable {
+		return statemachine.ErrUnsavable
+	}
+	_, err := w.Write(make([]byte, h.size))
+	return err
+}
+
+func (h *heap) Load(r io.Reader) (err error) {
+	h.size, err = io.Copy(io.Discard, r)
+	return err
+}
+
+// smallDisks is a cluster of heaps on small disks. A test fails if a member's files exceed its disk.
+type smallDisks struct {
+	*mustertest.Cluster
+	t         *testing.T
+	unsavable bool                     // for the members that are started next
+	foreign   map[string]*atomic.Int64 // bytes that other programs use
+}
+
+func startOnSmallDisks(t *testing.T, unsavable bool, mebibytes map[string]int64) *smallDisks {
+	c := &smallDisks{t: t, unsavable: unsavable, foreign: map[string]*atomic.Int64{"n1": {}, "n2": {}, "n3": {}}}
+	c.Cluster = startCluster(t, mustertest.Options{
+		Founders: len(mebibytes),
+		Machine:  func(string) statemachine.Machine { return statemachine.InMemory(&heap{unsavable: c.unsavable}) },
+		Config: func(name string, cfg *muster.Config) {
+			dir, total := cfg.DataDir, mebibytes[name]<<20
+			cfg.DiskSpace = func() (int64, int64, error) {
+				used := sizeOfFiles(dir)
+				if used > total {
+					t.Errorf("%s uses %d bytes of a disk of %d", name, used, total)
+				}
+				return max(0, total-used-c.foreign[name].Load()), total, nil
+			}
+		},
+	})
+	return c
+}
+
+func sizeOfFiles(dir string) (size int64) {
+	filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() {
+			if info, err := d.Info(); err == nil {
+				size += info.Size()
+			}
+		}
+		return nil
+	})
+	return size
+}
+
+// flood proposes 40 MiB from many goroutines, each of which stops at its first error. It returns the errors.
+func (c *smallDisks) flood(name string, op byte) error {
+	command, errs := append([]byte{op}, make([]byte, 128<<10)...), make([]error, 32)
+	var running sync.WaitGroup
+	for i := range errs {
+		running.Go(func() {
+			for n := 0; n < 10 && errs[i] == nil; n++ {
+				_, errs[i] = c.Member(name).Propose(within(c.t, time.Minute), command)
+			}
+		})
+	}
+	running.Wait()
+	return errors.Join(errs...)
+}
+
+// want waits for the checks of the disks, and then proposes a command on each member.
+func (c *smallDisks) want(ctx context.Context, command string, want error) {
+	c.t.Helper()
+	time.Sleep(7 * time.Second)
+	for _, name := range c.Running() {
+		if _, err := c.Member(name).Propose(ctx, []byte(command)); !errors.Is(err, want) {
+			c.t.Fatalf("propose on %s: got %v, want %v", name, err, want)
+		}
+	}
+}
+
+// fill floods a member until all members refuse even a small command.
+func (c *smallDisks) fill(name string, op byte) {
+	c.t.Helper()
+	for range 3 { // each snapshot frees the log
+		if err := c.flood(name, op); !errors.Is(err, muster.ErrDiskFull) || !strings.Contains(err.Error(), "to take a snapshot") {
+			c.t.Fatalf("got %v, want ErrDiskFull with its cause", err)
+		}
+		time.Sleep(3 * time.Second)
+	}
+}
+
+func TestCorrectedProgramRecoversFromFullDisks(t *testing.T) {
+	for name, disks := range map[string]map[string]int64{
+		"alone":     {"n1": 16},
+		"equal":     {"n1": 16, "n2": 16, "n3": 16},
+		"one small": {"n1": 1 << 20, "n2": 1 << 20, "n3": 16},
+	} {
+		subtestInVirtualTime(t, name, func(t *testing.T) {
+			ctx, c := t.Context(), startOnSmallDisks(t, true, disks)
+			c.fill("n1", '+')
+			c.Restart()
+			c.Ready(ctx)
+			c.want(ctx, "x", muster.ErrDiskFull)
+			for _, name := range c.Running() {
+				if m := c.Member(name); !why(m, event.CodeDiskReserve, "can't take a snapshot") {
+					t.Errorf("%s gives the reasons %v", name, m.Why())
+				}
+			}
+
+			c.unsavable = false
+			for _, name := range c.Running() {
+				c.Restart(name)
+				c.Ready(ctx)
+			}
+			c.want(ctx, "x", nil)
+			for _, name := range c.Running() {
+				if m := c.Member(name); why(m, event.CodeDiskReserve) || disks[name] == 16 && m.Status().LogBytes > 1<<20 {
+					t.Errorf("%s has a log of %d bytes, and the reasons %v", name, m.Status().LogBytes, m.Why())
+				}
+			}
+		})
+	}
+}
+
+func TestStateThatFillsTheDisksCanBeDeleted(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), startOnSmallDisks(t, false, map[string]int64{"n1": 1 << 20, "n2": 16, "n3": 16})
+		c.fill("n1", '+')
+		for _, err := c.Member("n1").Propose(ctx, []byte("+")); err == nil; {
+			_, err = c.Member("n1").Propose(ctx, append([]byte("+"), make([]byte, 100<<10)...))
+		}
+		if _, err := c.Member("n2").Backup(ctx, io.Discard); err != nil {
+			t.Errorf("backup: %v", err)
+		}
+		c.want(muster.WithReserve(ctx), "-", nil)
+		c.want(ctx, "+"+strings.Repeat("x", 1<<20), nil)
+	})
+}
+
+func TestLogOnSmallDisksRefusesNothing(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startOnSmallDisks(t, false, map[string]int64{"n1": 24, "n2": 24, "n3": 24})
+		proposeMany(t, c.Member("n1"), "+", 6, 1<<20)
+		time.Sleep(time.Second)
+		for range 40 { // the usual snapshots would need more space than there is
+			proposeMany(t, c.Member("n1"), "x", 1, 512<<10)
+			time.Sleep(200 * time.Millisecond)
+		}
+	})
+}
+
+func TestCommandsAreRefusedOnlyIfNoQuorumHasRoom(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), startOnSmallDisks(t, false, map[string]int64{"n1": 64, "n2": 64, "n3": 64})
+		c.foreign["n1"].Store(61 << 20)
+		c.want(ctx, "x", nil)
+		if !why(c.Member("n1"), event.CodeDiskReserve, "n1 has") {
+			t.Errorf("n1 gives the reasons %v", c.Member("n1").Why())
+		}
+		c.Restart("n2", "n3") // now they know of it
+		c.want(ctx, "x", nil)
+		c.Crash("n3")
+		c.want(ctx, "x", muster.ErrDiskFull)
+		c.foreign["n1"].Store(0)
+		c.want(ctx, "x", nil)
+	})
+}
