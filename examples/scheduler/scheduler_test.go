@@ -3,12 +3,13 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -35,120 +36,117 @@ func TestMain(m *testing.M) {
 
 var names = []string{"n1", "n2", "n3"}
 
-// testCluster runs the scheduler on three members.
+const grace = 30 * time.Second
+
+// fakeMachine keeps its tasks while the node restarts, and counts those that it has stopped.
+type fakeMachine struct {
+	mu      sync.Mutex
+	images  map[uint64]string
+	stopped []uint64
+	broken  atomic.Bool
+}
+
+func (m *fakeMachine) List() (map[uint64]string, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return maps.Clone(m.images), nil
+}
+
+func (m *fakeMachine) Start(task Task) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.broken.Load() {
+		return errors.New("broken")
+	}
+	m.images[task.ID] = task.Image
+	return nil
+}
+
+func (m *fakeMachine) Stop(id uint64) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.images, id)
+	m.stopped = append(m.stopped, id)
+	return nil
+}
+
+// testCluster runs the scheduler on three nodes.
 type testCluster struct {
 	*mustertest.Cluster
-	installed atomic.Int32 // snapshots that members have received
-	toIsolate atomic.Value // name of a member that is isolated as soon as it could assign a job
-	isolated  atomic.Int32 // how often that has happened
-
-	mu       sync.Mutex
-	versions map[string]int
-	members  map[string]scheduler
-	routes   map[string]http.Handler
-	terms    map[uint64]uint64 // by sequence number, the term of the leader that submitted a command assign
+	t         *testing.T
+	machines  map[string]*fakeMachine
+	versions  map[string]int
+	nodes     sync.Map     // *scheduler by name
+	installed atomic.Int32 // snapshots that nodes have received
 }
 
 func newCluster(t *testing.T, version int) *testCluster {
-	c := &testCluster{
-		versions: map[string]int{"n1": version, "n2": version, "n3": version},
-		members:  map[string]scheduler{},
-		routes:   map[string]http.Handler{},
-		terms:    map[uint64]uint64{},
+	c := &testCluster{t: t, machines: map[string]*fakeMachine{}, versions: map[string]int{}}
+	for _, name := range names {
+		c.machines[name], c.versions[name] = &fakeMachine{images: map[uint64]string{}}, version
 	}
+	starting, replicas := map[string]*scheduler{}, map[string]*typed.Replica[State, Command, []Task]{}
 	c.Cluster = mustertest.New(t, mustertest.Options{
 		Config: func(name string, cfg *muster.Config) {
 			cfg.AppVersion, cfg.SnapshotLogBytes = c.versions[name], 64<<10
-			cfg.OnEvent = func(e event.Event) {
+			s := newScheduler(name, c.machines[name], grace, slog.New(slog.DiscardHandler))
+			starting[name], cfg.OnEvent = s, func(e event.Event) {
 				if _, ok := e.(event.SnapshotInstalled); ok {
 					c.installed.Add(1)
 				}
+				s.onEvent(e)
 			}
 		},
 		Machine: func(name string) statemachine.Machine {
-			r, err := typed.New(c.apply(name, c.versions[name]), &typed.Options{AppVersion: c.versions[name]})
+			r, err := typed.New((*State).Apply, &typed.Options{AppVersion: c.versions[name]})
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.members[name], c.routes[name] = scheduler{r}, scheduler{r}.routes()
+			replicas[name] = r
 			return r.Machine()
 		},
 		Start: func(m *mustertest.Member) func() {
-			s := c.members[m.Name]
+			s := starting[m.Name]
+			s.Replica = replicas[m.Name]
 			s.Attach(m.Node)
-			var leading sync.WaitGroup
-			leading.Go(func() {
-				m.Lead(context.Background(), func(ctx context.Context, term uint64) {
-					s.Submit(ctx, Command{Op: "assign", Assign: []Job{{Term: term}}}) // marks the start of the term
-					s.lead(ctx, term)
-				})
-			})
-			return leading.Wait
+			c.nodes.Store(m.Name, s)
+			var running sync.WaitGroup
+			running.Go(func() { s.run(context.Background()) })
+			return running.Wait
 		},
 	})
 	c.Start()
 	c.Ready(t.Context())
+	time.Sleep(time.Second) // for all nodes to register
 	return c
 }
 
-// apply returns the apply function of a version of the program. It records the terms of assignments.
-func (c *testCluster) apply(name string, version int) func(*State, Command, typed.Info) (Job, error) {
-	return func(s *State, command Command, info typed.Info) (Job, error) {
-		if version < 2 && command.Op == "cancel" {
-			return Job{}, typed.ErrUnknownCommand
-		}
-		if len(command.Assign) > 0 {
-			c.mu.Lock()
-			c.terms[info.Seq] = command.Assign[0].Term
-			c.mu.Unlock()
-		}
-		job, err := s.Apply(command, info)
-		if c.toIsolate.Load() == name && len(s.plan(0)) > 0 && c.toIsolate.CompareAndSwap(name, "") {
-			c.Isolate(name)
-			c.isolated.Add(1)
-		}
-		return job, err
-	}
-}
-
-// request sends one request, such as "GET /jobs/1", to a member.
-func (c *testCluster) request(ctx context.Context, member, request, key string) (job Job, code int, body string) {
-	c.mu.Lock()
-	routes := c.routes[member]
-	c.mu.Unlock()
+// request sends one request, such as "GET /tasks", to a node.
+func (c *testCluster) request(ctx context.Context, node, request, key string) (tasks []Task, code int, body string) {
+	s, _ := c.nodes.Load(node)
 	method, target, _ := strings.Cut(request, " ")
 	r, _ := http.NewRequestWithContext(ctx, method, target, http.NoBody)
 	r.Header.Set("Idempotency-Key", key)
 	w := httptest.NewRecorder()
-	routes.ServeHTTP(w, r)
+	s.(*scheduler).routes().ServeHTTP(w, r)
 	if w.Code == http.StatusOK {
-		json.Unmarshal(w.Body.Bytes(), &job)
+		json.Unmarshal(w.Body.Bytes(), &tasks)
 	}
-	return job, w.Code, w.Body.String()
+	return tasks, w.Code, w.Body.String()
 }
 
-// insist repeats a request on random members until it returns a job or ctx ends. Like an
-// impatient client, it sometimes stops waiting for a response early.
-func (c *testCluster) insist(ctx context.Context, request, key string) Job {
-	for ctx.Err() == nil {
-		attempt, cancel := context.WithTimeout(ctx, rand.N(4*time.Second))
-		job, code, _ := c.request(attempt, names[rand.N(len(names))], request, key)
-		cancel()
-		if code == http.StatusOK {
-			return job
+// insist repeats a request on random nodes until it succeeds. Like an impatient client, it sometimes stops waiting for
+// a response early.
+func (c *testCluster) insist(request, key string) []Task {
+	for began := time.Now(); time.Since(began) < 10*time.Minute; nextStep() {
+		attempt, cancel := context.WithTimeout(c.t.Context(), rand.N(4*time.Second))
+		tasks, code, _ := c.request(attempt, names[rand.N(len(names))], request, key)
+		if cancel(); code == http.StatusOK {
+			return tasks
 		}
-		nextStep()
 	}
-	return Job{}
-}
-
-// work finishes jobs until ctx ends.
-func (c *testCluster) work(ctx context.Context, worker int) {
-	for job := (Job{}); ctx.Err() == nil; nextStep() {
-		job = c.insist(ctx, fmt.Sprintf("POST /workers/w%d/done/%d", worker, job.ID), "")
-	}
+	c.t.Errorf("%s has not succeeded", request)
+	return []Task{{}}
 }
 
 // nextStep waits between two requests. All callers continue at the same time, so that their
@@ -158,186 +156,183 @@ func nextStep() {
 	time.Sleep(time.Until(time.Now().Truncate(step).Add(step)))
 }
 
-// disturb causes one fault after another until done returns true, and at least three rounds of them.
-// In the second round it upgrades the members.
-func (c *testCluster) disturb(t *testing.T, done func() bool) {
-	ctx := t.Context()
-	follower := c.Others(c.Leader(ctx).Name)[0]
-	c.Crash(follower) // misses so much that it needs a snapshot
+// check waits a moment, and checks that the machines of the running nodes match the state. It returns the tasks.
+func (c *testCluster) check() []Task {
+	c.t.Helper()
 	time.Sleep(3 * time.Second)
-	c.Start(follower)
-	c.Ready(ctx)
-
-	for round := 0; round < 3 || !done(); round++ {
-		// The leader submits an assignment that can't be committed before another member leads.
-		c.toIsolate.Store(c.Leader(ctx).Name)
-		time.Sleep(3 * time.Second)
-		c.toIsolate.Store("")
-		c.Heal()
-		time.Sleep(time.Second)
-
-		// The leader commits commands of a follower that never gets a response.
-		leader := c.Leader(ctx).Name
-		c.Block(leader, c.Others(leader)[0])
-		time.Sleep(3 * time.Second)
-		c.Heal()
-		time.Sleep(time.Second)
-
-		leader = c.Leader(ctx).Name
-		c.Crash(leader)
-		time.Sleep(3 * time.Second)
-		c.Start(leader)
-		time.Sleep(time.Second)
-
-		if round == 0 {
-			c.Restart()
-		} else if round == 1 {
-			c.upgrade(t)
+	tasks := c.insist("GET /tasks", "")
+	want := map[string]map[uint64]string{"n1": {}, "n2": {}, "n3": {}}
+	for _, task := range tasks {
+		if task.Node == "" {
+			c.t.Fatalf("task %d has no node", task.ID)
 		}
+		want[task.Node][task.ID] = task.Image
+	}
+	for _, name := range c.Running() {
+		if got, _ := c.machines[name].List(); !maps.Equal(got, want[name]) {
+			c.t.Errorf("%s runs %d tasks that differ from its %d in the state", name, len(got), len(want[name]))
+		}
+	}
+	return tasks
+}
+
+// stopped returns the tasks that any machine has stopped, in ascending order.
+func (c *testCluster) stopped() (ids []uint64) {
+	for _, m := range c.machines {
+		m.mu.Lock()
+		ids = append(ids, m.stopped...)
+		m.mu.Unlock()
+	}
+	return slices.Sorted(slices.Values(ids))
+}
+
+// disturb causes one fault after another, each shorter than the grace period.
+func (c *testCluster) disturb() {
+	ctx := c.t.Context()
+	follower := func() string { return c.Others(c.Leader(ctx).Name)[0] }
+	down := func(name string, wipe bool) {
+		if c.Crash(name); wipe {
+			c.Wipe(name)
+		}
+		time.Sleep(3 * time.Second)
+		c.Start(name)
+	}
+	for _, fault := range []func(){
+		func() { down(follower(), false) },
+		func() { c.Isolate(c.Leader(ctx).Name) },
+		func() { c.Block(c.Leader(ctx).Name, follower()) }, // the follower gets no response to its commands
+		func() { down(c.Leader(ctx).Name, false) },
+		func() { c.Restart() },
+		func() { down(c.Leader(ctx).Name, true) },
+		c.upgrade,
+	} {
+		fault()
+		time.Sleep(3 * time.Second)
+		c.Heal()
+		c.Ready(ctx)
 	}
 }
 
-// upgrade restarts one member after another with version 2.
-func (c *testCluster) upgrade(t *testing.T) {
+// upgrade restarts one node after another with version 2.
+func (c *testCluster) upgrade() {
+	time.Sleep(15 * time.Second) // the wiped node replaces its old member
 	for i, name := range names {
-		c.Stop(t.Context(), name)
+		c.Stop(c.t.Context(), name)
 		c.versions[name] = 2
 		c.Start(name)
-		c.Ready(t.Context())
-		_, code, body := c.request(t.Context(), name, "DELETE /jobs/0", "")
-		if last := i == len(names)-1; last && code != http.StatusConflict || !last && !strings.Contains(body, "member n3") {
-			t.Errorf("cancel after the upgrade of %s: %d %s", name, code, body)
+		c.Ready(c.t.Context())
+		_, code, body := c.request(c.t.Context(), name, "PUT /tasks/0?node=n1", "")
+		if last := i == len(names)-1; last && code != http.StatusNotFound || !last && !strings.Contains(body, "member n3") {
+			c.t.Errorf("move after the upgrade of %s: %d %s", name, code, body)
 		}
-		time.Sleep(time.Second)
 	}
 }
 
-func TestTenThousandSubmissionsGiveTenThousandJobs(t *testing.T) {
+func TestNoTaskIsStoppedThroughRestartsAWipeAndAnUpgrade(t *testing.T) {
 	depth.NoRace(t)
 	synctest.Test(t, func(t *testing.T) {
-		const submissions, clients, workers = 10_000, 100, 100
+		const tasks, clients = 10_000, 50
 		c := newCluster(t, 1)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		var running sync.WaitGroup
-		defer running.Wait()
-		defer cancel()
-
-		ids := make([]uint64, submissions)
-		var next, acknowledged atomic.Int64
-		for range clients {
-			running.Go(func() {
-				for i := next.Add(1) - 1; i < submissions; i = next.Add(1) - 1 {
-					ids[i] = c.insist(ctx, fmt.Sprint("POST /jobs?task=", i), fmt.Sprint("key ", i)).ID
-					acknowledged.Add(1)
+		ids := make([]uint64, tasks)
+		add := func(i int) uint64 { return c.insist(fmt.Sprint("POST /tasks?image=", i), fmt.Sprint("key ", i))[0].ID }
+		var adding sync.WaitGroup
+		for client := range clients {
+			adding.Go(func() {
+				for i := client; i < tasks; i += clients {
+					ids[i] = add(i)
 					nextStep()
 				}
 			})
 		}
-		for worker := range workers {
-			running.Go(func() { c.work(ctx, worker) })
-		}
-		c.disturb(t, func() bool { return acknowledged.Load() == submissions })
+		c.disturb()
+		adding.Wait()
+		time.Sleep(2 * grace)
 
-		if err := c.members["n1"].Wait(ctx, func(s *State) bool {
-			return len(s.Queue) == 0 && !slices.ContainsFunc(slices.Collect(maps.Values(s.Workers)), func(id uint64) bool { return id != 0 })
-		}); err != nil {
-			t.Fatalf("the jobs were not finished: %v", err)
-		}
-		for i := 0; i < submissions; i += 100 { // keys from before the restarts, snapshots and the upgrade
-			if job := c.insist(ctx, fmt.Sprint("POST /jobs?task=", i), fmt.Sprint("key ", i)); job.ID != ids[i] {
-				t.Errorf("submission %d, repeated: job %d, want %d", i, job.ID, ids[i])
+		for i := 0; i < tasks; i += 100 { // keys from before the restarts, snapshots and the upgrade
+			if id := add(i); id != ids[i] {
+				t.Errorf("request %d, repeated: task %d, want %d", i, id, ids[i])
 			}
 		}
-		cancel()
-		running.Wait()
-
-		state := c.agreedState(t)
-		if len(state.Jobs) != submissions {
-			t.Errorf("%d jobs, want %d", len(state.Jobs), submissions)
+		c.insist(fmt.Sprint("DELETE /tasks/", ids[0]), "")
+		if got := len(c.check()); got != tasks-1 {
+			t.Errorf("%d tasks, want %d", got, tasks-1)
 		}
-		for i, id := range ids {
-			if job := state.Jobs[id]; job.Task != fmt.Sprint(i) || job.Status != "done" {
-				t.Fatalf("submission %d has become %+v", i, job)
-			}
+		if stopped := c.stopped(); !slices.Equal(stopped, ids[:1]) {
+			t.Errorf("%d tasks were stopped, want only the removed one", len(stopped))
 		}
-		c.checkTerms(t)
-		if c.installed.Load() == 0 {
-			t.Error("no member has received a snapshot")
+		if c.Agree(t.Context()); c.installed.Load() == 0 {
+			t.Error("no node has received a snapshot")
 		}
 	})
 }
 
-// agreedState returns the state, after checking that all members have the same one.
-func (c *testCluster) agreedState(t *testing.T) *State {
-	c.Agree(t.Context())
-	var states []*State
-	for _, name := range names {
-		if err := c.members[name].Read(t.Context(), func(s *State) { states = append(states, s.Clone()) }); err != nil {
-			t.Fatal(err)
-		}
-		if !reflect.DeepEqual(states[0], states[len(states)-1]) {
-			t.Errorf("the states of n1 and %s differ", name)
-		}
-	}
-	return states[0]
-}
-
-// checkTerms checks that no leader's assignment was applied after a later leader had begun.
-func (c *testCluster) checkTerms(t *testing.T) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var latest uint64
-	leaders := 0
-	for _, seq := range slices.Sorted(maps.Keys(c.terms)) {
-		if term := c.terms[seq]; term < latest {
-			t.Errorf("command %d is an assignment by the leader of term %d, after term %d has begun", seq, term, latest)
-		} else if term > latest {
-			latest, leaders = term, leaders+1
-		}
-	}
-	if leaders < 5 || c.isolated.Load() == 0 {
-		t.Errorf("only %d leaders were seen, and %d were isolated", leaders, c.isolated.Load())
-	}
-	t.Logf("%d leaders, %d commands assign, %d snapshots received", leaders, len(c.terms), c.installed.Load())
-}
-
-func TestJobOfASilentWorkerIsAssignedAgain(t *testing.T) {
+func TestTasksOfASilentNodeMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := newCluster(t, 2), t.Context()
-		added := c.insist(ctx, "POST /jobs?task=a", "a")
-		first := c.insist(ctx, "POST /workers/silent/done/0", "")
-		c.Restart(c.Leader(ctx).Name) // the next leader knows the deadline
-		second := c.insist(ctx, "POST /workers/other/done/0", "")
-		if first.ID != added.ID || second.ID != added.ID || second.Deadline.Sub(first.Deadline) < jobTimeout {
-			t.Fatalf("added %+v, assigned %+v and then %+v", added, first, second)
+		c := newCluster(t, 2)
+		for range 9 {
+			c.insist("POST /tasks?image=a", "")
 		}
-		c.request(ctx, "n1", fmt.Sprint("POST /workers/silent/done/", added.ID), "")
-		if job := c.insist(ctx, fmt.Sprint("GET /jobs/", added.ID), ""); job != second {
-			t.Errorf("after a late report of the first worker: %+v, want %+v", job, second)
+		c.check()
+		for _, lost := range []func() string{
+			func() string { return c.Leader(t.Context()).Name },
+			func() string { return c.Others(c.Leader(t.Context()).Name)[0] },
+		} {
+			name := lost()
+			c.insist(fmt.Sprintf("PUT /tasks/%d?node=%s", c.check()[0].ID, name), "")
+			onLost := func() (n int) {
+				return len(slices.DeleteFunc(c.check(), func(task Task) bool { return task.Node != name }))
+			}
+			had := onLost()
+			before := len(c.stopped())
+			c.Crash(name)
+			if time.Sleep(grace - 15*time.Second); onLost() != had {
+				t.Errorf("the tasks of %s have moved early", name)
+			}
+			if time.Sleep(12 * time.Second); onLost() != 0 {
+				t.Errorf("the tasks of %s have not moved", name)
+			}
+			c.Start(name)
+			if c.check(); len(c.stopped()) != before+had {
+				t.Errorf("%d tasks were stopped, want the %d that have moved", len(c.stopped())-before, had)
+			}
 		}
+	})
+}
+
+func TestFailedStartIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		c.machines["n2"].broken.Store(true)
+		for range 6 {
+			c.insist("POST /tasks?image=a", "")
+		}
+		time.Sleep(5 * time.Second)
+		c.machines["n2"].broken.Store(false)
+		c.check()
 	})
 }
 
 func TestStatusCodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
-		id := c.insist(t.Context(), "POST /jobs?task=a", "a").ID
+		task := fmt.Sprint("/tasks/", c.insist("POST /tasks?image=a", "a")[0].ID)
 		for _, x := range []struct {
 			request string
 			want    int
 		}{
-			{"POST /jobs?task=b", http.StatusConflict},
-			{fmt.Sprint("DELETE /jobs/", id), http.StatusOK},
-			{fmt.Sprint("DELETE /jobs/", id), http.StatusConflict},
-			{"GET /jobs/x", http.StatusNotFound},
-			{"POST /workers/w/done/0", http.StatusNotFound},
+			{"POST /tasks?image=b", http.StatusConflict},
+			{"POST /tasks?image=%zz", http.StatusBadRequest},
+			{"PUT " + task + "?node=n3", http.StatusOK},
+			{"PUT " + task + "?node=n4", http.StatusConflict},
+			{"DELETE " + task, http.StatusOK},
+			{"DELETE " + task, http.StatusNotFound},
 		} {
 			if _, code, body := c.request(t.Context(), "n2", x.request, "a"); code != x.want {
 				t.Errorf("%s: %d %s, want %d", x.request, code, body, x.want)
 			}
 		}
 		c.Crash("n1", "n3")
-		if _, code, body := c.request(t.Context(), "n2", "GET /jobs/1", ""); code != http.StatusServiceUnavailable {
+		if _, code, body := c.request(t.Context(), "n2", "GET /tasks", ""); code != http.StatusServiceUnavailable {
 			t.Errorf("without a quorum: %d %s", code, body)
 		}
 	})
