@@ -25,9 +25,7 @@ func (n *Node) TakeSnapshot(ctx context.Context) error { return n.node().TakeSna
 // WithReserve returns a context whose commands are not refused to protect the reserve of disk space; see
 // [ErrDiskFull]. Use it only for commands that delete data, or that correct a state which can't be saved. A command
 // still fails if the disk is completely full.
-func WithReserve(ctx context.Context) context.Context {
-	return context.WithValue(ctx, node.UseReserve{}, true)
-}
+func WithReserve(ctx context.Context) context.Context { return node.WithReserve(ctx) }
 
 // maxSegmentBytes is the size of a segment of the log on a large disk.
 const maxSegmentBytes = 64 << 20

@@ -45,6 +45,7 @@
 //   - A lost majority: [Inspect], then [Recover] or its short form [ForceNew]. [Rejoin] brings back
 //     a member that the recovery has left behind.
 //   - Another transport than TCP: [Network].
+//   - Commands that free a full disk: [WithReserve].
 //   - The reason for a refusal: [RefusedError].
 //   - The release of muster: [Version].
 //

@@ -16,7 +16,8 @@
 //	left, err := stock.Submit(ctx, Change{"tea", -1})
 //	err = stock.Read(ctx, func(s *Stock) { left = s.Items["tea"] })
 //
-// The package encodes, locks, takes snapshots, retries, and applies each command exactly once.
+// The package encodes, locks, takes snapshots, retries, and applies each command exactly once. To act on the state as
+// it changes, see [Replica.Wait] and [Replica.Changes].
 //
 // # The apply function
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"maps"
 	"os"
 
 	"github.com/musterhq/muster"
@@ -106,4 +107,30 @@ func ExampleReplica_Wait() {
 	}
 	fmt.Println(stock.Submit(ctx, Change{"tea", -1}))
 	// Output: 19 <nil>
+}
+
+// A member keeps a copy of the stock up to date, without reading the whole state after each command.
+func ExampleReplica_Changes() {
+	ctx := context.Background()
+	stock, stop := startStock()
+	defer stop()
+	stock.Submit(ctx, Change{"tea", 3})
+
+	var items map[string]int
+	for change, err := range stock.Changes(ctx, func(s *Stock) { items = maps.Clone(s.Items) }) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		if !change.Reloaded && change.Err == nil {
+			items[change.Command.Item] = change.Result
+		}
+		if fmt.Println(items); items["tea"] == 1 {
+			break
+		}
+		stock.Submit(ctx, Change{"tea", -1})
+	}
+	// Output:
+	// map[tea:3]
+	// map[tea:2]
+	// map[tea:1]
 }

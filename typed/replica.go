@@ -237,7 +237,8 @@ func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
 }
 
 // ReadStale calls read with this member's local state, without contacting other members. The state may be arbitrarily
-// stale, but reflects every command that was successfully submitted to this replica. On a witness, it is always empty.
+// stale, but reflects every command that was successfully submitted to this replica. After a restart, it passes
+// through the past while the log is replayed. On a witness, it is always empty.
 //
 // No command is applied while the callback runs, so it should be quick, and must not call the replica or its node. It
 // must not modify the state, and must copy any maps, slices and pointed-to values that it wants to keep.

@@ -73,8 +73,12 @@ type reserveError event.Reason
 func (e reserveError) Error() string { return "out of disk space: " + e.Text + "; " + e.WayOut }
 func (reserveError) Unwrap() error   { return live.ErrDiskFull }
 
-// UseReserve is the key of a context value that lets commands use the reserve; see muster.WithReserve.
-type UseReserve struct{}
+type reserveKey struct{}
+
+// WithReserve returns a context whose commands may use the reserve; see muster.WithReserve.
+func WithReserve(ctx context.Context) context.Context {
+	return context.WithValue(ctx, reserveKey{}, true)
+}
 
 // start starts the checks. A reserve that is off admits all commands.
 func (r *reserve) start(on bool) {
@@ -116,7 +120,7 @@ func (r *reserve) admit(ctx context.Context, size int64) error {
 		left, d := st.allowance-(r.logged.Load()-st.logged), st.limiting
 		// The last command may use half of the margin. It counts twice, for the log and for the snapshot.
 		refused := d.short() || left > 0 && 2*size > d.spare()+d.Margin/2
-		if !refused && left > 0 && (others == 0 || others+size <= left) || ctx.Value(UseReserve{}) != nil {
+		if !refused && left > 0 && (others == 0 || others+size <= left) || ctx.Value(reserveKey{}) != nil {
 			return nil
 		}
 		if r.done(size); refused {

@@ -17,7 +17,7 @@ var contextKeys = map[string]string{
 	"internal/fair":                       "RequestKey",
 	"internal/wait":                       "pausesKey",
 	"internal/network/transport":          "ownHello tlsOnly tokenOnly",
-	"internal/node":                       "termKey",
+	"internal/node":                       "reserveKey termKey",
 	"internal/timeline":                   "requestKey",
 	"server":                              "tlsState",
 	"server/internal/clientport/audit":    "callKey httpRequestKey streamKey",
