@@ -179,7 +179,10 @@ func (c *copies) copied(n int) uint64 {
 
 // uncertain reports whether this leader must delay new commands, because it doesn't know yet whether enough members
 // would store them. That is the case at the start of its term, and while the voters or the policy change.
-func (c *copies) uncertain(changeInFlight bool) bool {
-	n := c.minCopies.latest()
+func (c *copies) uncertain(q *changes) bool {
+	n, changeInFlight := c.minCopies.latest(), q.index > 0
+	if changeInFlight { // a change that was proposed just now is not in the outline yet
+		n = max(n, c.minCopies.setBy(q.queue[0].c))
+	}
 	return n > 1 && (c.copied(n) < c.termStart || changeInFlight || c.joint())
 }

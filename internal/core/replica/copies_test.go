@@ -46,7 +46,10 @@ func TestInheritedRaiseOfMinCopiesCanBeUndone(t *testing.T) {
 	w.nodes[3].crash()
 	w.isolate(1)
 	l.rep.Propose([]byte("command"))
-	l.setMinCopies("raise", "3")
+	l.rep.Change(1000, wire.Change{Request: "raise", Policy: map[string]string{"min-copies": "3"}})
+	l.rep.changes.proposeNext()
+	l.rep.proposals.proposeWaiting(MaxAppendBytes) // as a leader of release 0.5.0 does
+	l.drain()
 	w.settle()
 	l.crash()
 	w.heal()
@@ -57,4 +60,17 @@ func TestInheritedRaiseOfMinCopiesCanBeUndone(t *testing.T) {
 	}
 	l.setMinCopies("lower", "2")
 	w.until("the log is committed", l.rep.LeadsUpToDate)
+}
+
+// Such a command would block the log, and after a crash the leader would not know the policy, and admit no new member.
+func TestNoCommandFollowsARaiseOfMinCopiesThatIsNotApplied(t *testing.T) {
+	w := newWorld(t, 1, 1, 3)
+	l := w.elect(1)
+	l.change(wire.Change{Request: "roles", Require: &wire.Requirement{Feature: wire.FeatureNodeRoles, RecordedBy: w.ids}})
+	w.ticks(3)
+	l.rep.Change(1000, wire.Change{Request: "raise", Policy: map[string]string{"min-copies": "2"}})
+	l.proposeBytes([]byte("command"))
+	if w.ticks(20); !l.rep.degraded.refusesWrites() || l.rep.copies.blocked() {
+		t.Errorf("want refused writes, but no blocked log; the leader says: %v\n%s", l.rep.Why(), w)
+	}
 }

@@ -198,7 +198,7 @@ func (r *Replica) flush() {
 		if !r.changes.serveBlocked() {
 			r.changes.proposeNext()
 		}
-		if len(r.proposals.waiting) > 0 && r.mayAppend() && !r.copies.uncertain(r.changes.index > 0) {
+		if len(r.proposals.waiting) > 0 && r.mayAppend() && !r.copies.uncertain(&r.changes) {
 			r.proposals.proposeWaiting(r.workers.appendLimit())
 		}
 	} else {
