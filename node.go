@@ -247,6 +247,9 @@ func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []stri
 // keys are those of [cluster.PolicyKeys]. An empty value restores the default. The argument
 // why is a comment that is recorded with the change. SetPolicy may be called on any member.
 // ErrRefused says what is wrong with the settings.
+//
+// The setting min-copies may exceed the number of members. The leader then logs a warning, and
+// commands fail with [ErrTooFewCopies] until enough members have joined or the setting is lowered.
 func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why string) error {
 	return n.node().SetPolicy(ctx, setting.Portable(settings), why)
 }

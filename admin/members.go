@@ -18,6 +18,8 @@ type Done struct {
 	Done   string         `json:"done"` // what was done, for people
 	ID     cluster.NodeID `json:"id,omitempty"`
 	Leader cluster.NodeID `json:"leader,omitempty"`
+
+	Warning string `json:"warning,omitempty"` // a consequence that the caller may not expect, for people
 }
 
 // find returns the member with the given name or ID. By ID it also finds a member that

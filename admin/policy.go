@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -55,7 +56,8 @@ func (h *Handler) setPolicy(ctx context.Context, r *http.Request) (any, error) {
 		return nil, fmt.Errorf(`%w: want a JSON object with the settings to change, such as {"settings":{"target-voters":"5"}}`,
 			muster.ErrConfig)
 	}
-	if _, err := h.node.Status().Policy.Edited(edit.Settings); err != nil { // needs no leader to find out
+	policy, err := h.node.Status().Policy.Edited(edit.Settings) // needs no leader
+	if err != nil {
 		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 	}
 	if err := h.node.SetPolicy(ctx, edit.Settings, edit.Why); err != nil {
@@ -65,7 +67,19 @@ func (h *Handler) setPolicy(ctx context.Context, r *http.Request) (any, error) {
 	if edit.Settings["voter-zones"] != "" {
 		text += "; `muster plan` shows the votes that still have to move, and what they wait for"
 	}
-	return Done{Done: text}, nil
+	return Done{Done: text, Warning: copiesWarning(h.node.Status().Members, policy)}, nil
+}
+
+// copiesWarning returns a warning if there are too few members for the setting min-copies, and otherwise "".
+func copiesWarning(members []cluster.MemberStatus, p cluster.Policy) string {
+	n := len(slices.DeleteFunc(slices.Clone(members), func(m cluster.MemberStatus) bool {
+		return !m.NodeRole.StoresData() || !m.NodeRole.MayVote() || !p.VotesIn(m.Zone) || m.Wanted == cluster.Learner
+	}))
+	if n >= p.MinCopies {
+		return ""
+	}
+	return fmt.Sprintf("min-copies is %d, but the cluster has only %s with data that may vote; "+
+		"writes are refused until more members join, or you lower min-copies", p.MinCopies, event.Count(n, "member"))
 }
 
 // Plan returns the membership changes that the cluster would make next. See [muster.Node.Plan].

@@ -1,9 +1,13 @@
 package cli
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
@@ -88,4 +92,35 @@ The cluster would wait for:
 	if code, _, stderr := runMuster(nil, "plan", "--if", "explode them", "--endpoint", e); code != cmdline.ExitUsage || !strings.Contains(stderr, "explode is not understood") {
 		t.Errorf("exit %d: %s", code, stderr)
 	}
+}
+
+// A set-up script sets min-copies before the other members have joined.
+func TestMinCopiesMayExceedTheMembers(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o, dir, seed := backupUser{TB: t}, t.TempDir(), bubble.FreeAddr(t)
+		first := func(c *server.Config) { c.Node.PeerListen = seed }
+		var stop func()
+		o.endpoint, stop = alone(t, "n1", dir, first)
+		for members := 1; members <= 2; members++ {
+			raise := fmt.Sprint("policy set min-copies=", members+1)
+			o.try(cmdline.ExitOK, raise, "the policy was changed", fmt.Sprintf("warning: min-copies is %d, but the cluster has only %d member", members+1, members))
+			o.try(cmdline.ExitFailed, "put a 1 --timeout 2s", "min-copies")
+			o.try(cmdline.ExitOK, "why", fmt.Sprint("the policy wants ", members+1), "add members")
+			if _, _, stderr := o.run(fmt.Sprint("policy set min-copies=", members)); stderr != "" {
+				t.Errorf("lowering the setting: %s", stderr)
+			}
+			o.try(cmdline.ExitOK, "put a 1")
+			o.try(cmdline.ExitOK, raise+" -o json", `"warning": "min-copies is`)
+			if members == 1 {
+				stop()
+				o.endpoint, _ = alone(t, "n1", dir, first)
+			}
+			alone(t, fmt.Sprint("n", members+1), t.TempDir(), func(c *server.Config) {
+				c.Node.Single, c.Node.JoinOnly, c.Node.Seeds = false, true, []string{seed}
+			})
+			time.Sleep(10 * time.Second)
+			o.try(cmdline.ExitOK, "put a 2")
+		}
+	})
 }

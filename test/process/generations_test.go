@@ -76,26 +76,21 @@ func TestMachinesAreReplacedUnderNewNames(t *testing.T) {
 	}
 }
 
-// Two members both vote if writes need two copies, and a number that they can't keep is refused.
+// Two members both vote if writes need two copies, even if that was set before the second one joined.
 func TestTwoMembersKeepTwoCopies(t *testing.T) {
 	t.Parallel()
 	a := startSingle(t, "a")
 	ready(t, a)
-	refuses := func(copies string) {
-		t.Helper()
-		if out, code := muster(t, "policy", "set", "min-copies="+copies, "--endpoint", a.Client, longTimeout); code == 0 {
-			t.Fatalf("min-copies=%s was accepted: %s", copies, out)
-		}
+	if out, code := muster(t, "policy", "set", "min-copies=2", "target-voters=1", "--endpoint", a.Client, longTimeout); code == 0 {
+		t.Fatalf("more copies than voters were accepted: %s", out)
 	}
-	refuses("2")
 	if s, err := a.status(); err != nil || len(s.Features) > 0 {
 		t.Fatalf("after a refused setting the cluster requires %v: %v", s.Features, err)
 	}
+	a.prints("warning: min-copies is 2", "policy", "set", "min-copies=2")
 	b := newMember(t, "b", "--join-only", "--seeds", a.Peer)
 	b.start()
 	ready(t, b)
-	a.prints("", "policy", "set", "min-copies=2")
 	voters(t, a, 2)
-	refuses("3")
 	fill(t, dial(t, a, b), "a", 5)
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 )
 
 // The size of a cluster is the number of voters that its operator has asked for, in the setting "floor" or
@@ -58,8 +57,9 @@ func (v *view) keepsCopies(c Change) bool {
 	return v.copiesAfter(c) >= min(v.policy.MinCopies, v.copiesAfter(Change{}))
 }
 
-// CheckPolicy validates a policy change. It returns an error if the members can't satisfy the VoterZones or MinCopies
-// of the new policy, p.
+// CheckPolicy validates a policy change. It returns an error if the members can't satisfy the VoterZones of the new
+// policy p, or if p allows fewer voters than its MinCopies. MinCopies may exceed the number of members: a set-up script
+// sets it before the others join, and writes are refused until they have.
 func CheckPolicy(members []cluster.Member, before, p cluster.Policy) error {
 	if err := checkZones(members, before, p); err != nil {
 		return err
@@ -68,18 +68,8 @@ func CheckPolicy(members []cluster.Member, before, p cluster.Policy) error {
 	if p.MinCopies <= max(1, before.MinCopies) && limit >= PolicyOf(before, 1).voterLimit() {
 		return nil // the change makes min-copies no harder to keep
 	}
-	var data []MemberState
-	for _, m := range members {
-		if m.NodeRole.StoresData() && p.VotesIn(m.Zone) {
-			data = append(data, MemberState{Member: m})
-		}
-	}
-	switch n := countMembers(data); {
-	case p.MinCopies > limit:
+	if p.MinCopies > limit {
 		return fmt.Errorf("min-copies %d needs more voters than target-voters (%d)", p.MinCopies, limit)
-	case p.MinCopies > max(n, before.MinCopies):
-		return fmt.Errorf("min-copies %d can't be kept: the cluster has only %s with data that may vote; add members first",
-			p.MinCopies, event.Count(n, "member"))
 	}
 	return nil
 }

@@ -66,7 +66,7 @@ func (r *Replica) leaveJoint() {
 	_ = r.propose(&raftpb.Entry{Type: raftpb.EntryConfChangeV2.Enum()}) // after an error plan tries again
 }
 
-// CheckPolicy returns an error if the current members could not satisfy the edited policy. It ignores invalid edits.
+// CheckPolicy returns an error if [membership.CheckPolicy] refuses the edited policy. It ignores invalid edits.
 func (r *Replica) CheckPolicy(edits map[string]string) error { return r.checkPolicy(edits) }
 
 func (s *shared) checkPolicy(edits map[string]string) error {

@@ -103,7 +103,11 @@ min-copies to those before 0.4.0, and voter-zones to those before 0.5.0.
 			}
 			edit.Settings[key] = value
 		}
-		return s.PrintDone(s.SetPolicy(ctx, edit))
+		done, err := s.SetPolicy(ctx, edit)
+		if done.Warning != "" {
+			cmdline.Printf(p.Err, "warning: %s\n", done.Warning)
+		}
+		return s.PrintDone(done, err)
 	})
 	cmd.Flags().StringVar(&because, "because", "", "reason for the change, shown in the events of the cluster")
 	return cmd
