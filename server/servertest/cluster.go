@@ -44,7 +44,7 @@ type Cluster struct {
 	// Client is connected to all members. It is closed when the test ends.
 	Client *clientv3.Client
 
-	t             testing.TB
+	t             kit.TB
 	hosts         *kit.Cluster
 	serverChanges []func(*server.Config)
 	clientChanges []func(*clientv3.Config)
@@ -59,12 +59,17 @@ func New(t testing.TB, options ...Option) *Member {
 // NewCluster starts a cluster of n members, and returns when all of them vote.
 func NewCluster(t testing.TB, n int, options ...Option) *Cluster {
 	t.Helper()
+	return newCluster(t, newLog(t), n, options)
+}
+
+func newCluster(t kit.TB, log *log, n int, options []Option) *Cluster {
+	t.Helper()
 	if n < 1 {
 		t.Fatalf("servertest: a cluster needs at least one member, not %d", n)
 	}
-	// Cleanups run in reverse order: the clients are closed, the servers end, the log is printed, the ports are released.
+	// Cleanups run in reverse order: the clients are closed, the servers end, the ports are released.
 	addrs := loopback.Addrs(t, n)
-	c := &Cluster{t: t, hosts: kit.NewReal(t, newLog(t))}
+	c := &Cluster{t: t, hosts: kit.NewReal(t, log)}
 	for _, option := range options {
 		option(c)
 	}
@@ -169,13 +174,17 @@ type log struct {
 func newLog(t testing.TB) *log {
 	l := new(log)
 	t.Cleanup(func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
 		if t.Failed() {
-			t.Logf("servertest: the log of the members:\n%s", &l.text)
+			t.Logf("servertest: the log of the members:\n%s", l)
 		}
 	})
 	return l
+}
+
+func (l *log) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
 }
 
 func (l *log) Write(line []byte) (int, error) {

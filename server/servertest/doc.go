@@ -5,7 +5,8 @@
 //		…
 //	}
 //
-// [NewCluster] starts several members, which the test can kill, restart and partition.
+// [NewCluster] starts several members, which the test can kill, restart and partition. [Start] starts a cluster
+// that many tests share, from TestMain.
 //
 // The members are unchanged servers of package server, in the test's process. Each has a client port on 127.0.0.1, so
 // other clients and other processes can connect. The data directories and the connections between members are in

@@ -48,6 +48,14 @@ const (
 	SharedDir  = virtualDir + "/shared" // a directory that all hosts have mounted; see [Cluster.Shared]
 )
 
+// TB has the methods of testing.TB that a [Cluster] needs.
+type TB interface {
+	Helper()
+	Cleanup(func())
+	Fatal(args ...any)
+	Fatalf(format string, args ...any)
+}
+
 // Cluster is a set of hosts on one network. Its methods may be called concurrently.
 type Cluster struct {
 	// Net connects the hosts with each other, and with the clients, whose host is named "client".
@@ -62,7 +70,7 @@ type Cluster struct {
 	// also applies to connection setup. Set it before starting any member.
 	ZoneDelay time.Duration
 
-	t           testing.TB
+	t           TB
 	real        bool // see NewReal
 	processes   sync.WaitGroup
 	sharedDelay atomic.Int64 // see SetSharedDelay
@@ -81,13 +89,13 @@ func Run(t *testing.T, test func(t *testing.T, c *Cluster)) {
 // NewReal returns an empty cluster that runs in real time, outside a synctest bubble. Only data directories and peer
 // connections are simulated in memory; all other files and sockets are real. The store uses its normal size settings.
 // All servers are killed when the test ends.
-func NewReal(t testing.TB, log io.Writer) *Cluster {
+func NewReal(t TB, log io.Writer) *Cluster {
 	c := newCluster(t, log)
 	c.real = true
 	return c
 }
 
-func newCluster(t testing.TB, log io.Writer) *Cluster {
+func newCluster(t TB, log io.Writer) *Cluster {
 	c := &Cluster{Net: transport.NewMemory(), Shared: crashfs.NewTimed(), Log: log, t: t}
 	c.must(c.Shared.MkdirAll(SharedDir, 0o755))
 	t.Cleanup(func() {
