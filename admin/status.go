@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
@@ -26,6 +27,9 @@ type ClusterStatus struct {
 
 	Generation uint64 `json:"generation,omitempty"` // how often the cluster was re-formed
 	Paused     string `json:"paused,omitempty"`     // why the membership is not changed automatically; empty: it is
+
+	// RequiredVersion is the application version that the cluster requires. It is nil if no member is known to have one.
+	RequiredVersion *int `json:"required_version,omitempty"`
 
 	Degraded *cluster.Degraded `json:"degraded,omitempty"` // see cluster.Status
 
@@ -61,6 +65,9 @@ type MemberLine struct {
 
 	// Release is the release of muster that the member runs. It is empty if unknown, as for a member that doesn't respond.
 	Release string `json:"release,omitempty"`
+	// AppVersion is the member's Config.AppVersion. It is nil if the member is not connected, or if
+	// ClusterStatus.RequiredVersion is nil.
+	AppVersion *int `json:"app_version,omitempty"`
 
 	// DiskStalled and ApplyStalled are how long the member's disk and store have been stalled, in milliseconds, as
 	// reported by the member or the leader. See cluster.MemberStatus.
@@ -108,7 +115,22 @@ func (h *Handler) ClusterStatus(ctx context.Context) ClusterStatus {
 	began, st := time.Now(), h.node.Status()
 	views, errs := askAll(ctx, h, st, "/v1/status",
 		func() memberStatus { return memberStatus{*st, h.protection()} }, func(v memberStatus) cluster.NodeID { return v.Self.ID })
-	return merge(st, views, errs, time.Since(began))
+	out := merge(st, views, errs, time.Since(began))
+	out.addAppVersions(h.node.Status()) // the requests may have opened connections
+	return out
+}
+
+// addAppVersions fills in the application versions that st has, unless all of them are 0.
+func (s *ClusterStatus) addAppVersions(st *cluster.Status) {
+	if slices.Concat(slices.Collect(maps.Values(st.Supported))...).AppVersion() == 0 {
+		return
+	}
+	s.RequiredVersion = new(st.Features.AppVersion())
+	for i, m := range s.Members {
+		if features, ok := st.Supported[m.ID]; ok {
+			s.Members[i].AppVersion = new(features.AppVersion())
+		}
+	}
 }
 
 // merge combines this member's status st with the status of each member. views and

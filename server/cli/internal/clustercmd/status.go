@@ -42,6 +42,9 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 		leader = fmt.Sprintf("%s (%s)", st.LeaderName, st.Leader)
 	}
 	cmdline.Printf(w, "cluster  %s  %s\nleader   %s\nterm     %d\n", st.Cluster, st.ClusterID, leader, st.Term)
+	if v := st.RequiredVersion; v != nil {
+		cmdline.Printf(w, "requires application version %d\n", *v)
+	}
 	if p := st.Protection.Clients; p.Text != "" {
 		cmdline.Printf(w, "clients  %s\n", p.Text)
 	}
@@ -99,6 +102,11 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 		if hasReleases(&st) {
 			row = append(row, cmp.Or(m.Release, "unknown"))
 		}
+		if m.AppVersion != nil {
+			row = append(row, fmt.Sprint(*m.AppVersion))
+		} else if st.RequiredVersion != nil {
+			row = append(row, "unknown")
+		}
 		if m.Lag != nil {
 			row = append(row, cmdline.Dash(m.Zone), m.Lag.String())
 		} else if len(st.Zones) > 0 {
@@ -109,6 +117,9 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	header := []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "#MATCH", "#COMMITTED", "#APPLIED"}
 	if hasReleases(&st) {
 		header = append(header, "RELEASE")
+	}
+	if st.RequiredVersion != nil {
+		header = append(header, "APP-VERSION")
 	}
 	if len(st.Zones) > 0 {
 		header = append(header, "ZONE", "#LAG")
