@@ -46,7 +46,8 @@ func ExampleNode_Backup() {
 	// Output: 42 orders
 }
 
-// Run this on each node of the new cluster, with the same file, and then start the nodes as usual.
+// Run this on each node of the new cluster, with the same file and with the node's Config.DataDir and Config.Name. Then
+// start the nodes as usual.
 func ExampleRestoreFrom() {
 	f, err := os.Open("/backups/orders")
 	if err != nil {

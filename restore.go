@@ -26,7 +26,7 @@ type Restoration struct {
 
 // RestoreOptions are the options of [RestoreFrom] and [RestoreWithFeatures]. The zero value is valid.
 type RestoreOptions struct {
-	Name    string // name of the member, as in Config. Default: the host name
+	Name    string // name of the member; must equal Config.Name. Default: the host name
 	Cluster string // name of the new cluster, as in Config. Default "muster", or with RestoreFrom the old name
 
 	// Source identifies the snapshot's content, for example by a checksum. Only nodes with the same Source can found a

@@ -27,7 +27,7 @@ func clientOf(h http.Handler) *admin.Client {
 }
 
 // attached starts three members. change may edit their configuration before Attach does.
-func attached(t *testing.T, change func(*muster.Config)) (*mustertest.Cluster, map[string]*admin.Routes) {
+func attached(t testing.TB, change func(*muster.Config)) (*mustertest.Cluster, map[string]*admin.Routes) {
 	routes := map[string]*admin.Routes{}
 	c := mustertest.New(t, mustertest.Options{Config: func(name string, cfg *muster.Config) {
 		if change != nil {

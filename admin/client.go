@@ -45,6 +45,7 @@ func (c *Client) Post(ctx context.Context, path string, body any) (done Done, er
 	return Post[Done](ctx, c, path, body)
 }
 
+// send sends a request, and decodes the JSON response. If response is a func(io.Reader) error, it gets a snapshot.
 func (c *Client) send(ctx context.Context, method, path string, body []byte, response any) error {
 	const maxResponseBytes = 64 << 20
 	req, err := http.NewRequestWithContext(ctx, method, cluster.URL(c.Addr)+path, bytes.NewReader(body))
@@ -71,6 +72,10 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, res
 		return err
 	}
 	defer resp.Body.Close()
+	read, isFile := response.(func(io.Reader) error)
+	if isFile && resp.StatusCode == http.StatusOK && resp.Header.Get("Content-Type") == snapshotType {
+		return read(resp.Body)
+	}
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
 		return err

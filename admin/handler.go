@@ -69,9 +69,12 @@ type Handler struct {
 	measuring wait.Shared[DiskUsage]
 }
 
+// defaultTimeout is how long a request waits for the cluster by default.
+const defaultTimeout = 7 * time.Second
+
 // NewHandler returns a handler with the routes that every node has. Most programs use [Attach] instead.
 func NewHandler(cfg Config) *Handler {
-	cfg.Timeout, cfg.PeerTimeout = cmp.Or(cfg.Timeout, 7*time.Second), cmp.Or(cfg.PeerTimeout, time.Second)
+	cfg.Timeout, cfg.PeerTimeout = cmp.Or(cfg.Timeout, defaultTimeout), cmp.Or(cfg.PeerTimeout, time.Second)
 	h := &Handler{cfg: cfg, node: cfg.Node}
 	h.handle("GET /v1/status", h.status)
 	h.handle("GET /v1/disk", h.disk)

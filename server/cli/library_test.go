@@ -46,7 +46,7 @@ func TestCommandsAgainstAProgramThatEmbedsTheLibrary(t *testing.T) {
 			{"get k", cmdline.ExitFailed, noServer},
 			{"put k v", cmdline.ExitFailed, noServer},
 			{"del k --route-prefix /n2", cmdline.ExitFailed, noServer},
-			{"snapshot save " + filepath.Join(t.TempDir(), "file"), cmdline.ExitFailed, noServer},
+			{"snapshot save " + filepath.Join(t.TempDir(), "file"), cmdline.ExitFailed, "routes.Snapshot(node)"},
 			{"migrate status", cmdline.ExitFailed, noServer},
 			{"version", cmdline.ExitFailed, noServer},
 		} {

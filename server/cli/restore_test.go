@@ -107,7 +107,7 @@ func TestEveryReaderNamesEveryFormat(t *testing.T) {
 		for _, c := range []struct{ path, says, readBy string }{
 			{in.snapshot, "muster restore " + in.snapshot, "status etcdutl restore"},
 			{releasedFiles + "cfc75f0/store.snapshot", "muster 0.1.0", "status etcdutl restore"},
-			{releasedFiles + "a3e23442/typed.backup", "muster.RestoreFrom; if the program uses package typed, `muster snapshot print", "print"},
+			{releasedFiles + "a3e23442/typed.backup", "muster.RestoreFrom; if the program uses package typed, `muster snapshot print", "print status etcdutl restore"},
 			{fulls[0], "restore --from " + series + "`", ""},
 			{filepath.Dir(fulls[0]), "restore --from " + series + "`", ""},
 			{fileWith(t, string(full)), "one file of a series", ""},
@@ -133,7 +133,7 @@ func TestEveryReaderNamesEveryFormat(t *testing.T) {
 			}
 			_, err = muster.RestoreFrom(t.TempDir(), muster.RestoreOptions{}, f)
 			f.Close()
-			if c.readBy != "print" && (!errors.Is(err, muster.ErrBadBackup) || !strings.Contains(err.Error(), c.says)) {
+			if !strings.Contains(c.readBy, "print") && (!errors.Is(err, muster.ErrBadBackup) || !strings.Contains(err.Error(), c.says)) {
 				t.Errorf("RestoreFrom %s: %v, want %q", c.path, err, c.says)
 			}
 		}

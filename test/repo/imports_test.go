@@ -68,7 +68,8 @@ var allowed = map[string]string{
 	"server/internal/service": small + public + files + "kv internal/kvshared internal/compare internal/diagnose " +
 		"internal/setting server/internal/backup/archive server/internal/backup/snapshot server/internal/backup/target",
 
-	// `muster snapshot print` reads the library's own files.
+	// The commands for snapshots read the library's own files.
+	"server/internal/backup":        small + public + files + "kv server internal/kvshared internal/storage/snapshot",
 	"server/cli/internal/backupcmd": small + public + files + "kv server internal/kvshared internal/storage/snapshot",
 
 	"server/internal/testkit": public + "kv server internal",

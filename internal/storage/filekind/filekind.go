@@ -63,7 +63,7 @@ var kinds = [...]struct {
 	},
 	LibraryBackup: {
 		name:   "a backup from the library's Node.Backup",
-		reader: "the program that wrote it restores it with muster.RestoreFrom" + printsTyped,
+		reader: readsSnapshot + ", as does muster.RestoreFrom" + printsTyped,
 		magic:  []string{"MUSTBAK1MUSTSNP"},
 	},
 	BackupFile: {

@@ -58,6 +58,7 @@ func (s *Snapshot) Save(w io.Writer) (int64, error) {
 // Saved reads a snapshot file written by [Snapshot.Save].
 type Saved struct {
 	Meta
+	Size  int64 // of the whole snapshot file, in bytes
 	files []File
 	r     io.Reader
 }
@@ -91,7 +92,7 @@ func ReadSaved(r io.Reader) (*Saved, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %s", ErrBadBackup, err.Error())
 	}
-	return &Saved{Meta: m.Meta, files: m.Files, r: r}, nil
+	return &Saved{Meta: m.Meta, Size: int64(len(savedMagic)+1+len(encoded)) + totalSize(m.Files), files: m.Files, r: r}, nil
 }
 
 // checkSavedHead returns an error unless head begins a snapshot file of a known version. head and err are the results of
@@ -139,9 +140,18 @@ func readPart(r io.Reader, b []byte, part string) error {
 // syncing them. The files must not be used after an error. The error is that of the reader, or
 // wraps [ErrBadBackup], [ErrNoSpace] or [ErrStorage].
 func (b *Saved) Extract(fs fsys.FS, dir string) error {
+	return b.readFiles(func(f File, buf []byte) error { return b.extractFile(disk{fs}, filepath.Join(dir, f.Path), f, buf) })
+}
+
+// Verify is like [Saved.Extract], but writes nothing.
+func (b *Saved) Verify() error {
+	return b.readFiles(func(f File, buf []byte) error { return b.copyFile(io.Discard, f, buf) })
+}
+
+func (b *Saved) readFiles(read func(f File, buf []byte) error) error {
 	buf := buffer(totalSize(b.files))
 	for _, f := range b.files {
-		if err := b.extractFile(disk{fs}, filepath.Join(dir, f.Path), f, buf); err != nil {
+		if err := read(f, buf); err != nil {
 			return err
 		}
 	}
@@ -164,6 +174,10 @@ func (b *Saved) extractFile(d disk, name string, f File, buf []byte) (err error)
 		return storageError(err)
 	}
 	defer func() { err = errors.Join(err, storageError(out.Close())) }()
+	return b.copyFile(out, f, buf)
+}
+
+func (b *Saved) copyFile(out io.Writer, f File, buf []byte) error {
 	sum, part := crc32.New(castagnoli), fmt.Sprintf("the file %q", f.Path)
 	for left := f.Size; left > 0; {
 		block := buf[:min(int64(len(buf)), left)]

@@ -45,6 +45,9 @@ serves at once.
 
 ` + snapshotFileHelp + `
 
+If FILE is from a Go program that embeds the library, DIR is for that program. The command then
+needs --data-dir and --name, and refuses the flags for the server; see docs/library/backup.md.
+
 FILE may also be the data directory of a stopped etcd, and the same as DIR. That includes the
 writes that are only in etcd's log; --wal-dir names the log if it is elsewhere.
 
@@ -108,10 +111,12 @@ type restoreCall struct {
 	dir, initialCluster, token string
 	bump                       int64
 	markCompacted              bool
+	hasDirAndName              bool // neither --data-dir nor --name has its default
 
 	opt     restore.Options
 	read    snapshot.Options
-	backups *Source // nil with likeEtcdutl
+	backups *Source      // nil with likeEtcdutl
+	library *libraryFile // set once FILE has turned out to be from Node.Backup
 }
 
 // addRestore registers the restore flags on cmd, and makes cmd run the restore.
@@ -172,6 +177,7 @@ func (c *restoreCall) parse() (err error) {
 		opt.MarkCompacted = &c.markCompacted
 	}
 	name, cluster, dir := opt.Name, c.token, c.dir
+	c.hasDirAndName = dir != "" && name != ""
 	if c.likeEtcdutl {
 		name, cluster = cmp.Or(name, etcdflags.DefaultMemberName), cmp.Or(cluster, etcdflags.DefaultClusterName)
 	}
@@ -223,8 +229,11 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 		cmdline.Printf(c.proc.Err, "warning: --wal-dir has no effect: the log is in %s\n", c.dir)
 	}
 	r, err := run(ctx, path)
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case c.library != nil:
+		return c.printLibrary(r.Restoration)
 	}
 	return cmp.Or(c.out.Print(r, func(w io.Writer) {
 		cmdline.Field(w, "revision", "%d", r.Revision)
@@ -233,8 +242,19 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 }
 
 func (c *restoreCall) fromSnapshot(ctx context.Context, path string) (r restore.Result, err error) {
-	err = readSnapshotFile(ctx, c.proc, path, func(ctx context.Context, file io.Reader) (err error) {
-		r, err = takeover.Restore(ctx, restore.Snapshot{File: file, Read: c.read}, c.dir, c.opt, c.hasEtcdLayout(), c.log)
+	c.read.Library, c.read.TempDir = true, snapshot.TempDirFor(fsys.OS, c.dir)
+	err = readSnapshotFile(ctx, c.proc, path, func(ctx context.Context, in io.Reader) error {
+		file, err := snapshot.Open(ctx, in, c.read)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		if file.Library != nil {
+			c.library = describeLibrary(file.Library)
+			r.Restoration, err = c.fromLibrary(ctx, file)
+		} else {
+			r, err = takeover.Restore(ctx, restore.Opened{File: file}, c.dir, c.opt, c.hasEtcdLayout(), c.log)
+		}
 		return err
 	})
 	return r, err

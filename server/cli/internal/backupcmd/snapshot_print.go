@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	packed "github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
 )
@@ -28,18 +29,27 @@ func printCommand(p *cmdline.Process) *cobra.Command {
 		Long: `Verify a snapshot of a Go program that uses package typed, and print its state as JSON.
 The program is not needed. The command doesn't read snapshots of the muster server.
 
-FILE is from Node.Backup or mustertest's SaveSnapshot, or - for standard input. It is
-unpacked into a temporary directory (TMPDIR).
+FILE is from ` + "`muster snapshot save`" + `, Node.Backup or mustertest's SaveSnapshot, or - for
+standard input. It is unpacked into a temporary directory (TMPDIR).
 
 DIR is the data directory of a member, which may be running. The command only reads its
 newest snapshot. Later commands are in the log, and are not in the output.`,
 		Args: cmdline.Args(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if filekind.OfPath(fsys.OS, args[0]) == filekind.LibraryDir {
+			kind := filekind.OfPath(fsys.OS, args[0])
+			if kind == filekind.LibraryDir {
 				return printNewest(cmd.Context(), p, args[0])
 			}
 			return readSnapshotFile(cmd.Context(), p, args[0], func(ctx context.Context, r io.Reader) error {
-				return printFile(ctx, p.Out, r)
+				if kind != filekind.Packed && kind != filekind.Tar {
+					return printFile(ctx, p.Out, r)
+				}
+				file, err := packed.Open(ctx, r, packed.Options{Library: true})
+				if err != nil {
+					return err
+				}
+				defer file.Close()
+				return file.ReadPlain(ctx, func(r io.Reader) error { return printFile(ctx, p.Out, r) })
 			})
 		},
 	}

@@ -23,7 +23,7 @@ func saveCommand(p *cmdline.Process) *cobra.Command {
 	var flags formatFlags
 	var stopped snapshot.SalvageOptions
 	var cmd *cobra.Command
-	cmd = client.ServerCommand(p, &cobra.Command{
+	cmd = client.Command(p, &cobra.Command{
 		Use:   "save FILE",
 		Short: "Save a snapshot of a running or stopped member to a new file",
 		Long: `Save a snapshot of a running member to FILE. The snapshot has all writes that this
@@ -40,6 +40,9 @@ Otherwise it reads the values one by one, which is slower and needs no space.
 
 With --format native, the file consists of the store's own tables. It is smaller, and much
 faster to save and restore. etcd can read it only after ` + "`muster snapshot convert`" + `.
+
+If the member is a Go program that embeds the library, it must serve admin.Routes.Snapshot and
+have a quorum. FILE then is that of Node.Backup; see docs/library/backup.md.
 
 With --data-dir, the command reads the data directory of a stopped member instead, and
 changes nothing in it. If files are damaged, it saves the newest state that is intact,
@@ -62,7 +65,8 @@ beside FILE, where it needs up to five times the size of all keys and values.`,
 		case stopped.SkipLost:
 			return cmdline.Usagef("--skip-lost-entries needs --data-dir")
 		}
-		return saveRunning(context.WithoutCancel(ctx), p, s, file, format) // --timeout doesn't limit the transfer
+		// --timeout doesn't limit the transfer.
+		return saveRunning(context.WithoutCancel(ctx), p, s, file, format, cmd.Flags().Changed("format"))
 	})
 	flags.add(cmd)
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false,
@@ -120,7 +124,9 @@ type savedFile struct {
 }
 
 // saveRunning runs `muster snapshot save` without --data-dir.
-func saveRunning(ctx context.Context, p *cmdline.Process, s *client.Session, file string, format snapshot.Format) error {
+func saveRunning(
+	ctx context.Context, p *cmdline.Process, s *client.Session, file string, format snapshot.Format, formatGiven bool,
+) error {
 	var r struct {
 		savedFile
 		Exact   bool `json:"revision_exact"` // if false, the file may have later revisions too
@@ -129,11 +135,14 @@ func saveRunning(ctx context.Context, p *cmdline.Process, s *client.Session, fil
 	var before client.Freshness
 	var after *pb.StatusResponse
 	start, progress, d := time.Now(), p.NewProgress(), snapshot.Download{Format: format}
+	report := func(step string, percent int) { progress("%s the snapshot: %d %%", step, percent) }
+	isServer := false
 	download := func(ctx context.Context, receive func(context.Context) (int64, error)) (err error) {
 		before, err = s.ReadMember(ctx, func(ctx context.Context, member grpc.ClientConnInterface, responded func()) (err error) {
 			d.Conn, d.Progress = member, func(step string, percent int) {
 				responded()
-				progress("%s the snapshot: %d %%", step, percent)
+				isServer = true
+				report(step, percent)
 			}
 			if r.Bytes, err = receive(ctx); err == nil && d.Revision == 0 { // etcd, or muster up to 0.4.0
 				ctx, cancel := s.Timeout(ctx)
@@ -142,7 +151,16 @@ func saveRunning(ctx context.Context, p *cmdline.Process, s *client.Session, fil
 			}
 			return err
 		})
-		return err
+		if err == nil || isServer {
+			return err
+		}
+		return s.ReadLibrary(ctx, err, func(body io.Reader) (err error) {
+			if d.Body, d.Progress = body, report; formatGiven {
+				return cmdline.Usagef("the program at %s embeds the library, so --format does not apply", s.Addr)
+			}
+			r.Bytes, err = receive(ctx)
+			return err
+		})
 	}
 	var err error
 	if file == "-" {
@@ -157,6 +175,12 @@ func saveRunning(ctx context.Context, p *cmdline.Process, s *client.Session, fil
 	if err != nil {
 		return err
 	}
+	saved := fmt.Sprintf("saved %s: %s in %s", describeSnapshot(file, "to standard output"),
+		event.Bytes(r.Bytes), time.Since(start).Round(time.Millisecond))
+	if l := d.Library; l != nil {
+		result := map[string]any{"file": file, "bytes": r.Bytes, "index": l.Index, "app_version": l.Membership.Features.AppVersion()}
+		return s.Print(result, func(w io.Writer) { cmdline.Printf(w, "%s, at log index %d, checksums verified\n", saved, l.Index) })
+	}
 	r.File, r.Revision, r.Current = file, cmp.Or(d.Revision, before.Revision, 1), before.Current
 	r.Exact = d.Revision > 0 || after.GetHeader().GetRevision() == r.Revision
 	return s.Print(r, func(w io.Writer) {
@@ -164,8 +188,7 @@ func saveRunning(ctx context.Context, p *cmdline.Process, s *client.Session, fil
 		if !r.Exact {
 			revision += " or later"
 		}
-		cmdline.Printf(w, "saved %s: %s in %s, at revision %s, checksum verified\n", describeSnapshot(file, "to standard output"),
-			event.Bytes(r.Bytes), time.Since(start).Round(time.Millisecond), revision)
+		cmdline.Printf(w, "%s, at revision %s, checksum verified\n", saved, revision)
 		if !r.Current {
 			fmt.Fprintln(p.Err, "warning: the member could not confirm that it is current, so the snapshot may lack "+
 				"acknowledged writes; `muster why` tells the reason")

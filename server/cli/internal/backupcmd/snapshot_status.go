@@ -4,10 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	library "github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -15,7 +19,7 @@ import (
 
 // snapshotStatusCommand returns the command `snapshot status`. format is the default of --write-out.
 func snapshotStatusCommand(p *cmdline.Process, format string) *cobra.Command {
-	var opt snapshot.Options
+	opt := snapshot.Options{Library: true}
 	var writeOut string
 	cmd := &cobra.Command{
 		Use:   "status FILE",
@@ -42,8 +46,11 @@ or twice as much unless FILE is the plain snapshot.
 			info, err = snapshot.Describe(ctx, r, opt)
 			return err
 		})
-		if err != nil {
+		switch {
+		case err != nil:
 			return err
+		case info.Library != nil:
+			return printLibraryStatus(out, writeOut, describeLibrary(info.Library))
 		}
 		s := server.SnapshotStatus{
 			Hash: info.Hash.Sum, Revision: info.Revision, Compacted: info.Compacted,
@@ -52,6 +59,35 @@ or twice as much unless FILE is the plain snapshot.
 		return out.Print(s, func(w io.Writer) { printText(w, s) })
 	}
 	return cmd
+}
+
+// libraryFile describes a file of Node.Backup.
+type libraryFile struct {
+	muster.BackupInfo
+	Cluster string   `json:"cluster"`
+	Members []string `json:"members"` // names, sorted
+}
+
+func describeLibrary(s *library.Saved) *libraryFile {
+	f := &libraryFile{Cluster: s.Membership.Cluster}
+	f.Index, f.Size, f.AppVersion = s.Index, s.Size, s.Membership.Features.AppVersion()
+	for _, m := range s.Membership.Members {
+		f.Members = append(f.Members, m.Name)
+	}
+	slices.Sort(f.Members)
+	return f
+}
+
+func printLibraryStatus(out *cmdline.Printer, writeOut string, f *libraryFile) error {
+	if writeOut != "table" {
+		return cmdline.Usagef("the snapshot is of a program that embeds the library, so --write-out %s does not apply; "+
+			"use `muster snapshot status`, with or without --output json", writeOut)
+	}
+	return out.Print(f, func(w io.Writer) {
+		cmdline.Table(w, []string{"CLUSTER", "MEMBERS", "#INDEX", "#APP-VERSION", "#SIZE"}, [][]string{{
+			f.Cluster, strings.Join(f.Members, ","), fmt.Sprint(f.Index), fmt.Sprint(f.AppVersion), event.Bytes(f.Size),
+		}})
+	})
 }
 
 // statusFormats maps each --write-out format to its print function. All formats except "table" use etcdutl's field

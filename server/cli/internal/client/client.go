@@ -192,6 +192,9 @@ func (c *Client) request(endpoint string, req *http.Request) (*http.Response, er
 		}
 		return nil, cmp.Or(c.token.explain(endpoint, err), failure)
 	}
+	if resp.StatusCode == http.StatusOK && req.URL.Path == c.routePrefix+snapshotPath {
+		return resp, nil // a snapshot may not fit into memory
+	}
 	// The body is read here, because an interrupted response also leaves the outcome unknown.
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))

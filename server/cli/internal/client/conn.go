@@ -235,21 +235,27 @@ func (c *Conn) leaveMember() {
 // whileAlive calls f, and cancels it if the member stops responding to pings. The keepalive of gRPC can't
 // do that: it waits for at least ten seconds, in which a lease may expire.
 func (c *Conn) whileAlive(ctx context.Context, f func(context.Context) error) error {
-	var pings sync.WaitGroup
-	defer pings.Wait()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	health, silence := healthpb.NewHealthClient(c.member), c.silence
-	pings.Go(func() {
-		for wait.Sleep(ctx, silence/4) == nil {
-			timer := time.AfterFunc(silence*3/4, func() { cancel(errSilent) })
-			_, _ = health.Check(ctx, &healthpb.HealthCheckRequest{}) // an error is a response too
-			timer.Stop()
-		}
-	})
+	health := healthpb.NewHealthClient(c.member)
+	ctx, stop := untilSilent(ctx, c.silence, func(ctx context.Context) { _, _ = health.Check(ctx, &healthpb.HealthCheckRequest{}) })
+	defer stop()
 	err := f(ctx)
 	if status.Code(err) == codes.Canceled && errors.Is(context.Cause(ctx), errSilent) {
 		return status.Errorf(codes.Unavailable, "the member at %s does not respond", c.endpoint)
 	}
 	return err
+}
+
+// untilSilent calls ping repeatedly until stop is called. The returned context ends with errSilent if a call takes
+// three quarters of silence. An error is a response too, so ping returns none.
+func untilSilent(ctx context.Context, silence time.Duration, ping func(context.Context)) (_ context.Context, stop func()) {
+	var pings sync.WaitGroup
+	ctx, cancel := context.WithCancelCause(ctx)
+	pings.Go(func() {
+		for wait.Sleep(ctx, silence/4) == nil {
+			timer := time.AfterFunc(silence*3/4, func() { cancel(errSilent) })
+			ping(ctx)
+			timer.Stop()
+		}
+	})
+	return ctx, func() { cancel(nil); pings.Wait() }
 }

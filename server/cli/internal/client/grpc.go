@@ -68,8 +68,11 @@ var errOnlyHTTP = errors.New("HTTP works, but gRPC does not")
 // request.
 func (c *Client) whyUnconnected(ctx context.Context, endpoint string) error {
 	one := &admin.Client{Addr: endpoint, Do: func(req *http.Request) (*http.Response, error) { return c.request(endpoint, req) }}
-	if _, err := admin.Get[server.Versions](ctx, one, "/version"); err != nil {
+	switch v, err := admin.Get[server.Versions](ctx, one, "/version"); {
+	case err != nil:
 		return err
+	case v == server.Versions{}: // another program's own route
+		return fmt.Errorf("the server at %s is not the client port of a member", endpoint)
 	}
 	return &unreachableError{endpoint, errOnlyHTTP}
 }

@@ -45,6 +45,9 @@ func (c *Client) embedsLibrary(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
+	if c.User != "" { // the program may authenticate all requests
+		req.SetBasicAuth(c.User, c.Password)
+	}
 	resp, err := c.do(req)
 	if err != nil {
 		return false

@@ -1,13 +1,20 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // Freshness describes how up to date a member's store was just before it was read.
@@ -29,7 +36,7 @@ func (c *Client) ReadMember(
 	if err := conn.retry(connecting, false, func(context.Context) error { return nil }); err != nil {
 		return f, err
 	}
-	conn.silence = max(c.timeout*4/3, maxSilence) // a ping may take three quarters of this time
+	conn.silence = c.transferSilence()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timedOut := &timeoutError{c.timeout, errors.New("the member does not serve requests")}
@@ -46,6 +53,48 @@ func (c *Client) ReadMember(
 		return f, timedOut
 	}
 	return f, ReadError(err)
+}
+
+// transferSilence returns the argument of untilSilent with which a ping may take --timeout.
+func (c *Client) transferSilence() time.Duration { return max(c.timeout*4/3, maxSilence) }
+
+// snapshotPath is where a program serves [admin.Routes.Snapshot].
+const snapshotPath = "/v1/snapshot"
+
+// ReadLibrary takes the error of [Client.ReadMember]. If the endpoint is a program that embeds only the library, it
+// requests the program's snapshot, and passes it to read. Otherwise it returns readErr. Like ReadMember, it has no
+// time limit while the member responds to pings.
+func (c *Client) ReadLibrary(ctx context.Context, readErr error, read func(io.Reader) error) error {
+	if timedOut(readErr) || errors.As(readErr, new(*unreachableError)) {
+		return readErr
+	}
+	probe, cancel := c.Timeout(ctx)
+	defer cancel()
+	v, _ := admin.Get[server.Versions](probe, &c.Client, "/version") // also chooses the member
+	if v != (server.Versions{}) || probe.Err() != nil {
+		return readErr
+	}
+	one := c.Only(c.Addr)
+	ctx, stop := untilSilent(ctx, c.transferSilence(), func(ctx context.Context) { _, _ = one.Status(ctx) })
+	defer stop()
+	responded := false
+	err := one.Snapshot(ctx, c.timeout, func(body io.Reader) error { responded = true; return read(body) })
+	switch {
+	case err == nil, errors.As(err, new(*admin.Error)):
+		return err
+	case errors.Is(context.Cause(ctx), errSilent):
+		return fmt.Errorf("the member at %s does not respond", c.Addr)
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("the member at %s has ended the transfer early; repeat the command", c.Addr)
+	case responded, errors.Is(err, errNoResponse) && c.embedsLibrary(ctx):
+		return err
+	case c.embedsLibrary(ctx):
+		err = fmt.Errorf("the program at %s embeds the library, and does not serve snapshots: %w", c.Addr, cmp.Or(errors.Unwrap(err), err))
+		return cmdline.WithHint(err, "The program must add this handler, with the routes from admin.Attach:\n"+
+			"  http.Handle(\""+snapshotPath+"\", routes.Snapshot(node))\n"+
+			"It serves the whole state, so put authentication in front of it; see docs/library/backup.md.")
+	}
+	return readErr
 }
 
 // freshness checks how up to date a member's store is, which takes up to three quarters of --timeout. It uses only

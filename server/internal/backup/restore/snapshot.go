@@ -26,6 +26,14 @@ func (s Snapshot) restore(ctx context.Context, j *job) error {
 		return err
 	}
 	defer file.Close()
+	return Opened{file}.restore(ctx, j)
+}
+
+// Opened is a [Snapshot] that the caller has opened. Its field Library must be nil.
+type Opened struct{ File *snapshot.File }
+
+func (o Opened) restore(ctx context.Context, j *job) error {
+	file := o.File
 	if err := j.beforeWrite(); err != nil {
 		return err
 	}

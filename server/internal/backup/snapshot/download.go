@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	library "github.com/musterhq/muster/internal/storage/snapshot"
 )
 
 // ProgressKey is a gRPC metadata key for Maintenance.Snapshot. If a client sets it, muster sends progress responses
@@ -21,13 +23,15 @@ import (
 // still to do. The first response with a blob has the revision in its header. etcd ignores the key.
 const ProgressKey = "muster-snapshot-progress"
 
-// Download is one request for the snapshot of a server.
+// Download is one request for the snapshot of a server, or of a program that embeds the library.
 type Download struct {
 	Conn     grpc.ClientConnInterface
+	Body     io.Reader // if not nil, the file of Node.Backup, which is read instead of Conn; Format must be Etcd
 	Format   Format
 	Progress func(step string, percent int) // is called for each response, with "preparing" or "receiving"; may be nil
 
-	Revision int64 // of the received snapshot; 0 if the server hasn't named it
+	Revision int64          // of the received snapshot; 0 if the server hasn't named it
+	Library  *library.Saved // describes the file in Body
 }
 
 // SaveAs saves the snapshot to path, syncs and verifies the file, and returns its size. The extension in the name
@@ -94,7 +98,7 @@ func verifyFile(ctx context.Context, fs fsys.FS, path string) (size int64, err e
 	if err != nil {
 		return 0, err
 	}
-	return info.Size(), Verify(ctx, file)
+	return info.Size(), verify(ctx, file, Options{Library: true})
 }
 
 // Stream writes the snapshot to w, verifies it on the way, and returns its size. After an error, what was
@@ -125,6 +129,9 @@ func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error
 	if progress == nil {
 		progress = func(string, int) {}
 	}
+	if d.Body != nil {
+		return d.receiveBody(progress, use)
+	}
 	stream, err := pb.NewMaintenanceClient(d.Conn).Snapshot(ctx, &pb.SnapshotRequest{})
 	if err != nil {
 		return err
@@ -145,6 +152,16 @@ func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error
 	d.Revision = m.GetHeader().GetRevision()
 	size := int64(len(m.Blob)) + int64(m.RemainingBytes) + ChecksumLen // remaining_bytes omits the checksum
 	return use(&blobReader{stream: stream, blob: m.Blob, size: size, progress: progress}, size)
+}
+
+// receiveBody is like receive, for d.Body.
+func (d *Download) receiveBody(progress func(string, int), use func(io.Reader, int64) error) (err error) {
+	var head bytes.Buffer
+	if d.Library, err = library.ReadSaved(io.TeeReader(d.Body, &head)); err != nil {
+		return err
+	}
+	received := &counter{report: func(n int64) { progress("receiving", int(100*n/d.Library.Size)) }}
+	return use(io.TeeReader(io.MultiReader(&head, d.Body), received), d.Library.Size)
 }
 
 // verifiedNative returns a function that copies a native snapshot from r to a writer, verifying its CRCs on the way.

@@ -6,7 +6,9 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	library "github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -16,6 +18,7 @@ type Options struct {
 	Progress      func(percent int) // called from time to time while the snapshot is extracted
 	Verified      func(bytes int64) // called from time to time while it is verified, with the number of bytes read
 	Entry         string            // name of the snapshot in an archive; needed if the archive has several
+	Library       bool              // also accept a file of Node.Backup; see File.Library
 	// TempDir is the directory for temporary files. A snapshot that is not a plain, regular file is
 	// copied there, because etcd's format can't be read in order. The default is [os.TempDir].
 	TempDir string
@@ -24,7 +27,8 @@ type Options struct {
 // Info describes a snapshot.
 type Info struct {
 	kv.SnapshotInfo
-	Bytes int64 // size of the plain snapshot
+	Bytes   int64          // size of the plain snapshot
+	Library *library.Saved // see File.Library; if it is set, SnapshotInfo is zero
 }
 
 // Describe verifies a snapshot and describes its content. It extracts the snapshot in opt.TempDir, which needs as much
@@ -32,8 +36,9 @@ type Info struct {
 // Options.TempDir.
 func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err error) {
 	err = withExtracted(ctx, r, opt, func(dir string, f *File) (err error) {
-		info.Bytes = f.digest.size
-		info.SnapshotInfo, err = kv.InspectSnapshot(ctx, storefs.For(fsys.FromContext(ctx)), dir)
+		if info.Bytes, info.Library = f.digest.size, f.Library; f.Library == nil {
+			info.SnapshotInfo, err = kv.InspectSnapshot(ctx, storefs.For(fsys.FromContext(ctx)), dir)
+		}
 		return withName(r, err)
 	})
 	return info, err
@@ -62,13 +67,16 @@ func (l Loaded) ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Exp
 }
 
 // withExtracted extracts the snapshot in r into a temporary directory, and passes that directory and the open snapshot
-// to the callback.
+// to the callback. A file of Node.Backup is not extracted.
 func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir string, f *File) error) error {
 	f, err := Open(ctx, r, opt)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+	if f.Library != nil {
+		return use("", f)
+	}
 	return UseScratch(fsys.FromContext(ctx), opt.TempDir, func(dir string) error {
 		if err := f.Extract(ctx, dir); err != nil {
 			return err
@@ -83,6 +91,8 @@ type File struct {
 	NoHistory bool   // if the caller sets it, Extract may leave out the history
 	// EncryptedBackups is set by Extract for a native snapshot of a cluster that encrypts its backups.
 	EncryptedBackups bool
+	// Library describes a file of Node.Backup, and is nil for a snapshot of the store. Only ReadPlain reads such a file.
+	Library *library.Saved
 
 	input    io.Reader
 	digest   *digest
@@ -116,7 +126,7 @@ func Open(ctx context.Context, r io.Reader, opt Options) (*File, error) {
 		return nil, withName(r, err)
 	}
 	_, _ = f.digest.sum.Write(f.digest.tail)
-	f.Sum = f.digest.sum.Sum(nil)
+	f.Sum, f.Library = f.digest.sum.Sum(nil), f.digest.library
 	return f, nil
 }
 
@@ -139,30 +149,36 @@ func (f *File) Close() {
 func isSnapshot(f io.ReaderAt) bool {
 	start := make([]byte, blockLen)
 	n, _ := f.ReadAt(start, 0) // after an error, n is too small for a snapshot
-	return detect(start[:n]) == formatSnapshot
+	return detect(start[:n]) == formatSnapshot || filekind.Of(start[:n]) == filekind.LibraryBackup
 }
 
 func (f *File) extract(ctx context.Context, dir string) error {
-	d, progress := f.digest, f.progress
-	if !d.native {
-		return kv.Import(ctx, f.path, dir, progress)
+	if !f.digest.native {
+		return kv.Import(ctx, f.path, dir, f.progress)
 	}
 	fs := fsys.FromContext(ctx)
-	if err := fsys.CheckSpace(fs, dir, d.size); err != nil {
+	if err := fsys.CheckSpace(fs, dir, f.digest.size); err != nil {
 		return err
 	}
-	file, err := fs.Open(f.path)
+	return f.ReadPlain(ctx, func(in io.Reader) error {
+		header, err := snapshotv1.Extract(in, storefs.For(fs), dir)
+		f.EncryptedBackups = header.EncryptedBackups
+		return err
+	})
+}
+
+// ReadPlain passes the plain snapshot to read. The reader fails when ctx ends.
+func (f *File) ReadPlain(ctx context.Context, read func(io.Reader) error) error {
+	file, err := fsys.FromContext(ctx).Open(f.path)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	var in io.Reader = contextReader{ctx, io.NewSectionReader(file, 0, d.size)}
-	if progress != nil {
-		in = io.TeeReader(in, &counter{report: func(n int64) { progress(int(100 * n / d.size)) }})
+	var in io.Reader = contextReader{ctx, io.NewSectionReader(file, 0, f.digest.size)}
+	if f.progress != nil {
+		in = io.TeeReader(in, &counter{report: func(n int64) { f.progress(int(100 * n / f.digest.size)) }})
 	}
-	header, err := snapshotv1.Extract(in, storefs.For(fs), dir)
-	f.EncryptedBackups = header.EncryptedBackups
-	return err
+	return read(in)
 }
 
 // counter is an io.Writer that counts bytes and passes the running total to a callback.

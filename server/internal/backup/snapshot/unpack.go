@@ -163,6 +163,8 @@ func (s *search) walk(it item) error {
 	it.Reader = in
 	s.noteKind(it, start)
 	switch f := detect(start); {
+	case s.opt.Library && f == "" && filekind.Of(start) == filekind.LibraryBackup:
+		return s.take(it)
 	case f == "", f == formatXz && it.name != "":
 		return nil
 	case f == formatSnapshot:

@@ -12,6 +12,8 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
+	"github.com/musterhq/muster/internal/storage/filekind"
+	library "github.com/musterhq/muster/internal/storage/snapshot"
 )
 
 // ErrNoChecksum means that a snapshot file has no checksum after its database.
@@ -20,8 +22,10 @@ var ErrNoChecksum = errors.New("the file does not end with a checksum: it is inc
 
 // Verify reads a whole snapshot and verifies its checksums. The errors include [ErrNoChecksum],
 // [etcdsnap.ErrDamaged], [etcdsnap.ErrForeign], and those of ctx and r.
-func Verify(ctx context.Context, r io.Reader) error {
-	return withName(r, unpack(ctx, r, Options{}, func(snapshot io.Reader, _ int64) error {
+func Verify(ctx context.Context, r io.Reader) error { return verify(ctx, r, Options{}) }
+
+func verify(ctx context.Context, r io.Reader, opt Options) error {
+	return withName(r, unpack(ctx, r, opt, func(snapshot io.Reader, _ int64) error {
 		_, err := scan(ctx, snapshot, false)
 		return err
 	}))
@@ -38,10 +42,11 @@ func withName(r io.Reader, err error) error {
 // digest is a writer that computes a snapshot's size and checksum. It holds back the last [ChecksumLen] bytes from the
 // hash, because a snapshot ends with its stored checksum.
 type digest struct {
-	native bool
-	size   int64
-	sum    hash.Hash // of all bytes before tail
-	tail   []byte
+	library *library.Saved // set for a file of Node.Backup
+	native  bool
+	size    int64
+	sum     hash.Hash // of all bytes before tail
+	tail    []byte
 }
 
 func (d *digest) Write(b []byte) (int, error) {
@@ -60,6 +65,11 @@ func scan(ctx context.Context, r io.Reader, skipHashCheck bool) (*digest, error)
 	start, err := in.Peek(blockLen)
 	switch d.native = snapshotv1.Detect(start); {
 	case err != nil && err != io.EOF:
+	case filekind.Of(start) == filekind.LibraryBackup:
+		if d.library, err = library.ReadSaved(in); err != nil {
+			return nil, err
+		}
+		return d, d.library.Verify()
 	case d.native:
 		_, err = snapshotv1.Verify(in) // its checksums tell which file is damaged
 	case !etcdsnap.Detect(start):

@@ -1,0 +1,66 @@
+package admin
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/musterhq/muster"
+)
+
+// snapshotType is the media type of a snapshot file.
+const snapshotType = "application/octet-stream"
+
+// Snapshot requests the file that [Routes.Snapshot] serves, and passes it to read. The member waits for a quorum for
+// the given time, or 7 s if that is 0. Snapshot doesn't verify the file; [muster.RestoreFrom] does.
+func (c *Client) Snapshot(ctx context.Context, quorumWait time.Duration, read func(io.Reader) error) error {
+	return c.send(ctx, http.MethodGet, "/v1/snapshot"+query("timeout", quorumWait.String()), nil, read)
+}
+
+// Snapshot returns a handler for the path /v1/snapshot, from which `muster snapshot save` downloads the file of
+// [muster.Node.Backup]. No other handler of this package serves the state. Anyone who can reach this one can read all
+// of it, so put the handler behind authentication, or serve it at an address that only operators can reach.
+//
+// The member waits for a quorum as long as the parameter "timeout" says, by default 7 s. The transfer has no time
+// limit, not even the WriteTimeout of the HTTP server. After an error in the transfer, the response is aborted.
+func (r *Routes) Snapshot(node *muster.Node) http.Handler {
+	h := &Handler{node: node}
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if req.Method != http.MethodGet {
+			deny(w, "a snapshot can only be downloaded, with GET")
+			return
+		}
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // a wrapper of w may not support it
+		// Backup writes to a pipe, because its last Write may outlast it, and w must not be used after this handler.
+		pipe, out := io.Pipe()
+		defer pipe.Close()
+		go func() { out.CloseWithError(backUp(node, req, out)) }()
+		file := bufio.NewReader(pipe)
+		if _, err := file.Peek(1); err != nil {
+			code, response := h.errorResponse(err)
+			response.Outcome = DidNotHappen
+			WriteJSON(w, code, response)
+			return
+		}
+		w.Header().Set("Content-Type", snapshotType)
+		w.Header().Set("Cache-Control", "no-store")
+		if _, err := io.Copy(w, file); err != nil {
+			panic(http.ErrAbortHandler) // otherwise a client such as curl would take the response for complete
+		}
+	})
+}
+
+// backUp calls [muster.Node.Backup], but limits the wait for a quorum.
+func backUp(node *muster.Node, req *http.Request, w io.Writer) error {
+	timeout, _ := time.ParseDuration(req.URL.Query().Get("timeout"))
+	ctx, cancel := context.WithTimeout(req.Context(), cmp.Or(timeout, defaultTimeout))
+	defer cancel()
+	_, err := node.ReadIndex(ctx)
+	if err == nil {
+		_, err = node.Backup(req.Context(), w)
+	}
+	return err
+}
