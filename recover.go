@@ -74,6 +74,10 @@ type Inspection struct {
 	// recovered from this member's data.
 	BestCopy bool `json:"best_copy,omitempty"`
 
+	// Duplicate is true if the member has stopped serving because its cluster was founded by mistake, beside an existing
+	// one. Re-forming the cluster from this member keeps the duplicate instead of the original.
+	Duplicate bool `json:"duplicate,omitempty"`
+
 	// CompleteAsOf is a time on this member's clock. The member has every write acknowledged before then, so a recovery
 	// from it can lose only later writes. The time is measured while Policy.VoterZones is set, and is zero if unknown.
 	CompleteAsOf time.Time `json:"complete_as_of,omitzero"`

@@ -146,6 +146,7 @@ func (s *starting) start() (*Node, error) {
 			OnSync:            cfg.OnLogSync,
 		},
 		Machine: s.machine,
+		Server:  s.Server,
 		Accept:  s.accept,
 		NoScrub: cfg.ScrubInterval < 0,
 	})
@@ -273,7 +274,7 @@ func (s *starting) nodeConfig() node.Config {
 		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second), Guard: s.Guard, Monitor: s.Monitor,
 		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
 		DiskSpace: diskSpace(cfg, dir), Room: s.room, Descriptors: s.Descriptors,
-		KeepsReserve: !s.OwnReserve && cfg.Role.StoresData(),
+		KeepsReserve: !s.Server && cfg.Role.StoresData(),
 		Answer:       cfg.Answer, PeerHTTP: cfg.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.Timeline,
 		Dir: dir, Repairs: s.disk.Repairs, ScrubInterval: cfg.ScrubInterval, Clock: s.Clock,
 		RefusedError: func(code, reason string) error { return &RefusedError{code, reason} },

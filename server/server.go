@@ -23,8 +23,10 @@ import (
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/audit"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
@@ -106,6 +108,7 @@ type Server struct {
 // Start starts a member and its client port. It returns as soon as both run;
 // [Server.Ready] waits for the cluster. If ctx ends earlier, Start stops the member
 // and returns an error. If the data directory is that of an etcd, Start imports it; see [Etcd].
+// Start returns [muster.ErrData] for the directory of a program that embeds only the library.
 func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -127,6 +130,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	clients, monitoring, err := cfg.endpoints()
 	if err != nil {
+		return nil, err
+	}
+	if err := snapshot.CheckServer(fsys.NewContext(ctx, cfg.fs()), cfg.Node.DataDir); err != nil {
 		return nil, err
 	}
 	if err := cfg.prepareEtcdData(ctx); err != nil {
@@ -165,7 +171,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cb.addTo(&nc)
 	cfg.markNewCluster(cfg.fs(), &nc)
 	nodeDeps := deps.Edit(&nc.Internal)
-	nodeDeps.Guard, nodeDeps.Monitor, nodeDeps.OwnReserve = cb.guard, &cb.backlog, true
+	nodeDeps.Server, nodeDeps.Guard, nodeDeps.Monitor = true, cb.guard, &cb.backlog
 	if cfg.Tracing.Enabled {
 		nodeDeps.Timeline = new(timeline.Timeline)
 	}

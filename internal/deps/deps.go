@@ -21,11 +21,10 @@ import (
 // Dependencies lists the internal dependencies of a node and of the server that runs it. Each field is optional.
 type Dependencies struct {
 	// The server sets these fields.
+	Server   bool               // the node is that of a server, which has its own reserve of disk space
 	Guard    *compare.Guard     // keeps the node from spreading data that the server has found to be wrong
 	Monitor  *fair.Monitor      // shows the server which requests wait in the node
 	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
-
-	OwnReserve bool // the server keeps a reserve of disk space, so the node keeps none
 
 	// Tests set these fields to replace the operating system, for both the node and the server.
 	FS          fsys.FS

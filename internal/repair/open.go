@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"reflect"
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/raftlog"
@@ -22,6 +24,7 @@ type Options struct {
 	Dir     datadir.Options
 	Log     raftlog.Options // Open sets FS and Accept
 	Machine statemachine.Machine
+	Server  bool // the node is that of a server
 
 	// Accept validates the member's saved state before the log and the state machine are opened. An error aborts Open.
 	Accept func(*member.State) error
@@ -79,11 +82,35 @@ func Open(path string, opt Options) (*Disk, error) {
 		d.Log, d.state = nil, member.State{}
 		err = d.open()
 	}
+	if err == nil {
+		err = d.recordProgram()
+	}
 	if err != nil {
 		_ = d.Close() // the first error is returned
 		return nil, err
 	}
 	return d, nil
+}
+
+// recordProgram records which program runs the node, so that no tool adds a command that the state machine doesn't
+// know. A witness applies no commands, and may run in another program than the other members.
+func (d *Disk) recordProgram() error {
+	if _, witness := d.opt.Machine.(member.WitnessMachine); witness {
+		return nil
+	}
+	program := filekind.ServerProgram
+	if !d.opt.Server {
+		t := reflect.TypeOf(d.opt.Machine)
+		if t.Kind() == reflect.Pointer {
+			t = t.Elem()
+		}
+		program = filekind.Program(t.PkgPath() + "." + t.Name())
+	}
+	// A full disk must not prevent the start. The next start tries again.
+	if err := datadir.SaveProgram(d.Dir.FS(), d.Dir.Path(), program); err != nil && !fsys.IsFull(err) {
+		return fmt.Errorf("%w: record the program: %w", datadir.ErrFailed, err)
+	}
+	return nil
 }
 
 // NeedsPeers reports whether the disk has damage that only [Disk.FromPeers] can repair.

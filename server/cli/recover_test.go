@@ -81,7 +81,7 @@ func TestForceNewRefusesAMemberThatCannotStart(t *testing.T) {
 		t.Errorf("force-new: code %d\n%s", code, errs)
 	}
 	_, out, _ := runMuster(nil, "recover", "inspect", "--data-dir", dir)
-	if !strings.Contains(out, "generation 0") || !strings.Contains(out, "muster snapshot save") || strings.Contains(out, "force-new") {
+	if !strings.Contains(out, "generation 0") || !strings.Contains(out, "muster.OpenRemains") || strings.Contains(out, "force-new") {
 		t.Errorf("inspect:\n%s", out)
 	}
 	t.Log(out)

@@ -204,7 +204,7 @@ func (m *Member) Tick() {
 		m.joins.repeatOwn()
 		m.addrs.probeUnknown()
 		m.others.probeAll()
-		if (m.view.halted() || m.state.isDuplicate()) && m.ticks%m.cfg.timeouts(1) == 0 {
+		if (m.view.halted() || m.state.IsDuplicate()) && m.ticks%m.cfg.timeouts(1) == 0 {
 			m.divergence.spreadEvidence()
 		}
 	case m.formation != nil:

@@ -154,9 +154,9 @@ func (c *otherClusters) haltDuplicate(d *wire.Duplicate) {
 	}
 }
 
-// isDuplicate reports whether the member has left Raft because its cluster was founded by mistake, beside an existing
+// IsDuplicate reports whether the member has left Raft because its cluster was founded by mistake, beside an existing
 // cluster. A forced recovery of the cluster overrides this.
-func (s *State) isDuplicate() bool { return s.Duplicate != nil && s.Generation == 0 }
+func (s *State) IsDuplicate() bool { return s.Duplicate != nil && s.Generation == 0 }
 
 // foundedHere reports whether this node, at its current address, was a founder of an initially empty cluster. Restored
 // and recovered clusters don't count, because an operator chose their data.
@@ -173,7 +173,7 @@ func (c *otherClusters) foundedHere() bool {
 // whyFoundedAgain returns the explanation for `muster why` if this cluster was founded by mistake, beside an existing
 // cluster.
 func (c *otherClusters) whyFoundedAgain(all *cluster.Membership) []event.Reason {
-	if !c.state.isDuplicate() {
+	if !c.state.IsDuplicate() {
 		return nil
 	}
 	d := c.state.Duplicate

@@ -232,7 +232,7 @@ func (m *Member) startReplica() error {
 	// if its log were intact.
 	rep.SetDoubt(replica.Doubt(m.disk.Log.Doubt()))
 	m.rep = rep
-	if len(m.state.Diverged) > 0 || m.state.isDuplicate() {
+	if len(m.state.Diverged) > 0 || m.state.IsDuplicate() {
 		rep.Halt()
 	}
 	m.Snapshots.open(snap, release)

@@ -88,7 +88,7 @@ func (m *Member) newView() *View {
 		}
 		v.OtherClusters = m.others.addrs()
 		v.CutOff = m.rep.CutOff()
-		if m.state.isDuplicate() {
+		if m.state.IsDuplicate() {
 			v.Duplicate = m.state.Duplicate
 		}
 		v.peerAddrs, v.known = maps.Clone(m.addrs.fromHellos), m.runs.known

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -223,6 +224,15 @@ func (d *Dir) saveOptional(name string, v any) error {
 		return err
 	}
 	return replace(d.fs, nil, d.path, name, b)
+}
+
+// SaveProgram durably records the program of the data directory at path, unless p is unknown or recorded already.
+func SaveProgram(fs fsys.FS, path string, p filekind.Program) error {
+	old, _ := readAll(fs, filepath.Join(path, filekind.ProgramFile)) // an unreadable record is replaced
+	if p == filekind.UnknownProgram || slices.Equal(old, p.Record()) {
+		return nil
+	}
+	return replace(fs, nil, path, filekind.ProgramFile, p.Record())
 }
 
 // HashesPath returns the path of the file that SaveHashes writes.

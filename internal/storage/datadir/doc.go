@@ -6,6 +6,7 @@
 //	state       the state of the member, see [Dir.SaveState]
 //	peers       what the node knows about others, see [Dir.SavePeers]
 //	keyring     the secrets of a cluster with a token, see [Dir.SaveKeyring]
+//	program     whose commands the log has, see [SaveProgram]
 //	log/        package raftlog
 //	snapshot/   package snapshot
 //	machine/    the state machine

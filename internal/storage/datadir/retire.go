@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -34,7 +35,8 @@ func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
 }
 
 // MoveData durably moves the node's identity and data to the directory at path, which can then be read like the data
-// directory of a stopped node. The state file is copied. MoveData can be repeated after an interruption.
+// directory of a stopped node. The state file and the record of the program are copied.
+// MoveData can be repeated after an interruption.
 func (d *Dir) MoveData(path string) error {
 	exists := func(dir, name string) bool {
 		_, err := d.fs.Stat(filepath.Join(dir, name))
@@ -45,7 +47,7 @@ func (d *Dir) MoveData(path string) error {
 	}
 	state, err := readAll(d.fs, filepath.Join(d.path, stateFile))
 	if err = errors.Join(err, d.fs.MkdirAll(path, 0o700), fsys.SyncDir(d.fs, d.path)); err == nil {
-		err = replace(d.fs, nil, path, stateFile, state)
+		err = errors.Join(replace(d.fs, nil, path, stateFile, state), SaveProgram(d.fs, path, filekind.ProgramOf(d.fs, d.path)))
 	}
 	// Move the identity file first, so that the node can never start with its old ID but without its log.
 	for _, name := range []string{identityFile, machineDir, logDir, snapshotDir} {

@@ -1,7 +1,7 @@
 // Package filekind recognizes the files and directories that muster writes. A command that is given the wrong kind of
 // input uses it to tell the user what the input is, and which command reads it.
 //
-// The package looks only at names and first bytes, so it doesn't know whether the input is intact.
+// The package looks only at names, first bytes and small records, so it doesn't know whether the input is intact.
 package filekind
 
 import (
@@ -30,7 +30,7 @@ const (
 	Series
 	Target
 	DataDir
-	LibraryDir // a data directory without the server's store
+	LibraryDir // the data directory of a program with its own state machine
 	EtcdDir
 )
 
@@ -107,8 +107,9 @@ var kinds = [...]struct {
 		reader: "once the member is stopped, `muster snapshot save FILE --data-dir PATH` saves its data for `muster restore FILE`",
 	},
 	LibraryDir: {
-		name:   "a data directory without the server's store, probably of a program that embeds the library",
-		reader: "that program saves its data with Node.Backup, and `muster recover inspect --data-dir PATH` shows its log" + printsTyped,
+		name: "the data directory of a program that embeds the library",
+		reader: "only that program can apply its log, and save its data with Node.Backup or muster.OpenRemains; " +
+			"`muster recover quorum --data-dir PATH` re-forms its cluster" + printsTyped,
 	},
 	EtcdDir: {name: "the data directory of etcd", reader: "once etcd is stopped, `muster restore PATH` imports it"},
 }

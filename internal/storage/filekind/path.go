@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
@@ -40,14 +39,12 @@ func ofFile(fs fsys.FS, path string) Kind {
 // ofDirectory returns the kind of dir if it is a data directory of muster or etcd, or one cluster's folder of
 // backups.
 func ofDirectory(fs fsys.FS, dir string) Kind {
-	hasStore := func(snapshot string) bool { return exists(fs, snapshot, "data", "db") }
-	isStore := func(path string) bool { return strings.HasPrefix(filepath.Base(path), "db-") }
 	switch {
 	case ofFile(fs, filepath.Join(dir, "identity")) == MemberFile, ofFile(fs, filepath.Join(dir, "state")) == MemberFile:
-		if hasEntry(fs, filepath.Join(dir, "machine"), isStore) || hasEntry(fs, filepath.Join(dir, "snapshot"), hasStore) {
-			return DataDir
+		if ProgramOf(fs, dir).IsForeign() {
+			return LibraryDir
 		}
-		return LibraryDir
+		return DataDir
 	case ofFile(fs, filepath.Join(dir, "member", "snap", "db")) == Snapshot:
 		return EtcdDir
 	case isSeries(fs, dir):

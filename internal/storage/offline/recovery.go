@@ -66,6 +66,7 @@ type Report struct {
 	Damage            string
 	LogInDoubt        bool
 	BestCopy          bool
+	Duplicate         bool
 	CompleteAsOf      time.Time
 }
 
@@ -239,7 +240,7 @@ func (p *stopped) report() Report {
 		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil, NodeRole: h.State.NodeRole,
 		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.SnapshotIndex,
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
-		LogInDoubt: h.Doubt != raftlog.Doubt{}, Policy: all.Policy,
+		LogInDoubt: h.Doubt != raftlog.Doubt{}, Policy: all.Policy, Duplicate: h.State.IsDuplicate(),
 	}
 	if kept := h.State.Successor.Kept; h.State.Outdated != "" && kept.Generation == r.Generation {
 		r.SharedIndex, r.SharedRevision = kept.Committed, kept.Revision

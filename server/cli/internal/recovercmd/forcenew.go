@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -46,11 +47,12 @@ failure, run it again or start the member: both complete the change.
 
 ` + backupCheckHelp,
 	}, func(ctx context.Context, dir string, out *cmdline.Printer) (err error) {
-		if opt.Command, err = kv.EncodeBump(bump); err != nil {
-			return cmdline.Usagef("--bump-revision: %w", err)
+		program := snapshot.ProgramOf(ctx, dir)
+		if opt.Command, err = bumpCommand(bump, program); err != nil {
+			return err
 		}
 		if opt.Cluster == "" && !yes {
-			return proposeForceNew(ctx, p, dir, check)
+			return proposeForceNew(ctx, p, dir, program, check)
 		}
 		var backups BackupReport
 		r, err := snapshot.Recover(ctx, dir, opt, func(member *muster.Inspection) (err error) {
@@ -70,7 +72,7 @@ failure, run it again or start the member: both complete the change.
 			Backups      BackupReport `json:"backups"`
 			BumpRevision int64        `json:"bump_revision"`
 		}{r, backups, bump}
-		return out.Print(result, func(w io.Writer) { printReformation(w, &r, &backups, bump) })
+		return out.Print(result, func(w io.Writer) { printReformation(w, &r, &backups, bump, program) })
 	})
 	check = newBackupCheck(p, cmd.Flags())
 	cmd.Flags().BoolVar(&opt.Outdated, "outdated", false,
@@ -82,8 +84,21 @@ failure, run it again or start the member: both complete the change.
 	return cmd
 }
 
+// bumpCommand returns the command that adds bump to the revision, or nil for 0. It refuses a program whose state machine
+// doesn't know that command.
+func bumpCommand(bump int64, program filekind.Program) ([]byte, error) {
+	command, err := kv.EncodeBump(bump)
+	if err != nil {
+		return nil, cmdline.Usagef("--bump-revision: %w", err)
+	}
+	if bump != 0 && program.IsForeign() {
+		return nil, cmdline.Usagef("nothing was changed: the directory is that of a program that embeds the library; drop --bump-revision")
+	}
+	return command, nil
+}
+
 // proposeForceNew shows what force-new would do, and how to confirm it.
-func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, check *backupCheck) error {
+func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, program filekind.Program, check *backupCheck) error {
 	r, err := inspectSurvivor(ctx, dir)
 	if err != nil {
 		return err
@@ -92,22 +107,26 @@ func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, check 
 	if err != nil {
 		return err
 	}
-	printInspection(p.Err, &r, &backups)
+	printInspection(p.Err, &r, &backups, program)
 	if r.Unfit != "" && !r.NeedsOutdated() {
 		return snapshot.UnfitError(&r)
 	}
 	return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+
 			"with the other survivors first. To confirm, add %s",
-			event.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r)))
+			event.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r, program)))
 }
 
 // forceNewFlags returns the flags that `muster recover force-new` needs to run on the member that r describes.
-func forceNewFlags(r *muster.Inspection) string {
+func forceNewFlags(r *muster.Inspection, program filekind.Program) string {
 	flags := "--cluster " + wording.ShellQuote(r.Cluster)
+	if r.NeedsOutdated() {
+		flags += " --outdated"
+	}
 	switch {
+	case program.IsForeign():
 	case r.NeedsOutdated(): // the cluster that is given up may have been bumped already
-		flags += fmt.Sprint(" --outdated --bump-revision ", 2*archive.BumpUnit)
+		flags += fmt.Sprint(" --bump-revision ", 2*archive.BumpUnit)
 	case len(r.Members) > 1 || r.LogInDoubt:
 		flags += fmt.Sprint(" --bump-revision ", archive.BumpUnit*(1+r.MissedGenerations))
 	}
@@ -115,12 +134,15 @@ func forceNewFlags(r *muster.Inspection) string {
 }
 
 // forceNewLine returns the command line that rebuilds the cluster from the single member that r describes.
-func forceNewLine(r *muster.Inspection) string {
-	return fmt.Sprintf("muster recover force-new --data-dir %s %s", wording.ShellQuote(r.Dir), forceNewFlags(r))
+func forceNewLine(r *muster.Inspection, program filekind.Program) string {
+	return fmt.Sprintf("muster recover force-new --data-dir %s %s", wording.ShellQuote(r.Dir), forceNewFlags(r, program))
 }
 
 // describeBump returns text that explains how lost writes affect clients if the revision is raised by bump.
-func describeBump(bump int64) string {
+func describeBump(bump int64, program filekind.Program) string {
+	if program.IsForeign() {
+		return ""
+	}
 	if bump == 0 {
 		return "The revisions of lost writes are used again: restart clients that watch or cache keys.\n"
 	}
@@ -129,7 +151,14 @@ func describeBump(bump int64) string {
 }
 
 // printJoin says how new nodes join the member with the given name and peer address.
-func printJoin(w io.Writer, name, addr string) {
+func printJoin(w io.Writer, name, addr string, program filekind.Program) {
+	if program.IsLibrary() {
+		cmdline.Printf(w, `    Start each with an empty data directory, with Config.JoinOnly instead of Single or Expect,
+    and with %s in Config.Seeds. If the cluster needs approval for new nodes, also run
+    "muster approve PEER-ADDRESS" for each. A witness with a witness token needs a new token.
+`, addr)
+		return
+	}
 	cmdline.Printf(w, `    Start each with an empty data directory and with --join-only --seeds %s.
     Keep its other flags, such as --witness, but drop --single and --expect.
     With --etcd-flags, use --initial-cluster-state existing instead, and list %s in --initial-cluster.
@@ -139,7 +168,7 @@ func printJoin(w io.Writer, name, addr string) {
 `, addr, name)
 }
 
-func printReformation(w io.Writer, r *muster.Reformation, backups *BackupReport, bump int64) {
+func printReformation(w io.Writer, r *muster.Reformation, backups *BackupReport, bump int64, program filekind.Program) {
 	if r.Before {
 		fmt.Fprintln(w, "The cluster was re-formed earlier; nothing was changed.")
 	}
@@ -160,14 +189,16 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *BackupReport,
 	}
 	if r.Damage != "" {
 		cmdline.Printf(w, "Damaged: %s.\n", r.Damage)
-		cmdline.Printf(w,
-			"If %s then doesn't start, keep all data directories, and run: muster snapshot save saved.db --data-dir %s\n",
-			r.Name, wording.ShellQuote(r.Dir))
+		save := "run: muster snapshot save saved.db --data-dir " + wording.ShellQuote(r.Dir)
+		if program.IsForeign() {
+			save = "let the program read them with muster.OpenRemains."
+		}
+		cmdline.Printf(w, "If %s then doesn't start, keep all data directories, and %s\n", r.Name, save)
 	}
 	if bump > 0 {
-		fmt.Fprint(w, describeBump(bump))
-	} else if len(r.Lost) > 0 || r.LostEnd {
-		fmt.Fprint(w, describeBump(0))
+		fmt.Fprint(w, describeBump(bump, program))
+	} else if (len(r.Lost) > 0 || r.LostEnd) && !program.IsForeign() {
+		fmt.Fprint(w, describeBump(0, program))
 		cmdline.Printf(w, "To avoid that, repeat this command with --bump-revision %d before you start %s.\n",
 			archive.BumpUnit, r.Name)
 	}
@@ -187,5 +218,5 @@ Next:
   Move the data directories of the other members away, if you may need them.
 `, r.Name)
 	self, _ := (&cluster.Membership{Members: r.Members}).Member(r.ID)
-	printJoin(w, r.Name, self.PeerAddr)
+	printJoin(w, r.Name, self.PeerAddr, program)
 }

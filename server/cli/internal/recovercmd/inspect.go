@@ -11,8 +11,10 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 func inspectCommand(p *cmdline.Process) *cobra.Command {
@@ -34,13 +36,13 @@ func inspectCommand(p *cmdline.Process) *cobra.Command {
 			muster.Inspection
 			Backups BackupReport `json:"backups"`
 		}{r, backups}
-		return out.Print(result, func(w io.Writer) { printInspection(w, &r, &backups) })
+		return out.Print(result, func(w io.Writer) { printInspection(w, &r, &backups, snapshot.ProgramOf(ctx, dir)) })
 	})
 	check = newBackupCheck(p, cmd.Flags())
 	return cmd
 }
 
-func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport) {
+func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport, program filekind.Program) {
 	line := func(name, format string, args ...any) {
 		cmdline.Printf(w, "%-13s %s\n", name, fmt.Sprintf(format, args...))
 	}
@@ -50,6 +52,9 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport) {
 	} else {
 		line("cluster", "%s (%s), generation %d; stage %s",
 			cmp.Or(r.Cluster, "name unknown"), r.ClusterID, r.Generation, r.Stage)
+	}
+	if program.IsLibrary() {
+		line("program", "%s", program)
 	}
 	if r.Outdated != "" {
 		line("outdated", "%s", r.Outdated)
@@ -77,8 +82,10 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport) {
 		}
 		cmdline.Table(w, []string{"ID", "NAME", "ROLE", "PEERS", "ZONE"}, rows)
 	}
-	fmt.Fprintln(w)
-	backups.Print(w)
+	if !program.IsLibrary() {
+		fmt.Fprintln(w)
+		backups.Print(w)
+	}
 	switch {
 	case r.LacksWrites():
 		cmdline.Printf(w, "\nDon't re-form the cluster from this member: %s.\n", r.Outdated)
@@ -93,13 +100,15 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport) {
 	if r.BestCopy {
 		fmt.Fprintln(w,
 			"\nKeep this member, whatever the last terms of the others are: it holds acknowledged writes that they have lost.")
-		cmdline.Printf(w, "Run: %s\n", forceNewLine(r))
+		cmdline.Printf(w, "Run: %s\n", forceNewLine(r, program))
 		return
 	}
 	cmdline.Printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
 		r.Generation, r.LastTerm, r.LastIndex)
-	cmdline.Printf(w, "To compare it with those that run, and re-form the cluster from the best, run:\n"+
-		"  muster recover quorum --data-dir %s\n", wording.ShellQuote(r.Dir))
+	if !program.IsLibrary() {
+		cmdline.Printf(w, "To compare it with those that run, and re-form the cluster from the best, run:\n"+
+			"  muster recover quorum --data-dir %s\n", wording.ShellQuote(r.Dir))
+	}
 	if r.Damage != "" {
 		fmt.Fprintln(w,
 			"This member repairs its damage when it starts after force-new. Prefer an intact member with the same numbers.")
@@ -114,5 +123,9 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport) {
 	if backups.Verdict == Newer {
 		condition += ", and you don't need the newer state in the backups"
 	}
-	cmdline.Printf(w, "%s, run: %s\n", condition, forceNewLine(r))
+	command := forceNewLine(r, program)
+	if program.IsLibrary() && r.Unfit == "" { // unlike force-new, it lets the other members join again with their data
+		command = "muster recover quorum --data-dir " + wording.ShellQuote(r.Dir)
+	}
+	cmdline.Printf(w, "%s, run: %s\n", condition, command)
 }

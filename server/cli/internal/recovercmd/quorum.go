@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -60,6 +60,9 @@ The command refuses while a quorum responds. It needs the role root, or access t
 directory of the best survivor. Without --cluster or --yes it only shows what it would do.
 Raising the revision ` + cmdline.NoDowngrade("0.5.0") + `.
 
+A program that embeds the library can't be asked: stop its members, and give their data
+directories. The command adds nothing to the log that the program's state machine would see.
+
 ` + backupCheckHelp,
 		Args: cmdline.NoArgs,
 	}
@@ -96,12 +99,17 @@ func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []st
 		return err
 	}
 	c.CompleteAsOf = best.CompleteAsOf
-	if !bumpGiven && c.MayLoseWrites() {
+	if !bumpGiven && c.MayLoseWrites() && !best.Program.IsForeign() {
 		c.BumpRevision = archive.BumpUnit * int64(1+c.MissedGenerations()) // each of those may have raised the revision too
+		if best.Program == filekind.UnknownProgram {
+			return cmdline.WithHint(cmdline.Usagef("nothing was changed: %s doesn't record whether it is a server's", best.Dir),
+				fmt.Sprintf("For a server, add --bump-revision %d. For a program that embeds the library, add --bump-revision 0.",
+					c.BumpRevision))
+		}
 	}
-	command, err := kv.EncodeBump(c.BumpRevision)
+	command, err := bumpCommand(c.BumpRevision, best.Program)
 	if err != nil {
-		return cmdline.Usagef("--bump-revision: %w", err)
+		return err
 	}
 	if err := c.compareBackups(ctx); err != nil {
 		return err
@@ -112,7 +120,7 @@ func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []st
 	if c.cluster == "" && !c.yes {
 		return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 			fmt.Sprintf("It would re-form the cluster from %s.\n%sTo confirm, add --cluster %s",
-				best.Name, c.loss()+c.policyChanges()+c.missingVotes(), wording.ShellQuote(best.Cluster)))
+				best.Name, c.loss()+c.policyChanges()+c.missingVotes()+c.compareByHand(), wording.ShellQuote(best.Cluster)))
 	}
 	if err := c.Reserve(ctx, c.session.Client); err != nil {
 		return err
@@ -142,11 +150,15 @@ func (c *quorumCall) checkBest() error {
 		return cmdline.Usagef("%s belongs to cluster %q, not %q; check the endpoints and the directories",
 			best.Name, best.Cluster, c.cluster)
 	}
-	if err := c.CheckQuorum(); err != nil {
+	if err := c.CheckQuorum(); err != nil && best.Program.IsLibrary() && best.Generation > 0 && len(best.Members) == 1 {
+		return cmdline.WithHint(err, fmt.Sprintf("The cluster was re-formed from %s already: start it.", best.Name))
+	} else if err != nil {
 		return cmdline.WithHint(err, "`muster why` explains what it waits for, and `muster remove` removes a lost member.")
 	}
 	for _, u := range c.Unasked {
-		if u.Runs {
+		if u.Runs && best.Program.IsLibrary() {
+			return cmdline.WithHint(fmt.Errorf("nothing was changed: %s runs, and may have more data", u.Name), stopProgram)
+		} else if u.Runs {
 			return cmdline.WithHint(fmt.Errorf("nothing was changed: %s runs and may have more data, but could not be asked", u.Name),
 				"Add its client address to --endpoint, with the credentials that it needs.\n"+earlierRelease+
 					"\nIf its data is damaged, stop it, keep its directory, and repeat this command.")
@@ -156,7 +168,7 @@ func (c *quorumCall) checkBest() error {
 	switch {
 	case best.NeedsOutdated():
 		return cmdline.WithHint(snapshot.UnfitError(&best.Inspection), fmt.Sprintf("%s\nTo use it all the same, stop it and run: %s",
-			without, forceNewLine(&best.Inspection)))
+			without, forceNewLine(&best.Inspection, best.Program)))
 	case best.Unfit != "":
 		return cmdline.WithHint(snapshot.UnfitError(&best.Inspection), without)
 	case best.MustStop:
@@ -245,7 +257,16 @@ func (c *quorumCall) loss() string {
 	} else if c.BumpRevision == 0 {
 		return text
 	}
-	return text + describeBump(c.BumpRevision)
+	return text + describeBump(c.BumpRevision, c.Best().Program)
+}
+
+// compareByHand returns text that says how to compare the members of a program whose directories are on other machines.
+func (c *quorumCall) compareByHand() string {
+	if !c.Best().Program.IsLibrary() || len(c.Unasked) == 0 {
+		return ""
+	}
+	return "If another member still has its data, first run this command on its directory too. Confirm it only for\n" +
+		"the member with the highest generation, then last term, then last index.\n"
 }
 
 // describeLoss returns a line that says which writes are kept if the cluster is rebuilt from the surviving member a.
@@ -309,7 +330,12 @@ func (c *quorumCall) printResult(w io.Writer) {
 		c.printReturnSteps(w, lost)
 	} else if len(lost) > 0 {
 		cmdline.Printf(w, "  Replace %s, and keep their old data directories if you may need them.\n", sortedNames(lost))
-		printJoin(w, best.Name, best.PeerAddr)
+		printJoin(w, best.Name, best.PeerAddr, best.Program)
+	}
+	if best.Program.IsLibrary() && len(stopped)+len(lost) > 0 {
+		fmt.Fprint(w, `  A member that starts with its old data stops once, with ErrNeedsRepair: start it again.
+  If it stops with ErrOldGeneration, it has writes that the cluster lacks: run "muster recover rejoin --data-dir DIR".
+`)
 	}
 	fmt.Fprintln(w, "  Run `muster why` to see what the cluster still waits for.")
 }

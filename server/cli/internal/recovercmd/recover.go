@@ -23,6 +23,9 @@ were put back from copies that were taken at different times.
        muster recover quorum --endpoint SURVIVOR:2379
   3. Repeat the command with --cluster NAME. It re-forms the cluster from the best one.
 
+For a program that embeds the library, stop the survivors, and use --data-dir DIR
+instead of --endpoint.
+
 ` + cmdline.WhichCommand,
 	}
 	cmd.AddCommand(quorumCommand(p), inspectCommand(p), forceNewCommand(p), rejoinCommand(p), writesCommand(p))

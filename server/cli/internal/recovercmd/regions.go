@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
 // printReturnSteps prints what to do about the lost members, if the policy restricts voters to certain zones.
@@ -74,7 +75,7 @@ func (c *quorumCall) chooseZones(ctx context.Context) (err error) {
 		}
 		return cmdline.WithHint(err, "Nothing was changed. List all zones of a surviving region in --voter-zones.")
 	}
-	if best.Revision == 0 && len(c.VoterZones) > 0 {
+	if best.Revision == 0 && len(c.VoterZones) > 0 && !best.Program.IsForeign() {
 		best.Revision = committedRevision(ctx, &best.Inspection)
 	}
 	return nil
@@ -103,7 +104,7 @@ func rejoinCommand(p *cmdline.Process) *cobra.Command {
 last writes. The command moves the member's data to a folder in DIR, which muster never
 deletes. Then start the member with the same flags as before. If the command is
 interrupted, run it again.`,
-	}, func(_ context.Context, dir string, out *cmdline.Printer) error {
+	}, func(ctx context.Context, dir string, out *cmdline.Printer) error {
 		kept, err := muster.Rejoin(dir)
 		if err != nil {
 			return err
@@ -119,7 +120,9 @@ interrupted, run it again.`,
 			}
 		}
 		return out.Print(map[string]string{"kept": kept, "next": next}, func(w io.Writer) {
-			if kept != "" && self.NodeRole.StoresData() {
+			if kept != "" && snapshot.ProgramOf(ctx, kept).IsForeign() {
+				cmdline.Printf(w, "The old data is kept in %s until you delete it. The program can read it with muster.OpenRemains.\n", kept)
+			} else if kept != "" && self.NodeRole.StoresData() {
 				cmdline.Printf(w, "The old data is kept until you delete it. To list the writes that the cluster lacks, run:\n"+
 					"  muster recover writes --data-dir %s\n", wording.ShellQuote(kept))
 			}

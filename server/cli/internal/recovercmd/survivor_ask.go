@@ -11,14 +11,19 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service/outage"
 )
 
 // earlierRelease is the hint shown when a running member's release is too old to report its state for a recovery.
 const earlierRelease = "If a member runs a release before 0.5.0, restart it with this one, or stop it and add its --data-dir."
+
+// stopProgram is the hint shown when a running member is a program that embeds the library.
+const stopProgram = "Stop all members, and run `muster recover quorum --data-dir DIR` on the directory of each one that has data."
 
 // askSurvivors collects the state of the surviving members: from the data directories, the endpoints, and every member that the
 // most up-to-date survivor knows. It changes nothing. It fails if a directory can't be read, if no member is found, or
@@ -34,12 +39,17 @@ func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []strin
 			return nil, err
 		}
 		self, _ := (&cluster.Membership{Members: r.Members}).Member(r.ID)
-		q.nodes = append(q.nodes, Asked{Survivor: outage.Survivor{Inspection: r, PeerAddr: self.PeerAddr}})
+		a := Asked{Survivor: outage.Survivor{Inspection: r, PeerAddr: self.PeerAddr}, Program: snapshot.ProgramOf(ctx, dir)}
+		q.nodes, q.library = append(q.nodes, a), q.library || a.Program.IsLibrary()
 	}
 	q.ask(ctx, endpoints)
 	s := &Survey{Survivors: q.members(func(*Asked) bool { return true }), Unasked: []Unasked{}}
 	if len(s.Survivors) == 0 {
 		errs := []error{errors.New("found no member that has data of a cluster")}
+		if len(endpoints) > 0 && !errors.Is(c.ExplainLibrary(ctx, errs[0]), errs[0]) {
+			return nil, cmdline.WithHint(fmt.Errorf("nothing was changed: the program at %s embeds only the library, "+
+				"and can't re-form its cluster while it runs", c.Addr), stopProgram)
+		}
 		for _, e := range endpoints {
 			errs = append(errs, q.errs[e])
 		}
@@ -77,6 +87,8 @@ type survey struct {
 	client *client.Client
 	nodes  []Asked
 	errs   map[string]error // of each endpoint that was asked; nil if it has responded
+	// library is set if the members run a program that embeds the library. Their client addresses are not muster's.
+	library bool
 
 	timeout      time.Duration          // of each request
 	responded    sync.Map               // has the IDs of the members that have responded
@@ -137,7 +149,7 @@ func askSurvivor(ctx context.Context, c *client.Client, endpoint string) (Asked,
 	ctx, cancel := c.Timeout(ctx)
 	defer cancel()
 	s, err := admin.Get[outage.Survivor](ctx, c.Only(endpoint), outage.SurvivorPath)
-	return Asked{s, endpoint}, err
+	return Asked{s, endpoint, filekind.ServerProgram}, err
 }
 
 // Reserve tells the running survivors which member the cluster will be rebuilt from. They then refuse any other
@@ -202,7 +214,7 @@ func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
 	for _, a := range survivors {
 		for _, m := range a.Members {
 			responded := func(b Asked) bool { return b.ID == m.ID && b.Endpoint != "" }
-			if m.ClientAddr != "" && !slices.ContainsFunc(survivors, responded) {
+			if m.ClientAddr != "" && !q.library && !slices.ContainsFunc(survivors, responded) {
 				endpoints = append(endpoints, m.ClientAddr)
 			}
 		}
@@ -222,6 +234,8 @@ func (q *survey) explain(u *Unasked) {
 	case !m.NodeRole.StoresData():
 		u.Error = "it is a " + m.NodeRole.String() + ", which has no data and lists no client address"
 		u.Joins = m.WitnessToken == "" && q.peerResponds[m.PeerAddr]() // a witness token works only once
+	case q.library:
+		u.Error, u.Runs = "its data directory was not given", q.peerResponds[m.PeerAddr]()
 	default:
 		u.Error, u.Runs = "it has no client address", q.peerResponds[m.PeerAddr]()
 		if err := q.errs[m.ClientAddr]; err != nil {

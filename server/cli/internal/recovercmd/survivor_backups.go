@@ -48,7 +48,7 @@ const DefaultTimeout = 15 * time.Second
 // get the full timeout.
 func CompareBackups(ctx context.Context, member *muster.Inspection, allowed *target.Allowlist, timeout time.Duration) Comparison {
 	c := Comparison{Verdict: noBackups}
-	if !member.NodeRole.StoresData() {
+	if !member.NodeRole.StoresData() || snapshot.ProgramOf(ctx, member.Dir).IsForeign() {
 		return c // it has no store
 	}
 	var targetErr error

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/server/internal/service/outage"
 )
 
@@ -13,6 +14,8 @@ import (
 type Asked struct {
 	outage.Survivor
 	Endpoint string `json:"endpoint,omitempty"` // "" if the node is stopped
+
+	Program filekind.Program `json:"-"`
 }
 
 // Unasked is a member whose state could not be queried or read from disk.
@@ -56,7 +59,7 @@ func (s *Survey) CheckQuorum() error {
 	if i := reports(outage.Leader); i >= 0 {
 		return fmt.Errorf("%w: %s has a leader", ErrQuorum, s.Survivors[i].Name)
 	}
-	if reports(outage.Blocked) >= 0 {
+	if reports(outage.Blocked) >= 0 || slices.ContainsFunc(s.Survivors, func(a Asked) bool { return a.Duplicate }) {
 		return nil
 	}
 	if i := reports(outage.Electing); i >= 0 {

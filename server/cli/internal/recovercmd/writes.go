@@ -28,6 +28,9 @@ its revision. The cluster may have the first few, if they were in flight at the 
 and the last few may not have been acknowledged. The command lists only keys, not changes
 of users, roles or leases. It changes nothing.`,
 	}, func(ctx context.Context, dir string, out *cmdline.Printer) error {
+		if err := snapshot.CheckStore(ctx, dir); err != nil {
+			return err
+		}
 		r, err := muster.Inspect(dir)
 		after = cmp.Or(after, r.SharedRevision)
 		if kept, _ := fs.Glob(os.DirFS(dir), "before-generation-*"); len(kept) > 0 && (err != nil || after == 0) {

@@ -30,6 +30,9 @@ func forceNewCluster(
 ) (warning string, err error) {
 	node := flags.NodeConfig()
 	dir := node.DataDir
+	if err := snapshot.CheckServer(ctx, dir); err != nil {
+		return "", err
+	}
 	marker := filepath.Join(dir, forcedFile)
 	switch _, err := os.Lstat(marker); {
 	case err != nil && !force:

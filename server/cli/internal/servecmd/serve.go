@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -83,6 +84,10 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 	cfg, err := flags.ServerConfig(log)
 	if err != nil {
 		return cmdline.Usagef("%w", err)
+	}
+	// server.Start checks this too, but the modes below write to the directory before they call it.
+	if err := snapshot.CheckServer(ctx, cfg.Node.DataDir); err != nil {
+		return err
 	}
 	if p.Network != nil {
 		cfg.Node.Network, deps.Edit(&cfg.Node.Internal).ClientNetwork = p.Network, p.Network

@@ -49,9 +49,9 @@ var ErrNothingLeft = fmt.Errorf("%w: neither the store, nor a snapshot, nor the 
 // Salvage reads a stopped member's data directory and writes a snapshot to path. The file is complete and synced on
 // return. Temporary files are created next to path. The errors include those of [muster.OpenRemains].
 func Salvage(ctx context.Context, dir, path string, opt SalvageOptions) (r SalvageReport, err error) {
-	remains, err := muster.OpenRemains(ctx, dir)
+	remains, err := openStoreRemains(ctx, dir)
 	if err != nil {
-		return SalvageReport{}, ExplainDirectory(ctx, dir, err)
+		return SalvageReport{}, err
 	}
 	defer remains.Close()
 	s := &saver{opt: opt, fs: fsys.FromContext(ctx), remains: remains}
@@ -70,7 +70,7 @@ func Salvage(ctx context.Context, dir, path string, opt SalvageOptions) (r Salva
 		return err
 	})
 	if err != nil {
-		return SalvageReport{}, s.explainNoStore(dir, err)
+		return SalvageReport{}, err
 	}
 	return r, nil
 }
@@ -100,6 +100,15 @@ func ExplainDirectory(ctx context.Context, dir string, err error) error {
 	return filekind.Explain(err, fsys.FromContext(ctx), dir, filekind.DataDir, filekind.LibraryDir)
 }
 
+// openStoreRemains is like [muster.OpenRemains], but refuses a directory whose log has no commands of a kv.Store.
+func openStoreRemains(ctx context.Context, dir string) (*muster.Remains, error) {
+	if err := CheckStore(ctx, dir); err != nil {
+		return nil, err
+	}
+	remains, err := muster.OpenRemains(ctx, dir)
+	return remains, ExplainDirectory(ctx, dir, err)
+}
+
 // saver is the state of one call of Save.
 type saver struct {
 	opt     SalvageOptions
@@ -108,15 +117,6 @@ type saver struct {
 	work    string // directory for temporary files
 
 	beforeEntry func(*kv.Store) error // if not nil, it is called before each log entry is applied
-}
-
-// explainNoStore adds a hint to err if dir has no key-value store, which suggests that it belongs to a program with its
-// own state machine. It keeps the original message, because dir could also be from a server that lost its store.
-func (s *saver) explainNoStore(dir string, err error) error {
-	if kind := filekind.OfPath(s.fs, dir); kind == filekind.LibraryDir {
-		return fmt.Errorf("%s is %s\nIf it does belong to a server: %w", dir, kind.Describe(dir), err)
-	}
-	return err
 }
 
 // source is a starting point to which the log can be applied: the member's store, a snapshot or the empty state.

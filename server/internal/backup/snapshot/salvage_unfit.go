@@ -12,13 +12,17 @@ import (
 
 // Recover is like [muster.Recover], but refuses a member that would be unable to start afterwards. Otherwise the
 // operator might discard the other members, and with them the last intact copy. The optional callback gets the member's
-// inspection before anything is changed, and can abort the recovery by returning an error.
+// inspection before anything is changed, and can abort the recovery by returning an error. opt.Command must be a
+// command of a kv.Store.
 func Recover(
 	ctx context.Context, dir string, opt muster.RecoverOptions, inspected func(*muster.Inspection) error,
 ) (muster.Reformation, error) {
 	r, err := muster.Inspect(dir)
 	if err != nil {
 		return muster.Reformation{}, ExplainDirectory(ctx, dir, err)
+	}
+	if len(opt.Command) > 0 && ProgramOf(ctx, dir).IsForeign() {
+		return muster.Reformation{}, refuseProgram(dir)
 	}
 	if inspected != nil {
 		if err := inspected(&r); err != nil {
@@ -56,29 +60,34 @@ func MarkUnfit(ctx context.Context, r *muster.Inspection) (bool, error) {
 	if r.LogInDoubt { // force-new gives up the entries after the intact end
 		remains.LastIndex = min(remains.LastIndex, r.LastIndex)
 	}
-	cause, err := whyIncomplete(ctx, remains)
+	foreign := ProgramOf(ctx, r.Dir).IsForeign()
+	cause, err := whyIncomplete(ctx, remains, foreign)
 	if cause == "" {
 		return false, err
 	}
-	r.Unfit = "it could not start, because " + cause + "; take another member's directory, or run " +
-		"`muster snapshot save saved.db --data-dir DIR`, which saves what is intact and lists what is missing"
+	save := "run `muster snapshot save saved.db --data-dir DIR`, which saves what is intact and lists what is missing"
+	if foreign {
+		save = "let the program read what is intact with muster.OpenRemains"
+	}
+	r.Unfit = "it could not start, because " + cause + "; take another member's directory, or " + save
 	return true, nil
 }
 
-// whyIncomplete returns why the state at the end of the log can't be rebuilt from intact files, or "".
-func whyIncomplete(ctx context.Context, remains *muster.Remains) (string, error) {
+// whyIncomplete returns why the state at the end of the log can't be rebuilt from intact files, or "". foreign says that
+// the state machine is not a kv.Store.
+func whyIncomplete(ctx context.Context, remains *muster.Remains, foreign bool) (string, error) {
 	suffices := func(applied uint64) bool { return len(remains.Lost(applied)) == 0 }
 	snapshots := remains.Snapshots
 	if suffices(0) || len(snapshots) > 0 && snapshots[0].Damage == nil && suffices(snapshots[0].Index) {
 		return "", nil
 	}
 	fs := fsys.FromContext(ctx)
+	if files, _ := fs.List(remains.MachineDir); foreign && len(files) > 0 {
+		return "", nil // only the program can tell what its state machine has applied
+	}
 	store, err := kv.InspectStopped(ctx, storefs.For(fs), remains.MachineDir)
 	if err != nil {
 		return "", err
-	}
-	if files, _ := fs.List(remains.MachineDir); !store.Exists() && len(files) > 0 {
-		return "", nil // the files may be those of another state machine
 	}
 	switch lost := remains.Lost(store.Applied); {
 	case len(store.Damage) > 0:

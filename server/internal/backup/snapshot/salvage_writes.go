@@ -9,7 +9,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 )
@@ -17,9 +16,9 @@ import (
 // Writes reads a stopped member's data directory, and passes every put and delete after the given revision to the
 // callback. missing describes the writes that damage or a compaction has erased.
 func Writes(ctx context.Context, dir string, after int64, each func(*mvccpb.Event) error) (missing []string, err error) {
-	remains, err := muster.OpenRemains(ctx, dir)
+	remains, err := openStoreRemains(ctx, dir)
 	if err != nil {
-		return nil, ExplainDirectory(ctx, dir, err)
+		return nil, err
 	}
 	defer remains.Close()
 	s := &saver{fs: fsys.FromContext(ctx), remains: remains}

@@ -1,0 +1,84 @@
+package filekind
+
+import (
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// Program says whose commands a data directory holds: those of the server, or those of a program that embeds the
+// library. In the second case, it is the import path and the name of the state machine's type.
+type Program string
+
+// These values of [Program] have a meaning to muster.
+const (
+	UnknownProgram Program = ""        // the directory has no data, or a kv.Store without a record
+	ServerProgram  Program = "server"  // the muster command, or package server
+	LibraryProgram Program = "library" // a program with a state machine of unknown type
+	StoreProgram   Program = "github.com/musterhq/muster/kv.Store"
+)
+
+// IsLibrary reports whether p is known to embed the library without the server.
+func (p Program) IsLibrary() bool { return p != UnknownProgram && p != ServerProgram }
+
+// IsForeign reports whether the state machine of p is known not to be a kv.Store.
+func (p Program) IsForeign() bool { return p.IsLibrary() && p != StoreProgram }
+
+// ProgramFile is the name of the file in which a data directory records its [Program].
+const ProgramFile = "program"
+
+// Record returns the content of [ProgramFile] for p: a line with p, and a line with its checksum.
+func (p Program) Record() []byte {
+	return fmt.Appendf(nil, "%s\n%08x\n", p, crc32.ChecksumIEEE([]byte(p)))
+}
+
+// ProgramOf returns the program that last ran a node in the data directory dir. It takes no lock and changes nothing.
+// If [ProgramFile] is missing or damaged, the other files decide.
+func ProgramOf(fs fsys.FS, dir string) Program {
+	if dir == "" || !exists(fs, dir, "identity") && !(exists(fs, dir, "state") && exists(fs, dir, "snapshot")) {
+		return UnknownProgram // the record may be left from a node that was moved away
+	}
+	record, recordErr := fsys.ReadFile(fs, filepath.Join(dir, ProgramFile))
+	if p, _, _ := strings.Cut(string(record), "\n"); slices.Equal(record, Program(p).Record()) {
+		return Program(p)
+	}
+	snapshots, _ := fs.List(filepath.Join(dir, "snapshot"))
+	storeSnapshot := false // a kv.Store saves its files in the directory db
+	for _, name := range snapshots {
+		data := filepath.Join(dir, "snapshot", name, "data")
+		if db, err := fs.Stat(filepath.Join(data, "db")); err == nil && db.IsDir() {
+			storeSnapshot = true
+		} else if files, _ := fs.List(data); len(files) > 0 && strings.HasPrefix(name, "image-") {
+			return LibraryProgram
+		}
+	}
+	// Before release 0.6.0, which began to record the program, only the server kept a reserve of disk space.
+	if fsys.IsMissing(recordErr) && exists(fs, dir, "reserve") {
+		return ServerProgram
+	}
+	var state struct {
+		Body struct {
+			Begun bool             `json:"begun"`
+			Role  cluster.NodeRole `json:"node_role"`
+		} `json:"body"`
+	}
+	b, _ := fsys.ReadFile(fs, filepath.Join(dir, "state"))
+	_ = json.Unmarshal(b, &state) // without it, the snapshots show that the node has data
+	hasData := state.Body.Role.StoresData() && (state.Body.Begun || len(snapshots) > 0)
+	machine, _ := fs.List(filepath.Join(dir, "machine"))
+	machine = slices.DeleteFunc(machine, func(name string) bool { return name == "CURRENT" })
+	if !hasData || slices.ContainsFunc(machine, storeName.MatchString) || storeSnapshot && len(machine) == 0 {
+		return UnknownProgram
+	}
+	return LibraryProgram
+}
+
+// storeName matches the name of the database of a kv.Store.
+var storeName = regexp.MustCompile(`^db-[0-9]{6,}$`)
