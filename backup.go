@@ -23,6 +23,7 @@ type BackupInfo struct {
 // Backup writes a snapshot file of the state machine to w, for [RestoreFrom]. That is a single copy, unlike the
 // backups that the server keeps by itself. The file contains every command that was committed before the call.
 // Any member with data that reaches a quorum can write it, and several calls may run at the same time.
+// A member of a duplicate cluster, which has stopped serving, needs no quorum: it saves the commands in its own log.
 //
 // The member takes a snapshot, unless its last one is new enough, verifies it, and copies its
 // files to w. A slow w delays nothing else, but keeps that snapshot on disk. The file has
@@ -34,8 +35,9 @@ type BackupInfo struct {
 //
 // After an error, discard what was written. Errors: those of w and of [Node.ReadIndex], ErrDiskFull
 // if there is no space for a snapshot, ErrData if the snapshot is damaged while it is copied, and
-// ErrRefused if this member's state is known to differ from that of the majority. Like
-// [Node.TakeSnapshot], Backup returns [statemachine.ErrUnsavable] after two failed attempts.
+// ErrRefused if this member's state is known to differ from that of the majority, if the logs of the members differ,
+// or if the log of a duplicate cluster ends with commands that may not be committed. Like [Node.TakeSnapshot],
+// Backup returns [statemachine.ErrUnsavable] after two failed attempts.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 	if err := n.node().CheckHasData(); err != nil {
 		return BackupInfo{}, err

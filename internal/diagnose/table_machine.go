@@ -10,6 +10,10 @@ import (
 const findNondeterminism = "fix what makes Apply, Save or Load depend on more than the commands, such as a clock, " +
 	"the order of a map, or a change of the state outside Apply; "
 
+// saveFirst begins the advice about states that differ. A state in memory is lost at a restart, which replays the log.
+const saveFirst = "don't restart any member yet, because a restart replays the log, and may lose the state that you want. " +
+	"First run `muster snapshot save FILE` on "
+
 // Diagnostic messages about the state machine.
 var (
 	ApplySlow = reason[func(time string, commands int) Reason](event.CodeApplySlow,
@@ -23,15 +27,17 @@ var (
 			"If the state machine waits for its files, "+checkDisk)
 	StateDiffers = reason[func(names, others []string, index uint64) Reason](event.CodeStateDiffers,
 		"the state of {names} differs from that of {others} at index {index}",
-		findNondeterminism+"then replace {names}, one member at a time: stop it, keep a copy of its data directory, and start it under "+
-			"the same name with "+emptyAndJoin)
+		saveFirst+"one of {others}. Then replace {names}, one member at a time: stop it, keep a copy of its data directory, and "+
+			"start it under the same name with "+emptyAndJoin+". If the program is the cause, "+findNondeterminism+
+			"then restore the cluster from FILE with the fixed program")
 	StateDiffersUndecided = reason[func(names []string, index uint64, others []string) Reason](event.CodeStateDiffers,
 		"the states of {names} differ at index {index}; it is not known which is right, because {others} did not take part",
-		"make sure that all members run, with the same version of the program, and wait for the next comparison")
+		saveFirst+"each of {names}. Then make sure that all members run, with the same version of the program, "+
+			"and wait for the next comparison")
 	StateDiffersNoMajority = reason[func(names []string, index uint64) Reason](event.CodeStateDiffers,
 		"the states of {names} differ at index {index}, and no majority of them agrees",
-		findNondeterminism+"then run `muster snapshot save FILE` on the member whose state you want to keep, "+
-			"and restore the cluster from that snapshot")
+		saveFirst+"the member whose state you want to keep. Next, "+findNondeterminism+
+			"then restore the cluster from FILE with the fixed program")
 	ReplayDiffers = reason[func(index uint64) Reason](event.CodeReplayDiffers,
 		"this node has replayed its log, and its state at index {index} has another hash than before the start, so "+
 			"acknowledged results may have changed",

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -21,13 +23,13 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, siz
 	if n.callbacks.inApplier() {
 		return meta, 0, live.ErrInApplier
 	}
-	// Without a read index, a member that is cut off would back up a state that lacks acknowledged commands.
-	index, err := n.ReadIndex(ctx)
+	index, err := n.backupIndex(ctx)
 	if err != nil {
 		return meta, 0, err
 	}
 	if err := n.cfg.Guard.Check(n.cfg.Self.NodeID); err != nil {
-		return meta, 0, n.cfg.RefusedError(event.CodeStateDiffers, err.Error()+"; back up another member")
+		return meta, 0, n.cfg.RefusedError(event.CodeStateDiffers, err.Error()+"; back up another member. "+
+			"To keep this member's state instead, call Node.TakeSnapshot, stop all members, and "+reformHere+"its data directory")
 	}
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -47,6 +49,36 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, siz
 		n.scrubber.SuspectSnapshot(err)
 	}
 	return meta, 0, fmt.Errorf("back up the state at index %d: %w", index, err)
+}
+
+// reformHere is the advice for keeping the state of a member that can't write a backup.
+const reformHere = "call muster.ForceNew or run `muster recover force-new` on "
+
+// backupIndex returns the log index that a backup must contain. A member that has halted never gets a read index, so
+// backupIndex doesn't wait for one.
+func (n *Node) backupIndex(ctx context.Context) (uint64, error) {
+	halted := func(v *member.View) bool { return diagnose.Halted(v.Why) }
+	reading, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		_ = n.live.Wait(reading, halted)
+		cancel()
+	}()
+	// Without a read index, a member that is cut off would back up a state that lacks acknowledged commands.
+	index, err := n.ReadIndex(reading)
+	v := n.live.View()
+	if err == nil || ctx.Err() != nil || !halted(v) {
+		return index, err
+	}
+	code, cause := event.CodeConflictLogsDiffer, "the cluster has stopped, because the logs of its members differ"
+	if v.Duplicate != nil { // it accepts no more commands, so its own log is all that it has to save
+		if held, err := onLoop(ctx, n, n.m.Recovered); err != nil || n.live.Committed.Load() >= held.Last {
+			return held.Last, err
+		}
+		code, cause = event.CodeConflictFoundedAgain, "this member of a duplicate cluster can't tell whether its last commands were committed"
+	}
+	return 0, n.cfg.RefusedError(code, cause+". To save this member's state, stop it, "+reformHere+
+		"a copy of its data directory, and start the program on that copy where it reaches no other member")
 }
 
 // intactSnapshot returns a verified snapshot with at least the given index, which is kept until

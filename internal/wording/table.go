@@ -119,26 +119,11 @@ var calls = []struct{ command, call string }{
 	{"`muster status`", "Node.Status"},
 	{"run `muster members`", "call Node.Status"},
 	{"run `muster remove {ID} --below-floor`", "call Node.RemoveBelowFloor for {ID}"},
-	{"run `muster recover force-new --data-dir DIR --cluster {cluster name}`", "call muster.ForceNew"},
-	{
-		"run `muster recover force-new --outdated --data-dir DIR --cluster {cluster name}`",
-		"call muster.ForceNew with ForceNewOptions.Outdated",
-	},
-	{
-		"start each member that still has its data, also learners, and run `muster recover quorum --cluster {cluster name}`" +
-			" (without that flag, it is a dry run), which compares them and re-forms the cluster from the best one",
-		"stop all members, also learners, call muster.ForceNew on the one whose muster.Inspect ranks highest in " +
-			"Inspection.Compare, start it, and start the others with an empty data directory and Config.JoinOnly",
-	},
-	{"run `muster recover rejoin --data-dir DIR`", "call muster.Rejoin"},
-	{
-		"run `muster recover quorum --cluster {cluster name}` in this region",
-		"call muster.Recover with RecoverOptions.Survivors on the member here that ranks highest in Inspection.Compare",
-	},
-	{"`muster recover quorum`", "muster.ForceNew"},
-	{"`muster help recover`", "the documentation of muster.ForceNew"},
-	{"`muster recover inspect --data-dir DIR`", "muster.Inspect"},
-	{"run `muster snapshot save FILE`", "call Node.Backup"},
+	{"; `muster serve` does that by itself", ""},
+	{"start each member that still has its data, also learners, and run `muster recover quorum ", "stop each member " +
+		"that still has its data, also learners, and call muster.Recover on the best one, or run `muster recover quorum --data-dir DIR "},
+	{"(without that flag, it is a dry run)", "(with the directory of each member; without the name of the cluster, it is a dry run)"},
+	{"run `muster recover quorum ", "stop the members, and call muster.Recover or run `muster recover quorum --data-dir DIR "},
 	{"`muster token new` prints", "muster.NewToken returns"},
 	{"`muster token create` prints", "muster.NewToken with Authority.AddToken creates"},
 
@@ -160,5 +145,8 @@ var calls = []struct{ command, call string }{
 	{"`muster cert list`", "Authority.Certificates or `muster cert list`"},
 	{"`muster cert renew`", "Authority.Renew or `muster cert renew`"},
 	{"`muster cert revoke --all`", "Authority.RevokeAll or `muster cert revoke --all`"},
+	{"run `muster recover force-new ", "call muster.ForceNew or run `muster recover force-new "},
+	{"run `muster recover rejoin ", "call muster.Rejoin or run `muster recover rejoin "},
+	{"run `muster snapshot save FILE`", "call Node.Backup or run `muster snapshot save FILE`"},
 	{"run `muster snapshot save ", "call muster.OpenRemains or, for package server, run `muster snapshot save "},
 }

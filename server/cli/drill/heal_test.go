@@ -234,7 +234,7 @@ func (r *run) named(name string) *member {
 }
 
 func reformIfAdvised(e *episode, _ *member, reason event.Reason) bool {
-	if !strings.Contains(reason.WayOut, "muster recover quorum") && !strings.Contains(reason.WayOut, "muster.ForceNew") {
+	if !strings.Contains(reason.WayOut, "muster recover quorum") {
 		return false
 	}
 	if !e.destroyed.Load() {

@@ -121,7 +121,7 @@ func TestDamageOfAllCopiesStopsTheCluster(t *testing.T) {
 				s.damage(n, flipBit, 600)
 			}
 			s.startAll()
-			s.waitsInDoubt("muster.ForceNew")
+			s.waitsInDoubt("muster recover quorum")
 		})
 	}
 }
