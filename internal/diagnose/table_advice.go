@@ -59,6 +59,7 @@ var fixes = map[wire.RefusalCode]string{
 	wire.RefusedGenerationConflict: "keep one of the two clusters: stop all members of the other, and start each with " +
 		emptyAndJoin + "; what was acknowledged there is lost",
 	wire.RefusedFeature:       "upgrade the node that lacks the feature or version to a release that has it",
+	wire.RefusedProgram:       "remove the wrong address from the seeds: a cluster's members must run the same program",
 	wire.RefusedToken:         "start all nodes of the cluster with the same join token ({--join-token-file})",
 	wire.RefusedWitness:       newWitness,
 	wire.RefusedOldGeneration: oldGeneration,

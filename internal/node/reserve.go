@@ -30,6 +30,7 @@ type reserve struct {
 
 	state    atomic.Pointer[reserveState]
 	logged   atomic.Int64 // bytes that this process has appended to the log
+	largest  atomic.Int64 // bytes of the largest append
 	inFlight atomic.Int64 // bytes of the commands between admit and done
 }
 
@@ -99,8 +100,9 @@ func (r *reserve) watch() {
 	err := n.live.Wait(n.ctx, live.HasLeader)
 	for r.checks.Wake(); err == nil; err = wait.Tick(n.ctx, diskInterval) {
 		own, last := r.measure(), r.state.Load()
-		if own.Available < 1<<30 && !own.short() {
-			_ = ballast.Open(n.cfg.Dir.FS(), n.cfg.Dir.Path()).Grow(ballast.TwoStarts) // it is tried again
+		want := ballast.Amount{Bytes: 2*ballast.StartBytes + r.largest.Load(), Inodes: ballast.StartInodes}
+		if own.Available < 1<<30 && own.Available > want.Bytes+own.Margin {
+			_ = ballast.Open(n.cfg.Dir.FS(), n.cfg.Dir.Path(), ballast.StartDir).Grow(want) // it is tried again
 		}
 		// An idle member with enough room doesn't ask the others.
 		if r.logged.Load()-last.logged > 64<<10 || own.tight() || own.allowance() < last.allowance/2 {
@@ -146,6 +148,7 @@ func (r *reserve) appended(jobs []member.AppendJob) {
 			size += len(e.GetData()) + ProposalOverhead
 		}
 	}
+	r.largest.Store(max(r.largest.Load(), int64(size)))
 	if r.logged.Add(int64(size))-st.logged > st.allowance/2 {
 		r.checks.Wake()
 	}
@@ -248,9 +251,10 @@ func (r *reserve) askVoters(ctx context.Context, own diskRoom) (voters []diskRoo
 	return voters, max(needed, st.Policy.Or(r.n.cfg.Policy).MinCopies, 1)
 }
 
-// respond handles the request that another member sends with askVoters.
+// respond handles the request that another member sends with askVoters. A founder may get it before it knows that the
+// cluster exists.
 func (r *reserve) respond(peer wire.Hello) wire.Response {
-	if v := r.n.live.View(); r.state.Load() == nil || !v.InCluster() || peer.ClusterID != v.Status.ClusterID {
+	if v := r.n.live.View(); r.state.Load() == nil || v.InCluster() && peer.ClusterID != v.Status.ClusterID {
 		return member.NotMemberResponse()
 	}
 	var d diskRoom

@@ -92,19 +92,27 @@ func Open(path string, opt Options) (*Disk, error) {
 	return d, nil
 }
 
-// recordProgram records which program runs the node, so that no tool adds a command that the state machine doesn't
-// know. A witness applies no commands, and may run in another program than the other members.
-func (d *Disk) recordProgram() error {
+// Program returns the program that runs the node. It is unknown for a witness, which applies no commands, and may run
+// in another program than the other members.
+func (d *Disk) Program() filekind.Program {
 	if _, witness := d.opt.Machine.(member.WitnessMachine); witness {
-		return nil
+		return filekind.UnknownProgram
+	} else if d.opt.Server {
+		return filekind.ServerProgram
 	}
-	program := filekind.ServerProgram
-	if !d.opt.Server {
-		t := reflect.TypeOf(d.opt.Machine)
-		if t.Kind() == reflect.Pointer {
-			t = t.Elem()
-		}
-		program = filekind.Program(t.PkgPath() + "." + t.Name())
+	t := reflect.TypeOf(d.opt.Machine)
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	return filekind.Program(t.PkgPath() + "." + t.Name())
+}
+
+// recordProgram records which program runs the node, so that no tool adds a command that the state machine doesn't
+// know.
+func (d *Disk) recordProgram() error {
+	program := d.Program()
+	if program == filekind.UnknownProgram {
+		return nil
 	}
 	// A full disk must not prevent the start. The next start tries again.
 	if err := datadir.SaveProgram(d.Dir.FS(), d.Dir.Path(), program); err != nil && !fsys.IsFull(err) {

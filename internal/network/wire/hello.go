@@ -115,6 +115,7 @@ type Hello struct {
 	Backup string `json:"backup,omitempty"`
 
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
+	Program  Program          `json:"program,omitempty"`
 
 	Log      LogSummary `json:"log,omitzero"`       // of a member; earlier releases don't send it
 	Diverged Divergence `json:"diverged,omitempty"` // set if the sender has halted, because the members' logs differ
@@ -136,6 +137,16 @@ type Hello struct {
 	// is not sent over the wire.
 	Younger bool `json:"-"`
 }
+
+// Program says whose commands a node applies. It is empty for a node that can be in a cluster of either kind, such as
+// a witness, and for earlier releases.
+type Program string
+
+// The kinds of programs.
+const (
+	ServerProgram Program = "server"
+	OtherProgram  Program = "other" // its state machine is no kv.Store
+)
 
 // Run returns the identifier of the sender's current process, which changes with each restart. Members compare these
 // identifiers to detect a disk that was copied or restored from a backup.
@@ -193,6 +204,7 @@ const (
 
 	RefusedDiverged RefusalCode = "logs_differ" // members have different committed entries
 
+	RefusedProgram RefusalCode = "program" // one node is a server, and the other has another state machine
 	RefusedToken   RefusalCode = "token"   // the sender has another join token
 	RefusedFeature RefusalCode = "feature" // the sender lacks a feature that the cluster requires
 	RefusedWitness RefusalCode = "witness" // a node with a witness token is refused, or has refused

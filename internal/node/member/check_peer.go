@@ -16,7 +16,7 @@ func (v *View) Hello() wire.Hello {
 		ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy, Kept: v.kept,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version, Backup: v.backup,
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault, HasLeader: v.Status.Leader != 0,
-		Log: v.log, Diverged: v.diverged, Duplicate: v.Duplicate,
+		Log: v.log, Diverged: v.diverged, Duplicate: v.Duplicate, Program: v.cfg.Program,
 	}
 	// If features are required, demand a newer protocol version. That keeps out releases that can't check features.
 	if len(v.required) > 0 {
@@ -91,6 +91,10 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	case peer.Cluster != v.Status.Cluster:
 		return wire.RefusedCluster, fmt.Sprintf("it belongs to cluster %q, but %s belongs to %q; "+
 			"check the cluster names and the addresses", peer.Cluster, self.Name, v.Status.Cluster), 0
+	case peer.Program != v.cfg.Program && peer.Program != "" && v.cfg.Program != "" && (peer.ClusterID.IsZero() || !v.InCluster()):
+		// Each would get commands that its state machine doesn't know.
+		return wire.RefusedProgram, fmt.Sprintf("one of %s and %s is muster's etcd server, and the other is a program "+
+			"with its own state machine", peer.Self.Name, self.Name), 0
 	case inbound && v.InCluster() && v.expectedBy(peer):
 		// The peer belongs to another cluster that lists this node as a member. Leave the refusal to the cluster ID
 		// check below, which makes both sides report that two clusters exist.

@@ -18,8 +18,12 @@ import (
 // Amount is an amount of disk space.
 type Amount struct{ Bytes, Inodes int64 }
 
-// subdir is the subdirectory of the data directory that holds the ballast: files that reserve disk space.
-const subdir = "reserve"
+// These subdirectories of the data directory hold the files. They differ, because ServerDir shows that a directory of
+// an earlier release belongs to the server.
+const (
+	ServerDir = "reserve"
+	StartDir  = "reserve-for-start" // of a program that embeds the library
+)
 
 // Ballast is a set of files with random content. They hold space and inodes that no other program can take, and are
 // deleted one by one when the member needs room. The files are never synced, because their loss does no harm.
@@ -35,8 +39,8 @@ type file struct {
 	size   int64
 }
 
-// Open returns the ballast of a data directory, which may not exist.
-func Open(fs fsys.FS, dataDir string) *Ballast {
+// Open returns the ballast in a subdirectory of dataDir. Neither needs to exist.
+func Open(fs fsys.FS, dataDir, subdir string) *Ballast {
 	b := &Ballast{fs: fs, dir: filepath.Join(dataDir, subdir)}
 	b.load()
 	return b
@@ -148,30 +152,28 @@ func (b *Ballast) Release(want Amount) (released bool) {
 
 // Remove deletes the files that reserve space in dataDir. A member creates them again when it starts.
 func Remove(fs fsys.FS, dataDir string) error {
-	return fs.RemoveAll(filepath.Join(dataDir, subdir))
+	return fs.RemoveAll(filepath.Join(dataDir, ServerDir))
 }
 
 // Margin returns the number of bytes that a member keeps free on a disk of the given size, for the commands in flight
 // and for the files that it writes besides snapshots.
 func Margin(total int64) int64 { return min(max(total/16, 2<<20), 64<<20) }
 
-// A member needs this much space to start.
-const startBytes, startInodes = 512 << 10, 12
-
-// TwoStarts is the space that lets a member start twice on a full disk.
-var TwoStarts = Amount{2 * startBytes, 2 * startInodes}
+// A member needs this much space to start. After a crash, it also copies the last record of its log.
+const StartBytes, StartInodes = 512 << 10, 12
 
 // MakeRoomToStart deletes enough of the files that reserve space in dataDir for a member to start on a full disk.
 func MakeRoomToStart(fs fsys.FS, dataDir string) {
+	_ = fs.RemoveAll(filepath.Join(dataDir, StartDir)) // if that fails, the start may still find room
 	u, err := fs.Usage(dataDir)
 	if err != nil {
 		return // a new node
 	}
-	want := Amount{Bytes: startBytes - int64(min(u.Free, startBytes))}
+	want := Amount{Bytes: StartBytes - int64(min(u.Free, StartBytes))}
 	if u.Inodes > 0 {
-		want.Inodes = startInodes - int64(min(u.FreeInodes, startInodes))
+		want.Inodes = StartInodes - int64(min(u.FreeInodes, StartInodes))
 	}
 	if want != (Amount{}) {
-		Open(fs, dataDir).Release(want)
+		Open(fs, dataDir, ServerDir).Release(want)
 	}
 }

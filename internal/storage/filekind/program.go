@@ -59,8 +59,7 @@ func ProgramOf(fs fsys.FS, dir string) Program {
 			return LibraryProgram
 		}
 	}
-	// Before release 0.6.0, which began to record the program, only the server kept a reserve of disk space.
-	if fsys.IsMissing(recordErr) && exists(fs, dir, "reserve") {
+	if names, _ := fs.List(dir); fsys.IsMissing(recordErr) && slices.ContainsFunc(names, serverFile.MatchString) {
 		return ServerProgram
 	}
 	var state struct {
@@ -79,6 +78,9 @@ func ProgramOf(fs fsys.FS, dir string) Program {
 	}
 	return LibraryProgram
 }
+
+// serverFile matches the names in a data directory that only the server creates.
+var serverFile = regexp.MustCompile(`^(reserve|founded-[0-9a-f]+|etcd-member\.json)$`)
 
 // storeName matches the name of the database of a kv.Store.
 var storeName = regexp.MustCompile(`^db-[0-9]{6,}$`)

@@ -26,7 +26,7 @@ const (
 // It deletes none while space is merely low, because the program that is filling the disk would take that space too.
 func (r *Reserve) adjustBallast(context.Context) {
 	if r.ballast == nil || time.Since(r.loaded) > reloadInterval {
-		r.ballast, r.loaded = ballast.Open(r.m.Files(), r.m.DataDir), time.Now()
+		r.ballast, r.loaded = ballast.Open(r.m.Files(), r.m.DataDir, ballast.ServerDir), time.Now()
 	}
 	b, st := r.ballast, r.state.Load()
 	defer func() { r.held.Store(new(b.Size())) }()
