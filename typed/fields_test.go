@@ -31,8 +31,6 @@ func TestListThatGobOmitsPreventsTheSnapshot(t *testing.T) {
 	for _, format := range []int{format1, format2} {
 		m := captureOf(t, &s, format, Options{Codec: gobCodec{}})
 		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "pending")
-		_, err := m.program.Check()
-		wantError(t, err, nil, "backlog.pending")
 	}
 }
 

@@ -69,7 +69,7 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 
 // Check implements statemachine.Checker.
 func (p *program[S, C, R]) Check() (warnings []string, err error) {
-	return slices.Concat(p.states.Ignored, p.commands.Ignored, p.results.Ignored, p.states.Unhashed), p.states.Unproven
+	return slices.Concat(p.states.Ignored, p.commands.Ignored, p.results.Ignored, p.states.Unhashed), nil
 }
 
 // checkMethod returns an error if t has the named method but with the wrong signature. Such a method would be silently

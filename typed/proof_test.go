@@ -107,3 +107,54 @@ func TestFailedWritesKeepTheResultHashesOfTheLastSnapshot(t *testing.T) {
 		t.Errorf("got %+v", starts)
 	}
 }
+
+type intHeap []int
+
+func (h intHeap) Len() int           { return len(h) }
+func (h intHeap) Less(i, j int) bool { return h[i] < h[j] }
+func (h intHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *intHeap) Push(x any)        { *h = append(*h, x.(int)) }
+func (h *intHeap) Pop() any          { return nil }
+
+// sortedHeap has only one field, so its hash depends on the order of the items.
+type sortedHeap struct{ items intHeap }
+
+func (s *sortedHeap) MarshalJSON() ([]byte, error) {
+	return json.Marshal(slices.Sorted(slices.Values(s.items)))
+}
+func (s *sortedHeap) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &s.items) }
+
+// A member that loaded such a snapshot would be reported as diverged.
+func TestSnapshotWithTheSameItemsButAnotherHashIsRefused(t *testing.T) {
+	err := captureOf(t, &sortedHeap{intHeap{1, 3, 2}}, format2, Options{}).Save(io.Discard)
+	wantError(t, err, statemachine.ErrUnsavable, "another hash")
+}
+
+// byOwner has no methods. Its codec rebuilds the index.
+type byOwner struct {
+	Owners []string
+	index  map[string][]int
+}
+
+type indexingCodec struct{ gobCodec }
+
+func (c indexingCodec) Unmarshal(data []byte, v any) error {
+	err := c.gobCodec.Unmarshal(data, v)
+	if s, ok := v.(*byOwner); ok {
+		s.index = map[string][]int{}
+		for i, owner := range s.Owners {
+			s.index[owner] = append(s.index[owner], i)
+		}
+	}
+	return err
+}
+
+func TestCodecMayRebuildAnIndex(t *testing.T) {
+	for _, format := range []int{format1, format2} {
+		s := byOwner{[]string{"a", "a"}, map[string][]int{"a": {1, 0}, "b": {}}}
+		m := captureOf(t, &s, format, Options{Codec: indexingCodec{}})
+		saved(t, m)
+		s.index["b"] = []int{2}
+		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "index[]: the copy has other items")
+	}
+}

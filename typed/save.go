@@ -169,9 +169,25 @@ func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rule
 
 // compareStates checks that a decoded state equals the original, after rebuilding its derived fields as Load would.
 func (p *program[S, C, R]) compareStates(state, decoded *S, rules exact.Rules) error {
-	err := p.states.rebuild(decoded)
-	if err == nil {
-		_, err = rules.Compare(state, decoded)
+	if err := p.states.rebuild(decoded); err != nil {
+		return err
 	}
-	return err
+	byItems, err := rules.Compare(state, decoded)
+	if err != nil || !byItems {
+		return err
+	}
+	// The hash of a type with only one field depends on the order of its items. A member that loaded them in another
+	// order would be reported as diverged.
+	for _, budget := range []int{pauseBudget, unlimited} {
+		before, _, partial, _ := exact.Hash(state, budget)
+		if after, _, _, _ := exact.Hash(decoded, budget); after != before && !p.hashes {
+			return errors.New("the copy has the same items, but another hash; encode them in their order, or add a Hash method")
+		} else if !partial {
+			break
+		}
+	}
+	if _, ownMethods := p.states.codec.(binaryCodec); p.states.codec != nil && !ownMethods {
+		return exact.SameEncoding(p.states.encode, state, decoded) // Compare knows only the methods of types
+	}
+	return nil
 }

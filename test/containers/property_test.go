@@ -158,7 +158,7 @@ func eachVariant(t *testing.T, test func(t *testing.T, seed uint64)) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		program = variant{
 			library:  pick(random, "Google", "Tidwall", "Ordered", "RedBlack", "List", "SyncMap", "Ring", "Radix", "Atomic"),
-			proof:    pick(random, "None", "Equal", "Equal", "Hash", "Hash", "derived"),
+			proof:    pick(random, "None", "None", "None", "Equal", "Hash", "derived"),
 			encoding: pick(random, "default", "gob", "binary"),
 			shared:   pick(random, "", "map", "second"),
 			loses:    pick(random, "", "", "", "", "", "", "note", "zone", "record"),
@@ -172,8 +172,8 @@ func eachVariant(t *testing.T, test func(t *testing.T, seed uint64)) {
 	}
 }
 
-// isProven reports whether the program has a proof, and an encoding that keeps all values.
-func (v variant) isProven() bool { return v.proof != "None" && v.loses == "" }
+// isProven reports whether the encoding of the program keeps all values.
+func (v variant) isProven() bool { return v.loses == "" }
 
 func (v variant) keepsSharing() bool {
 	return v.shared == "" || v.proof == "derived" || v.encoding == "binary"
@@ -181,7 +181,7 @@ func (v variant) keepsSharing() bool {
 
 func unchanged(*record) {}
 
-// wantSameHash allows a program without a proof to have no hash, but not a wrong one.
+// wantSameHash allows a program that loses data to have no hash, but not a wrong one.
 func wantSameHash(t *testing.T, what string, a, b member[state]) {
 	t.Helper()
 	x, errA := a.hash()

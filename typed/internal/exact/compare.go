@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 	"time"
 	"unicode/utf8"
 )
@@ -36,26 +37,35 @@ type Rules struct {
 	Level        Level
 	Shared       Shared // of the original; if it is set, the comparison needs less time and memory
 	ExportedOnly bool   // ignore unexported fields and shared memory, and call no Equal or Hash method of the program
+
+	byItems bool // see items.go
 }
 
 // Compare returns nil only if it can show that two values of the same type are equal. Otherwise the error has the path
-// of the difference. private reports whether the difference is in a type's internals, such as unexported fields (see
-// proof.go), in which case the values may still hold the same data.
-func (r Rules) Compare(original, copied any) (private bool, err error) {
+// of the difference. byItems reports whether the values were compared by their items (see items.go), because their
+// private memory is not identical.
+func (r Rules) Compare(original, copied any) (byItems bool, err error) {
 	t, a := root(original)
 	b := reflect.ValueOf(copied).Elem()
-	if private, err = r.compare(t, a, b); private && t.hash != nil && !t.proves {
+	private, err := r.compare(t, a, b)
+	if !private {
+		return false, err
+	}
+	if r.byItems = t.hash == nil || t.proves; !r.byItems {
 		t = new(*t) // the Hash method of a state is the proof for all of its parts
 		t.proves, t.equal = true, nil
-		return r.compare(t, a, b)
 	}
-	return private, err
+	if private, err = r.compare(t, a, b); private {
+		err = fmt.Errorf("%w; correct the encoding if it loses data, or else %s", err, choices)
+	}
+	return r.byItems, err
 }
 
+// compare compares a and b once. private reports whether the difference is in private memory; see proof.go.
 func (r Rules) compare(t *typeInfo, a, b reflect.Value) (private bool, err error) {
 	defer Recover(&err)
 	c := comparer{Rules: r, tracks: (t.references || t.recursive) && r.Level > NoLoss && !r.ExportedOnly}
-	c.strict = !r.ExportedOnly && (r.Level == Equivalent || r.Level == Same)
+	c.encoder, c.strict = t, !r.ExportedOnly && (r.Level == Equivalent || r.Level == Same)
 	if !t.visible {
 		c.Shared = nil // it lacks the references in private memory
 	}
@@ -63,14 +73,15 @@ func (r Rules) compare(t *typeInfo, a, b reflect.Value) (private bool, err error
 		c.links.add(span{a.UnsafeAddr(), a.UnsafeAddr() + t.typ.Size()}, b.UnsafeAddr())
 	}
 	if err = c.value(t, a, b); err == nil && c.tracks && (!c.links.sort() || c.scans) {
-		c.second, c.entered = true, nil
+		c.second, c.entered, c.visited, c.place = true, nil, [2]map[visit]bool{}, place{encoder: t}
 		err = c.value(t, a, b)
 	}
-	if c.private && c.strict {
-		return true, fmt.Errorf("%w; correct the encoding if it loses data, or else %s", err, choices)
-	}
-	return false, err
+	return c.private && c.strict, err
 }
+
+// maxPrivateDepth is the depth at which a comparison gives up on private memory, so that a long list is compared by
+// items, which needs no deep stack.
+const maxPrivateDepth = 10_000
 
 var (
 	errChanged = errors.New("the copy has another value")
@@ -93,6 +104,11 @@ type comparer struct {
 
 	place
 	private bool // the difference is in private memory
+
+	// For the comparison by items:
+	visited  [2]map[visit]bool // the nodes of the original and of the copy
+	reshaped int               // the number of containers in which items may have moved
+	hasher   hasher
 }
 
 // place holds the properties of the enclosing fields and types that affect how a nested value is compared.
@@ -100,6 +116,10 @@ type place struct {
 	decodes bool // the nearest outer type with methods has only one that decodes
 	covered bool // an outer type brings the proof for private memory
 	hidden  bool // the value is directly in an unexported field, or with NoLoss anywhere below one
+
+	inside  bool      // the value is anywhere in private memory
+	index   bool      // the value is in a field that may be an index
+	encoder *typeInfo // the nearest type with methods outside private memory, or else the type of the whole value
 }
 
 // errIf returns err if differ is true. At level NoLoss, which checks only for lost data, it always returns nil.
@@ -112,6 +132,13 @@ func (c *comparer) errIf(differ bool, err error) error {
 
 // value compares the original a with the copy b. Both are addressable.
 func (c *comparer) value(t *typeInfo, a, b reflect.Value) error {
+	if c.byItems && c.inside && !t.flat {
+		if done, err := c.byShape(t, a, b); done {
+			return err
+		}
+	} else if c.inside && c.strict && !c.byItems && c.depth > maxPrivateDepth {
+		return errTooDeep
+	}
 	switch {
 	case t.kind == reflect.String:
 		differ := a.String() != b.String()
@@ -162,14 +189,24 @@ func (c *comparer) reference(t *typeInfo, a, b reflect.Value) (enter bool, err e
 	case a.IsNil() != b.IsNil():
 		return false, c.errIf(c.Level >= Same && !c.hidden || t.kind == reflect.Map && b.IsNil(), errNil)
 	}
-	switch s, ok := spanOf(t, a); {
-	case !ok || !c.tracks || c.Shared != nil && c.Shared[s] == nil:
-	case !c.second:
-		c.links.add(s, b.Pointer())
-	case !c.links.keeps(s, b.Pointer()):
-		return false, ErrUnshared
+	if s, ok := spanOf(t, a); ok {
+		if err := c.track(s, b.Pointer()); err != nil {
+			return false, err
+		}
 	}
 	return a.Pointer() != b.Pointer() && c.isNew(t, a), nil
+}
+
+// track records that the memory s has its copy at the given address. The second pass checks the address instead.
+func (c *comparer) track(s span, copied uintptr) error {
+	switch {
+	case !c.tracks || c.Shared != nil && c.Shared[s] == nil:
+	case !c.second:
+		c.links.add(s, copied)
+	case !c.links.keeps(s, copied):
+		return ErrUnshared
+	}
+	return nil
 }
 
 // parts compares a and b recursively, through their fields, elements or pointers, and then with their Equal and Hash
@@ -180,10 +217,25 @@ func (c *comparer) parts(t *typeInfo, a, b reflect.Value) error {
 	if t.hasJSONMethods() {
 		at.decodes = !t.marshals
 	}
+	at.index = at.index && (t.kind == reflect.Struct || t.kind == reflect.Pointer)
+	encodes, reshaped := t.methods != nil && !at.inside, c.reshaped
+	if encodes {
+		at.encoder = t
+	}
+	var done []*field
+	var err error
+	if c.place = at; c.byItems && !at.covered && t.hasPrivate() {
+		if err = c.withLock(t, a, func() error { done, err = c.container(t, a, b); return err }); err != nil {
+			return err
+		}
+	}
 	var entry reflect.Value
-	err := c.each(t, a, !c.ExportedOnly, func(p part) error {
+	err = c.each(t, a, !c.ExportedOnly, func(p part) error {
 		switch c.place = at; t.kind {
 		case reflect.Struct:
+			if slices.Contains(done, p.field) {
+				return nil
+			}
 			return c.field(p.field, p.v, p.field.of(b))
 		case reflect.Pointer, reflect.Interface:
 			return c.value(p.t, p.v, targetOf(b))
@@ -203,11 +255,15 @@ func (c *comparer) parts(t *typeInfo, a, b reflect.Value) error {
 	})
 	if err == nil && proves && !c.second && c.Level > NoLoss {
 		return t.prove(a, b)
+	} else if err == nil && encodes && c.reshaped > reshaped && !c.second {
+		return SameEncoding(t.methods[0].marshal, a.Addr().Interface(), b.Addr().Interface())
 	}
 	return err
 }
 
 func (c *comparer) field(f *field, a, b reflect.Value) error {
+	c.index = f.private && (c.index || f.mayRepeat)
+	c.inside = c.inside || f.private
 	switch c.hidden = f.hidden || c.hidden && c.Level == NoLoss; {
 	case f.private && c.covered:
 		scan := c.strict && f.holdsRecords

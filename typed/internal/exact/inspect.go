@@ -16,7 +16,6 @@ import (
 type Report struct {
 	Refused    error // why this package can't encode the type
 	BadTag     error
-	Unproven   error    // the fields that need a proof, and have none
 	Ignored    []string // a warning for each field that only `json:"-"` leaves out
 	Unhashed   []string // a warning for each type whose private memory is not hashed
 	Derived    string   // the path of a derived field, if there is one
@@ -55,7 +54,7 @@ func Inspect(typ reflect.Type) Report {
 		}
 		return !isBinary
 	})
-	r.findUnproven(root)
+	r.findUnhashed(root)
 	return r
 }
 
@@ -74,24 +73,11 @@ func (r *Report) noteOmitted(f *field, path string) {
 	}
 }
 
-// findUnproven finds the parts of a type whose values can't be verified. It sets r.Unproven if a field can't be
-// compared for lack of an Equal or Hash method. It lists types with unhashed unexported fields in r.Unhashed.
-func (r *Report) findUnproven(root *typeInfo) {
-	var paths []string
-	root.eachType(root.typ.String(), func(t *typeInfo, f *field, path string) bool {
-		if f != nil && f.needsProof() {
-			paths = append(paths, path)
-			return false
-		}
-		return t.lacksProof()
-	})
-	if paths != nil {
-		r.Unproven = fmt.Errorf("snapshots of %s can't be verified, because package typed can't compare such values; %s",
-			strings.Join(paths[:min(len(paths), 8)], ", "), choices)
-	}
+// findUnhashed adds a warning to r.Unhashed for each type with unexported fields that are not hashed.
+func (r *Report) findUnhashed(root *typeInfo) {
 	root.eachType(root.typ.String(), func(t *typeInfo, _ *field, path string) bool {
 		skips := t.hashing == byParts && slices.ContainsFunc(t.declared, func(f *field) bool { return !(scope{}).hashes(t, f) })
-		if skips && root.hash == nil && paths == nil && !(t.flat && strings.HasSuffix(path, "[key]")) {
+		if skips && root.hash == nil && !(t.flat && strings.HasSuffix(path, "[key]")) {
 			r.Unhashed = append(r.Unhashed, "the members don't compare the unexported fields of "+path+"; give it a Hash method")
 		}
 		return t.hashing == byParts && !skips

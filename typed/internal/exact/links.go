@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"slices"
 	"sort"
-	"sync"
 )
 
 // ErrUnshared means that two references share memory in the original value, but not in its copy. An Equal or Hash
@@ -110,12 +109,6 @@ func (l *links) comparePrivate(w *walk, t *typeInfo, a, b reflect.Value) error {
 // scan counts the references in v, grouped by type.
 func (l *links) scan(w *walk, side int, t *typeInfo, v reflect.Value) (counts map[reflect.Type]census, err error) {
 	todo, limit := []part{{t: t, v: v}}, w.depth+1000
-	later := func(values ...any) {
-		for i := range values {
-			t, v := root(&values[i])
-			todo = append(todo, part{t: t, v: v})
-		}
-	}
 	var visit func(p part) error
 	visit = func(p part) error {
 		if s, ok := spanOf(p.t, p.v); ok {
@@ -139,13 +132,9 @@ func (l *links) scan(w *walk, side int, t *typeInfo, v reflect.Value) (counts ma
 			}
 		} else if !p.t.references && !p.t.recursive {
 			return nil
-		} else if p.t.typ == reflect.TypeFor[sync.Map]() {
-			for key, value := range p.v.Addr().Interface().(*sync.Map).Range {
-				later(key, value)
-			}
-			return nil
-		} else if p.t.typ.PkgPath() == "sync/atomic" { // a Pointer or a Value
-			later(p.v.Addr().MethodByName("Load").Call(nil)[0].Interface())
+		} else if content, ok := w.load(p.t, p.v); ok {
+			t, v := root(&content)
+			todo = append(todo, part{t: t, v: v})
 			return nil
 		}
 		return w.each(p.t, p.v, true, visit)

@@ -15,8 +15,8 @@ import (
 
 // In this package, "private memory" means the internals of a type: its unexported fields, and any tree or list nodes
 // that such a type exports. Equal values may differ there, for example in the shape of a tree. A copy therefore counts
-// as proven equal in two cases: the Equal or Hash method of an enclosing type says so, or the private memory is
-// identical.
+// as proven equal in three cases: the Equal or Hash method of an enclosing type says so, the private memory is
+// identical, or it holds the same items (see items.go).
 
 // choices tells the user how to fix a field whose snapshots can't be verified.
 const choices = "give the type that encodes it a Hash method, which returns another hash for other data, or at least an " +
@@ -118,9 +118,9 @@ func (t *typeInfo) hasPrivate() bool {
 	return slices.ContainsFunc(t.declared, func(f *field) bool { return f.private })
 }
 
-// needsProof reports whether comparing f requires an Equal or Hash method. That is the case if equal values may have
-// different internal structure, such as two trees of different shapes.
-func (f *field) needsProof() bool {
+// hasShape reports whether equal values of f may have different internal structure, as trees do, and f has no Equal or
+// Hash method.
+func (f *field) hasShape() bool {
 	return f.private && f.lacksProof() && f.contains((*typeInfo).lacksProof, func(p *typeInfo) bool {
 		return p.cyclic || p.kind == reflect.Interface || p.isUnreadable()
 	})
@@ -135,7 +135,7 @@ func (t *typeInfo) chooseProof() {
 	if t.methods == nil && t.lacksProof() {
 		return
 	}
-	hasTrees := t.contains((*typeInfo).lacksProof, func(p *typeInfo) bool { return slices.ContainsFunc(p.declared, (*field).needsProof) })
+	hasTrees := t.contains((*typeInfo).lacksProof, func(p *typeInfo) bool { return p.hasField((*field).hasShape) })
 	isSingle := t.typ != rawType && !t.known && !t.contains(always, func(p *typeInfo) bool {
 		return p.recursive || p.isUnreadable() || p.typ == timeType || p.kind == reflect.Map || p.kind == reflect.Slice && !p.isBytes
 	})

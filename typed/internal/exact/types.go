@@ -60,6 +60,12 @@ type typeInfo struct {
 	marshals, unmarshals bool      // it has such a method for JSON or text
 	marshalsBinary       bool
 	proof
+	ringFields
+	layout layout
+
+	holdsNodes  bool // it is or contains a tree or a list
+	ownsNodes   bool // it has private fields with nodes from its own package
+	isContainer bool // it holds nodes in private memory, or has the fields of a ring buffer
 
 	dropped      bool
 	isBytes      bool // a slice or an array of plain bytes
@@ -82,6 +88,9 @@ type field struct {
 	hidden    bool // not exported, and not tagged "keep"
 	private   bool // equal values may differ in it; see proof.go
 	derived   bool
+	role      role
+	mayRepeat bool      // it may be an index of another field
+	link      bool      // it leads to values of the type that has this field
 	omittable bool      // tagged omitempty or omitzero
 	hashes    [2]uint64 // of name, and of the JSON name in lower case
 }
@@ -147,7 +156,7 @@ func infoOf(typ reflect.Type) *typeInfo {
 	// Finish each step for all types before starting the next, because a step uses earlier results for nested types.
 	for _, step := range []func(*typeInfo){
 		(*typeInfo).findCycles, (*typeInfo).findPrivate, (*typeInfo).chooseMethods, (*typeInfo).chooseProof,
-		(*typeInfo).describeEncoding, (*typeInfo).describeKey,
+		(*typeInfo).describeEncoding, (*typeInfo).describeKey, (*typeInfo).findRing, (*typeInfo).findRoles, (*typeInfo).findLayout,
 	} {
 		for _, t := range graph {
 			step(t)

@@ -2,6 +2,7 @@ package exact
 
 import (
 	"errors"
+	"maps"
 	"reflect"
 	"sync"
 	"time"
@@ -21,6 +22,7 @@ type walk struct {
 	depth   int
 	entered map[span]*typeInfo
 	locked  map[uintptr]bool
+	loaded  []any // results of load; their addresses must not be reused during the pass
 }
 
 // each calls visit for each field or element of v, which must be addressable. It returns the first error, annotated
@@ -35,10 +37,10 @@ func (w *walk) each(t *typeInfo, v reflect.Value, hidden bool, visit func(part) 
 	case t.kind == reflect.Struct:
 		for i, f := range t.declared {
 			var err error
-			if p := (part{t: f.typeInfo, v: f.of(v), field: f, index: i}); !f.hidden || hidden && t.mutex == nil {
+			if p := (part{t: f.typeInfo, v: f.of(v), field: f, index: i}); !f.hidden {
 				err = visit(p)
 			} else if hidden {
-				err = w.withLock(t.mutex.of(v), func() error { return visit(p) })
+				err = w.withLock(t, v, func() error { return visit(p) })
 			}
 			if err != nil {
 				return inField(f.name, err)
@@ -77,13 +79,28 @@ func targetOf(v reflect.Value) reflect.Value {
 	return copied
 }
 
-// withLock calls f while holding mutex, a field of the struct being walked. The lock is needed because other goroutines
+// load returns the content of a sync.Map, an atomic.Pointer or an atomic.Value, which reflection can't reach. It
+// returns false for other types.
+func (w *walk) load(t *typeInfo, v reflect.Value) (content any, ok bool) {
+	switch {
+	case t.kind != reflect.Struct || !t.recursive:
+	case t.typ == reflect.TypeFor[sync.Map]():
+		w.loaded = append(w.loaded, maps.Collect(v.Addr().Interface().(*sync.Map).Range))
+		return w.loaded[len(w.loaded)-1], true
+	case t.typ.PkgPath() == "sync/atomic":
+		return v.Addr().MethodByName("Load").Call(nil)[0].Interface(), true
+	}
+	return nil, false
+}
+
+// withLock calls f while holding the mutex of the struct v, if it has one. The lock is needed because other goroutines
 // may change the struct's unexported fields, for example to fill a cache. The application's lock order is unknown, so
 // withLock gives up after about a second rather than risk a deadlock.
-func (w *walk) withLock(mutex reflect.Value, f func() error) error {
-	if w.locked[mutex.UnsafeAddr()] {
+func (w *walk) withLock(t *typeInfo, v reflect.Value, f func() error) error {
+	if t.mutex == nil || w.locked[t.mutex.of(v).UnsafeAddr()] {
 		return f()
 	}
+	mutex := t.mutex.of(v)
 	var tryLock func() bool
 	var unlock func()
 	switch m := mutex.Addr().Interface().(type) {
