@@ -45,8 +45,9 @@
 //	typed:"-"        don't store it; it may be lost, as a cache may. `json:"-"` alone does that with a warning.
 //
 // A snapshot replaces the log only if it decodes to an equal state. Otherwise the member keeps its log, and Node.Why
-// names the field. Unexported fields must come back identical, unless their type, or one that holds it, has one of
-// these methods. Trees and lists need such a method; without one, package mustertest fails.
+// names the field. Unexported fields are compared too. A tree, a list, a heap, a ring buffer or an index may come back
+// in another shape, if it holds the same items and encodes to the same bytes. One of these methods, on the type of the
+// field or on one that holds it, replaces that comparison:
 //
 //	func (x *T) Equal(*T) bool
 //	func (x *T) Hash() (uint64, error)
@@ -64,7 +65,7 @@
 // a member pauses for the whole snapshot.
 //
 // Hash replaces the hash by which the members compare their states; see [statemachine.Hasher].
-// The default calls the Hash methods of inner types, and leaves out a container that has only Equal.
+// The default calls the Hash methods of inner types, and leaves out a container that has none.
 // Without Clone, it covers about 100,000 elements of maps and slices at most, and only the
 // length of a larger map, so that the pause is short.
 //
