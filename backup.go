@@ -58,7 +58,8 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 //
 // Call it for one node, or with the same file for several. Then start all nodes with their usual Config, the others
 // with empty directories. When all seeds, or Config.Expect nodes, have responded, the restored nodes found one
-// cluster, and the empty nodes join it. A node without seeds or discovery founds the cluster alone, at once.
+// cluster, and the empty nodes join it. A node without seeds or discovery founds the cluster alone, at once. So
+// call RestoreFrom for a node with Config.Single: if it starts empty before the others, it founds an empty cluster.
 //
 // A restored node doesn't serve while a peer holds another snapshot or is in the old cluster;
 // [Node.Why] explains that. The new cluster has a new ID, so that members of the old one are

@@ -357,3 +357,19 @@ func TestRestoredNodeRestartsWhileItJoins(t *testing.T) {
 		}
 	})
 }
+
+// The node that has founded the old cluster alone still has Config.Single.
+func TestEmptySingleNodeJoinsTheRestoredNodes(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		opt := mustertest.Options{Founders: 1}
+		old := startCluster(t, opt)
+		propose(t, old.Member("n1"), "kept")
+		backup, _ := backUp(t, old.Member("n1"))
+		c := restoreFrom(t, opt, backup, "n2")
+		c.Start("n2")
+		time.Sleep(time.Minute)
+		c.Start("n1", "n3")
+		c.Ready(t.Context())
+		checkAppliedOnce(t, c, "kept")
+	})
+}

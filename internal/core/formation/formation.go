@@ -56,11 +56,11 @@ func New(cfg Config, d Durable) *Formation {
 		for _, addr := range f.cfg.Seeds {
 			f.peers = append(f.peers, peer{addr: addr, seed: true})
 		}
-		f.learnAll(d.Met)
 		if d.Backup != "" {
 			f.cfg.Mode = fromBackup
 		}
 	}
+	f.learnAll(d.Met)
 	f.beginListening()
 	for _, e := range d.Evidence {
 		f.learn(e.Addr)
@@ -208,7 +208,7 @@ func (f *Formation) HandleRequest(id uint64, h wire.Hello, r wire.Request) {
 	if f.done {
 		return
 	}
-	if h.Cluster == f.cfg.Cluster && f.cfg.Mode != Single {
+	if h.Cluster == f.cfg.Cluster && (f.cfg.Mode != Single || h.Backup != "") {
 		f.learn(h.Self.PeerAddr)
 		f.retrySilentPeers(h.Self.Incarnation)
 	}

@@ -54,7 +54,7 @@ func (f *Formation) listens() bool {
 
 // AboutToFound reports whether this node will soon found a cluster alone, unless a member dials it.
 func (f *Formation) AboutToFound() bool {
-	return !f.done && f.cfg.Mode == Single && f.listens() && !f.hasEvidence() && !f.pinned()
+	return !f.done && f.cfg.Mode == Single && f.listens() && !f.hasEvidence() && !f.pinned() && f.awaitedRestored() == nil
 }
 
 // explainListening explains why this node hasn't founded a cluster on its own yet: it is giving an existing cluster

@@ -19,7 +19,7 @@ import (
 // two clusters. So every node saves which restored nodes it has met before it responds to
 // them, and lists them in its ProbeReply. The group that asks second learns of the first,
 // and waits for it. For the same reason, an empty node that has met a restored node founds
-// no cluster with other empty nodes.
+// no cluster, alone or with other empty nodes.
 
 // recordRestored saves the sender of h in Durable.Met if the sender is a restored node that
 // is in no cluster yet.
@@ -52,7 +52,7 @@ func (f *Formation) accountedFor(x wire.Identity) bool {
 // awaitedRestored returns a peer that was restored from a backup and is expected to found the cluster, or nil. If there
 // is one, this empty node must wait and then join that cluster.
 func (f *Formation) awaitedRestored() *wire.Identity {
-	if f.cfg.Mode == fromBackup || f.cfg.Mode == Single {
+	if f.d.Backup != "" {
 		return nil
 	}
 	for i, x := range f.d.Met {
