@@ -89,6 +89,7 @@ func (b *runtime) Changed(v *member.View) {
 	if v.Status.Leader != 0 { // before that, the policy may be an old one from the disk
 		b.overrides.CheckPolicy(b.log, &b.cfg.Policy, &v.Membership.Policy)
 	}
+	b.hashes.SetUnsavable(member.IsUnsavable(v.SnapshotErr))
 	b.live.Publish(v)
 }
 

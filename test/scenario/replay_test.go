@@ -261,3 +261,39 @@ func TestOnlyAChangedProgramIsRefused(t *testing.T) {
 		}
 	}
 }
+
+// unsavableCounter is a stepCounter whose snapshots fail.
+type unsavableCounter struct{ stepCounter }
+
+func (unsavableCounter) Save(io.Writer) error { return statemachine.ErrUnsavable }
+
+// Correcting how a state is saved usually changes its hash. The previous program is no way back, because it is at fault.
+func TestCorrectionOfAnUnsavableStateIsAccepted(t *testing.T) {
+	for version := range 2 {
+		subtestInVirtualTime(t, fmt.Sprint("version ", version), func(t *testing.T) {
+			p := &stepProgram{step: 1, logBytes: 16 << 10}
+			opt := p.options(3)
+			corrected := opt.Machine
+			opt.Machine = func(name string) statemachine.Machine {
+				if p.step == 1 {
+					return statemachine.InMemory(unsavableCounter{stepCounter{hashedCounter{counter: &counter{}}, 1}})
+				}
+				return corrected(name)
+			}
+			c := startCluster(t, opt)
+			propose(t, c.Member("n1"), "x")
+			time.Sleep(3 * time.Second) // the members agree before the first snapshot fails
+			proposeMany(t, c.Member("n1"), "x", 2, 16<<10)
+			time.Sleep(time.Second)
+			p.step, p.version = 2, version
+			for _, name := range c.Running() {
+				c.Restart(name)
+				c.Ready(t.Context())
+				if time.Sleep(5 * time.Second); !noneSays(c, event.CodeStateDiffers) {
+					t.Fatal(c.Describe())
+				}
+			}
+			wantNextCount(t, c, 8)
+		})
+	}
+}

@@ -45,6 +45,8 @@ type hashFile struct {
 	Writer   process          `json:"writer"`
 	Features cluster.Features `json:"features"`
 
+	Unsavable bool `json:"unsavable,omitzero"` // see Hashes.SetUnsavable
+
 	Hashes []savedHash `json:"summaries"` // sorted by index
 	// OldHashes holds the hashes that release 0.4.0 saved. New hashes are computed differently and never stored here,
 	// because after a downgrade 0.4.0 would compare them with its own and find a false mismatch.
@@ -143,6 +145,7 @@ func (h *Hashes) newHashFile() hashFile {
 		Generation: h.cfg.Node.Status().Generation,
 		Features:   programFeatures(h.cfg.Features),
 		Writer:     thisProcess(),
+		Unsavable:  h.unsavable.Load(),
 	}
 }
 
@@ -218,6 +221,10 @@ func (h *Hashes) compareSaved() error {
 	}
 	upgraded := !slices.Equal(saved.Features, features)
 	switch c := Compare(saved.Summary, replayed, upgraded); {
+	case len(c.Different) > 0 && r.file.Unsavable:
+		r.pending, r.kept = nil, nil
+		log.Warn("the replayed state has another hash than the one that couldn't be saved; unless this program only "+
+			"encodes it in another way, acknowledged results have changed", "parts", c.Different.String())
 	case len(c.Different) > 0 && r.file.mustReproduce(saved, features):
 		r.refused = true
 		return fmt.Errorf("%w: at index %d, the hash of %v is not the same as before this start. %s. "+

@@ -78,6 +78,8 @@ type Hashes struct {
 	rounds rounds
 	replay replay
 
+	unsavable atomic.Bool // see SetUnsavable
+
 	// Owned by the applier.
 	inline     bool // captured states have no Hash method
 	summarizes bool // the state machine has returned a summary
@@ -96,6 +98,15 @@ func New(cfg Config) *Hashes {
 func (h *Hashes) Enabled() bool {
 	_, ok := h.cfg.Machine.(statemachine.Hasher)
 	return ok && h.cfg.Interval > 0
+}
+
+// SetUnsavable records whether the state machine has failed to write its last snapshot. Correcting that usually changes
+// how the state is encoded, and so its hash. The corrected program must neither stop at the hashes of this one, nor
+// count as diverged beside it. So this member's hashes are not sent meanwhile, and the saved ones can only warn.
+func (h *Hashes) SetUnsavable(unsavable bool) {
+	if h.unsavable.Swap(unsavable) != unsavable {
+		wait.Notify(h.replay.changed)
+	}
 }
 
 // Run periodically compares the members' state hashes while this node is the leader, and logs any mismatch. It returns
@@ -151,6 +162,8 @@ func (h *Hashes) AtHashPoint(index uint64) error {
 		summary, err := h.finish(job)
 		if err == nil {
 			h.record(h.cfg.Self, index, summary)
+		}
+		if err == nil && !h.unsavable.Load() {
 			h.cfg.Node.SendHash(toWire(index, summary))
 		}
 		return hashError(index, err)
@@ -211,7 +224,7 @@ func (h *Hashes) finish(job hashJob) (statemachine.Summary, error) {
 // Receive records another member's state hash, provided that both members support the same features. It returns this
 // member's hash at the same index, or the zero value if there is no comparable hash.
 func (h *Hashes) Receive(from cluster.NodeID, features cluster.Features, hash wire.StateHash) wire.StateHash {
-	if len(features.Without(h.cfg.Features)) > 0 || len(h.cfg.Features.Without(features)) > 0 {
+	if h.unsavable.Load() || len(features.Without(h.cfg.Features)) > 0 || len(h.cfg.Features.Without(features)) > 0 {
 		return wire.StateHash{} // another version of the program may hash the same state differently
 	}
 	return h.record(from, hash.Index, statemachine.Summary{Sum: hash.Sum, Method: hash.Method, Compatible: hash.Compatible})
