@@ -23,8 +23,8 @@ import (
 func (n *Node) TakeSnapshot(ctx context.Context) error { return n.node().TakeSnapshot(ctx) }
 
 // WithReserve returns a context whose commands are not refused to protect the reserve of disk space; see
-// [ErrDiskFull]. Use it only for commands that delete data, or that correct a state which can't be saved. A command
-// still fails if the disk is completely full.
+// [ErrDiskFull]. Use it for commands that delete data or correct a state that can't be saved, and for rare, small
+// commands that must not wait. A command still fails if the disk is completely full.
 func WithReserve(ctx context.Context) context.Context { return node.WithReserve(ctx) }
 
 // maxSegmentBytes is the size of a segment of the log on a large disk.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // snapshotType is the media type of a snapshot file.
@@ -58,9 +59,11 @@ func backUp(node *muster.Node, req *http.Request, w io.Writer) error {
 	timeout, _ := time.ParseDuration(req.URL.Query().Get("timeout"))
 	ctx, cancel := context.WithTimeout(req.Context(), cmp.Or(timeout, defaultTimeout))
 	defer cancel()
-	_, err := node.ReadIndex(ctx)
-	if err == nil {
-		_, err = node.Backup(req.Context(), w)
+	if !diagnose.Halted(node.Why()) { // a halted member has no leader, and Backup doesn't wait for one
+		if _, err := node.ReadIndex(ctx); err != nil {
+			return err
+		}
 	}
+	_, err := node.Backup(req.Context(), w)
 	return err
 }

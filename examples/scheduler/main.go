@@ -62,11 +62,15 @@ func main() {
 		// A node that has lost its data directory must not found an empty cluster, which would stop all its tasks.
 		PinFile: filepath.Join(tasks, "cluster.pin"),
 	}
-	if cfg.Single = *join == ""; !cfg.Single {
-		cfg.JoinOnly, cfg.Seeds = true, strings.Split(*join, ",")
+	running, err := s.machine.List()
+	if err != nil {
+		log.Fatal(err)
+	}
+	// The pins are deleted for a restore, so a first node that runs tasks waits for the others too.
+	if cfg.Single = *join == "" && len(running) == 0; !cfg.Single {
+		cfg.JoinOnly, cfg.Seeds = true, strings.Split(cmp.Or(*join, *peer), ",")
 	}
 	routes := admin.Attach(&cfg)
-	var err error
 	if s.Replica, err = typed.Start(ctx, cfg, (*State).Apply, nil); err != nil {
 		log.Fatal(err)
 	}

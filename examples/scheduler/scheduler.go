@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/typed"
@@ -39,9 +40,10 @@ func (s *scheduler) run(ctx context.Context) {
 	loops.Wait()
 }
 
-// submit submits a command of a background loop. Submit itself retries all that can succeed soon.
+// submit submits a command of a background loop. These commands don't enlarge the state, and must work when the disks
+// are nearly full. Submit itself retries all that can succeed soon.
 func (s *scheduler) submit(ctx context.Context, c Command) {
-	if _, err := s.Submit(ctx, c); err != nil && ctx.Err() == nil {
+	if _, err := s.Submit(muster.WithReserve(ctx), c); err != nil && ctx.Err() == nil {
 		s.log.Warn("a command has failed", "op", c.Op, "err", err)
 		pause(ctx, time.Second, nil)
 	}

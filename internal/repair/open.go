@@ -100,11 +100,11 @@ func (d *Disk) Program() filekind.Program {
 	} else if d.opt.Server {
 		return filekind.ServerProgram
 	}
-	t := reflect.TypeOf(d.opt.Machine)
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
+	if t := reflect.TypeOf(d.opt.Machine); t.Kind() == reflect.Pointer && // the library doesn't import kv
+		t.Elem().PkgPath()+"."+t.Elem().Name() == string(filekind.StoreProgram) {
+		return filekind.StoreProgram
 	}
-	return filekind.Program(t.PkgPath() + "." + t.Name())
+	return filekind.LibraryProgram
 }
 
 // recordProgram records which program runs the node, so that no tool adds a command that the state machine doesn't

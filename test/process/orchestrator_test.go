@@ -109,6 +109,20 @@ func (o *orchestrator) wipe(nodes ...*member) {
 	}
 }
 
+// restore wipes all nodes, restores the file on one, and starts all.
+func (o *orchestrator) restore(file string, on *member) {
+	o.t.Helper()
+	o.wipe(o.nodes...)
+	for _, m := range o.nodes {
+		if err := os.Remove(m.Dir + ".tasks/cluster.pin"); err != nil {
+			o.t.Fatal(err)
+		}
+	}
+	o.muster("restore", file, "--name", on.Name, "--data-dir", on.Dir)
+	o.restart(o.nodes...)
+	o.check("a restore on " + on.Name)
+}
+
 func TestOrchestratorStopsNoTask(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
@@ -144,15 +158,9 @@ func TestOrchestratorStopsNoTask(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "tasks.zst")
 	o.muster("snapshot", "save", file, "--endpoint", n3.Client)
-	o.wipe(o.nodes...)
-	for _, m := range o.nodes {
-		if err := os.Remove(m.Dir + ".tasks/cluster.pin"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	o.muster("restore", file, "--name", n1.Name, "--data-dir", n1.Dir)
-	o.restart(o.nodes...)
-	o.check("a restore")
+	o.restore(file, n1)
+	o.muster("snapshot", "save", file, "--overwrite", "--endpoint", n3.Client)
+	o.restore(file, n2)
 
 	server := newMember(t, "server", "--join-only", "--seeds", n1.Peer)
 	server.start()

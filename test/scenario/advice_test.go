@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -207,7 +209,8 @@ func TestAdviceSavesADuplicateCluster(t *testing.T) {
 		p.add(t, c.Member("n1"))
 		c.Heal()
 		c.Until(t.Context(), "n1 halts", func() bool { return why(c.Member("n1"), event.CodeConflictFoundedAgain) })
-		first := backUpAtOnce(t, c.Member("n1"))
+		first, served := backUpAtOnce(t, c.Member("n1")), httptest.NewRecorder()
+		admin.Attach(new(muster.Config)).Snapshot(c.Member("n1").Node).ServeHTTP(served, httptest.NewRequest("GET", "/", nil))
 		c.Restart("n1")
 		afterRestart := backUpAtOnce(t, c.Member("n1"))
 		c.Wipe("n1")
@@ -215,7 +218,7 @@ func TestAdviceSavesADuplicateCluster(t *testing.T) {
 		awaitVoters(t, c, "n1", "n2", "n3")
 		p.expect(t, c, 1)
 		c.Crash()
-		for _, backup := range []*bytes.Buffer{first, afterRestart} {
+		for _, backup := range []*bytes.Buffer{first, served.Body, afterRestart} {
 			restored := p.restore(t, backup)
 			p.expect(t, restored, 2)
 			restored.Crash()

@@ -14,14 +14,14 @@ import (
 )
 
 // Program says whose commands a data directory holds: those of the server, or those of a program that embeds the
-// library. In the second case, it is the import path and the name of the state machine's type.
+// library.
 type Program string
 
-// These values of [Program] have a meaning to muster.
+// The values of [Program].
 const (
 	UnknownProgram Program = ""        // the directory has no data, or a kv.Store without a record
 	ServerProgram  Program = "server"  // the muster command, or package server
-	LibraryProgram Program = "library" // a program with a state machine of unknown type
+	LibraryProgram Program = "library" // a program with any state machine but kv.Store
 	StoreProgram   Program = "github.com/musterhq/muster/kv.Store"
 )
 

@@ -49,7 +49,8 @@ func (c *restoreCall) printLibrary(r muster.Restoration) error {
 		cmdline.Printf(w, `Restored into %s: member %s (%s) of the new cluster %q, at log index %d.
 
 Stop all members of the old cluster. Restore the same file on the other machines, or leave
-their data directories empty. If the program sets Config.PinFile, delete those files.
+their data directories empty. A node with Config.Single must be restored too, or it may
+found an empty cluster. If the program sets Config.PinFile, delete those files.
 Then start the program on all machines as usual. Here it needs:
   Config{Name: %[2]q, Cluster: %[4]q, DataDir: %[1]q}
 `, r.Dir, r.Name, r.ID, r.Cluster, r.Index)

@@ -54,7 +54,7 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport, p
 			cmp.Or(r.Cluster, "name unknown"), r.ClusterID, r.Generation, r.Stage)
 	}
 	if program.IsLibrary() {
-		line("program", "%s", program)
+		line("program", "embeds the library")
 	}
 	if r.Outdated != "" {
 		line("outdated", "%s", r.Outdated)
