@@ -27,9 +27,9 @@ type Change[C, R any] struct {
 // and includes the commands that were submitted on other members and those that the apply function has rejected.
 //
 // The iterator first calls reload with the whole state, and yields a Change whose field Reloaded is true. It then
-// yields each later command once, in order. The loop never delays the member. So the iterator reloads the state in the
-// same way whenever it lacks commands: after the member has received a snapshot, and if the loop is more than 32 MiB or
-// about 100,000 commands behind.
+// yields each later command once, in order. The loop never delays the member. Instead, the iterator skips commands
+// and reloads the state in the same way: if the loop is more than 32 MiB or about 100,000 commands behind, after the
+// member has received a snapshot, and after it has rejected a command of a later version of the program.
 //
 // The rules of [Replica.ReadStale] apply to reload, which may be nil. It should copy what the loop needs. The loop's
 // body may take its time, and may call the replica. A state that it reads there may be newer than the Change.
@@ -85,6 +85,13 @@ func (m *machine[S, C, R]) reloadReader(q *changeQueue[R], reload func(*S)) Info
 	}
 	q.resume()
 	return m.contents.info()
+}
+
+// reloadReaders makes all readers reload the state. The caller holds mu.
+func (m *machine[S, C, R]) reloadReaders() {
+	for _, q := range m.readers {
+		q.discard()
+	}
 }
 
 // queueChange passes a command that was just applied to all readers. The caller holds mu.

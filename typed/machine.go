@@ -154,7 +154,7 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	}
 	m.publish()
 	m.wakeWaiters(value, rejected)
-	if len(m.readers) > 0 {
+	if len(m.readers) > 0 && !m.isPaused() { // a disputed command may not have the outcome that it has here
 		m.queueChange(e, o)
 	}
 	return o
@@ -231,8 +231,6 @@ func (m *machine[S, C, R]) Load(r io.Reader) error {
 	m.reports.load(loaded.seq, loaded.unreported)
 	m.publish()
 	m.waiters.wakeAll()
-	for _, q := range m.readers {
-		q.discard()
-	}
+	m.reloadReaders()
 	return nil
 }

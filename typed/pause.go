@@ -158,6 +158,9 @@ func (m *machine[S, C, R]) resume() (err error) {
 			}
 			p.answers = slices.DeleteFunc(p.answers, func(x report) bool { return x.last <= d.failure.seq })
 			m.disputed.Store(nil)
+			m.mu.RLock()
+			m.reloadReaders() // they have not got the disputed command
+			m.mu.RUnlock()
 		}
 		close(p.held[0].done)
 		if p.held = p.held[1:]; len(p.held) == 0 {

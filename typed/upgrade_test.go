@@ -406,3 +406,25 @@ func TestCommandWakesOnlyTheWaitersOfItsTopic(t *testing.T) {
 	})
 	wantError(t, newReplica(t, unchanged[int], Options{}).WaitFor(t.Context(), "", nil), muster.ErrConfig, "Topics(int, int)")
 }
+
+// A member with an older version rejects the command, and then stops, because the later version has applied it.
+func TestChangesHidesADisputedCommand(t *testing.T) {
+	withLedgers(t, func(c *ledgerCluster) {
+		c.run(2, "n1", "n2")
+		var seen []string
+		var reading sync.WaitGroup
+		reading.Go(func() {
+			for change := range c.on("n3").Changes(c.ctx, nil) {
+				seen = append(seen, fmt.Sprint(change.Seq, change.Reloaded, change.Err))
+			}
+		})
+		time.Sleep(5 * time.Second)
+		c.submit("n1", "mistyped", ErrUnknownCommand)
+		time.Sleep(time.Second)
+		c.submit("n1", "new", nil)
+		reading.Wait()
+		if got, want := fmt.Sprint(seen), "[0 true <nil> 1 true <nil> 0 false <nil>]"; got != want {
+			t.Errorf("got %s, want two reloads and the end", got)
+		}
+	})
+}

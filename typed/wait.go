@@ -16,8 +16,8 @@ import (
 // Errors: [muster.ErrStopped], [muster.ErrWitness], and the error of ctx.
 //
 // The state is never older than what was committed when the node started, so done doesn't see the replay of the log
-// after a restart. So Wait blocks until the member has reached a leader once. From then on it needs no quorum, and
-// the state may lag behind the cluster's.
+// after a restart. For that, Wait blocks until the member has reached a leader once. From then on it needs no quorum,
+// and the state may lag behind the cluster's.
 //
 // Each command wakes each call of Wait. For many calls at once, such as long polls, use [Replica.WaitFor].
 func (r *Replica[S, C, R]) Wait(ctx context.Context, done func(state *S) bool) error {

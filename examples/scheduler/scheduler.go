@@ -41,7 +41,7 @@ func (s *scheduler) run(ctx context.Context) {
 }
 
 // submit submits a command of a background loop. These commands don't enlarge the state, and must work when the disks
-// are nearly full. Submit itself retries all that can succeed soon.
+// are nearly full. Submit retries after temporary errors.
 func (s *scheduler) submit(ctx context.Context, c Command) {
 	if _, err := s.Submit(muster.WithReserve(ctx), c); err != nil && ctx.Err() == nil {
 		s.log.Warn("a command has failed", "op", c.Op, "err", err)

@@ -50,7 +50,7 @@ var (
 		"{name} can't take a snapshot, so its log has grown until only {available} are left on its disk; "+
 			"it keeps {reserve} to start and to take a snapshot. Commands are refused while a voter is in this state",
 		"correct the program so that it can save its state, and restart one member at a time; "+
-			"each member then takes a snapshot, and frees the space of its log")
+			"each member then takes a snapshot, and commands are accepted again")
 	DiskFull = reason[func(err error) Reason](event.CodeDiskFull,
 		"the disk of this node's data directory is full, and it takes no writes: {error}",
 		"free some space there, outside the data directory, or raise the file system's quota; the node then continues by itself")

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -38,9 +39,11 @@ type reserve struct {
 type reserveState struct {
 	own       diskRoom
 	limiting  diskRoom // the disk that decides whether commands are refused
-	tight     bool     // some disk is short of space, or soon will be
+	members   int64
 	logged    int64    // reserve.logged before the check
 	allowance int64    // bytes that may be logged until the next check
+
+	rechecks atomic.Bool // a refused command has asked for another check
 }
 
 // diskRoom is the space on the disk of a member.
@@ -49,12 +52,12 @@ type diskRoom struct {
 	member cluster.Member
 }
 
-// plenty is the space on a disk that can't be measured.
+// plenty describes a disk whose space is unknown. Such a disk never causes a refusal.
 var plenty = wire.RoomReply{Available: math.MaxInt64 / 4}
 
 func (d diskRoom) spare() int64 { return d.Available - d.Needed }
 func (d diskRoom) short() bool  { return d.spare() < 0 }
-func (d diskRoom) tight() bool  { return d.spare() < d.Margin }
+func (d diskRoom) tight() bool  { return d.spare() < max(d.Margin, d.Needed/2) }
 
 // allowance is only a fraction of the spare space, because each logged byte also enlarges the next snapshot and maybe
 // the state machine's files, and because all members admit commands at the same time.
@@ -69,10 +72,16 @@ func (d diskRoom) why() event.Reason {
 }
 
 // reserveError is the error of a command that would use the reserve.
-type reserveError event.Reason
+type reserveError struct {
+	why  event.Reason
+	size int64
+}
 
-func (e reserveError) Error() string { return "out of disk space: " + e.Text + "; " + e.WayOut }
-func (reserveError) Unwrap() error   { return live.ErrDiskFull }
+func (e reserveError) Error() string {
+	return fmt.Sprintf("no disk space for a command of %s: %s; %s", event.Bytes(e.size), e.why.Text, e.why.WayOut)
+}
+
+func (reserveError) Unwrap() error { return live.ErrDiskFull }
 
 type reserveKey struct{}
 
@@ -102,7 +111,7 @@ func (r *reserve) watch() {
 		own, last := r.measure(), r.state.Load()
 		want := ballast.Amount{Bytes: 2*ballast.StartBytes + r.largest.Load(), Inodes: ballast.StartInodes}
 		if own.Available < 1<<30 && own.Available > want.Bytes+own.Margin {
-			_ = ballast.Open(n.cfg.Dir.FS(), n.cfg.Dir.Path(), ballast.StartDir).Grow(want) // it is tried again
+			_ = ballast.Open(n.cfg.Dir.FS(), n.cfg.Dir.Path(), ballast.StartDir).Grow(want) // after an error, the next round tries again
 		}
 		// An idle member with enough room doesn't ask the others.
 		if r.logged.Load()-last.logged > 64<<10 || own.tight() || own.allowance() < last.allowance/2 {
@@ -112,27 +121,34 @@ func (r *reserve) watch() {
 }
 
 // admit waits until a command of the given size may be proposed. Unless it returns an error, the caller must call done
-// when the command is in the log.
+// when the proposal has ended.
 func (r *reserve) admit(ctx context.Context, size int64) error {
 	for {
 		st, others := r.state.Load(), r.inFlight.Add(size)-size
 		if st == nil {
 			return nil
 		}
-		left, d := st.allowance-(r.logged.Load()-st.logged), st.limiting
-		// The last command may use half of the margin. It counts twice, for the log and for the snapshot.
-		refused := d.short() || left > 0 && 2*size > d.spare()+d.Margin/2
-		if !refused && left > 0 && (others == 0 || others+size <= left) || ctx.Value(reserveKey{}) != nil {
+		// Each member may admit one such command before the next check, and a snapshot may need its size again.
+		// Commands may take half of the margin, so that the small ones are refused only when the disk is short.
+		d, unchecked := st.limiting, r.logged.Load()-st.logged
+		refused := d.short() || st.allowance > 0 && 2*size*st.members > d.spare()+d.Margin/2
+		if !refused && unchecked+others < st.allowance || ctx.Value(reserveKey{}) != nil {
 			return nil
 		}
-		if r.done(size); refused {
-			return reserveError(d.why())
+		r.done(size)
+		if refused {
+			if !st.rechecks.Swap(true) {
+				r.checkAgain()
+			}
+			return reserveError{d.why(), size}
 		}
 		if wait.Sleep(ctx, time.Millisecond) != nil || r.n.ctx.Err() != nil { // for the next check, or for other commands
 			return cmp.Or(ctx.Err(), r.n.live.StoppedErr())
 		}
 	}
 }
+
+func (r *reserve) checkAgain() { r.again.Reset(5 * r.n.live.Heartbeat) }
 
 func (r *reserve) done(size int64) { r.inFlight.Add(-size) }
 
@@ -174,21 +190,25 @@ func (r *reserve) measure() diskRoom {
 		return d
 	}
 	d.Available, d.Margin, d.Unsavable = min(free, plenty.Available), ballast.Margin(total), member.IsUnsavable(v.SnapshotErr)
-	d.Needed = d.Margin
-	newest := disk.Snapshots.Newest()
-	if v.SharesFiles || newest == nil {
-		return d
+	var index uint64
+	var saved int64
+	if newest := disk.Snapshots.Newest(); newest != nil {
+		index, saved = newest.Index, newest.Size()
 	}
-	// Expect the state to have grown by the size of the commands since the newest snapshot.
-	grown := disk.Log.Size()
-	if d.Available < 4*(d.Margin+newest.Size()+grown) { // only then is it worth the time to be exact
-		grown = disk.Log.BytesAfter(newest.Index)
-		d.Available += disk.Snapshots.TemporaryBytes() // the reserve is meant for them
+	logged := disk.Log.Size()
+	if d.Available < 8*(d.Margin+saved+logged) { // only then is it worth the time to be exact
+		var temporary int64
+		saved, temporary = disk.Snapshots.Space()
+		logged = disk.Log.BytesAfter(index)
+		d.Available += temporary // a snapshot that is being written uses the space that is reserved for it
 	}
+	// The size of the next snapshot is a guess: a state may keep both a command and its result. After the correction
+	// of a state that can't be saved, there must also be room for further commands.
+	growth := 2 * logged
 	if d.Unsavable {
-		grown *= 2 // the size of the state is only a guess, and the corrected program needs room for further commands
+		growth += logged
 	}
-	d.Needed += max(newest.Size()+grown, disk.Snapshots.AbortedBytes())
+	d.Needed = d.Margin + max(saved+growth, disk.Snapshots.AbortedBytes())
 	return d
 }
 
@@ -196,17 +216,22 @@ func (r *reserve) measure() diskRoom {
 func (r *reserve) check(ctx context.Context) {
 	st := &reserveState{logged: r.logged.Load(), own: r.measure(), allowance: plenty.Available}
 	if own := st.own; own.tight() {
-		r.n.call(func() { r.n.m.Snapshots.FreeSpace(own.Margin/2, own.short()) })
+		// Begin early enough for the commands to continue during the snapshot. A snapshot that doesn't fit would fill
+		// the disk for nothing, so try one only while commands are refused anyway.
+		minBytes, urgent := max(own.Margin/2, own.spare()/3), own.short()
+		if own.Available < own.Needed-own.Margin && !r.state.Load().limiting.short() {
+			minBytes, urgent = math.MaxInt64, false
+		}
+		r.n.call(func() { r.n.m.Snapshots.FreeSpace(minBytes, urgent) })
 	}
 	voters, needed := r.askVoters(ctx, st.own)
-	st.limiting = limitingDisk(voters, needed)
+	st.limiting, st.members = limitingDisk(voters, needed), int64(len(r.n.live.View().Membership.Members))
 	for _, d := range append(voters, st.own) {
-		st.tight, st.allowance = st.tight || d.tight(), min(st.allowance, d.allowance())
+		if st.allowance = min(st.allowance, d.allowance()); d.tight() {
+			r.checkAgain()
+		}
 	}
 	r.state.Store(st)
-	if st.tight {
-		r.again.Reset(5 * r.n.live.Heartbeat)
-	}
 }
 
 // limitingDisk returns the disk that must have room for a command to be accepted. A command needs the given number of

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -149,9 +152,13 @@ func TestCorrectedProgramRecoversFromFullDisks(t *testing.T) {
 			}
 			c.want(ctx, "x", nil)
 			for _, name := range c.Running() {
-				if m := c.Member(name); why(m, event.CodeDiskReserve) || disks[name] == 16 && m.Status().LogBytes > 1<<20 {
-					t.Errorf("%s has a log of %d bytes, and the reasons %v", name, m.Status().LogBytes, m.Why())
+				if m := c.Member(name); why(m, event.CodeDiskReserve) || why(m, event.CodeSnapshotFailed) {
+					t.Errorf("%s gives the reasons %v", name, m.Why())
 				}
+			}
+			for range 100 { // more than a disk holds
+				proposeMany(t, c.Member("n1"), "x", 1, 200<<10)
+				time.Sleep(200 * time.Millisecond)
 			}
 		})
 	}
@@ -198,5 +205,76 @@ func TestCommandsAreRefusedOnlyIfNoQuorumHasRoom(t *testing.T) {
 		c.want(ctx, "x", muster.ErrDiskFull)
 		c.foreign["n1"].Store(0)
 		c.want(ctx, "x", nil)
+	})
+}
+
+// linkingHeap has a file that its snapshots link to, as those of an LSM tree do.
+type linkingHeap struct {
+	statemachine.Machine
+	table string
+}
+
+func (l linkingHeap) Checkpoint(dir string) error {
+	return errors.Join(l.Machine.Checkpoint(dir), os.Link(l.table, filepath.Join(dir, "table")))
+}
+
+func TestHardLinksNeedNoReserve(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("hard links are not recognized")
+	}
+	inVirtualTime(t, func(t *testing.T) {
+		machine := linkingHeap{statemachine.InMemory(&heap{}), filepath.Join(t.TempDir(), "table")}
+		if err := os.WriteFile(machine.table, make([]byte, 12<<20), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		m := startCluster(t, mustertest.Options{
+			Founders: 1,
+			Machine:  func(string) statemachine.Machine { return machine },
+			Config: func(_ string, cfg *muster.Config) {
+				cfg.DiskSpace = func() (free, total int64, err error) { return 8 << 20, 32 << 20, nil }
+			},
+		}).Member("n1")
+		for range 3 {
+			propose(t, m, "x")
+			if err := m.TakeSnapshot(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
+// A snapshot that doesn't fit would fill the disk, and stall the member that the others still write to.
+func TestMemberWithoutRoomTriesNoEarlySnapshot(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), startOnSmallDisks(t, false, map[string]int64{"n1": 64, "n2": 1 << 20, "n3": 1 << 20})
+		n1 := c.Member("n1")
+		proposeMany(t, n1, "+", 6, 1<<20)
+		if err := n1.TakeSnapshot(ctx); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 { // the first time, n1 frees its log
+			c.foreign["n1"].Store(60<<20 - sizeOfFiles(c.Dir("n1")))
+			c.want(ctx, "x", nil)
+		}
+		before, _ := filepath.Glob(filepath.Join(c.Dir("n1"), "snapshot", "*"))
+		for range 3 {
+			c.want(ctx, "x", nil)
+		}
+		if after, _ := filepath.Glob(filepath.Join(c.Dir("n1"), "snapshot", "*")); !slices.Equal(before, after) {
+			t.Errorf("the snapshots %v have become %v", before, after)
+		}
+	})
+}
+
+func TestRefusalOfALargeCommandEndsWithItsCause(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), startOnSmallDisks(t, false, map[string]int64{"n1": 64})
+		large := strings.Repeat("x", 4<<20)
+		c.foreign["n1"].Store(54 << 20)
+		c.want(ctx, large, muster.ErrDiskFull)
+		c.foreign["n1"].Store(0)
+		c.Member("n1").Propose(ctx, []byte(large))
+		c.want(ctx, large, nil)
 	})
 }

@@ -174,15 +174,16 @@ func (s *Snapshots) Request(index uint64) (_ *snapshot.Snapshot, release func())
 }
 
 // FreeSpace shortens the log, because the disk is nearly full. It compacts the log up to the newest snapshot, and takes
-// another snapshot if minBytes were logged since. If urgent is set, any new entry is enough, because a command may have
-// deleted data; such attempts take only a small share of the time.
+// another snapshot if minBytes were logged since. If urgent is set, any new command is enough, because it may have
+// deleted data. Those attempts, and the ones after a failure, take only a small share of the time.
 func (s *Snapshots) FreeSpace(minBytes int64, urgent bool) {
 	if s.rep == nil || s.current.snap == nil {
 		return
 	}
-	s.retention.compactLog(s.current.snap.Index)
-	logged := s.disk.Log.BytesAfter(s.current.snap.Index)
-	if logged >= minBytes || urgent && logged > 0 && s.ticks > s.began+pauseFactor*s.took {
+	index, rested := s.current.snap.Index, s.ticks > s.began+pauseFactor*s.took
+	s.retention.compactLog(index)
+	due := s.disk.Log.BytesAfter(index) >= minBytes
+	if applied, _ := s.Indexes(); applied > index && (due && s.err == nil || (due || urgent) && rested) {
 		s.take()
 	}
 }

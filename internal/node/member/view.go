@@ -21,7 +21,6 @@ type View struct {
 	OtherClusters []string           // addresses of members of other clusters with the same name; Why explains them
 	SnapshotErr   error              // why no snapshot could be taken
 	SnapshotTime  time.Duration      // how long the node has been taking a snapshot; 0 if it takes none
-	SharesFiles   bool               // snapshots take little space of their own; see [statemachine.Sized]
 	Election      cluster.Election   // set for members only
 	CutOff        bool               // see [replica.Replica.CutOff]
 	Duplicate     *wire.Duplicate    // see [State.Duplicate]
@@ -110,7 +109,6 @@ func (m *Member) newView() *View {
 	if m.disk.Log != nil {
 		v.Status.LogBytes = m.disk.Log.Size()
 	}
-	v.SharesFiles = m.Snapshots.machineBytes > 0
 	if m.Snapshots.taking {
 		v.SnapshotTime = time.Duration(m.ticks-m.Snapshots.began) * m.cfg.Heartbeat
 	}

@@ -150,7 +150,7 @@ func (b *Ballast) Release(want Amount) (released bool) {
 	return released
 }
 
-// Remove deletes the files that reserve space in dataDir. A member creates them again when it starts.
+// Remove deletes the files with which a server reserves space in dataDir. A member creates them again when it starts.
 func Remove(fs fsys.FS, dataDir string) error {
 	return fs.RemoveAll(filepath.Join(dataDir, ServerDir))
 }

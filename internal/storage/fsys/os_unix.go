@@ -56,3 +56,9 @@ func hasName(info os.FileInfo) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	return !ok || stat.Nlink > 0
 }
+
+// IsHardLinked reports whether a file is known to have several names.
+func IsHardLinked(info os.FileInfo) bool {
+	s, ok := info.Sys().(*syscall.Stat_t)
+	return ok && s.Nlink > 1
+}

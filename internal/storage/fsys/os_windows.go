@@ -76,3 +76,6 @@ func (osFS) Usage(name string) (Usage, error) {
 
 // hasName reports whether any directory may still link to a file. On Windows, a FileInfo doesn't say.
 func hasName(os.FileInfo) bool { return true }
+
+// IsHardLinked reports whether a file is known to have several names.
+func IsHardLinked(os.FileInfo) bool { return false }

@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -97,13 +96,9 @@ func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
 	opt.Term = b.Term
 	opt.Cluster = cmp.Or(opt.Cluster, b.Membership.Cluster)
 	opt.FS = cmp.Or(opt.FS, fsys.OS)
-	out, err := Restore(dir, opt, func(files string) (uint64, cluster.Features, error) {
+	return Restore(dir, opt, func(files string) (uint64, cluster.Features, error) {
 		return b.Index, b.Membership.Features, b.Extract(opt.FS, files)
 	})
-	if err == nil {
-		_ = datadir.SaveProgram(opt.FS, dir, filekind.LibraryProgram) // the restore is complete, and the first start tries again
-	}
-	return out, err
 }
 
 // maxRestoredIndex is the highest index or term accepted in a backup, so that the restored log has room to grow.

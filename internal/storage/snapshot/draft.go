@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Draft is a snapshot that is being created: the state machine writes its files
@@ -45,23 +47,25 @@ func (d *Draft) Abort() {
 // AbortedBytes returns how much was written of the last snapshot if that has failed, and otherwise 0.
 func (s *Store) AbortedBytes() int64 { return s.aborted.Load() }
 
-// TemporaryBytes returns the size of all files besides the newest snapshot: unfinished snapshots, and old ones that
-// are not deleted yet.
-func (s *Store) TemporaryBytes() (size int64) {
+// Space returns the disk space that the newest snapshot takes, and that of the others: unfinished snapshots, and old
+// ones that are not deleted yet.
+func (s *Store) Space() (newest, others int64) {
 	names, _ := s.disk.fs.List(s.dir) // after an error, no file counts
 	for _, name := range names {
-		if newest := s.Newest(); newest == nil || newest.Dir() != filepath.Join(s.dir, name, dataDir) {
-			size += s.disk.size(filepath.Join(s.dir, name))
+		if dir, snap := filepath.Join(s.dir, name), s.Newest(); snap != nil && snap.dir == dir {
+			newest = s.disk.size(dir)
+		} else {
+			others += s.disk.size(dir)
 		}
 	}
-	return size
+	return newest, others
 }
 
-// size returns the total size of the files below dir, or 0 if they can't be listed.
+// size returns the size of the files below dir, without hard links, which share their space with the state machine.
 func (d disk) size(dir string) (size int64) {
-	files, _, _ := d.tree(dir)
+	files, _, _ := d.tree(dir) // after an error, no file counts
 	for _, name := range files {
-		if info, err := d.fs.Stat(filepath.Join(dir, name)); err == nil {
+		if info, err := d.fs.Stat(filepath.Join(dir, name)); err == nil && !fsys.IsHardLinked(info) {
 			size += info.Size()
 		}
 	}

@@ -60,8 +60,9 @@ The command refuses while a quorum responds. It needs the role root, or access t
 directory of the best survivor. Without --cluster or --yes it only shows what it would do.
 Raising the revision ` + cmdline.NoDowngrade("0.5.0") + `.
 
-A program that embeds the library can't be asked: stop its members, and give their data
-directories. The command adds nothing to the log that the program's state machine would see.
+For a program that embeds the library, --endpoint doesn't work: stop its members, and give
+their data directories. The command adds nothing to the log that the program's state machine
+would see, except that it raises the revision of a kv.Store.
 
 ` + backupCheckHelp,
 		Args: cmdline.NoArgs,
