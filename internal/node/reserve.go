@@ -31,7 +31,7 @@ type reserve struct {
 
 	state    atomic.Pointer[reserveState]
 	logged   atomic.Int64 // bytes that this process has appended to the log
-	largest  atomic.Int64 // bytes of the largest append
+	largest  atomic.Int64 // bytes of the largest append, which a start after a crash may have to copy
 	inFlight atomic.Int64 // bytes of the commands between admit and done
 }
 
@@ -39,7 +39,7 @@ type reserve struct {
 type reserveState struct {
 	own       diskRoom
 	limiting  diskRoom // the disk that decides whether commands are refused
-	members   int64
+	members   int64    // number of members, each of which admits commands
 	logged    int64    // reserve.logged before the check
 	allowance int64    // bytes that may be logged until the next check
 
@@ -109,9 +109,10 @@ func (r *reserve) watch() {
 	err := n.live.Wait(n.ctx, live.HasLeader)
 	for r.checks.Wake(); err == nil; err = wait.Tick(n.ctx, diskInterval) {
 		own, last := r.measure(), r.state.Load()
-		want := ballast.Amount{Bytes: 2*ballast.StartBytes + r.largest.Load(), Inodes: ballast.StartInodes}
+		want := ballast.Amount{Bytes: 2*ballast.StartBytes + min(r.largest.Load(), own.Margin), Inodes: ballast.StartInodes}
 		if own.Available < 1<<30 && own.Available > want.Bytes+own.Margin {
-			_ = ballast.Open(n.cfg.Dir.FS(), n.cfg.Dir.Path(), ballast.StartDir).Grow(want) // after an error, the next round tries again
+			files := ballast.Open(n.cfg.Dir.FS(), n.cfg.Dir.Path(), ballast.StartDir)
+			_ = files.Grow(want) // after an error, the next round tries again
 		}
 		// An idle member with enough room doesn't ask the others.
 		if r.logged.Load()-last.logged > 64<<10 || own.tight() || own.allowance() < last.allowance/2 {

@@ -14,7 +14,7 @@
 //	damaged/    the parts that the last repair has replaced
 //	fetched/    a snapshot that is about to replace snapshot/
 //
-// The files state-hashes and lag are optional; see [Dir.SaveHashes]. Files with other names are left alone.
+// The files state-hashes and lag are optional; see [Dir.SaveHashes]. So are the folders of package ballast. Files with other names are left alone.
 //
 // # Invariants
 //
