@@ -45,7 +45,7 @@ var (
 		"{name} has {available} left on its disk, and keeps {reserve} to start and to take a snapshot; "+
 			"commands are refused unless a quorum of voters has room",
 		"free some space there, outside the data directory, or enlarge the disk; "+
-			"or let the program delete data, with a context from muster.WithReserve")
+			"or let the program delete data")
 	DiskReserveUnsavable = reason[func(name, available, reserve string) Reason](event.CodeDiskReserve,
 		"{name} can't take a snapshot, so its log has grown until only {available} are left on its disk; "+
 			"it keeps {reserve} to start and to take a snapshot. Commands are refused while a voter is in this state",

@@ -124,6 +124,7 @@ var calls = []struct{ command, call string }{
 		"that still has its data, also learners, and call muster.Recover on the best one, or run `muster recover quorum --data-dir DIR "},
 	{"(without that flag, it is a dry run)", "(with the directory of each member; without the name of the cluster, it is a dry run)"},
 	{"run `muster recover quorum ", "stop the members, and call muster.Recover or run `muster recover quorum --data-dir DIR "},
+	{"let the program delete data", "let the program delete data, with a context from muster.WithReserve"},
 	{"`muster token new` prints", "muster.NewToken returns"},
 	{"`muster token create` prints", "muster.NewToken with Authority.AddToken creates"},
 

@@ -416,7 +416,7 @@ func TestPutWaitsForAPortThatOpensLate(t *testing.T) {
 	pb.RegisterKVServer(kv, &fakeKV{})
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/version" {
-			fmt.Fprint(w, `{"etcdserver":"3.7.0"}`)
+			fmt.Fprint(w, "{}")
 			return
 		}
 		kv.ServeHTTP(w, r)

@@ -230,7 +230,7 @@ func TestProgramRecoversFromOneSurvivor(t *testing.T) {
 		c.Crash()
 
 		before := fingerprint(t, dir)
-		recoverProgram(t, c, cmdline.ExitOK, "mustertest.Journal", "inspect", "--data-dir", dir)
+		recoverProgram(t, c, cmdline.ExitOK, "embeds the library", "inspect", "--data-dir", dir)
 		recoverProgram(t, c, cmdline.ExitUsage, "To confirm", "force-new", "--data-dir", dir)
 		recoverProgram(t, c, cmdline.ExitUsage, "first run this command on its directory too", "quorum", "--data-dir", dir)
 		if fingerprint(t, dir) != before {
@@ -355,7 +355,7 @@ func TestRecoverQuorumExplainsTheEndpointOfAProgram(t *testing.T) {
 	if err == nil {
 		_, err = muster.RestoreFrom(dir, muster.RestoreOptions{Name: "n1"}, &backup)
 	}
-	if _, statErr := os.Stat(filepath.Join(dir, "program")); err != nil || statErr != nil {
-		t.Errorf("restore: %v; its record of the program: %v", err, statErr)
+	if program := filekind.ProgramOf(fsys.OS, dir); err != nil || !program.IsForeign() {
+		t.Errorf("restore: %v; its program is %q", err, program)
 	}
 }

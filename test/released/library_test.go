@@ -22,6 +22,10 @@ var skippedLibraryTests = []string{
 	"TestEveryFieldIsConsidered",
 	// It compares cluster.PolicyKeys with a list in the test, and so fails for every new setting.
 	"TestPolicySettings",
+	// It reads the source of today's example.
+	"TestAtMost25LinesOfGlue",
+	// It expects an error for every container without Hash or Equal, which correct programs of 0.4.0 have too.
+	"TestListThatGobOmitsPreventsTheSnapshot",
 }
 
 var testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Example|Fuzz)\w*)\(`)
@@ -95,7 +99,11 @@ func runLibraryTests(t *testing.T, released, today string) {
 func anyOf(names []string) string { return "^(" + strings.Join(names, "|") + ")$" }
 
 func testFiles(dir string) []string {
-	names, _ := fs.Glob(os.DirFS(dir), "*_test.go") // the pattern is valid
+	pattern := "*_test.go"
+	if filepath.Base(filepath.Dir(dir)) == "examples" {
+		pattern = "*.go" // an example may change, so the release's tests run with the release's program
+	}
+	names, _ := fs.Glob(os.DirFS(dir), pattern) // the pattern is valid
 	return names
 }
 

@@ -69,11 +69,12 @@ func ProgramOf(fs fsys.FS, dir string) Program {
 		} `json:"body"`
 	}
 	b, _ := fsys.ReadFile(fs, filepath.Join(dir, "state"))
-	_ = json.Unmarshal(b, &state) // without it, the snapshots show that the node has data
+	stateErr := json.Unmarshal(b, &state) // without it, the snapshots show that the node has data
 	hasData := state.Body.Role.StoresData() && (state.Body.Begun || len(snapshots) > 0)
 	machine, _ := fs.List(filepath.Join(dir, "machine"))
 	machine = slices.DeleteFunc(machine, func(name string) bool { return name == "CURRENT" })
-	if !hasData || slices.ContainsFunc(machine, storeName.MatchString) || storeSnapshot && len(machine) == 0 {
+	mayBeWitness := stateErr != nil && len(machine) == 0
+	if !hasData || mayBeWitness || slices.ContainsFunc(machine, storeName.MatchString) || storeSnapshot && len(machine) == 0 {
 		return UnknownProgram
 	}
 	return LibraryProgram

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
@@ -68,10 +67,10 @@ var errOnlyHTTP = errors.New("HTTP works, but gRPC does not")
 // request.
 func (c *Client) whyUnconnected(ctx context.Context, endpoint string) error {
 	one := &admin.Client{Addr: endpoint, Do: func(req *http.Request) (*http.Response, error) { return c.request(endpoint, req) }}
-	switch v, err := admin.Get[server.Versions](ctx, one, "/version"); {
+	switch fields, err := admin.Get[map[string]any](ctx, one, "/version"); {
 	case err != nil:
 		return err
-	case v == server.Versions{}: // another program's own route
+	case len(fields) > 0 && fields["etcdserver"] == nil: // another program's own route
 		return fmt.Errorf("the server at %s is not the client port of a member", endpoint)
 	}
 	return &unreachableError{endpoint, errOnlyHTTP}

@@ -89,7 +89,7 @@ func (c *Client) ReadLibrary(ctx context.Context, readErr error, read func(io.Re
 	case responded, errors.Is(err, errNoResponse) && c.embedsLibrary(ctx):
 		return err
 	case c.embedsLibrary(ctx):
-		err = fmt.Errorf("the program at %s embeds the library, and does not serve snapshots: %w", c.Addr, cmp.Or(errors.Unwrap(err), err))
+		err = fmt.Errorf("the program at %s embeds only the library, and serves no snapshots: %w", c.Addr, cmp.Or(errors.Unwrap(err), err))
 		return cmdline.WithHint(err, "The program must add this handler, with the routes from admin.Attach:\n"+
 			"  http.Handle(\""+snapshotPath+"\", routes.Snapshot(node))\n"+
 			"It serves the whole state, so put authentication in front of it; see docs/library/backup.md.")

@@ -172,7 +172,7 @@ func TestMemberThatMissedWritesNeverLeads(t *testing.T) {
 			s.stop("a leader was elected without the only current copy")
 		}
 		r, _ := reason(s.second, event.CodeWitnessAhead)
-		if want := fmt.Sprintf("entries %d to %d", missed, missed+1); !strings.Contains(r.Text, want) || !strings.Contains(r.WayOut, "ForceNew") {
+		if want := fmt.Sprintf("entries %d to %d", missed, missed+1); !strings.Contains(r.Text, want) || !strings.Contains(r.WayOut, "muster.Recover") {
 			s.stop("the reason doesn't name the %s and the recovery: %+v", want, r)
 		}
 	})
