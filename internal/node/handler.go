@@ -117,7 +117,7 @@ func (n *Node) peerName(id cluster.NodeID) string { return n.live.View().Name(id
 func (n *Node) linkChanged(id cluster.NodeID, e wire.LinkEvent) {
 	n.call(func() { n.m.LinkChanged(id, e) })
 	if e == wire.DialAnswered {
-		n.reserve.checks.Wake() // the peer may have less disk space than the others
+		n.reserve.connects.Add(1)
 	}
 }
 

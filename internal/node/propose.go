@@ -71,7 +71,7 @@ func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err e
 		}
 		ps[i] = &proposal{cmd: cmd, term: term, early: true, done: make(chan struct{}, 1)}
 	}
-	if err := n.reserve.admit(ctx, size); err != nil {
+	if size, err = n.reserve.admit(ctx, size); err != nil {
 		return 0, err
 	}
 	defer n.reserve.done(size)
@@ -178,10 +178,11 @@ func (n *Node) releaseShare(client *fair.Request, share fair.Share, err error) {
 
 // proposeOnce proposes a command that has passed admission control, and waits for the result.
 func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early bool) (statemachine.Result, error) {
-	if err := n.reserve.admit(ctx, int64(len(cmd))); err != nil {
+	counted, err := n.reserve.admit(ctx, int64(len(cmd)))
+	if err != nil {
 		return nil, err
 	}
-	defer n.reserve.done(int64(len(cmd)))
+	defer n.reserve.done(counted)
 	p, ok := n.spareProposals.Get().(*proposal)
 	if !ok {
 		p = &proposal{done: make(chan struct{}, 1)}

@@ -33,6 +33,10 @@ type reserve struct {
 	logged   atomic.Int64 // bytes that this process has appended to the log
 	largest  atomic.Int64 // bytes of the largest append, which a start after a crash may have to copy
 	inFlight atomic.Int64 // bytes of the commands between admit and done
+
+	// connects counts the connections to peers. A new peer may have less space than the others. It isn't asked at once,
+	// because a program that starts many groups has enough connections to make.
+	connects atomic.Int64
 }
 
 // reserveState is the result of one check of the disks.
@@ -41,6 +45,7 @@ type reserveState struct {
 	limiting  diskRoom // the disk that decides whether commands are refused
 	members   int64    // number of members, each of which admits commands
 	logged    int64    // reserve.logged before the check
+	connects  int64    // likewise
 	allowance int64    // bytes that may be logged until the next check
 
 	rechecks atomic.Bool // a refused command has asked for another check
@@ -107,7 +112,7 @@ func (r *reserve) start(on bool) {
 func (r *reserve) watch() {
 	n := r.n
 	err := n.live.Wait(n.ctx, live.HasLeader)
-	for r.checks.Wake(); err == nil; err = wait.Tick(n.ctx, diskInterval) {
+	for first := true; err == nil; first, err = false, wait.Tick(n.ctx, diskInterval) {
 		own, last := r.measure(), r.state.Load()
 		want := ballast.Amount{Bytes: 2*ballast.StartBytes + min(r.largest.Load(), own.Margin), Inodes: ballast.StartInodes}
 		if own.Available < 1<<30 && own.Available > want.Bytes+own.Margin {
@@ -115,43 +120,56 @@ func (r *reserve) watch() {
 			_ = files.Grow(want) // after an error, the next round tries again
 		}
 		// An idle member with enough room doesn't ask the others.
-		if r.logged.Load()-last.logged > 64<<10 || own.tight() || own.allowance() < last.allowance/2 {
+		changed := r.logged.Load()-last.logged > 64<<10 || r.connects.Load() != last.connects && !first
+		if changed || own.tight() || own.allowance() < last.allowance/2 {
 			r.checks.Wake()
 		}
 	}
 }
 
-// admit waits until a command of the given size may be proposed. Unless it returns an error, the caller must call done
-// when the proposal has ended.
-func (r *reserve) admit(ctx context.Context, size int64) error {
+// admit waits until a command of the given size may be proposed. The caller must pass the result to done when the
+// proposal has ended.
+func (r *reserve) admit(ctx context.Context, size int64) (counted int64, err error) {
 	for {
-		st, others := r.state.Load(), r.inFlight.Add(size)-size
+		st := r.state.Load()
 		if st == nil {
-			return nil
+			return 0, nil
 		}
+		left := st.allowance - (r.logged.Load() - st.logged)
+		if r.connects.Load() != st.connects {
+			r.checks.Wake()
+			left = min(left, 256<<10)
+		} else if left/2 > r.n.cfg.MaxPendingBytes { // the commands in flight can't matter
+			return 0, nil
+		}
+		others := r.inFlight.Add(size) - size
 		// Each member may admit one such command before the next check, and a snapshot may need its size again.
 		// Commands may take half of the margin, so that the small ones are refused only when the disk is short.
-		d, unchecked := st.limiting, r.logged.Load()-st.logged
+		d := st.limiting
 		refused := d.short() || st.allowance > 0 && 2*size*st.members > d.spare()+d.Margin/2
-		if !refused && unchecked+others < st.allowance || ctx.Value(reserveKey{}) != nil {
-			return nil
+		if !refused && others < left || ctx.Value(reserveKey{}) != nil {
+			return size, nil
 		}
 		r.done(size)
 		if refused {
 			if !st.rechecks.Swap(true) {
 				r.checkAgain()
 			}
-			return reserveError{d.why(), size}
+			return 0, reserveError{d.why(), size}
 		}
 		if wait.Sleep(ctx, time.Millisecond) != nil || r.n.ctx.Err() != nil { // for the next check, or for other commands
-			return cmp.Or(ctx.Err(), r.n.live.StoppedErr())
+			return 0, cmp.Or(ctx.Err(), r.n.live.StoppedErr())
 		}
 	}
 }
 
 func (r *reserve) checkAgain() { r.again.Reset(5 * r.n.live.Heartbeat) }
 
-func (r *reserve) done(size int64) { r.inFlight.Add(-size) }
+func (r *reserve) done(counted int64) {
+	if counted > 0 {
+		r.inFlight.Add(-counted)
+	}
+}
 
 // appended counts the entries that the appender has written, and asks for a check before the allowance is used up.
 func (r *reserve) appended(jobs []member.AppendJob) {
@@ -215,7 +233,7 @@ func (r *reserve) measure() diskRoom {
 
 // check measures the disks, frees space on this member's if it is tight, and decides whether commands are refused.
 func (r *reserve) check(ctx context.Context) {
-	st := &reserveState{logged: r.logged.Load(), own: r.measure(), allowance: plenty.Available}
+	st := &reserveState{logged: r.logged.Load(), connects: r.connects.Load(), own: r.measure(), allowance: plenty.Available}
 	if own := st.own; own.tight() {
 		// Begin early enough for the commands to continue during the snapshot. A snapshot that doesn't fit would fill
 		// the disk for nothing, so try one only while commands are refused anyway.
