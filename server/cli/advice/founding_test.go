@@ -178,7 +178,7 @@ var foundingAdvice = []adviceCase{
 		w.start("n2 n3")
 	}, steps{
 		"an empty data directory": startsEmpty("n1"),
-		"save a snapshot": func(w *world) {
+		"muster snapshot save": func(w *world) {
 			w.start("n1")
 			w.run("n1", "snapshot save "+w.path("duplicate.db"))
 			w.startEmpty("n1")
