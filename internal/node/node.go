@@ -221,7 +221,9 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.tracer.recordIndexes(a)
 	n.disk.waitWhenFull() // before any goroutine writes; otherwise a full disk would stop the node
-	n.reserve.start(cfg.KeepsReserve)
+	if cfg.KeepsReserve {
+		n.reserve.start()
+	}
 	n.discover() // before the transport starts: requests of peers read n.sources
 	n.tr.Start()
 	n.live.Go(n.loop)

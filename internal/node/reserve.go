@@ -95,12 +95,9 @@ func WithReserve(ctx context.Context) context.Context {
 	return context.WithValue(ctx, reserveKey{}, true)
 }
 
-// start starts the checks. A reserve that is off admits all commands.
-func (r *reserve) start(on bool) {
+// start starts the checks of the disks. A reserve that was never started admits all commands.
+func (r *reserve) start() {
 	r.checks = wait.NewTask(r.check, 0, 2*time.Millisecond)
-	if !on {
-		return
-	}
 	r.state.Store(&reserveState{}) // without an allowance, commands wait for the first check
 	r.again = time.AfterFunc(0, r.checks.Wake)
 	r.n.live.Go(func() { r.checks.Loop(r.n.ctx) })

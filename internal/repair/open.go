@@ -110,12 +110,8 @@ func (d *Disk) Program() filekind.Program {
 // recordProgram records which program runs the node, so that no tool adds a command that the state machine doesn't
 // know.
 func (d *Disk) recordProgram() error {
-	program := d.Program()
-	if program == filekind.UnknownProgram {
-		return nil
-	}
 	// A full disk must not prevent the start. The next start tries again.
-	if err := datadir.SaveProgram(d.Dir.FS(), d.Dir.Path(), program); err != nil && !fsys.IsFull(err) {
+	if err := datadir.SaveProgram(d.Dir.FS(), d.Dir.Path(), d.Program()); err != nil && !fsys.IsFull(err) {
 		return fmt.Errorf("%w: record the program: %w", datadir.ErrFailed, err)
 	}
 	return nil

@@ -180,10 +180,14 @@ func (s *Snapshots) FreeSpace(minBytes int64, urgent bool) {
 	if s.rep == nil || s.current.snap == nil {
 		return
 	}
-	index, rested := s.current.snap.Index, s.ticks > s.began+pauseFactor*s.took
+	index := s.current.snap.Index
 	s.retention.compactLog(index)
+	if applied, _ := s.Indexes(); applied <= index {
+		return // a new snapshot needs a higher index
+	}
 	due := s.disk.Log.BytesAfter(index) >= minBytes
-	if applied, _ := s.Indexes(); applied > index && (due && s.err == nil || (due || urgent) && rested) {
+	pauseIsOver := s.ticks > s.began+pauseFactor*s.took
+	if due && s.err == nil || (due || urgent) && pauseIsOver {
 		s.take()
 	}
 }

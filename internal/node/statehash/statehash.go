@@ -160,13 +160,14 @@ func (h *Hashes) AtHashPoint(index uint64) error {
 	}
 	hashAndSend := func() error {
 		summary, err := h.finish(job)
-		if err == nil {
-			h.record(h.cfg.Self, index, summary)
+		if err != nil {
+			return hashError(index, err)
 		}
-		if err == nil && !h.unsavable.Load() {
+		h.record(h.cfg.Self, index, summary)
+		if !h.unsavable.Load() {
 			h.cfg.Node.SendHash(toWire(index, summary))
 		}
-		return hashError(index, err)
+		return nil
 	}
 	if job.captured == nil {
 		return hashAndSend()

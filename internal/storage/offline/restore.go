@@ -95,9 +95,8 @@ func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
 	}
 	opt.Term = b.Term
 	opt.Cluster = cmp.Or(opt.Cluster, b.Membership.Cluster)
-	opt.FS = cmp.Or(opt.FS, fsys.OS)
 	return Restore(dir, opt, func(files string) (uint64, cluster.Features, error) {
-		return b.Index, b.Membership.Features, b.Extract(opt.FS, files)
+		return b.Index, b.Membership.Features, b.Extract(cmp.Or(opt.FS, fsys.OS), files)
 	})
 }
 
