@@ -16,7 +16,7 @@ type MemberSilent struct {
 	ID   cluster.NodeID `json:"id"`
 	Name string         `json:"name"`
 	Term uint64         `json:"term"`   // in which this node leads
-	For  int64          `json:"for_ms"` // as far as this node knows
+	For  int64          `json:"for_ms"` // how long the member has been silent, as far as this node knows
 }
 
 // Kind implements [Event].

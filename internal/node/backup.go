@@ -71,7 +71,7 @@ func (n *Node) backupIndex(ctx context.Context) (uint64, error) {
 		return index, err
 	}
 	code, cause := event.CodeConflictLogsDiffer, "the cluster has stopped, because the logs of its members differ"
-	if v.Duplicate != nil { // it accepts no more commands, so its own log is all that it has to save
+	if v.Duplicate != nil { // a duplicate cluster commits nothing more, so this log is complete
 		if held, err := onLoop(ctx, n, n.m.Recovered); err != nil || n.live.Committed.Load() >= held.Last {
 			return held.Last, err
 		}

@@ -47,7 +47,7 @@ type Config struct {
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
 	Room            *fsys.Room                            // makes writes wait while the disk is full
-	KeepsReserve    bool                                  // of disk space; the server has one of its own
+	KeepsReserve    bool                                  // keep a reserve of disk space; false in the server, which has its own
 	MaxCommandBytes int
 	HashInterval    time.Duration  // between two comparisons of the states; 0 or less: no comparison
 	Monitor         *fair.Monitor  // nil unless the server starts the node

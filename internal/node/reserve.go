@@ -140,8 +140,8 @@ func (r *reserve) admit(ctx context.Context, size int64) (counted int64, err err
 			return 0, nil
 		}
 		others := r.inFlight.Add(size) - size
-		// Each member may admit one such command before the next check, and a snapshot may need its size again.
-		// Commands may take half of the margin, so that the small ones are refused only when the disk is short.
+		// Each member may admit a command of this size before the next check, and each command takes space in both the
+		// log and the snapshot. Half of the margin counts as free, so small commands pass until the disk is short.
 		d := st.limiting
 		refused := d.short() || st.allowance > 0 && 2*size*st.members > d.spare()+d.Margin/2
 		if !refused && others < left || ctx.Value(reserveKey{}) != nil {

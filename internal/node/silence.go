@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// silence is a member's silence that this node has reported.
+// silence describes a member for which this node has emitted [event.MemberSilent].
 type silence struct {
-	term  uint64 // of the report
+	term  uint64 // in which the event was last emitted
 	since time.Time
 }
 

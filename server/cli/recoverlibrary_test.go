@@ -80,7 +80,7 @@ func fingerprint(t *testing.T, dir string) (all string) {
 	return all
 }
 
-// serverWords matches what means nothing to the operator of a program.
+// serverWords matches words that apply only to the server, and would confuse the operator of another program.
 var serverWords = regexp.MustCompile(`(?i)\bkeys?\b|revision|muster serve|etcd|--join-only|backups|snapshot save|recover writes`)
 
 // recoverProgram runs `muster recover` on a network where c's running members respond. Its output must have the wanted
@@ -124,7 +124,7 @@ func awaitError(t *testing.T, c *mustertest.Cluster, name string, want error) {
 	c.Crash(name)
 }
 
-// No command changes the directory of a program, or applies its log, unless it re-forms the cluster.
+// Only the muster commands that re-form a cluster may change a program's data directory. None may apply its log.
 func TestCommandsLeaveTheDirectoryOfAProgramUnchanged(t *testing.T) {
 	put, err := kv.EncodePut(&pb.PutRequest{Key: []byte("k")})
 	if err != nil {

@@ -76,7 +76,7 @@ func TestMachinesAreReplacedUnderNewNames(t *testing.T) {
 	}
 }
 
-// Two members both vote if writes need two copies, even if that was set before the second one joined.
+// With min-copies=2, both members of a cluster of two vote, even if min-copies was set before the second one joined.
 func TestTwoMembersKeepTwoCopies(t *testing.T) {
 	t.Parallel()
 	a := startSingle(t, "a")

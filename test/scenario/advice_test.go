@@ -249,7 +249,7 @@ func TestAdviceSavesTheUncommittedEndOfADuplicateCluster(t *testing.T) {
 		go n1.SetPolicy(within(t, time.Second), map[string]string{"dead-after": "1h"}, "")
 		time.Sleep(100 * time.Millisecond)
 		c.Partition([]string{"n4", "n5"})
-		// A call that already waits for a quorum ends too.
+		// Backup must also return if the member halts while Backup is waiting for a quorum.
 		_, err := n1.Backup(within(t, time.Minute), io.Discard)
 		if !errors.Is(err, muster.ErrRefused) {
 			t.Fatalf("backup: %v\n%s", err, c.Describe())

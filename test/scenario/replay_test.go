@@ -267,7 +267,7 @@ type unsavableCounter struct{ stepCounter }
 
 func (unsavableCounter) Save(io.Writer) error { return statemachine.ErrUnsavable }
 
-// Correcting how a state is saved usually changes its hash. The previous program is no way back, because it is at fault.
+// Correcting how a state is saved usually changes its hash. Going back to the faulty program is no option.
 func TestCorrectionOfAnUnsavableStateIsAccepted(t *testing.T) {
 	for version := range 2 {
 		subtestInVirtualTime(t, fmt.Sprint("version ", version), func(t *testing.T) {

@@ -358,7 +358,7 @@ func TestRestoredNodeRestartsWhileItJoins(t *testing.T) {
 	})
 }
 
-// The node that has founded the old cluster alone still has Config.Single.
+// After a restore on other nodes, the first node of the old cluster starts empty, and still has Config.Single.
 func TestEmptySingleNodeJoinsTheRestoredNodes(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		opt := mustertest.Options{Founders: 1}

@@ -62,7 +62,8 @@ func TestInheritedRaiseOfMinCopiesCanBeUndone(t *testing.T) {
 	w.until("the log is committed", l.rep.LeadsUpToDate)
 }
 
-// Such a command would block the log, and after a crash the leader would not know the policy, and admit no new member.
+// A command right behind a raise of min-copies would block the log. After a crash, the leader would then not know the
+// policy, and would admit no new member.
 func TestNoCommandFollowsARaiseOfMinCopiesThatIsNotApplied(t *testing.T) {
 	w := newWorld(t, 1, 1, 3)
 	l := w.elect(1)

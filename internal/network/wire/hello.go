@@ -138,8 +138,8 @@ type Hello struct {
 	Younger bool `json:"-"`
 }
 
-// Program says whose commands a node applies. It is empty for a node that can be in a cluster of either kind, such as
-// a witness, and for earlier releases.
+// Program says whether a node is muster's etcd server, or a program with its own state machine. The two must not be in
+// one cluster. Program is empty for a node that may join either, such as a witness, and for earlier releases.
 type Program string
 
 // The kinds of programs.

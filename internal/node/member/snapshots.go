@@ -175,7 +175,7 @@ func (s *Snapshots) Request(index uint64) (_ *snapshot.Snapshot, release func())
 
 // FreeSpace shortens the log, because the disk is nearly full. It compacts the log up to the newest snapshot, and takes
 // another snapshot if minBytes were logged since. If urgent is set, any new command is enough, because it may have
-// deleted data. Those attempts, and the ones after a failure, take only a small share of the time.
+// deleted data. An urgent snapshot, and any after a failed one, waits for pauseFactor times the last one's duration.
 func (s *Snapshots) FreeSpace(minBytes int64, urgent bool) {
 	if s.rep == nil || s.current.snap == nil {
 		return

@@ -100,9 +100,11 @@ func (h *Hashes) Enabled() bool {
 	return ok && h.cfg.Interval > 0
 }
 
-// SetUnsavable records whether the state machine has failed to write its last snapshot. Correcting that usually changes
-// how the state is encoded, and so its hash. The corrected program must neither stop at the hashes of this one, nor
-// count as diverged beside it. So this member's hashes are not sent meanwhile, and the saved ones can only warn.
+// SetUnsavable records whether the state machine has failed to write its last snapshot. While it has, this member
+// exchanges no hashes with other members, and a replay that differs from its saved hashes only logs a warning.
+//
+// Correcting such a fault usually changes how the state is encoded, and so its hash. The corrected program would
+// otherwise stop during the replay, or count as diverged from the members that are not corrected yet.
 func (h *Hashes) SetUnsavable(unsavable bool) {
 	if h.unsavable.Swap(unsavable) != unsavable {
 		wait.Notify(h.replay.changed)

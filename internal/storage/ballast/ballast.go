@@ -18,8 +18,8 @@ import (
 // Amount is an amount of disk space.
 type Amount struct{ Bytes, Inodes int64 }
 
-// These subdirectories of the data directory hold the files. They differ, because ServerDir shows that a directory of
-// an earlier release belongs to the server.
+// These subdirectories of the data directory hold the ballast files. Only the server may create ServerDir, because
+// filekind.ProgramOf recognizes a server's data directory of an earlier release by that name.
 const (
 	ServerDir = "reserve"
 	StartDir  = "reserve-for-start" // of a program that embeds the library
@@ -65,7 +65,7 @@ func (b *Ballast) path(number int) string {
 	return filepath.Join(b.dir, strconv.Itoa(number)+".ballast")
 }
 
-// Size returns the space that the files hold.
+// Size returns the total size and the number of the ballast files.
 func (b *Ballast) Size() Amount {
 	sum := Amount{Inodes: int64(len(b.files))}
 	for _, f := range b.files {

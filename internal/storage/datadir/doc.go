@@ -6,7 +6,7 @@
 //	state       the state of the member, see [Dir.SaveState]
 //	peers       what the node knows about others, see [Dir.SavePeers]
 //	keyring     the secrets of a cluster with a token, see [Dir.SaveKeyring]
-//	program     whose commands the log has, see [SaveProgram]
+//	program     whether the server or another program uses the directory, see [SaveProgram]
 //	log/        package raftlog
 //	snapshot/   package snapshot
 //	machine/    the state machine
@@ -14,7 +14,8 @@
 //	damaged/    the parts that the last repair has replaced
 //	fetched/    a snapshot that is about to replace snapshot/
 //
-// The files state-hashes and lag are optional; see [Dir.SaveHashes]. So are the folders of package ballast. Files with other names are left alone.
+// The files state-hashes and lag are optional; see [Dir.SaveHashes]. So are the folders of package ballast.
+// Files with other names are left alone.
 //
 // # Invariants
 //

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// Program says whose commands a data directory holds: those of the server, or those of a program that embeds the
-// library.
+// Program says which kind of program has written a data directory: the server, or a program that embeds the library.
+// It tells which commands the directory's state machine understands.
 type Program string
 
 // The values of [Program].

@@ -105,7 +105,7 @@ type comparer struct {
 	place
 	private bool // the difference is in private memory
 
-	// For the comparison by items:
+	// These fields are used only to compare containers by their items; see items.go.
 	visited  [2]map[visit]bool // the nodes of the original and of the copy
 	reshaped int               // the number of containers in which items may have moved
 	hasher   hasher
