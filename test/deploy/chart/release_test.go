@@ -94,11 +94,25 @@ func (r *release) pods() map[string]*container {
 
 // crash kills the named pods. The StatefulSet replaces them.
 func (r *release) crash(names ...string) {
+	r.t.Helper()
+	r.deletePods("kubectl -n "+r.namespace+" delete pod --force "+strings.Join(names, " "), names...)
+}
+
+// deletePods runs a kubectl command that deletes the named pods, and waits until they are gone.
+// It does not let kubectl wait: if the StatefulSet replaces a pod just as kubectl begins to watch it,
+// kubectl waits for the deletion of the new pod.
+func (r *release) deletePods(command string, names ...string) {
+	r.t.Helper()
 	old := r.pods()
-	r.kubectl("delete pod --force --wait=false " + strings.Join(names, " "))
-	for _, name := range names {
-		<-old[name].exists.Done()
-	}
+	run(r.t, command+" --wait=false", "sh")
+	await(r.t, func() error {
+		for _, name := range names {
+			if old[name].exists.Err() == nil {
+				return fmt.Errorf("pod %s still exists", name)
+			}
+		}
+		return nil
+	})
 }
 
 // wipe kills the named pods and deletes their volumes.

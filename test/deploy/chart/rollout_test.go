@@ -51,7 +51,7 @@ func unsafeUpgrades(t *testing.T, r *release) {
 	// Follow the advice for an upgrade that repairs the pod.
 	run(t, advice[0], "sh")
 	r.helm("image.tag=next")
-	run(t, advice[1], "sh")
+	r.deletePods(advice[1], "muster-0")
 	r.kubectl("wait statefulset/muster --for=jsonpath={.status.readyReplicas}=3 --timeout=3m")
 	if n := len(r.containers()); n != 4 {
 		t.Errorf("%d pods were started, want 4: only the deleted pod may restart", n)
@@ -89,7 +89,8 @@ func rolloutsWithoutHelm(t *testing.T, r *release) {
 		repair()
 	})
 
-	r.kubectl("delete pod --all --timeout=3m") // the pods must not wait for each other
+	// The pods must not wait for each other.
+	r.deletePods("kubectl -n "+r.namespace+" delete pod --all", "muster-0", "muster-1", "muster-2")
 	r.settle(3, 3)
 
 	// Pod 0 restarts only after the other members are removed.
