@@ -15,7 +15,7 @@ import (
 type MemberSilent struct {
 	ID   cluster.NodeID `json:"id"`
 	Name string         `json:"name"`
-	Term uint64         `json:"term"`   // in which this node leads
+	Term uint64         `json:"term"`   // the term in which this node is the leader
 	For  int64          `json:"for_ms"` // how long the member has been silent, as far as this node knows
 }
 

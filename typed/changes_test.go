@@ -31,8 +31,8 @@ func (c *listCluster) firstViews(ctx context.Context, member string) (views [2]i
 	return views, errors.Join(errs[:]...)
 }
 
-// A program that starts and stops tasks to match the state must not see the replay of the log after a restart. It would
-// stop the tasks that the old states lack.
+// After a restart, a program must not see the intermediate states while the log is replayed. A program that starts and
+// stops tasks to match the state would otherwise stop every task that was created later.
 func TestNothingOlderThanTheStartIsShown(t *testing.T) {
 	withCluster(t, typed.Options{}, func(ctx context.Context, c *listCluster) {
 		items := 0

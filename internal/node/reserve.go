@@ -141,7 +141,8 @@ func (r *reserve) admit(ctx context.Context, size int64) (counted int64, err err
 		}
 		others := r.inFlight.Add(size) - size
 		// Each member may admit a command of this size before the next check, and each command takes space in both the
-		// log and the snapshot. Half of the margin counts as free, so small commands pass until the disk is short.
+		// log and the snapshot. Half of the margin counts as free space here, so that a small command is refused only
+		// when less space is available than the reserve needs.
 		d := st.limiting
 		refused := d.short() || st.allowance > 0 && 2*size*st.members > d.spare()+d.Margin/2
 		if !refused && others < left || ctx.Value(reserveKey{}) != nil {

@@ -9,7 +9,7 @@ import (
 
 // silence describes a member for which this node has emitted [event.MemberSilent].
 type silence struct {
-	term  uint64 // in which the event was last emitted
+	term  uint64 // the term in which the event was last emitted
 	since time.Time
 }
 

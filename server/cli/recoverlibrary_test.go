@@ -124,7 +124,8 @@ func awaitError(t *testing.T, c *mustertest.Cluster, name string, want error) {
 	c.Crash(name)
 }
 
-// Only the muster commands that re-form a cluster may change a program's data directory. None may apply its log.
+// A subcommand of muster must not change the data directory of a program that embeds the library, unless it re-forms
+// the cluster. No subcommand may apply that program's log to the server's state machine.
 func TestCommandsLeaveTheDirectoryOfAProgramUnchanged(t *testing.T) {
 	put, err := kv.EncodePut(&pb.PutRequest{Key: []byte("k")})
 	if err != nil {

@@ -267,7 +267,8 @@ type unsavableCounter struct{ stepCounter }
 
 func (unsavableCounter) Save(io.Writer) error { return statemachine.ErrUnsavable }
 
-// Correcting how a state is saved usually changes its hash. Going back to the faulty program is no option.
+// A fix to a state machine that can't save its state usually changes the state's hash. The fixed program must start
+// and must not count as diverged, because the operator can't go back to the faulty one.
 func TestCorrectionOfAnUnsavableStateIsAccepted(t *testing.T) {
 	for version := range 2 {
 		subtestInVirtualTime(t, fmt.Sprint("version ", version), func(t *testing.T) {

@@ -358,7 +358,8 @@ func TestRestoredNodeRestartsWhileItJoins(t *testing.T) {
 	})
 }
 
-// After a restore on other nodes, the first node of the old cluster starts empty, and still has Config.Single.
+// The node that founded the old cluster still has Config.Single. If it starts with an empty data directory after a
+// backup was restored on another node, it must join that node, and not found a second cluster.
 func TestEmptySingleNodeJoinsTheRestoredNodes(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		opt := mustertest.Options{Founders: 1}

@@ -62,8 +62,8 @@ func TestInheritedRaiseOfMinCopiesCanBeUndone(t *testing.T) {
 	w.until("the log is committed", l.rep.LeadsUpToDate)
 }
 
-// A command right behind a raise of min-copies would block the log. After a crash, the leader would then not know the
-// policy, and would admit no new member.
+// The leader must append no command while a raise of min-copies is not yet applied. With too few members, that command
+// could not be committed. After a crash, the leader would then not know the policy, and would admit no new member.
 func TestNoCommandFollowsARaiseOfMinCopiesThatIsNotApplied(t *testing.T) {
 	w := newWorld(t, 1, 1, 3)
 	l := w.elect(1)

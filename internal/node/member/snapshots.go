@@ -175,7 +175,8 @@ func (s *Snapshots) Request(index uint64) (_ *snapshot.Snapshot, release func())
 
 // FreeSpace shortens the log, because the disk is nearly full. It compacts the log up to the newest snapshot, and takes
 // another snapshot if minBytes were logged since. If urgent is set, any new command is enough, because it may have
-// deleted data. An urgent snapshot, and any after a failed one, waits for pauseFactor times the last one's duration.
+// deleted data. An urgent snapshot, or one after a failure, begins only when pauseFactor times the duration of the
+// previous snapshot has passed since that one began.
 func (s *Snapshots) FreeSpace(minBytes int64, urgent bool) {
 	if s.rep == nil || s.current.snap == nil {
 		return

@@ -19,7 +19,7 @@ import (
 type Amount struct{ Bytes, Inodes int64 }
 
 // These subdirectories of the data directory hold the ballast files. Only the server may create ServerDir, because
-// filekind.ProgramOf recognizes a server's data directory of an earlier release by that name.
+// earlier releases did not record the program, and filekind.ProgramOf takes that name as proof of a server.
 const (
 	ServerDir = "reserve"
 	StartDir  = "reserve-for-start" // of a program that embeds the library

@@ -14,7 +14,7 @@
 //	damaged/    the parts that the last repair has replaced
 //	fetched/    a snapshot that is about to replace snapshot/
 //
-// The files state-hashes and lag are optional; see [Dir.SaveHashes]. So are the folders of package ballast.
+// The files state-hashes and lag (see [Dir.SaveHashes]) and the subdirectories of package ballast are optional.
 // Files with other names are left alone.
 //
 // # Invariants

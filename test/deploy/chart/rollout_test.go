@@ -89,7 +89,7 @@ func rolloutsWithoutHelm(t *testing.T, r *release) {
 		repair()
 	})
 
-	// The pods must not wait for each other.
+	// A stopping pod waits if the quorum needs it. When all pods are deleted at once, they must all stop nevertheless.
 	r.deletePods("kubectl -n "+r.namespace+" delete pod --all", "muster-0", "muster-1", "muster-2")
 	r.settle(3, 3)
 
