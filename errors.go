@@ -73,9 +73,9 @@ var (
 	ErrNoWay = errNoWay
 
 	// ErrData means that the data directory can't be used, and was left unchanged. It may be in use, damaged or
-	// incomplete, belong to another node, program or role, or require a feature that this program lacks. The error may
-	// also match ErrRolledBack or ErrOldGeneration. A node also stops with ErrData if, after a change to the program,
-	// replaying the log produces a different state.
+	// incomplete, belong to another node, program, role or user, or require a feature that this program lacks. The
+	// error may also match ErrRolledBack, ErrOldGeneration or [io/fs.ErrPermission]. A node also stops with ErrData
+	// if, after a change to the program, replaying the log produces a different state.
 	ErrData = errors.New("data directory refused")
 
 	// ErrNeedsRepair means that the node has stopped because it found damage that it can't repair while running, or
@@ -149,7 +149,7 @@ func classify(err error) error {
 		statemachine.ErrDamaged, datadir.ErrRecurring, statehash.ErrReplayDiffers,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
 		ErrRolledBack, ErrOldGeneration, offline.ErrUnfit, offline.ErrNotOutdated,
-		member.ErrPin, member.ErrUnsupported, member.ErrOtherRole):
+		member.ErrPin, member.ErrUnsupported, member.ErrOtherRole, fsys.ErrNoAccess):
 		return fmt.Errorf("%w: %w", ErrData, err)
 	case is(datadir.ErrPinPlace, offline.ErrZones):
 		return fmt.Errorf("%w: %w", ErrConfig, err)

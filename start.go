@@ -79,7 +79,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	n, err := s.start()
 	if err != nil {
 		s.undo()
-		return nil, classify(err)
+		return nil, classify(fsys.ExplainAccess(cfg.DataDir, err))
 	}
 	return n, nil
 }

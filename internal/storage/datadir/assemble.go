@@ -22,9 +22,11 @@ func Assemble(path string, opt Options, fill func(*Dir) error) error {
 	opt.FS, opt.Offline = cmp.Or(opt.FS, fsys.OS), false
 	fs := opt.FS
 	before, listErr := fs.List(path)
+	giveBack := fsys.OwnerOf(fs, path).Keep(path)
 	if err := makeDir(fs, path); err != nil {
 		return err
 	}
+	giveBack() // so that the directory has its owner even if this process is killed
 	path, err := resolve(fs, path)
 	if err != nil {
 		return err

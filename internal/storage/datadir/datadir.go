@@ -51,8 +51,8 @@ type Dir struct {
 // return, the start counter Identity.Epoch has been durably incremented, and the
 // subdirectories exist.
 //
-// The error is [ErrInUse], [ErrForeign], [ErrOtherNode] or [ErrDamaged]. Existing files
-// are then unchanged.
+// The error is [ErrInUse], [ErrForeign], [ErrOtherNode], [ErrDamaged] or [fsys.ErrNoAccess].
+// Existing files are then unchanged.
 func Open(path string, opt Options) (*Dir, error) {
 	if path == "" {
 		return nil, errors.New("open data directory: no path given")
@@ -61,7 +61,8 @@ func Open(path string, opt Options) (*Dir, error) {
 	opt.FS = cmp.Or(opt.FS, fsys.OS)
 	fs := opt.FS
 	if !opt.Offline {
-		if err := makeDir(fs, path); err != nil {
+		// Check the access before anything is changed, and so that an unreadable file is not taken for a damaged one.
+		if err := cmp.Or(fsys.CheckAccess(fs, path, neededFiles...), makeDir(fs, path)); err != nil {
 			return nil, err
 		}
 	}
@@ -105,7 +106,10 @@ func resolve(fs fsys.FS, path string) (string, error) {
 	return abs, nil
 }
 
+// acquireLock locks the data directory at path. If this process runs as root, releasing the lock gives the node's files
+// back to the user who runs the node.
 func acquireLock(fs fsys.FS, path string) (io.Closer, error) {
+	giveBack := fsys.OwnerOf(fs, path).Keep(path, allFiles...)
 	file := filepath.Join(path, lockFile)
 	lock, err := fs.Lock(file)
 	if errors.Is(err, fsys.ErrLocked) {
@@ -114,7 +118,19 @@ func acquireLock(fs fsys.FS, path string) (io.Closer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock data directory: %w", err)
 	}
-	return lock, nil
+	giveBack() // so that a new lock file has its owner even if this process is killed
+	return dirLock{lock, giveBack}, nil
+}
+
+// dirLock is the result of [acquireLock].
+type dirLock struct {
+	lock     io.Closer
+	giveBack func()
+}
+
+func (l dirLock) Close() error {
+	l.giveBack()
+	return l.lock.Close()
 }
 
 // load reads or creates the identity and the subdirectories. The lock must be held.

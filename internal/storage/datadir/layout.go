@@ -7,11 +7,13 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 const (
-	lockFile     = "LOCK"
+	lockFile     = fsys.LockFile
 	identityFile = "identity"
 	stateFile    = "state"
 	peersFile    = "peers"
@@ -35,6 +37,14 @@ var ownFiles = []string{
 	stateFile, peersFile, logDir, snapshotDir, machineDir, repairsFile, asideDir, stagingDir, keyringFile,
 	stateFile + tmpSuffix, peersFile + tmpSuffix, repairsFile + tmpSuffix, keyringFile + tmpSuffix,
 }
+
+// neededFiles lists the files and directories that a node must be able to read.
+var neededFiles = []string{identityFile, stateFile, keyringFile, repairsFile, logDir, snapshotDir, machineDir}
+
+// allFiles lists the files and directories of a node that have fixed names.
+var allFiles = append([]string{
+	lockFile, identityFile, identityFile + tmpSuffix, hashesFile, lagFile, filekind.ProgramFile, ballast.ServerDir, ballast.StartDir,
+}, ownFiles...)
 
 // hasIdentity reports whether a directory has an identity file. It returns an error if the directory is unsafe to start
 // a node in, for example because it has a log but no identity.

@@ -62,3 +62,20 @@ func IsHardLinked(info os.FileInfo) bool {
 	s, ok := info.Sys().(*syscall.Stat_t)
 	return ok && s.Nlink > 1
 }
+
+func ownerOf(info os.FileInfo) Owner {
+	s := info.Sys().(*syscall.Stat_t)
+	return Owner{int(s.Uid), int(s.Gid)}
+}
+
+// mayUse reports whether the permissions of a file let this process read it, and write or search it if asked.
+func mayUse(path string, write, search bool) bool {
+	mode := uint32(unix.R_OK)
+	if write {
+		mode |= unix.W_OK
+	}
+	if search {
+		mode |= unix.X_OK
+	}
+	return !errors.Is(unix.Faccessat(unix.AT_FDCWD, path, mode, unix.AT_EACCESS), unix.EACCES)
+}

@@ -79,3 +79,9 @@ func hasName(os.FileInfo) bool { return true }
 
 // IsHardLinked reports whether a file is known to have several names.
 func IsHardLinked(os.FileInfo) bool { return false }
+
+// Windows has no user IDs, so its files count as root's, and as accessible.
+
+func ownerOf(os.FileInfo) Owner { return Owner{} }
+
+func mayUse(string, bool, bool) bool { return true }

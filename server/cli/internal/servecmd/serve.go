@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
@@ -66,7 +67,7 @@ A flag overrides a variable, and a variable overrides the file.`,
 }
 
 // serve runs a server until it ends or receives a signal.
-func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, warnings []string) error {
+func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, warnings []string) (err error) {
 	out, closeLog, err := cmdline.OpenLog(flags.LogOutputs, cmdline.Unchecked(p.Out), p.Err)
 	if err != nil {
 		return cmdline.Usagef("%w", err)
@@ -85,6 +86,7 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 	if err != nil {
 		return cmdline.Usagef("%w", err)
 	}
+	defer func() { err = fsys.ExplainAccess(cfg.Node.DataDir, err) }()
 	// server.Start checks this too, but the modes below write to the directory before they call it.
 	if err := snapshot.CheckServer(ctx, cfg.Node.DataDir); err != nil {
 		return err

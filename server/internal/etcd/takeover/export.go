@@ -75,6 +75,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 	if err := cmp.Or(snapshot.CheckStore(ctx, dir), checkNoExport(dir)); err != nil {
 		return out, err
 	}
+	defer keepOwner(dir)()
 	r, err := resumeRecord(dir, opt.Log)
 	if err != nil {
 		return out, err
@@ -111,6 +112,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 	if err != nil {
 		return out, err
 	}
+	defer fsys.OwnerOf(fsys.OS, dir).Keep(walDir)()
 	staging := filepath.Join(dir, exportDir)
 	if err := cmp.Or(os.RemoveAll(staging), ballast.Remove(fsys.OS, dir), os.Mkdir(staging, 0o700)); err != nil {
 		return out, err

@@ -32,6 +32,7 @@ func HasServed(dir string) bool { return hasNode(dir) && hasServed(dir) }
 // Import converts the data directory of a stopped etcd member into a muster node in dir. The member may belong to a
 // multi-member cluster. If from == dir, any existing muster files are moved aside. walDir is etcd's --wal-dir.
 func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, log *slog.Logger) (restore.Result, error) {
+	defer keepOwner(dir)()
 	s := Start{Node: &muster.Config{DataDir: from, Name: opt.Name, Cluster: opt.Cluster}, WALDir: walDir}
 	source, err := inspectMember(from)
 	files, missing := from, []string{}
@@ -118,6 +119,7 @@ func importDir(
 func Restore(
 	ctx context.Context, from restore.Source, dir string, opt restore.Options, likeEtcdutl bool, log *slog.Logger,
 ) (restore.Result, error) {
+	defer keepOwner(dir)()
 	opt.BeforeWrite = func() error { return beforeRestore(dir, log) }
 	out, err := restore.Run(ctx, from, dir, opt)
 	if err != nil {
@@ -147,6 +149,11 @@ func supersede(dir string, likeEtcdutl bool) error {
 	return writeStub(dir)
 }
 
+// keepOwner returns a function that gives the files that root has written in dir to the directory's user.
+func keepOwner(dir string) (giveBack func()) {
+	return fsys.OwnerOf(fsys.OS, dir).Keep(dir, "member", recordFile)
+}
+
 // checkStopped returns an error if a node runs on a data directory.
 func checkStopped(dir string) error {
 	lock, err := lockNode(dir)
@@ -162,7 +169,7 @@ func lockNode(dir string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	lock, err := fsys.OS.Lock(filepath.Join(path, "LOCK"))
+	lock, err := fsys.OS.Lock(filepath.Join(path, fsys.LockFile))
 	if errors.Is(err, fsys.ErrLocked) {
 		return nil, refuse(fmt.Errorf("%s is in use by another node", dir), "Stop that node first.")
 	}

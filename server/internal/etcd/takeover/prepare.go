@@ -50,6 +50,9 @@ func Prepare(ctx context.Context, s Start) error {
 	if err := checkNoExport(dir); err != nil {
 		return err
 	}
+	if _, err := os.Stat(dir); err == nil { // a new directory belongs to the user who starts the node
+		defer keepOwner(dir)()
+	}
 	ballast.MakeRoomToStart(fsys.OS, dir)
 	r, err := resumeRecord(dir, s.Log)
 	if err != nil {

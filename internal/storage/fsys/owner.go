@@ -1,0 +1,160 @@
+package fsys
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/internal/wording"
+)
+
+// A member usually runs as a service user, and its operator runs commands as root. The functions in this file keep
+// the files of a data directory accessible to the service user. They do nothing on a file system other than [OS].
+
+// LockFile is the name of the lock file in a data directory. It is created once and never replaced, so it belongs to
+// the user who runs the member, whoever has written the other files since.
+const LockFile = "LOCK"
+
+// ErrNoAccess is returned if a file of a data directory belongs to another user, and this process can't use it.
+var ErrNoAccess = fmt.Errorf("%w", fs.ErrPermission)
+
+// Owner is the user and the group of a file. The zero value is root.
+type Owner struct{ uid, gid int }
+
+// OwnerOf returns the user who runs the member in the data directory dir. For a directory that no member has used, it
+// returns the owner of dir, or of its nearest existing parent.
+func OwnerOf(fsys FS, dir string) Owner {
+	if fsys != OS {
+		return Owner{}
+	}
+	info, err := os.Lstat(filepath.Join(dir, LockFile))
+	if err != nil {
+		parent, _ := existingParent(dir)
+		info, err = os.Stat(parent)
+	}
+	if err != nil {
+		return Owner{}
+	}
+	return ownerOf(info)
+}
+
+// existingParent returns the longest prefix of path that this process can see, and the next element of path, or "".
+func existingParent(path string) (parent, next string) {
+	parent, _ = filepath.Abs(path)
+	for _, err := os.Stat(parent); err != nil && parent != filepath.Dir(parent); _, err = os.Stat(parent) {
+		parent, next = filepath.Dir(parent), filepath.Base(parent)
+	}
+	return parent, next
+}
+
+// Keep prepares for a change of dir by root. The returned function gives o the files that root has added to dir since,
+// the directories that root has created for dir, and root's files below the given names in dir. Other files keep their
+// owner, because the operator may have put them there.
+//
+// The function ignores errors, because the change has been made by then. [CheckAccess] reports any file that is left.
+func (o Owner) Keep(dir string, names ...string) (giveBack func()) {
+	if o.uid == 0 || os.Geteuid() != 0 {
+		return func() {}
+	}
+	dir, missing := existingParent(dir)
+	before, _ := OS.List(dir)
+	return func() {
+		root, err := os.OpenRoot(dir) // so that no symbolic link of the service user leads out of dir
+		if err != nil {
+			return
+		}
+		defer root.Close()
+		now, _ := OS.List(dir)
+		for _, name := range now {
+			if missing != "" && name != missing || slices.Contains(before, name) && !slices.Contains(names, name) {
+				continue
+			}
+			_ = fs.WalkDir(root.FS(), name, func(path string, _ fs.DirEntry, _ error) error {
+				if info, err := root.Lstat(path); err == nil && ownerOf(info).uid == 0 {
+					_ = root.Lchown(path, o.uid, o.gid)
+				}
+				return nil
+			})
+		}
+	}
+}
+
+// CheckAccess returns [ErrNoAccess] if another user's files keep this process from running a member in the data
+// directory dir. It checks that the files below the given names can be read, and that the directories can be changed.
+func CheckAccess(fsys FS, dir string, names ...string) error {
+	if fsys != OS {
+		return nil
+	}
+	return checkAccess(dir, names, false)
+}
+
+// ExplainAccess returns [ErrNoAccess] in place of err, if err is a permission error for the data directory dir, and
+// another user's file is the cause. Otherwise it returns err.
+func ExplainAccess(dir string, err error) error {
+	abs, _ := filepath.Abs(dir)
+	failed, ok := errors.AsType[*fs.PathError](err)
+	if !ok || !errors.Is(failed, fs.ErrPermission) {
+		return err
+	}
+	path, _ := filepath.Abs(failed.Path)
+	resolved, _ := filepath.EvalSymlinks(abs)
+	if !strings.HasPrefix(path, abs) && !strings.HasPrefix(abs, path) && !strings.HasPrefix(path, cmp.Or(resolved, abs)) {
+		return err // such as an error for a certificate
+	}
+	names, _ := OS.List(dir)
+	return cmp.Or(checkAccess(dir, slices.DeleteFunc(names, func(s string) bool { return s == "lost+found" }), true), err)
+}
+
+// checkAccess implements [CheckAccess]. If write is set, the files must be writable too.
+func checkAccess(dir string, names []string, write bool) error {
+	dir, _ = filepath.Abs(dir)
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = resolved // chown -R doesn't follow a symbolic link
+	}
+	self := Owner{os.Geteuid(), os.Getegid()}
+	check := func(path, command string) error {
+		info, err := os.Stat(path)
+		if err != nil || ownerOf(info).uid == self.uid || mayUse(path, write || info.IsDir(), info.IsDir()) {
+			return nil //nolint:nilerr // whoever needs a missing file reports it
+		}
+		return fmt.Errorf("%w: %s belongs to user %s, but this process runs as user %s; if user %[4]s is to run the member, "+
+			"run as root: %s", ErrNoAccess, path, ownerOf(info).user(), self.user(), command)
+	}
+	if parent, next := existingParent(dir); next != "" {
+		if _, err := os.Stat(dir); errors.Is(err, fs.ErrPermission) {
+			return check(parent, "chmod o+x "+wording.ShellQuote(parent))
+		}
+		return check(parent, fmt.Sprintf("install -d -m 700 -o %s -g %s %s", self.user(), self.group(), wording.ShellQuote(dir)))
+	}
+	chown := fmt.Sprintf("chown -R %s:%s %s", self.user(), self.group(), wording.ShellQuote(dir))
+	err := check(dir, chown)
+	for _, name := range names {
+		if err == nil {
+			err = filepath.WalkDir(filepath.Join(dir, name), func(path string, _ fs.DirEntry, _ error) error { return check(path, chown) })
+		}
+	}
+	return err
+}
+
+// user returns the name of the user, or the number if the user has no name.
+func (o Owner) user() string {
+	if u, err := user.LookupId(strconv.Itoa(o.uid)); err == nil {
+		return u.Username
+	}
+	return strconv.Itoa(o.uid)
+}
+
+// group is like user, for the group.
+func (o Owner) group() string {
+	if g, err := user.LookupGroupId(strconv.Itoa(o.gid)); err == nil {
+		return g.Name
+	}
+	return strconv.Itoa(o.gid)
+}
