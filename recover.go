@@ -222,8 +222,8 @@ type RecoverOptions struct {
 	// VoterZones are the zones that vote after the recovery. The default is the zones of the survivors' region; see
 	// [Inspection.VoterZonesAfter]. It is ignored in a cluster that doesn't use [cluster.Policy.VoterZones].
 	VoterZones []string
-	// Revision is an optional, application-defined number that identifies this member's committed state. If Survivors
-	// is set, members excluded by the recovery report this number as [Inspection.SharedRevision].
+	// Revision is an optional, application-defined number that identifies this member's committed state. Members
+	// that the recovery has excluded report this number as [Inspection.SharedRevision].
 	Revision int64
 	// Command is an optional command that the state machine applies after the old cluster's last entry, and before any
 	// new command. Use it to make clients notice that writes were lost. If it is set, releases before 0.5.0 can't run

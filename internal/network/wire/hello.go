@@ -251,6 +251,12 @@ type Refusal struct {
 // Error implements error.
 func (r *Refusal) Error() string { return fmt.Sprintf("refused (%s): %s", r.Code, r.Reason) }
 
+// NodeOutside reports whether the refusal comes from a node that is not the dialled member, and not in the given
+// cluster either. Callers that can't import this package can ask for an interface with this method.
+func (r *Refusal) NodeOutside(id cluster.ClusterID) bool {
+	return (r.Code == RefusedNotMe || r.Code == RefusedCluster || r.Code == RefusedClusterID) && r.Member != id
+}
+
 // opening is the acceptor's answer to a Hello. Exactly one field is set.
 type opening struct {
 	Hello   *Hello   `json:"hello,omitempty"`

@@ -242,7 +242,7 @@ func (p *stopped) report() Report {
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
 		LogInDoubt: h.Doubt != raftlog.Doubt{}, Policy: all.Policy, Duplicate: h.State.IsDuplicate(),
 	}
-	if kept := h.State.Successor.Kept; h.State.Outdated != "" && kept.Generation == r.Generation {
+	if kept := h.State.Successor.Kept; h.State.Outdated != "" && kept.Generation == r.Generation && len(h.State.Diverged) == 0 {
 		r.SharedIndex, r.SharedRevision = kept.Committed, kept.Revision
 	}
 	if h.State.Outdated == "" && h.State.Newer > r.Generation {

@@ -42,6 +42,7 @@ const (
 	OutagesRequest      = 'o' // recent failures; see package outage
 	RoomRequest         = 'r' // whether the disk has room; see package space
 	ServingRequest      = 's' // whether the member can serve clients
+	SurvivorRequest     = 'S' // the end of the member's log, for `muster recover quorum`; see package outage
 	TokenHashRequest    = '#' // releases 0.3.0 to 0.5.0 ask whether the member accepts hashed login tokens
 	TopRequest          = 'T' // the accounts of clients; see package top
 	TraceRequest        = 't'

@@ -96,10 +96,13 @@ func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []st
 		return err
 	}
 	best := c.Best()
-	if err := c.chooseZones(ctx); err != nil {
+	if err := c.chooseZones(); err != nil {
 		return err
 	}
 	c.CompleteAsOf = best.CompleteAsOf
+	if best.Endpoint == "" {
+		best.Revision = snapshot.CommittedRevision(ctx, &best.Inspection)
+	}
 	if !bumpGiven && c.MayLoseWrites() && !best.Program.IsForeign() {
 		c.BumpRevision = archive.BumpUnit * int64(1+c.MissedGenerations()) // each of those may have raised the revision too
 		if best.Program == filekind.UnknownProgram {
@@ -161,8 +164,9 @@ func (c *quorumCall) checkBest() error {
 			return cmdline.WithHint(fmt.Errorf("nothing was changed: %s runs, and may have more data", u.Name), stopProgram)
 		} else if u.Runs {
 			return cmdline.WithHint(fmt.Errorf("nothing was changed: %s runs and may have more data, but could not be asked", u.Name),
-				"Add its client address to --endpoint, with the credentials that it needs.\n"+earlierRelease+
-					"\nIf its data is damaged, stop it, keep its directory, and repeat this command.")
+				"Add its client address to --endpoint, with the credentials that it needs, or run this command on its machine.\n"+
+					"If it has less data, or its data is damaged or lost, stop it, keep its directory, and repeat this command.\n"+
+					earlierRelease+"\nIf another cluster has taken its peer address, use `muster recover force-new`.")
 		}
 	}
 	without := fmt.Sprintf("To go on without %s, stop it, and repeat this command without its directory.", best.Name)
@@ -176,6 +180,10 @@ func (c *quorumCall) checkBest() error {
 		return cmdline.WithHint(
 			fmt.Errorf("nothing was changed: %s has the most data, but can't check permissions until it is repaired", best.Name),
 			fmt.Sprintf("Stop it, and repeat this command on its machine with --data-dir %s", wording.ShellQuote(best.Dir)))
+	case best.Via != "":
+		return cmdline.WithHint(
+			fmt.Errorf("nothing was changed: %s has the most data, but its client port can't be reached from here", best.Name),
+			fmt.Sprintf("Repeat this command on the machine of %s, which has the peer address %s.", best.Name, best.PeerAddr))
 	}
 	return nil
 }
@@ -208,7 +216,7 @@ func (c *quorumCall) reformRunning(ctx context.Context) error {
 	ctx, cancel = context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 	for wait.Sleep(ctx, 100*time.Millisecond) == nil {
-		switch now, err := askSurvivor(ctx, client, best.Endpoint); {
+		switch now, err := askSurvivor(ctx, client, *best); {
 		case err != nil || now.ID != best.ID:
 		case now.Generation > best.Generation && now.Quorum == outage.Leader:
 			c.Generation = now.Generation
@@ -240,7 +248,11 @@ func (c *quorumCall) printSurvey(w io.Writer) {
 		if a.Outdated != "" {
 			notes = append(notes, "outdated")
 		}
-		rows = append(rows, []string{a.Name, cmdline.Role(a.Role(), a.NodeRole, false), cmp.Or(a.Endpoint, a.Dir),
+		at := cmp.Or(a.Endpoint, a.Dir)
+		if a.Via != "" {
+			at, notes = a.PeerAddr, append(notes, "asked through "+a.Via)
+		}
+		rows = append(rows, []string{a.Name, cmdline.Role(a.Role(), a.NodeRole, false), at,
 			fmt.Sprint(a.Generation), fmt.Sprint(a.LastTerm), fmt.Sprint(a.LastIndex), cmdline.Dash(strings.Join(notes, ", "))})
 	}
 	cmdline.Table(w, []string{"SURVIVOR", "ROLE", "AT", "GENERATION", "LAST TERM", "LAST INDEX", "NOTES"}, rows)

@@ -60,7 +60,7 @@ func (c *quorumCall) missingVotes() string {
 }
 
 // chooseZones checks --voter-zones, or sets its default.
-func (c *quorumCall) chooseZones(ctx context.Context) (err error) {
+func (c *quorumCall) chooseZones() (err error) {
 	best := c.Best()
 	if len(c.VoterZones) > 0 && len(best.Policy.VoterZones) == 0 {
 		return cmdline.Usagef("--voter-zones needs a cluster with the setting voter-zones; set that after the recovery")
@@ -74,9 +74,6 @@ func (c *quorumCall) chooseZones(ctx context.Context) (err error) {
 			}
 		}
 		return cmdline.WithHint(err, "Nothing was changed. List all zones of a surviving region in --voter-zones.")
-	}
-	if best.Revision == 0 && len(c.VoterZones) > 0 && !best.Program.IsForeign() {
-		best.Revision = committedRevision(ctx, &best.Inspection)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -20,7 +21,7 @@ import (
 )
 
 // earlierRelease is the hint shown when a running member's release is too old to report its state for a recovery.
-const earlierRelease = "If a member runs a release before 0.5.0, restart it with this one, or stop it and add its --data-dir."
+const earlierRelease = "If a member runs an earlier release, restart it with this one, or stop it and add its --data-dir."
 
 // stopProgram is the hint shown when a running member is a program that embeds the library.
 const stopProgram = "Stop all members, and run `muster recover quorum --data-dir DIR` on the directory of each one that has data."
@@ -32,7 +33,7 @@ func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []strin
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	q := &survey{client: c, timeout: c.RequestTimeout(), errs: map[string]error{}}
-	q.peerResponds = map[string]func() bool{}
+	q.peerResponds, q.forwarded = map[string]func() bool{}, map[[2]cluster.NodeID]error{}
 	for _, dir := range dirs {
 		r, err := inspectSurvivor(ctx, dir)
 		if err != nil {
@@ -67,18 +68,19 @@ func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []strin
 		q.timeout /= 2
 	}
 	// Repeat, because each newly found member may know of further members.
-	for q.probePeers(ctx, s.Best()); q.ask(ctx, q.listedEndpoints(s.Survivors)); q.probePeers(ctx, s.Best()) {
+	askMore := func() bool {
+		q.probePeers(ctx, s.Survivors)
+		return q.ask(ctx, q.listedEndpoints(s.Survivors)) || q.askThroughPeers(ctx, s.Survivors)
+	}
+	for askMore() {
 		s.Survivors = q.members(func(a *Asked) bool { return a.ClusterID == best.ClusterID })
 	}
-	for _, m := range s.Best().Members {
+	for _, m := range slices.Concat(s.Best().Members, unlisted(s.Survivors)) {
 		if !slices.ContainsFunc(s.Survivors, func(a Asked) bool { return a.ID == m.ID }) {
-			s.Unasked = append(s.Unasked, Unasked{Name: m.Name, Member: m})
+			s.Unasked = append(s.Unasked, q.explain(m, s.Survivors))
 		}
 	}
 	slices.SortFunc(s.Unasked, func(a, b Unasked) int { return cmp.Compare(a.Name, b.Name) })
-	for i := range s.Unasked {
-		q.explain(&s.Unasked[i])
-	}
 	return s, ctx.Err()
 }
 
@@ -87,6 +89,8 @@ type survey struct {
 	client *client.Client
 	nodes  []Asked
 	errs   map[string]error // of each endpoint that was asked; nil if it has responded
+	// forwarded has the result of each request that one member was to forward to another, by the IDs of the two.
+	forwarded map[[2]cluster.NodeID]error
 	// library is set if the members run a program that embeds the library. Their client addresses are not muster's.
 	library bool
 
@@ -95,11 +99,11 @@ type survey struct {
 	peerResponds map[string]func() bool // by peer address; waits for the result of the probe
 }
 
-// probePeers schedules a peer-port probe for each of a.Members. The probe overlaps with the request to the client port,
-// so a dead member costs one timeout instead of two. It is skipped if the client port responds quickly, since a probe
-// can make a healthy member report a refused connection.
-func (q *survey) probePeers(ctx context.Context, a *Asked) {
-	for _, m := range a.Members {
+// probePeers schedules a peer-port probe for each missing member. The probe overlaps with the request to the client
+// port, so a dead member costs one timeout instead of two. It is skipped if the client port responds quickly, since a
+// probe can make a healthy member report a refused connection.
+func (q *survey) probePeers(ctx context.Context, survivors []Asked) {
+	for _, m := range missing(survivors) {
 		if q.peerResponds[m.PeerAddr] == nil {
 			// Callers wait on a channel, because waiting inside a sync.Once would stop the virtual time of tests.
 			responds, done := false, make(chan struct{})
@@ -131,7 +135,7 @@ func (q *survey) ask(ctx context.Context, endpoints []string) bool {
 	var requests sync.WaitGroup
 	for i, e := range endpoints {
 		requests.Go(func() {
-			nodes[i], errs[i] = askSurvivor(ctx, q.client, e)
+			nodes[i], errs[i] = askSurvivor(ctx, q.client, Asked{Endpoint: e})
 			q.responded.Store(nodes[i].ID, true)
 		})
 	}
@@ -144,12 +148,52 @@ func (q *survey) ask(ctx context.Context, endpoints []string) bool {
 	return len(endpoints) > 0
 }
 
-// askSurvivor asks the node at endpoint for the state of its log and membership.
-func askSurvivor(ctx context.Context, c *client.Client, endpoint string) (Asked, error) {
+// askThroughPeers asks the running survivors to forward the request to the missing members. They address a member by its
+// ID, so they reach it even if its client address is unreachable, or leads to another node. askThroughPeers reports
+// whether it has sent a request.
+func (q *survey) askThroughPeers(ctx context.Context, survivors []Asked) bool {
+	var mu sync.Mutex
+	var requests sync.WaitGroup
+	before, asked := len(q.forwarded), maps.Clone(q.forwarded)
+	for _, m := range missing(survivors) {
+		for _, via := range survivors {
+			pair := [2]cluster.NodeID{via.ID, m.ID}
+			if _, ok := asked[pair]; ok || via.Endpoint == "" || via.Via != "" || !m.NodeRole.StoresData() {
+				continue
+			}
+			asked[pair] = nil
+			requests.Go(func() {
+				if !slices.Contains(via.Connected, m.ID) && !q.peerResponds[m.PeerAddr]() {
+					return // the request would only time out
+				}
+				ctx, cancel := context.WithTimeout(ctx, q.timeout)
+				defer cancel()
+				to := Asked{Endpoint: via.Endpoint, Via: via.Name}
+				to.ID = m.ID
+				a, err := askSurvivor(ctx, q.client, to)
+				if err == nil && a.ID != m.ID {
+					err = &admin.Error{Code: admin.CodeRefused, Message: via.Name + " runs a release that forwards no request"}
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				if q.forwarded[pair] = err; err == nil {
+					q.responded.Store(m.ID, true)
+					q.nodes = append(q.nodes, a)
+				}
+			})
+		}
+	}
+	requests.Wait()
+	return len(q.forwarded) > before
+}
+
+// askSurvivor asks a node for the state of its log and membership. It uses only Endpoint, Via and ID of the argument.
+func askSurvivor(ctx context.Context, c *client.Client, a Asked) (_ Asked, err error) {
 	ctx, cancel := c.Timeout(ctx)
 	defer cancel()
-	s, err := admin.Get[outage.Survivor](ctx, c.Only(endpoint), outage.SurvivorPath)
-	return Asked{s, endpoint, filekind.ServerProgram}, err
+	a.Program = filekind.ServerProgram
+	a.Survivor, err = admin.Get[outage.Survivor](ctx, c.Only(a.Endpoint), a.path())
+	return a, err
 }
 
 // Reserve tells the running survivors which member the cluster will be rebuilt from. They then refuse any other
@@ -177,7 +221,7 @@ func (s *Survey) reserve(ctx context.Context, c *client.Client, survivors []Aske
 		}
 		req := outage.RecoveryRequest{ID: a.ID, Generation: a.Generation, Epoch: a.Epoch, Chosen: s.Best().Name}
 		requestCtx, cancel := c.Timeout(ctx)
-		_, err := c.Only(a.Endpoint).Post(requestCtx, outage.SurvivorPath, req)
+		_, err := c.Only(a.Endpoint).Post(requestCtx, a.path(), req)
 		cancel()
 		response := new(admin.Error)
 		denied := errors.As(err, &response) &&
@@ -197,9 +241,11 @@ func byName(a, b Asked) int { return cmp.Compare(a.Name, b.Name) }
 func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
 	for _, atOnce := range []bool{true, false} {
 		for _, a := range slices.SortedStableFunc(slices.Values(q.nodes), byName) {
-			same := func(b Asked) bool { return a.ID == b.ID && a.Dir == b.Dir }
-			runs := a.Endpoint != "" && !a.MustStop
-			if runs == atOnce && !a.ClusterID.IsZero() && keep(&a) && !slices.ContainsFunc(members, same) {
+			// A copy of a data directory has the same ID, and on another machine it may have the same path too.
+			same := func(b Asked) bool {
+				return a.ID == b.ID && a.Dir == b.Dir && a.PeerAddr == b.PeerAddr && (a.Endpoint == "") == (b.Endpoint == "")
+			}
+			if a.canReform() == atOnce && !a.ClusterID.IsZero() && keep(&a) && !slices.ContainsFunc(members, same) {
 				members = append(members, a)
 			}
 		}
@@ -208,38 +254,82 @@ func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
 	return members
 }
 
-// listedEndpoints returns the client addresses of the members that a survivor lists but that have not responded yet. It
-// includes members whose data directory was read directly, since that directory may be a copy.
-func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
+// missing returns the members that a survivor knows, but that have not responded yet. It includes members whose data
+// directory was read directly, since that directory may be a copy.
+func missing(survivors []Asked) (members []cluster.Member) {
+	for _, a := range survivors {
+		members = append(members, a.Members...)
+	}
+	return slices.DeleteFunc(append(members, unlisted(survivors)...), func(m cluster.Member) bool {
+		return slices.ContainsFunc(survivors, func(a Asked) bool { return a.ID == m.ID && a.Endpoint != "" })
+	})
+}
+
+// unlisted returns the members to which a survivor is connected, although no survivor lists them. They have joined
+// while the survivors were down, so they have later writes. Only their IDs are known.
+func unlisted(survivors []Asked) (members []cluster.Member) {
+	listed := map[cluster.NodeID]bool{}
 	for _, a := range survivors {
 		for _, m := range a.Members {
-			responded := func(b Asked) bool { return b.ID == m.ID && b.Endpoint != "" }
-			if m.ClientAddr != "" && !q.library && !slices.ContainsFunc(survivors, responded) {
-				endpoints = append(endpoints, m.ClientAddr)
+			listed[m.ID] = true
+		}
+	}
+	for _, a := range survivors {
+		for _, id := range a.Connected {
+			if !listed[id] {
+				members, listed[id] = append(members, cluster.Member{ID: id, Name: id.String()}), true
 			}
+		}
+	}
+	return members
+}
+
+// listedEndpoints returns the client addresses of the missing members.
+func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
+	for _, m := range missing(survivors) {
+		if m.ClientAddr != "" && !q.library {
+			endpoints = append(endpoints, m.ClientAddr)
 		}
 	}
 	return endpoints
 }
 
-// explain records in u why u.Member could not be queried.
-func (q *survey) explain(u *Unasked) {
-	m := u.Member
-	i := slices.IndexFunc(q.nodes, func(a Asked) bool {
-		return a.Endpoint != "" && (a.Endpoint == m.ClientAddr || a.PeerAddr == m.PeerAddr)
-	})
+// explain says why the member m could not be asked, and whether it may still run.
+//
+// A response at m's client address says nothing about m, because that address may be the same on each machine. Only
+// one node can listen at m's peer address, but m may have moved away from it.
+func (q *survey) explain(m cluster.Member, survivors []Asked) Unasked {
+	u := Unasked{Name: m.Name, Member: m}
+	displaced := false
+	for _, via := range survivors {
+		refusal, ok := errors.AsType[*admin.Error](q.forwarded[[2]cluster.NodeID{via.ID, m.ID}])
+		if ok && refusal.Code == admin.CodeRefused && slices.Contains(via.Connected, m.ID) {
+			u.Error, u.Runs = refusal.Message, true
+			return u
+		}
+		displaced = displaced || ok && refusal.Code == admin.CodeNoSuchMember
+	}
+	i := slices.IndexFunc(q.nodes, func(a Asked) bool { return a.Endpoint != "" && a.PeerAddr == m.PeerAddr })
 	switch {
 	case i >= 0:
-		u.Error, u.Joins = "a node without its data runs at "+q.nodes[i].Endpoint, q.nodes[i].ClusterID.IsZero()
+		u.Error = "a node without its data runs at " + m.PeerAddr
+		u.Joins = q.nodes[i].ClusterID.IsZero() && q.nodes[i].Name == m.Name
 	case !m.NodeRole.StoresData():
 		u.Error = "it is a " + m.NodeRole.String() + ", which has no data and lists no client address"
 		u.Joins = m.WitnessToken == "" && q.peerResponds[m.PeerAddr]() // a witness token works only once
+	case displaced:
+		u.Error = "a node without its data runs at " + m.PeerAddr
 	case q.library:
 		u.Error, u.Runs = "its data directory was not given", q.peerResponds[m.PeerAddr]()
 	default:
 		u.Error, u.Runs = "it has no client address", q.peerResponds[m.PeerAddr]()
-		if err := q.errs[m.ClientAddr]; err != nil {
+		if err, asked := q.errs[m.ClientAddr]; err != nil {
 			u.Error = err.Error()
+		} else if asked && u.Runs {
+			u.Error = "its client address " + m.ClientAddr + " leads to another node"
+		} else if asked {
+			u.Error = "nothing responds at its peer address " + m.PeerAddr
 		}
 	}
+	return u
 }

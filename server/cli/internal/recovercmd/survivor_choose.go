@@ -14,15 +14,28 @@ import (
 type Asked struct {
 	outage.Survivor
 	Endpoint string `json:"endpoint,omitempty"` // "" if the node is stopped
+	// Via is the name of the member at Endpoint, if that member has forwarded the request to this node.
+	Via string `json:"via,omitempty"`
 
 	Program filekind.Program `json:"-"`
 }
+
+// path returns the path of a request for a, which is sent to a.Endpoint.
+func (a *Asked) path() string {
+	if a.Via != "" {
+		return outage.SurvivorPath + "?member=" + a.ID.String()
+	}
+	return outage.SurvivorPath
+}
+
+// canReform reports whether a runs, and the command can ask it to re-form the cluster.
+func (a *Asked) canReform() bool { return a.Endpoint != "" && a.Via == "" && !a.MustStop }
 
 // Unasked is a member whose state could not be queried or read from disk.
 type Unasked struct {
 	Name  string `json:"name"`
 	Error string `json:"error"`
-	// Runs is set if a node responds at the member's peer address, and may have the member's data.
+	// Runs is set if a node runs that may be the member.
 	Runs bool `json:"runs,omitempty"`
 	// Joins is set if an empty node responds at the member's peer address. That node will join the rebuilt cluster.
 	Joins bool `json:"joins,omitempty"`
@@ -124,10 +137,10 @@ func (s *Survey) Rejoins(a *Asked) bool {
 		a.Role() != 0
 }
 
-// Members returns the names and peer addresses of the nodes that may join the recovered cluster without approval.
+// Members returns the IDs, names and peer addresses of the nodes that may join the recovered cluster without approval.
 func (s *Survey) Members() (members []cluster.Member) {
 	for _, a := range s.Survivors {
-		members = append(members, cluster.Member{Name: a.Name, PeerAddr: a.PeerAddr})
+		members = append(members, cluster.Member{ID: a.ID, Name: a.Name, PeerAddr: a.PeerAddr})
 	}
 	for _, u := range s.Unasked {
 		if u.Joins {

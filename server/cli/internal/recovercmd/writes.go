@@ -43,8 +43,12 @@ of users, roles or leases. It changes nothing.`,
 		if err != nil && after == 0 {
 			return err
 		}
-		if after <= 0 {
-			return cmdline.Usagef("%s doesn't record up to which revision a re-formed cluster has its writes; add --after", dir)
+		if unknown := dir + " doesn't record up to which revision a re-formed cluster has its writes"; after <= 0 && r.Outdated == "" {
+			return cmdline.WithHint(cmdline.Usagef("%s", unknown), "Start the member while it can reach that cluster: it then "+
+				"records the revision, and stops.\nOr add --after with the revision that `muster recover quorum` printed; 1 lists all writes.")
+		} else if after <= 0 {
+			after = 1 // the revision of an empty store
+			cmdline.Printf(p.Err, "%s, so this list begins with writes that the cluster has.\n", unknown)
 		}
 		cmdline.Printf(p.Err, "Writes after revision %d:\n", after)
 		missing, err := snapshot.Writes(ctx, dir, after, func(e *mvccpb.Event) error {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 )
@@ -35,7 +36,24 @@ func Recover(
 	case unfit:
 		return muster.Reformation{}, UnfitError(&r)
 	}
+	if opt.Revision == 0 && len(r.Members) > 1 {
+		opt.Revision = CommittedRevision(ctx, &r)
+	}
 	return muster.Recover(dir, opt)
+}
+
+// CommittedRevision returns a stopped member's revision as of its commit index. It returns 0 if the member has no
+// kv.Store, or if the store can't be read.
+func CommittedRevision(ctx context.Context, member *muster.Inspection) (revision int64) {
+	if p := ProgramOf(ctx, member.Dir); p.IsForeign() || p == filekind.UnknownProgram {
+		return 0
+	}
+	if remains, err := muster.OpenRemains(ctx, member.Dir); err == nil {
+		defer remains.Close()
+		remains.LastIndex = member.Committed
+		_ = ReadSalvaged(ctx, remains, member.Dir, func(s *kv.Store) { revision, _ = s.Revision() })
+	}
+	return revision
 }
 
 // UnfitError returns an error that says why the cluster can't be rebuilt from the member. r.Unfit must be set.

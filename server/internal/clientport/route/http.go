@@ -69,7 +69,7 @@ var Sections = []Section{
 		{Pattern: "GET /v1/plan", Rule: overview, Command: "`plan`",
 			Doc: "`event.Forecast`: the next membership changes. `?if=remove+n3` adds an [assumption](../operate/members/membership.md)."},
 		{Pattern: "GET /v1/recover", Rule: overview, Command: "`recover quorum`",
-			Doc: "where this member's log ends, and whether it has a quorum"},
+			Doc: "where this member's log ends, and whether it has a quorum; `?member=ID` asks another member"},
 		{Pattern: "GET /v1/policy", Rule: overview, Command: "`policy`",
 			Doc: "`PolicyAnswer`: the settings for the membership"},
 	}},
@@ -88,7 +88,7 @@ var Sections = []Section{
 			Doc: "transfers leadership, to `?to=` or to the most up-to-date voter"},
 		{Pattern: "POST /v1/recover", Rule: Rule{Root, LocalOrNoCluster, Change, Keep}, Command: "`recover quorum`",
 			Doc: "[re-forms the cluster](../operate/failures/recovery.md) from this member: its `id` and `generation`, `bump_revision`, `survivors`, " +
-				"`voter_zones`; with `chosen` and `epoch`, it only accepts the choice of that survivor"},
+				"`voter_zones`; with `chosen` and `epoch`, it only accepts the choice of that survivor, or forwards it to `?member=ID`"},
 		{Pattern: "POST /v1/abandon-genesis", Rule: Rule{Root, LocalOrNoCluster, Change, Keep}, Command: "`abandon-genesis`",
 			Doc: "`?gone=n2,n3` gives up founding a cluster with these nodes"},
 	}},

@@ -2,6 +2,7 @@ package outage
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -50,6 +51,8 @@ type Survivor struct {
 	// MustStop is set if the member must be stopped before its data can be used to recover the cluster. Such a member
 	// is awaiting repair and may have an outdated user list, so it can't authorize a [RecoveryRequest].
 	MustStop bool `json:"must_stop,omitempty"`
+	// Connected lists the other members to which this member is connected, even if they joined after its log ends.
+	Connected []cluster.NodeID `json:"connected,omitempty"`
 }
 
 // RecoveryRequest asks a member to re-form the cluster from its own log.
@@ -97,56 +100,124 @@ type Node interface {
 	Inspect(ctx context.Context) (muster.Inspection, error)
 	Status() *cluster.Status // includes the members without data
 	Why() []event.Reason
+	Traffic() []cluster.Traffic
 }
 
 // SurvivorService returns the service behind `muster recover quorum`. stopThen must begin to stop the node without blocking,
 // and call its argument once the data directory is closed. The server exits with the error of that call.
+//
+// If a request has the query "member=ID", the service forwards it to that member. The command needs that for a member
+// whose client port it can't reach, such as one that listens only on the loopback interface of another machine.
 func SurvivorService(m *service.Member, node Node, stopThen func(func() error)) service.Service {
-	started, chosen := time.Now(), new(choice)
-	return service.Service{Routes: map[string]admin.Func{
-		"GET /v1/recover": func(ctx context.Context, _ *http.Request) (any, error) { return describe(ctx, m, node) },
-		"POST /v1/recover": func(ctx context.Context, r *http.Request) (any, error) {
-			var req RecoveryRequest
-			if err := admin.ReadJSON(r, &req); err != nil {
-				return nil, err
-			}
-			command, err := kv.EncodeBump(req.BumpRevision)
-			if err != nil {
-				return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
-			}
-			// Give a newly started member time to connect to its peers. Otherwise it could wrongly conclude that the
-			// quorum is lost, or accept credentials that were revoked while it was down.
-			if err := wait.Sleep(ctx, meetTime-time.Since(started)); err != nil {
-				return nil, fmt.Errorf("%w: this member has just started; try again", muster.ErrRefused)
-			}
-			if req.Chosen != "" {
-				self, err := node.Inspect(ctx)
-				if err != nil {
-					return nil, err
-				}
-				if self.ID != req.ID || self.Generation != req.Generation || self.Epoch != req.Epoch {
-					return nil, fmt.Errorf("%w: it has restarted since it was compared; try again", muster.ErrRefused)
-				}
-				return admin.Done{Done: self.Name + " accepts " + req.Chosen}, chosen.accept(req.Chosen, self.Generation, false)
-			}
-			s, err := describe(ctx, m, node)
-			if err != nil {
-				return nil, err
-			}
-			if cause := s.refusal(&req); cause != "" {
-				return nil, fmt.Errorf("%w: the cluster is not re-formed from %s: %s", muster.ErrRefused, s.Name, cause)
-			}
-			opt := muster.RecoverOptions{Command: command, Survivors: req.Survivors, VoterZones: req.VoterZones, Revision: s.Revision}
-			if _, err := s.VoterZonesAfter(opt); err != nil {
-				return nil, err
-			}
-			if err := chosen.accept(s.Name, s.Generation, true); err != nil {
-				return nil, err
-			}
-			stopThen(func() error { return reform(s.Dir, opt) })
-			return admin.Done{Done: s.Name + " restarts, and re-forms the cluster"}, nil
-		},
-	}}
+	v := &survivorService{m: m, node: node, stopThen: stopThen, started: time.Now()}
+	return service.Service{
+		Routes:   map[string]admin.Func{"GET /v1/recover": v.get, "POST /v1/recover": v.post},
+		Requests: map[byte]muster.RequestHandler{service.SurvivorRequest: v.respond},
+	}
+}
+
+// survivorService is the state of [SurvivorService].
+type survivorService struct {
+	m        *service.Member
+	node     Node
+	stopThen func(func() error)
+	started  time.Time
+	chosen   choice
+}
+
+func (v *survivorService) get(ctx context.Context, r *http.Request) (any, error) {
+	if to := r.URL.Query().Get("member"); to != "" {
+		return v.forward(ctx, to, RecoveryRequest{})
+	}
+	return describe(ctx, v.m, v.node)
+}
+
+func (v *survivorService) post(ctx context.Context, r *http.Request) (any, error) {
+	var req RecoveryRequest
+	if err := admin.ReadJSON(r, &req); err != nil {
+		return nil, err
+	}
+	command, err := kv.EncodeBump(req.BumpRevision)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	// Give a newly started member time to connect to its peers. Otherwise it could wrongly conclude that the
+	// quorum is lost, or accept credentials that were revoked while it was down.
+	if err := wait.Sleep(ctx, meetTime-time.Since(v.started)); err != nil {
+		return nil, fmt.Errorf("%w: this member has just started; try again", muster.ErrRefused)
+	}
+	// Forward only the announcement of a choice. The chosen member has the newest users, so it must check the
+	// caller's credentials itself before it re-forms the cluster.
+	if to := r.URL.Query().Get("member"); to != "" && req.Chosen != "" {
+		return v.forward(ctx, to, req)
+	}
+	if req.Chosen != "" {
+		return v.reserve(ctx, req)
+	}
+	s, err := describe(ctx, v.m, v.node)
+	if err != nil {
+		return nil, err
+	}
+	if cause := s.refusal(&req); cause != "" {
+		return nil, fmt.Errorf("%w: the cluster is not re-formed from %s: %s", muster.ErrRefused, s.Name, cause)
+	}
+	opt := muster.RecoverOptions{Command: command, Survivors: req.Survivors, VoterZones: req.VoterZones, Revision: s.Revision}
+	if _, err := s.VoterZonesAfter(opt); err != nil {
+		return nil, err
+	}
+	if err := v.chosen.accept(s.Name, s.Generation, true); err != nil {
+		return nil, err
+	}
+	v.stopThen(func() error { return reform(s.Dir, opt) })
+	return admin.Done{Done: s.Name + " restarts, and re-forms the cluster"}, nil
+}
+
+// reserve makes this member refuse recoveries from any member but req.Chosen, for [HoldTime].
+func (v *survivorService) reserve(ctx context.Context, req RecoveryRequest) (any, error) {
+	self, err := v.node.Inspect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if self.ID != req.ID || self.Generation != req.Generation || self.Epoch != req.Epoch {
+		return nil, fmt.Errorf("%w: it has restarted since it was compared; try again", muster.ErrRefused)
+	}
+	return admin.Done{Done: self.Name + " accepts " + req.Chosen}, v.chosen.accept(req.Chosen, self.Generation, false)
+}
+
+// forward sends req to the member with the given ID, and returns its response. The error has the code
+// [admin.CodeRefused] if that member runs, but doesn't carry out the request. It has [admin.CodeNoSuchMember] if a node
+// from outside the cluster has taken the member's peer address.
+func (v *survivorService) forward(ctx context.Context, to string, req RecoveryRequest) (json.RawMessage, error) {
+	var id cluster.NodeID
+	if err := id.UnmarshalText([]byte(to)); err != nil {
+		return nil, fmt.Errorf("%w: member: %w", muster.ErrConfig, err)
+	}
+	body, _ := json.Marshal(req) // req was decoded from JSON
+	response, err := v.m.Node.Ask(ctx, id, append([]byte{service.SurvivorRequest}, body...))
+	var refusal interface{ NodeOutside(cluster.ClusterID) bool }
+	switch {
+	case errors.As(err, &refusal) && refusal.NodeOutside(v.node.Status().ClusterID):
+		return nil, &admin.Error{Code: admin.CodeNoSuchMember, Message: err.Error(), Outcome: admin.DidNotHappen}
+	case errors.Is(err, muster.ErrOverloaded), errors.As(err, new(*muster.AnswerError)):
+		return nil, fmt.Errorf("%w: %s", muster.ErrRefused, err.Error())
+	}
+	return response, err
+}
+
+// respond handles a request that another member has forwarded. A request that names no choice asks for the [Survivor].
+func (v *survivorService) respond(ctx context.Context, _ cluster.NodeID, body []byte) ([]byte, error) {
+	var req RecoveryRequest
+	var response any
+	err := json.Unmarshal(body, &req)
+	if err == nil && req.Chosen != "" {
+		response, err = v.reserve(ctx, req)
+	} else if err == nil {
+		response, err = describe(ctx, v.m, v.node)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(response)
 }
 
 func describe(ctx context.Context, m *service.Member, node Node) (s Survivor, err error) {
@@ -161,6 +232,11 @@ func describe(ctx context.Context, m *service.Member, node Node) (s Survivor, er
 	s.PeerAddr, s.Backups = st.Self.PeerAddr, m.Store.Journal().State().On
 	s.Revision, _ = m.Store.Revision()
 	s.MustStop = st.ClusterID.IsZero() && m.Store.Applied() < s.LastIndex
+	for _, other := range node.Traffic() {
+		if other.Connected {
+			s.Connected = append(s.Connected, other.ID)
+		}
+	}
 	return s, nil
 }
 
@@ -215,6 +291,12 @@ func (s *Survivor) refusal(req *RecoveryRequest) string {
 		return "it has a leader and a quorum"
 	case s.MustStop:
 		return "it can't check permissions until it is repaired"
+	}
+	// A member that has joined after this log ends may have connected only since the survivors were compared.
+	for _, id := range s.Connected {
+		if !slices.ContainsFunc(slices.Concat(s.Members, req.Survivors), func(m cluster.Member) bool { return m.ID == id }) {
+			return fmt.Sprintf("member %s runs, and was not compared with it; try again", id)
+		}
 	}
 	return s.Unfit
 }

@@ -30,7 +30,7 @@ const isLoopback = (url) => /^https?:\/\/(localhost|127\.[\d.]+|\[::1\])(:|$)/.t
 export function consoleLink(m) {
   const url = m.client_addr.includes("://") ? m.client_addr : `http://${m.client_addr}`;
   if (inSession) return m.name; // the session is not valid at the member's address
-  if (isLoopback(url) && !isLoopback(location.origin)) return m.name;
+  if (isLoopback(url) && (!isLoopback(location.origin) || url === location.origin)) return m.name;
   return /^https?:\/\/./.test(url) ? el("a", { href: `${url}/console${location.hash}` }, m.name) : m.name;
 }
 
