@@ -185,6 +185,7 @@ var rules = []rule{
 		files: "contrib/etcd tools/release/image", suite: "test/deploy/kubeadm",
 		run: []check{secondTier("kubeadm-test")},
 	},
+	{files: "contrib/systemd", tests: "test/process"},
 	{ // packages and the image
 		code:  "cmd/muster server/cli/internal/servecmd",
 		files: "go.* .goreleaser.yaml tools/release contrib/compose contrib/package contrib/systemd",
