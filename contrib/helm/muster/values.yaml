@@ -2,6 +2,17 @@
 # are standbys. 0 stops the cluster and keeps its members.
 replicas: 3
 
+# The names of the objects, and who gets in by default. It can't be changed later.
+#
+#   mode               Service         root password  clients
+#   muster             RELEASE-muster  none           the pods of this namespace
+#   bitnami            RELEASE-etcd    generated      all, as with Bitnami's etcd chart
+#   bitnami-namespace  RELEASE-etcd    generated      the pods of this namespace
+#
+# The default is the mode of the installed release, or else muster. If the values may have been
+# written for Bitnami's chart, the chart asks for the mode (docs/from-etcd/helm-bitnami.md).
+mode: ""
+
 image:
   repository: ghcr.io/musterhq/muster
   tag: ""     # default: the chart's appVersion
@@ -138,8 +149,7 @@ networkPolicy:
   enabled: true
   # Who may reach the client port and the metrics port, as the "from" of a NetworkPolicy.
   # An empty list allows everybody. Only members may reach the peer port.
-  clientsFrom:
-    - podSelector: {}  # the pods of this namespace
+  clientsFrom: auto  # depends on mode; [{podSelector: {}}] is the pods of this namespace
   metricsFrom: []
 
 monitoring:

@@ -3,15 +3,14 @@
 package chart
 
 import (
-	"errors"
-	"os"
 	"strings"
 	"testing"
 )
 
 // renderParent renders a parent chart with values for its subchart, which are separated by spaces.
+// The mode is bitnami unless the values set it.
 func renderParent(chart, values string) (string, error) {
-	args := []string{"template", "app", chart}
+	args := []string{"template", "app", chart, "--set", "etcd.mode=bitnami"}
 	for value := range strings.FieldsSeq(values) {
 		if !strings.HasPrefix(value, "global.") {
 			value = "etcd." + value
@@ -21,11 +20,18 @@ func renderParent(chart, values string) (string, error) {
 	return try("", "helm", args...)
 }
 
+const retention = "persistentVolumeClaimRetentionPolicy."
+
+// variable returns the values that set one of etcd's variables.
+func variable(name, value string) string {
+	return "extraEnvVars[0].name=ETCD_" + name + " extraEnvVars[0].value=" + value
+}
+
 func TestBitnamiValuesAreHonoured(t *testing.T) {
 	gateway, database := parentWith(t, "gateway", chartDir), parentWith(t, "database", chartDir)
 	const image = `image: "ghcr.io/musterhq/muster:0.`
 	for _, c := range []struct{ chart, values, want, not string }{
-		{gateway, "", image, "bitnami"},
+		{gateway, "", image, "bitnamilegacy"},
 		{database, "", image, "milvusdb"},
 		{database, "image.digest=sha256:" + strings.Repeat("0", 64), image, "sha256:"},
 		{gateway, "image.repository=example.org/muster", `image: "example.org/muster:0.`, "docker.io"},
@@ -56,6 +62,23 @@ func TestBitnamiValuesAreHonoured(t *testing.T) {
 		{gateway, "logLevel=fatal", "--log-level=error", ""},
 		{gateway, "podLabels.release=x{{.Release.Name}}", "release: xapp", "{{.Release"},
 		{gateway, "fullnameOverride=store", `muster/statefulset: "store"`, ""}, // so two aliases select only their own pods
+		{gateway, "nodeSelector.pool=x{{.Release.Name}}", "pool: xapp", "{{.Release"},
+		{gateway, "resources.limits.memory=128Mi resources.limits.cpu=1", "cpu: 100m", "256Mi"},
+		{gateway, "resources.limits.memory=1Gi resources.limits.cpu=50m", "256Mi", "100m"},
+		// Mayastor's values.
+		{gateway, "localpvScConfig.name=a debug=false client.secureTransport=false persistence.reclaimPolicy=Delete", image, ""},
+		{gateway, "service.nodePorts.clientPort=31379", image, "31379"},
+		{gateway, "service.nodePorts.clientPort=31379 service.type=NodePort", "nodePort: 31379", ""},
+		{gateway, "volumePermissions.enabled=true volumePermissions.image.repository=a/sh volumePermissions.image.tag=1", `"a/sh:1"`, ""},
+		// GreptimeDB's value.
+		{gateway, "auth.rbac.token.enabled=false", image, ""},
+		// RisingWave's values.
+		{gateway, variable("MAX_REQUEST_BYTES", "104857600"), "--max-request-bytes=32MiB", ""},
+		{gateway, retention + "enabled=true " + retention + "whenDeleted=Delete", "whenDeleted: Delete", ""},
+		{gateway, variable("MAX_REQUEST_BYTES", "10485760"), "--max-request-bytes=10485760", ""},
+		{gateway, variable("MAX_TXN_OPS", "0"), image, "--max-txn-ops"},
+		{gateway, variable("AUTH_TOKEN_TTL", "600"), "--auth-token-ttl=600s", ""},
+		{gateway, variable("EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL", "5s"), "--watch-progress-notify-interval=5s", ""},
 		// Without a cluster to ask, the hook keeps a switch from starting an empty cluster.
 		{gateway, "migration.step=switch autoCompactionRetention=", "pre-install,pre-upgrade", "INITIAL_AUTO_COMPACTION"},
 	} {
@@ -72,7 +95,11 @@ func TestUnsupportedBitnamiValuesAreNamed(t *testing.T) {
 		"replicaCont=1":                    "replicaCont",
 		"service.prot=1":                   "prot",
 		"auth.rbac.rootPasword=":           "auth.rbac.rootPasword",
-		"livenessProbe.timeout=1":          "livenessProbe.timeout",
+		"tokne.enabled=true":               "did you mean token?",
+		"client.secureTransport=true":      "client.secureTransport",
+		"volumePermissions.enabled=true":   "volumePermissions.image.repository",
+		"autoCompactionMode=revision":      "use a number of revisions",
+		"autoCompactionRetention=1.5":      "--auto-compaction-retention",
 		"replicaCount=2":                   "replicaCount",
 		"replicaCount=many":                "replicaCount",
 		"replicas=5":                       "replicaCount and replicas differ",
@@ -87,23 +114,13 @@ func TestUnsupportedBitnamiValuesAreNamed(t *testing.T) {
 		"migration.step=follow":            "needs `helm upgrade`",
 		"migration.step=finish":            "step",
 
-		"nameOverride=" + strings.Repeat("x", 49):                         "longer than 52",
-		"extraEnvVars[0].name=ETCD_ROOT_PASSWORD extraEnvVars[0].value=p": "ETCD_ROOT_PASSWORD",
+		"nameOverride=" + strings.Repeat("x", 49):                     "longer than 52",
+		variable("ROOT_PASSWORD", "p"):                                "ETCD_ROOT_PASSWORD",
+		variable("HEARTBEAT_INTERVAL", "500"):                         "five heartbeats",
+		retention + "enabled=true " + retention + "whenScaled=Delete": "whenScaled=Retain",
 	} {
 		if out, err := renderParent(chart, values); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: got error %v, want one about %q", values, err, want)
-		}
-	}
-}
-
-// `helm template` can't see a running release, and other names would give it new, empty volumes.
-func TestRootPasswordKeepsTheNamesOfARelease(t *testing.T) {
-	parent := parentWith(t, "gateway", chartDir)
-	check(t, errors.Join(os.Remove(parent+"/values.yaml"), os.RemoveAll(parent+"/templates")))
-	for _, value := range []string{"rootPassword=p", "existingSecret=own"} {
-		out, err := renderParent(parent, "auth.rbac."+value)
-		if err != nil || !strings.Contains(out, "--root-password-file") || strings.Contains(out, "app-etcd") {
-			t.Errorf("%s: the objects have Bitnami's names, or no password; error: %v", value, err)
 		}
 	}
 }

@@ -105,6 +105,7 @@ func gatewayMoves(t *testing.T, r *release) {
 	a.checkKeys()
 	a.refused(auth+"migration.step=follow", "keep the step at switch")
 	a.helm(auth) // the release remembers the move
+	a.checkClients("app-muster", everybody)
 	r.settle(3, 3)
 
 	// The way back, as in docs/from-etcd/helm-migration.md. etcdutl does what Bitnami's startFromSnapshot does.
@@ -194,8 +195,9 @@ func databaseMoves(t *testing.T, r *release) {
 	// A reinstallation finds muster's volumes, once etcd's are gone.
 	run(t, "", "helm", "uninstall", "app", "-n", r.namespace)
 	r.awaitNoMuster()
-	a.refused(one+"name=muster", "delete these claims")
+	a.refused(one+"name=muster", "set etcd.mode")
+	a.refused(one+"name=muster mode=bitnami", "delete these claims")
 	r.kubectl("delete pvc data-app-etcd-0")
-	a.helm(one + "name=muster")
+	a.helm(one + "name=muster mode=bitnami")
 	a.checkKeys()
 }

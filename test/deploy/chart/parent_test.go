@@ -33,6 +33,23 @@ func parentWith(t *testing.T, parent, subchart string) string {
 	return dir
 }
 
+// emptyParent returns a parent chart without values and templates, in which the subchart has the alias etcd.
+func emptyParent(t *testing.T, subchart string) string {
+	dir := parentWith(t, "gateway", subchart)
+	check(t, errors.Join(os.Remove(dir+"/values.yaml"), os.RemoveAll(dir+"/templates")))
+	return dir
+}
+
+// releasedChart returns a directory with the chart of a commit.
+func releasedChart(t *testing.T, commit string) string {
+	dir := t.TempDir()
+	archive := `git -C "$0" archive -o "$1/chart.tar" "$2:contrib/helm/muster" && tar -C "$1" -xf "$1/chart.tar"`
+	if _, err := try("", "sh", "-c", archive, root, dir, commit); err != nil {
+		t.Skipf("the released chart is not in this checkout: %v", err)
+	}
+	return dir
+}
+
 // app is a release of a parent chart. Its name is app.
 type app struct {
 	*release
@@ -188,7 +205,7 @@ func (r *release) compactingPods() (n int) {
 func subchartOfAGateway(t *testing.T, r *release) {
 	const auth = "config.bcrypt-cost=4 auth.rbac.create=true "
 	a := newApp(r, "gateway", chartDir)
-	a.helm(auth + "auth.rbac.rootPassword=p")
+	a.helm(auth + "mode=bitnami auth.rbac.rootPassword=p")
 	a.awaitRefusalOfStrangers("app-etcd-0.app-etcd-headless")
 	r.client.Transport = asRoot{}
 	r.settle(3, 3)
@@ -204,7 +221,7 @@ func subchartOfAGateway(t *testing.T, r *release) {
 
 func subchartOfADatabase(_ *testing.T, r *release) {
 	a := newApp(r, "database", chartDir)
-	a.helm("replicaCount=1")
+	a.helm("mode=bitnami replicaCount=1")
 	r.settle(1, 1)
 	r.change(3, 3, func() { a.helm("") })
 	r.change(3, 3, func() { a.helm("image.tag=next") })
@@ -212,16 +229,9 @@ func subchartOfADatabase(_ *testing.T, r *release) {
 }
 
 func releasedSubchart(t *testing.T, r *release) {
-	released := t.TempDir()
-	archive := `git -C "$0" archive -o "$1/chart.tar" cba57176:contrib/helm/muster && tar -C "$1" -xf "$1/chart.tar"`
-	if _, err := try("", "sh", "-c", archive, root, released); err != nil {
-		t.Skipf("the released chart is not in this checkout: %v", err)
-	}
+	released := releasedChart(t, "cba57176")
 	a := &app{release: r}
-	use := func(subchart string) {
-		a.chart = parentWith(t, "gateway", subchart)
-		check(t, errors.Join(os.Remove(a.chart+"/values.yaml"), os.RemoveAll(a.chart+"/templates")))
-	}
+	use := func(subchart string) { a.chart = emptyParent(t, subchart) }
 	r.set = "app-muster"
 	use(released)
 	a.helm("replicas=1")

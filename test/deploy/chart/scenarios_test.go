@@ -44,6 +44,9 @@ func TestAsSubchart(t *testing.T) {
 		{"SubchartOfAGateway", "gateway", subchartOfAGateway},
 		{"SubchartOfADatabase", "database", subchartOfADatabase},
 		{"ReleasedSubchartKeepsNamesAndHistory", "alias", releasedSubchart},
+		{"ReleasedReplacementKeepsNamesAndAccess", "replacement", releasedReplacement},
+		{"InstalledReleaseKeepsItsMode", "mode", installedMode},
+		{"MoveKeepsTheAccessOfEtcd", "access", accessDuringAMove},
 		{"GatewayMovesFromEtcdAndBack", "gateway-move", gatewayMoves},
 		{"DatabaseMovesFromEtcd", "database-move", databaseMoves},
 	})

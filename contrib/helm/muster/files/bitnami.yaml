@@ -7,7 +7,7 @@
 #   [ADVICE, VALUE...]  is an error unless it is empty or one of the listed defaults
 #
 # The values that both charts have, such as resources and tolerations, are in values.yaml.
-# After a change here, run "make manifests".
+# Bitnami's modes ignore all other values, as Bitnami's chart does, unless they look misspelled.
 values:
   migration: {step: used, waitSeconds: used}  # muster's own; see values.yaml
 
@@ -66,6 +66,9 @@ values:
       certKeyFilename: ignored
       caFilename: ignored
     peer: *tls
+  client: *tls  # Mayastor's
+  peer: *tls    # Mayastor's
+  statefulset: {replicaCount: [use replicaCount]}  # before version 6
 
   autoCompactionMode: sets config.auto-compaction-mode
   autoCompactionRetention: sets config.auto-compaction-retention
@@ -139,10 +142,10 @@ values:
     ports: {client: *client, peer: *peer, metrics: *metrics}
     nodePorts:
       client: used
-      clientPort: [use service.nodePorts.client]
-      peer: &clientOnly [the Service has only the client port]
-      peerPort: *clientOnly
-      metrics: *clientOnly
+      clientPort: used
+      peer: ignored  # only members use the peer port
+      peerPort: ignored
+      metrics: &clientOnly [the Service has only the client port]
     extraPorts: *clientOnly
     clientPortNameOverride: used
     peerPortNameOverride: ignored
@@ -172,14 +175,14 @@ values:
     labels: used
     selector: used
   persistentVolumeClaimRetentionPolicy:
-    enabled: [the claims are always kept]
-    whenScaled: ignored
-    whenDeleted: ignored
+    enabled: used
+    whenScaled: used  # only Retain
+    whenDeleted: used
   extraVolumeClaimTemplates: [use extraVolumes]
   volumePermissions:
-    enabled: [use podSecurityContext.fsGroup]
-    image: ignored
-    resources: ignored
+    enabled: used
+    image: used  # has no default
+    resources: used
     resourcesPreset: ignored
 
   metrics:
@@ -208,32 +211,52 @@ values:
   disasterRecovery: {enabled: [use backup.to], cronjob: ignored, pvc: ignored}
   defrag: {enabled: ignored, cronjob: ignored}  # muster frees space by itself
 
-# etcd's variables in extraEnvVars. "flag" sets muster's flag of the same name, and so does
-# "milliseconds". Any other variable that begins with ETCD_ is an error.
+# etcd's variables in extraEnvVars. "flag" sets muster's flag of the same name, and so do
+# "seconds" and "milliseconds". ETCD_EXPERIMENTAL_X counts as ETCD_X. Any other variable that begins
+# with ETCD_ is an error.
 variables:
   ETCD_AUTO_COMPACTION_MODE: flag
   ETCD_AUTO_COMPACTION_RETENTION: flag
   ETCD_BCRYPT_COST: flag
+  ETCD_CORRUPT_CHECK_TIME: flag
   ETCD_CORS: flag
   ETCD_ENABLE_GRPC_GATEWAY: flag
   ETCD_ENABLE_PPROF: flag
   ETCD_GRPC_KEEPALIVE_INTERVAL: flag
   ETCD_GRPC_KEEPALIVE_MIN_TIME: flag
   ETCD_GRPC_KEEPALIVE_TIMEOUT: flag
+  ETCD_HOST_WHITELIST: flag
+  ETCD_INITIAL_CORRUPT_CHECK: flag
   ETCD_LOG_LEVEL: flag
   ETCD_MAX_CONCURRENT_STREAMS: flag
   ETCD_MAX_REQUEST_BYTES: flag
   ETCD_MAX_TXN_OPS: flag
   ETCD_METRICS: flag
   ETCD_QUOTA_BACKEND_BYTES: flag
+  ETCD_WARNING_UNARY_REQUEST_DURATION: flag
+  ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL: flag
+  ETCD_AUTH_TOKEN_TTL: seconds
   ETCD_ELECTION_TIMEOUT: milliseconds
   ETCD_HEARTBEAT_INTERVAL: milliseconds
   ETCD_BACKEND_BATCH_INTERVAL: ignored
   ETCD_BACKEND_BATCH_LIMIT: ignored
+  ETCD_BACKEND_BBOLT_FREELIST_TYPE: ignored
+  ETCD_BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES: ignored
+  ETCD_COMPACTION_BATCH_LIMIT: ignored
+  ETCD_COMPACTION_SLEEP_INTERVAL: ignored
+  ETCD_COMPACT_HASH_CHECK_ENABLED: ignored
+  ETCD_COMPACT_HASH_CHECK_TIME: ignored
   ETCD_DISABLE_PRESTOP: ignored
   ETCD_DISABLE_STORE_MEMBER_ID: ignored
   ETCD_INITIAL_CLUSTER_STATE: ignored
   ETCD_INITIAL_CLUSTER_TOKEN: ignored
+  ETCD_INITIAL_ELECTION_TICK_ADVANCE: ignored
+  ETCD_LOGGER: ignored
   ETCD_MAX_SNAPSHOTS: ignored
   ETCD_MAX_WALS: ignored
+  ETCD_PRE_VOTE: ignored
+  ETCD_SNAPSHOT_CATCHUP_ENTRIES: ignored
   ETCD_SNAPSHOT_COUNT: ignored
+  ETCD_STRICT_RECONFIG_CHECK: ignored
+  ETCD_UNSAFE_NO_FSYNC: ignored
+  ETCD_WARNING_APPLY_DURATION: ignored

@@ -6,14 +6,20 @@ table, the same part of the values, and its path.
 {{- $root := index . 0 }}
 {{- $table := index . 1 }}
 {{- $prefix := index . 3 }}
-{{- /* values.schema.json checks the other keys of the objects that both charts have. */}}
-{{- $shared := list "" "image." "service." "persistence." "networkPolicy." }}
+{{- /* values.schema.json checks muster's own values. */}}
+{{- $own := get $root.muster.known.values $prefix | default list }}
 {{- range $key, $value := index . 2 }}
   {{- $path := print $prefix $key }}
   {{- $rule := get $table $key }}
   {{- if not $rule }}
-    {{- if not (has $prefix $shared) }}
-      {{- fail (printf "%s is unknown; %s has %s" $path (trimSuffix "." $prefix) (keys $table | sortAlpha | join ", ")) }}
+    {{- if not (or (has $key $own) (kindIs "invalid" $value)) }}
+      {{- $_ := set $root.muster "unknown" $path }}
+      {{- $pattern := include "muster.misspellings" $key }}
+      {{- range concat $own (keys $table | sortAlpha) }}
+        {{- if and (regexMatch $pattern .) (ne (toString (get $table .)) "ignored") }}
+          {{- fail (printf "%s is unknown; did you mean %s%s? Otherwise set it to null" $path $prefix .) }}
+        {{- end }}
+      {{- end }}
     {{- end }}
   {{- else if kindIs "invalid" $value }}
   {{- else if kindIs "map" $rule }}
@@ -22,9 +28,9 @@ table, the same part of the values, and its path.
     {{- end }}
     {{- include "muster.applyTable" (list $root $rule ($value | default dict) (print $path ".")) }}
   {{- else }}
-    {{- /* A password must not rename a release that `helm template` renders. */}}
+    {{- /* Earlier charts chose their names by the other values. */}}
     {{- if not (regexMatch `^auth\.rbac\.(rootPassword|existingSecret)` $path) }}
-      {{- $_ := set $root.muster "found" true }}
+      {{- $_ := set $root.muster "found" (append $root.muster.found $path) }}
     {{- end }}
     {{- if kindIs "slice" $rule }}
       {{- $defaults := rest $rule | toStrings }}
@@ -37,6 +43,21 @@ table, the same part of the values, and its path.
     {{- end }}
   {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* A regular expression for the words that differ from the argument in case, in one letter, or in the order of two. */}}
+{{- define "muster.misspellings" }}
+{{- $words := list (print (regexQuoteMeta .) ".") }}
+{{- range $i := until (len .) }}
+  {{- $before := substr 0 $i $ | regexQuoteMeta }}
+  {{- $letter := substr $i (add1 $i | int) $ | regexQuoteMeta }}
+  {{- $after := substr (add1 $i | int) -1 $ }}
+  {{- $words = append $words (printf "%s(.?|.%s)%s" $before $letter (regexQuoteMeta $after)) }}
+  {{- if $after }}
+    {{- $words = append $words (print $before (trunc 1 $after | regexQuoteMeta) $letter (substr 1 -1 $after | regexQuoteMeta)) }}
+  {{- end }}
+{{- end }}
+{{- printf "(?i)^(%s)$" (join "|" $words) }}
 {{- end }}
 
 {{/* The argument lists the values, the path to set, the new value, and Bitnami's name for it. A flag in config has priority. */}}
@@ -68,7 +89,8 @@ table, the same part of the values, and its path.
   {{- fail "extraEnvVars must be a list" }}
 {{- end }}
 {{- range $values.extraEnvVars | default list }}
-  {{- $rule := get (last $) .name }}
+  {{- $variable := replace "ETCD_EXPERIMENTAL_" "ETCD_" .name }}
+  {{- $rule := get (last $) $variable }}
   {{- $value := kindIs "string" .value | ternary .value (toJson .value) }}
   {{- if not (hasPrefix "ETCD_" .name) }}
     {{- $env = append $env . }}
@@ -78,9 +100,13 @@ table, the same part of the values, and its path.
   {{- else if .valueFrom }}
     {{- fail (printf "muster doesn't support valueFrom for %s in extraEnvVars: give the value" .name) }}
   {{- else }}
-    {{- $flag := trimPrefix "ETCD_" .name | lower | replace "_" "-" }}
-    {{- if not (has $flag (first $).muster.ownFlags) }}
-      {{- $_ := set $config $flag (print $value (eq $rule "milliseconds" | ternary "ms" "")) }}
+    {{- $flag := trimPrefix "ETCD_" $variable | lower | replace "_" "-" }}
+    {{- /* As with --etcd-flags, a limit that muster can't have is replaced. */}}
+    {{- if and (eq $flag "max-request-bytes") (gt (int64 $value) 33554432) }}
+      {{- $value = "32MiB" }}
+    {{- end }}
+    {{- if not (or (has $flag (first $).muster.ownFlags) (and (eq $value "0") (has $flag (list "max-request-bytes" "max-txn-ops")))) }}
+      {{- $_ := set $config $flag (print $value (get (dict "milliseconds" "ms" "seconds" "s") $rule)) }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -102,7 +128,7 @@ table, the same part of the values, and its path.
 {{- define "muster.translateImage" }}
 {{- $image := .Values.image }}
 {{- $global := .muster.bitnami | ternary (.Values.global | default dict) dict }}
-{{- if .muster.found }}
+{{- if or .muster.found (eq .muster.mode "bitnami") }}
   {{- $registry := $global.imageRegistry | default $image.registry }}
   {{- $default := "ghcr.io/musterhq/muster" }}
   {{- if and (contains "etcd" (base $image.repository)) (not (contains "muster" (base $image.repository))) }}
@@ -117,7 +143,8 @@ table, the same part of the values, and its path.
     {{- $_ := set $image "repository" (print $registry "/" $image.repository) }}
   {{- end }}
 {{- end }}
-{{- range concat ($global.imagePullSecrets | default list) ($image.pullSecrets | default list) }}
+{{- range concat ($global.imagePullSecrets | default list) ($image.pullSecrets | default list)
+  (and (.Values.volumePermissions).enabled (.Values.volumePermissions.image).pullSecrets | default list) }}
   {{- $secret := kindIs "string" . | ternary (dict "name" .) . }}
   {{- $_ := set $.Values "imagePullSecrets" (append ($.Values.imagePullSecrets | default list) $secret | uniq) }}
 {{- end }}
@@ -143,21 +170,31 @@ table, the same part of the values, and its path.
 {{- end }}
 {{- $_ := set (set $v "podSecurityContext" (omit $pod "enabled")) "securityContext" (omit $container "enabled") }}
 
+{{- /* Kubernetes refuses a request above the limit, so the default request gives way. */}}
+{{- range $resource, $default := dict "cpu" "100m" "memory" "256Mi" }}
+  {{- $limit := get (($v.resources).limits | default dict) $resource }}
+  {{- if and $limit (eq (get ($v.resources.requests | default dict) $resource | toString) $default) }}
+    {{- $units := dict "m" 0.001 "M" 1e6 "Mi" 1048576 "G" 1e9 "Gi" 1073741824 }}
+    {{- $amount := include "muster.amount" (list $limit $units) | float64 }}
+    {{- if and $amount (lt $amount (include "muster.amount" (list $default $units) | float64)) }}
+      {{- $_ := set $v.resources.requests $resource $limit }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- $retention := $v.persistentVolumeClaimRetentionPolicy | default dict }}
+{{- if and $retention.enabled (ne ($retention.whenScaled | default "Retain") "Retain") }}
+  {{- fail "set persistentVolumeClaimRetentionPolicy.whenScaled=Retain: a recovery scales to 0, which would delete all data" }}
+{{- end }}
+
 {{- if eq (toString $v.podAntiAffinityPreset) "hard" }}
   {{- $_ := set $v "antiAffinity" "required" }}
 {{- else if ne ($v.podAntiAffinityPreset | default "soft") "soft" }}
   {{- fail "podAntiAffinityPreset must be soft or hard" }}
 {{- end }}
 
-{{- $allow := toString $v.networkPolicy.allowExternal }}
-{{- if eq (toJson $v.networkPolicy.clientsFrom) `[{"podSelector":{}}]` }}
-  {{- if eq $allow "true" }}
-    {{- $_ := set $v.networkPolicy "clientsFrom" list }}
-  {{- else if eq $allow "false" }}
-    {{- $labels := dict (print .muster.service "-client") "true" }}
-    {{- $_ := set $v.networkPolicy "clientsFrom" (list (dict "podSelector" (dict "matchLabels" $labels))) }}
-  {{- end }}
-{{- end }}
+{{- include "muster.checkAccess" . }}
+{{- $_ := set $v.networkPolicy "clientsFrom" (include "muster.clientsFrom" . | fromJsonArray) }}
 
 {{- if ($v.metrics).enabled }}
   {{- $scrape := merge (dict "prometheus.io/port" "2381") ($v.metrics.podAnnotations | default dict) (dict "prometheus.io/scrape" "true") }}
@@ -173,6 +210,25 @@ table, the same part of the values, and its path.
 {{- if and (($v.auth).tls).enabled (ne (include "muster.scheme" .) "https") }}
   {{- fail "auth.tls.enabled makes the parent chart connect with TLS, so set tls.enabled too" }}
 {{- end }}
+{{- end }}
+
+{{/* The init container of volumePermissions, for volumes to which Kubernetes doesn't apply fsGroup, such as hostPath. */}}
+{{- define "muster.volumePermissions" }}
+{{- $v := .Values }}
+{{- $image := $v.volumePermissions.image | default dict }}
+{{- $user := $v.securityContext.runAsUser | default $v.podSecurityContext.runAsUser | default 65532 | int }}
+{{- if not (and $image.repository (or $image.tag $image.digest)) }}
+  {{- fail (cat "volumePermissions.enabled needs an image with chown in volumePermissions.image.repository and .tag."
+    "Set volumePermissions.enabled=false unless the volumes ignore fsGroup, as hostPath and NFS do") }}
+{{- end }}
+{{- $repository := list (($v.global).imageRegistry | default $image.registry) $image.repository | compact | join "/" -}}
+name: volume-permissions
+image: {{ print $repository (empty $image.digest | ternary (print ":" $image.tag) (print "@" $image.digest)) | quote }}
+imagePullPolicy: {{ $image.pullPolicy | default "IfNotPresent" }}
+command: [chown, -R, "{{ $user }}", /var/lib/muster]
+securityContext: {runAsUser: 0, runAsNonRoot: false, allowPrivilegeEscalation: false}
+resources: {{ $v.volumePermissions.resources | default $v.resources | toJson }}
+volumeMounts: [{name: data, mountPath: /var/lib/muster}]
 {{- end }}
 
 {{/* Sets .muster.password. As in Bitnami's chart, authentication is on unless auth.rbac.create or auth.rbac.enabled turns it off. */}}

@@ -57,30 +57,6 @@ imagePullPolicy: {{ .pullPolicy }}
 {{- end }}
 {{- end }}
 
-{{/* The flags from .Values.config and .Values.backup. Kubernetes would expand $(NAME) in them, so each $ is doubled. */}}
-{{- define "muster.flags" -}}
-{{- $reserved := list "name" "cluster" "data-dir" "statefulset" "zone-label" "single" "seeds" "expect" "discover" "join-only" "join-token-file" "token" "token-file" "statefulset-token" "listen" "listen-metrics" "advertise" "peer-listen" "peer-advertise" "auto-tls" "tls-cert" "tls-key" "tls-ca" "tls-client-auth" "peer-tls-cert" "peer-tls-key" "peer-tls-ca" "etcd-flags" "root-password-file" -}}
-{{- $flags := include "muster.backupFlags" . | fromYaml }}
-{{- range $flag, $value := .Values.config }}
-{{- if has $flag $reserved }}
-{{- fail (printf "config.%s can't be set, because the chart manages this flag" $flag) }}
-{{- else if has $flag (list "role" "witness") }}
-{{- fail (printf "config.%s can't be set: all pods have the same flags, so none would vote with the data; use 3 replicas" $flag) }}
-{{- else if hasPrefix "backup-" $flag }}
-{{- fail (printf "config.%s can't be set; use the values under backup" $flag) }}
-{{- end }}
-{{- $_ := set $flags $flag $value }}
-{{- end }}
-{{- range $flag, $value := $flags }}
-{{- if kindIs "slice" $value }}
-{{- $value = join "," $value }}
-{{- else if not (kindIs "string" $value) }}
-{{- $value = toJson $value }}
-{{- end }}
-- {{ printf "--%s=%s" $flag $value | replace "$" "$$" | quote }}
-{{- end }}
-{{- end }}
-
 {{- define "muster.antiAffinity" -}}
 {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "muster.selector" . | fromYaml)) -}}
 {{- if eq .Values.antiAffinity "required" -}}

@@ -48,6 +48,10 @@ spec:
         matchLabels:
           {{- include "muster.selector" . | nindent 10 }}
   {{- end }}
+  {{- if (.Values.volumePermissions).enabled }}
+  initContainers:
+    - {{ include "muster.volumePermissions" . | indent 6 | trim }}
+  {{- end }}
   containers:
     - name: muster
       {{- include "muster.image" . | nindent 6 }}

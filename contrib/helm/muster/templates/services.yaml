@@ -30,7 +30,7 @@ spec:
     - name: {{ $service.clientPortNameOverride | default "client" }}
       port: 2379
       targetPort: client
-      {{- with and $external ($service.nodePorts).client }}
+      {{- with and $external (or ($service.nodePorts).client ($service.nodePorts).clientPort) }}
       nodePort: {{ int . }}
       {{- end }}
     {{- with (.Values.token).extraPort }}

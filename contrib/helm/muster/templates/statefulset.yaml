@@ -18,6 +18,9 @@ kind: StatefulSet
 {{ include "muster.metadata" (list . "") }}
   annotations:
     checksum/pod-template: {{ $checksum | quote }}
+    {{- if .muster.bitnami }}
+    muster/mode: {{ .muster.mode }}
+    {{- end }}
     {{- with .muster.step }}
     muster/migration-step: {{ . }}
     {{- end }}
@@ -26,6 +29,11 @@ spec:
   serviceName: {{ $name }}-headless
   # No pod is ready without a quorum, so the pods must start together.
   podManagementPolicy: Parallel
+  {{- if (.Values.persistentVolumeClaimRetentionPolicy).enabled }}
+  persistentVolumeClaimRetentionPolicy:
+    whenScaled: Retain
+    whenDeleted: {{ .Values.persistentVolumeClaimRetentionPolicy.whenDeleted | default "Retain" }}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "muster.selector" . | nindent 6 }}

@@ -8,3 +8,12 @@ directory, so that other subcharts keep their own definition.
 {{- $name := contains $chart .Release.Name | ternary .Release.Name (print .Release.Name "-" $chart) }}
 {{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 63 | trimSuffix "-" }}
 {{- end }}
+
+{{/* RisingWave finds the root password by these two templates. */}}
+{{- define "etcd.secretName" }}
+{{- ((.Values.auth).rbac).existingSecret | default (include "common.names.fullname" .) }}
+{{- end }}
+
+{{- define "etcd.secretPasswordKey" }}
+{{- and ((.Values.auth).rbac).existingSecret .Values.auth.rbac.existingSecretPasswordKey | default "etcd-root-password" }}
+{{- end }}
