@@ -1,4 +1,5 @@
 # Values that turn on the optional parts of the chart.
+mode: muster
 replicas: 0
 image: {digest: "sha256:0000000000000000000000000000000000000000000000000000000000000000"}
 imagePullSecrets: [{name: registry}]
@@ -38,3 +39,4 @@ podAnnotations: {note: "a: b"}
 extraEnv: [{name: GOMEMLIMIT, value: 2GiB}]
 extraVolumes: [{name: tmp, emptyDir: {}}]
 extraVolumeMounts: [{name: tmp, mountPath: /tmp}]
+persistentVolumeClaimRetentionPolicy: {enabled: true, whenDeleted: Delete}
