@@ -50,7 +50,7 @@ func TestClusterByEtcdsFlags(t *testing.T) {
 		}
 		awaitOutput(t, "written", ask(0, "put", "a", "b")...)
 		first.signals <- os.Interrupt
-		if code := first.wait(); code != cmdline.ExitOK || !strings.Contains(first.stderr.String(), "no effect: --peer-client-cert-auth --snapshot-count") {
+		if code := first.wait(); code != cmdline.ExitOK || !strings.Contains(first.stderr.String(), "no effect: --snapshot-count") {
 			t.Fatalf("exit %d, %s", code, first.stderr.String())
 		}
 		member(0, founders)

@@ -155,7 +155,7 @@ func TestEtcdsFlagsBecomeOurs(t *testing.T) {
 		cfg.Node.PeerTLS.CertFile != "pc" || cfg.Node.PeerTLS.KeyFile != "pk" || cfg.Node.PeerTLS.CAFile != "pca" {
 		t.Errorf("%+v, %+v", cfg.TLS, cfg.Node.PeerTLS)
 	}
-	if got := strings.Join(r.Ignored, " "); got != "--peer-client-cert-auth --pre-vote --snapshot-count --warning-apply-duration" {
+	if got := strings.Join(r.Ignored, " "); got != "--snapshot-count --warning-apply-duration" {
 		t.Errorf("reported as ignored: %s", got)
 	}
 	if notes := strings.Join(r.Notes, "\n"); len(r.Notes) != 1 || !strings.Contains(notes, "ETCD_PORT") {
@@ -196,6 +196,23 @@ func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 	}
 }
 
+// A flag is reported only if muster doesn't do what its value asks for.
+func TestFlagsThatAskForWhatMusterDoesAreNotReported(t *testing.T) {
+	const tls = "--listen-peer-urls=https://127.0.0.1:2380 --peer-cert-file=c --peer-key-file=k --peer-trusted-ca-file=ca "
+	for line, want := range map[string]string{
+		"--pre-vote --strict-reconfig-check --experimental-enable-lease-checkpoint --feature-gates=LeaseCheckpoint=true": "",
+		"--enable-v2=false --unsafe-no-fsync=false --proxy=off --peer-client-cert-auth=false":                            "",
+
+		tls + "--peer-client-cert-auth":       "",
+		tls + "--peer-client-cert-auth=false": "--peer-client-cert-auth=false (always on)",
+		"--pre-vote=false --enable-v2":        "--enable-v2 --pre-vote=false (always on)",
+	} {
+		if r, _, err := parseEtcd(t, nil, strings.Fields(line)...); err != nil || strings.Join(r.Ignored, " ") != want {
+			t.Errorf("%s: got %+v, %v; want %q", line, r, err, want)
+		}
+	}
+}
+
 func TestEtcdsConfigurationFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "etcd.conf.yml")
 	if err := os.WriteFile(file, []byte(`
@@ -228,7 +245,7 @@ peer-transport-security:
 		}
 		if cfg.Node.Name != "a" || cfg.Node.DataDir != "a.etcd" || cfg.Node.HeartbeatInterval != 200*time.Millisecond ||
 			len(cfg.Node.Seeds) != 2 || !cfg.TLS.ClientAuth || cfg.TLS.CertFile != "c" || len(cfg.TLS.AllowedHostnames) != 1 ||
-			strings.Join(r.Ignored, " ") != "--peer-client-cert-auth" {
+			strings.Join(r.Ignored, " ") != "--peer-client-cert-auth (--listen-peer-urls has http, so members connect without TLS)" {
 			t.Errorf("%+v, %s", cfg, r.Ignored)
 		}
 	}
@@ -312,7 +329,7 @@ func TestEtcdsPeerSecurity(t *testing.T) {
 		"plain":     {nil, muster.PeerTLS{}, ""},
 		"their own": {append(secure, "--peer-auto-tls"), muster.PeerTLS{Auto: true}, ""},
 		"their own, and more": {append(secure, "--peer-auto-tls", "--peer-client-cert-auth", "--peer-crl-file=x"),
-			muster.PeerTLS{Auto: true}, "--peer-crl-file (with --peer-auto-tls"},
+			muster.PeerTLS{Auto: true}, "--peer-crl-file --peer-client-cert-auth (with --peer-auto-tls"},
 		"their own, plain": {[]string{"--peer-auto-tls"}, muster.PeerTLS{}, "without TLS"},
 		"files, plain":     {append(files, "--peer-cert-allowed-cn=a"), muster.PeerTLS{}, "without TLS"},
 		"files":            {append(slices.Clone(files), secure...), muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca"}, ""},

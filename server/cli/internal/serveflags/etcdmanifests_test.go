@@ -17,7 +17,7 @@ type manifest struct {
 // Command lines, environments and files as they are met, with what they come from.
 // Addresses of documentation (RFC 5737) stand for those of machines.
 var manifests = []manifest{
-	{name: "kubeadm 1.33, init", idle: "--snapshot-count --peer-client-cert-auth",
+	{name: "kubeadm 1.33, init", idle: "--snapshot-count",
 		line: `--advertise-client-urls=https://192.0.2.1:2379 --cert-file=/etc/kubernetes/pki/etcd/server.crt
 			--client-cert-auth=true --data-dir=/var/lib/etcd --experimental-initial-corrupt-check=true
 			--experimental-watch-progress-notify-interval=5s --initial-advertise-peer-urls=https://192.0.2.1:2380
@@ -28,7 +28,7 @@ var manifests = []manifest{
 			--peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --snapshot-count=10000
 			--trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt`},
 	{name: "kubeadm 1.34, join, IPv6",
-		idle: "--snapshot-count --peer-client-cert-auth",
+		idle: "--snapshot-count",
 		line: `--advertise-client-urls=https://[2001:db8::2]:2379 --cert-file=/etc/kubernetes/pki/etcd/server.crt
 			--client-cert-auth=true --data-dir=/var/lib/etcd --feature-gates=InitialCorruptCheck=true
 			--watch-progress-notify-interval=5s --initial-advertise-peer-urls=https://[2001:db8::2]:2380
@@ -40,14 +40,14 @@ var manifests = []manifest{
 			--snapshot-count=10000 --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt`},
 	{name: "Kubernetes, hack/lib/etcd.sh", line: "--advertise-client-urls http://127.0.0.1:2379 --data-dir " +
 		"/tmp/test-etcd.XXXXXX --listen-client-urls http://127.0.0.1:2379 --listen-peer-urls http://localhost:0 --log-level=warn"},
-	{name: "Kubernetes, GCE manifest", idle: "--peer-client-cert-auth",
+	{name: "Kubernetes, GCE manifest",
 		env: "TARGET_STORAGE=etcd3 ETCD_PORT=tcp://10.0.0.1:2379",
 		line: `--name=etcd-m --listen-peer-urls=https://192.0.2.1:2380 --initial-advertise-peer-urls=https://192.0.2.1:2380
 			--advertise-client-urls=http://127.0.0.1:2379 --listen-client-urls=http://127.0.0.1:2379 --data-dir=/var/etcd/data
 			--initial-cluster-state=new --initial-cluster=etcd-m=https://192.0.2.1:2380
 			--peer-trusted-ca-file=/etc/srv/kubernetes/etcd-ca.crt --peer-cert-file=/etc/srv/kubernetes/etcd-peer.crt
 			--peer-key-file=/etc/srv/kubernetes/etcd-peer.key -peer-client-cert-auth --experimental-initial-corrupt-check=true`},
-	{name: "k3s, embedded", idle: "--peer-client-cert-auth --snapshot-count --logger", file: `
+	{name: "k3s, embedded", idle: "--snapshot-count --logger", file: `
 advertise-client-urls: https://192.0.2.1:2379
 client-transport-security:
   cert-file: /var/lib/rancher/k3s/server/tls/etcd/server-client.crt
@@ -117,8 +117,7 @@ snapshot-count: 10000
 			--initial-cluster infra1=http://127.0.0.1:12380,infra2=http://127.0.0.1:22380,infra3=http://127.0.0.1:32380
 			--initial-cluster-state new --enable-pprof`},
 	{name: "etcd's end-to-end tests",
-		idle: "--snapshot-count --strict-reconfig-check --feature-gates " +
-			"CompactHashCheck --compact-hash-check-time --snapshot-catchup-entries",
+		idle: "--snapshot-count --strict-reconfig-check=false (always on) --compact-hash-check-time --snapshot-catchup-entries",
 		line: `--name=test-0 --listen-client-urls=https://localhost:20000 --advertise-client-urls=https://localhost:20000
 			--listen-peer-urls=https://localhost:20001 --initial-advertise-peer-urls=https://localhost:20001
 			--initial-cluster-token=new --data-dir=/tmp/member-0 --snapshot-count=10000
@@ -175,8 +174,8 @@ snapshot-count: 10000
 			ETCD_INITIAL_CLUSTER=default=http://localhost:2380 ETCD_INITIAL_CLUSTER_TOKEN=etcd-cluster
 			ETCD_INITIAL_CLUSTER_STATE=new`},
 	{name: "etcd.conf.yml.sample",
-		idle: "--snapshot-count --max-snapshots --max-wals --discovery-fallback --strict-reconfig-check " +
-			"--peer-client-cert-auth --self-signed-cert-validity --logger --proxy --proxy-failure-wait " +
+		idle: "--snapshot-count --max-snapshots --max-wals --discovery-fallback --strict-reconfig-check=false (always on) " +
+			"--self-signed-cert-validity --logger --proxy-failure-wait " +
 			"--proxy-refresh-interval --proxy-dial-timeout --proxy-write-timeout --proxy-read-timeout", file: `
 name: 'default'
 data-dir:

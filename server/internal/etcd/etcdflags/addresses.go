@@ -179,7 +179,7 @@ func (t *translator) peers() {
 			t.note("--listen-peer-urls has http and https: once all members have https, all addresses accept only TLS")
 		}
 	} else {
-		t.ignore("--listen-peer-urls has http, so members connect without TLS", append(peerFiles, "peer-auto-tls")...)
+		t.ignore("--listen-peer-urls has http, so members connect without TLS", append(peerFiles, "peer-auto-tls", "peer-client-cert-auth")...)
 	}
 	if !t.planDiscovery() {
 		t.cluster()
@@ -220,7 +220,7 @@ func (t *translator) peerSecurity() {
 	switch {
 	case t.isTrue("peer-auto-tls") && cert == "" && key == "":
 		t.set("peer-auto-tls", "true")
-		t.ignore("with --peer-auto-tls, members don't verify each other's certificates", peerFiles...)
+		t.ignore("with --peer-auto-tls, members don't verify each other's certificates", append(peerFiles, "peer-client-cert-auth")...)
 		return
 	case t.hasToken && cert == "" && key == "":
 		t.ignore("the cluster issues the members' certificates, because it has a cluster token", peerFiles...)
@@ -234,5 +234,6 @@ func (t *translator) peerSecurity() {
 	case ca == "":
 		t.set("peer-tls-system-roots", "true") // as in etcd
 	}
+	t.alwaysOn("peer-client-cert-auth")
 	t.copyGiven(peerFiles...)
 }

@@ -137,7 +137,8 @@ func (t *translator) isBool(name string) bool {
 	if flag, _ := equivalent(name); flag != "" && name != "feature-gates" {
 		return t.serve.Lookup(flag).Value.Type() == "bool"
 	}
-	return slices.Contains(ignoredBools, name) || name == "force-new-cluster" || strings.HasPrefix(name, "discovery-insecure-")
+	return slices.Contains(ignoredBools, name) || slices.Contains(alwaysOn, name) ||
+		name == "force-new-cluster" || name == "peer-client-cert-auth" || strings.HasPrefix(name, "discovery-insecure-")
 }
 
 // environment reads the variables ETCD_... for flags that are not on the command line.
@@ -171,7 +172,9 @@ func (t *translator) translate() {
 		switch {
 		case refused[name] != "" && v != "" && !isFalse(v):
 			t.errorf("--%s is not supported: %s", name, strings.ReplaceAll(refused[name], "`", ""))
-		case slices.Contains(ignored, name) || slices.Contains(ignoredBools, name):
+		case slices.Contains(alwaysOn, name):
+			t.alwaysOn(name)
+		case slices.Contains(ignored, name) && v != "" && name+"="+v != "proxy=off", slices.Contains(ignoredBools, name) && !isFalse(v):
 			t.Ignored = append(t.Ignored, "--"+name)
 		case slices.Contains(sameFlags, name) && v != "":
 			t.copy(name)
@@ -225,6 +228,13 @@ func (t *translator) ignore(reason string, names ...string) {
 	}
 	if len(given) > 0 {
 		t.Ignored = append(t.Ignored, fmt.Sprintf("%s (%s)", strings.Join(given, " "), reason))
+	}
+}
+
+// alwaysOn records that a flag has no effect if the user has tried to switch it off.
+func (t *translator) alwaysOn(name string) {
+	if isFalse(t.given[name]) {
+		t.Ignored = append(t.Ignored, "--"+name+"=false (always on)")
 	}
 }
 

@@ -27,7 +27,7 @@ var mappedFlags = []struct{ etcd, muster, note string }{
 	{"listen-peer-urls", "peer-listen", ""},
 	{"listen-client-urls", "listen", ""},
 	{"listen-client-http-urls", "listen", "more addresses; each one serves gRPC and HTTP"},
-	{"feature-gates", "initial-corrupt-check", "from the gate `InitialCorruptCheck`; other gates have no effect"},
+	{"feature-gates", "initial-corrupt-check", "from the gate `InitialCorruptCheck`; `CompactHashCheck` and the gates for lease checkpoints are always on, and others have no effect"},
 	{"initial-advertise-peer-urls", "peer-advertise", "only one address is used: the first that `--initial-cluster` has, too"},
 	{"initial-cluster", "seeds", "sets `--single` if it lists only this member"},
 	{"initial-cluster-token", "cluster", "default: `etcd-cluster`"},
@@ -69,6 +69,7 @@ var ownFlags = map[string]string{
 	"wal-dir":                            "is read when etcd's data is imported; muster keeps its own log in the data directory",
 	"initial-cluster-state":              "with `existing`, an empty node founds a cluster only with a majority of `new` nodes, and joins without --initial-cluster-token",
 	"force-new-cluster":                  "runs `muster recover force-new` before the start, once",
+	"peer-client-cert-auth":              "always on with `--peer-cert-file`; needs `--peer-trusted-ca-file`",
 	"discovery-srv":                      "takes `--initial-cluster` from the SRV records of a domain",
 	"discovery-srv-name":                 "suffix of the service in these records",
 	"discovery-endpoints":                "takes `--initial-cluster` from a discovery service: a cluster of etcd or muster",
@@ -84,7 +85,15 @@ var ownFlags = map[string]string{
 
 const forService = "for `--discovery-endpoints`, as in etcd"
 
-// ignored lists the etcd flags that muster accepts but ignores, because the feature is either absent or always on.
+// alwaysOn lists the boolean flags of etcd for what muster always does. Only the value false is reported as ignored.
+var alwaysOn = strings.Fields(`
+	strict-reconfig-check pre-vote socket-reuse-address peer-skip-client-san-verification
+	compact-hash-check-enabled enable-lease-checkpoint enable-lease-checkpoint-persist`)
+
+// alwaysOnGates lists the feature gates that have replaced flags in [alwaysOn].
+var alwaysOnGates = strings.Fields("CompactHashCheck LeaseCheckpoint LeaseCheckpointPersist")
+
+// ignored lists the etcd flags that muster accepts but ignores, because it lacks the feature.
 // Boolean flags are in [ignoredBools].
 var ignored = strings.Fields(`
 	snapshot-count max-snapshots max-wals snapshot-catchup-entries
@@ -97,13 +106,10 @@ var ignored = strings.Fields(`
 	bootstrap-defrag-threshold-megabytes max-learners downgrade-check-time wait-cluster-ready-timeout
 	proxy proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout proxy-read-timeout`)
 
-// ignoredBools are the boolean flags of etcd that are accepted and have no effect.
+// ignoredBools are the boolean flags of etcd for what muster never does. Only the value true is reported as ignored.
 var ignoredBools = strings.Fields(`
-	initial-election-tick-advance memory-mlock socket-reuse-port socket-reuse-address
-	strict-reconfig-check pre-vote
-	peer-client-cert-auth peer-skip-client-san-verification enable-log-rotation
-	compact-hash-check-enabled unsafe-no-fsync enable-v2 debug stop-grpc-service-on-defrag
-	txn-mode-write-with-shared-buffer enable-lease-checkpoint enable-lease-checkpoint-persist set-member-localaddr`)
+	initial-election-tick-advance memory-mlock socket-reuse-port enable-log-rotation unsafe-no-fsync enable-v2 debug
+	stop-grpc-service-on-defrag txn-mode-write-with-shared-buffer set-member-localaddr`)
 
 // obsolete are flags of etcd 0.4, which etcd still accepts on the command line and ignores.
 var obsolete = strings.Fields(`
@@ -112,7 +118,7 @@ var obsolete = strings.Fields(`
 
 // Names returns the names of all flags of etcd that are known, without dashes.
 func Names() []string {
-	names := slices.Concat(sameFlags, ignored, ignoredBools, slices.Collect(maps.Keys(refused)), slices.Collect(maps.Keys(ownFlags)))
+	names := slices.Concat(sameFlags, ignored, ignoredBools, alwaysOn, slices.Collect(maps.Keys(refused)), slices.Collect(maps.Keys(ownFlags)))
 	for _, f := range mappedFlags {
 		names = append(names, f.etcd)
 	}
@@ -142,6 +148,8 @@ func effect(name string) string {
 		return "refused; " + refused[name]
 	case ownFlags[name] != "":
 		return ownFlags[name]
+	case slices.Contains(alwaysOn, name):
+		return "always on"
 	case flag == "":
 		return "no effect"
 	case note == "":

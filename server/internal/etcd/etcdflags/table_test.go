@@ -10,12 +10,14 @@ import (
 )
 
 func TestListOfFlagsIsGenerated(t *testing.T) {
-	var changed, unchanged, without []string
+	var changed, unchanged, without, always []string
 	for _, name := range Names() {
 		quoted := "`--" + name + "`"
 		switch text := effect(name); text {
 		case "no effect":
 			without = append(without, quoted)
+		case "always on":
+			always = append(always, quoted)
 		case quoted:
 			unchanged = append(unchanged, quoted)
 		default:
@@ -23,6 +25,7 @@ func TestListOfFlagsIsGenerated(t *testing.T) {
 		}
 	}
 	lists := "\nThese flags have the same name and meaning in muster: " + strings.Join(unchanged, ", ") +
+		".\n\nThese flags are always on, and muster warns if they are false: " + strings.Join(always, ", ") +
 		".\n\nThese flags are accepted and have no effect: " + strings.Join(without, ", ") + ".\n"
 	wrapped := regexp.MustCompile(`(.{1,100})[ \n]`).ReplaceAllString(lists, "$1\n")
 	table := generated.Header("etcd", "`muster serve`") + strings.Join(changed, "")

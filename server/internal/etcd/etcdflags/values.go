@@ -3,6 +3,7 @@ package etcdflags
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -122,6 +123,7 @@ func (t *translator) featureGates() {
 		switch name = strings.TrimSpace(name); {
 		case err != nil:
 			t.errorf("--feature-gates %q: want NAME=true or NAME=false, separated by commas", gate)
+		case on && slices.Contains(alwaysOnGates, name):
 		case name != "InitialCorruptCheck":
 			noEffect = append(noEffect, name)
 		case t.given["initial-corrupt-check"] == "":
