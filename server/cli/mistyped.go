@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -109,6 +110,11 @@ func suggestFlag(cmd *cobra.Command, err error) error {
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if !ok {
 		return config.FlagError(err)
+	}
+	// etcd also accepts its flags with one dash, which pflag takes for a group of shorthands.
+	name, _, _ := strings.Cut(cmp.Or(unknown.GetSpecifiedShortnames(), unknown.GetSpecifiedName()), "=")
+	if config.IsEtcds(cmd.Flags(), name) {
+		return fmt.Errorf("unknown flag: --%s, which is etcd's; to use etcd's flags, add --etcd-flags. %s", name, config.EtcdNamesHint)
 	}
 	var known []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })

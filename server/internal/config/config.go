@@ -67,6 +67,18 @@ func Load(flags *pflag.FlagSet, env map[string]string) (warnings []string, err e
 	return warnings, err
 }
 
+// EtcdNames is the key of an annotation of the flag --etcd-flags, which lists the names of etcd's settings.
+const EtcdNames = "etcd-names"
+
+// EtcdNamesHint tells the user where to find muster's names for etcd's settings.
+const EtcdNamesHint = "`muster serve --etcd-flags --help` lists muster's own name for each setting"
+
+// IsEtcds reports whether flags are those of `muster serve`, and name is a setting of etcd.
+func IsEtcds(flags *pflag.FlagSet, name string) bool {
+	f := flags.Lookup("etcd-flags")
+	return f != nil && slices.Contains(f.Annotations[EtcdNames], strings.TrimPrefix(name, "experimental-"))
+}
+
 // sourceAnnotation is the key of a flag's annotation that holds the result of [Source].
 const sourceAnnotation = "source"
 
@@ -108,7 +120,9 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 		default:
 			// Unknown variables are not errors: Kubernetes sets MUSTER_PORT and others
 			// if there is a service named muster.
-			if similar := Closest(name, known); similar != "" {
+			if IsEtcds(flags, name) {
+				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; %s", variable, EtcdNamesHint))
+			} else if similar := Closest(name, known); similar != "" {
 				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; did you mean %s?",
 					variable, Variable(similar)))
 			}
@@ -151,6 +165,10 @@ func setKey(flags *pflag.FlagSet, known []string, seen map[string]bool, key stri
 	value, ok := Scalar(node)
 	switch {
 	case !slices.Contains(known, key):
+		if IsEtcds(flags, key) {
+			return fmt.Errorf("unknown key %q, which is etcd's; for a configuration file of etcd, run "+
+				"`muster serve --etcd-flags --config-file FILE`. %s", key, EtcdNamesHint)
+		}
 		if similar := Closest(key, known); similar != "" {
 			return fmt.Errorf("unknown key %q; did you mean %q?", key, similar)
 		}

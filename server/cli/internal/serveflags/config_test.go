@@ -70,6 +70,8 @@ func TestConfigFileFaultsAreNamed(t *testing.T) {
 	for _, tt := range []struct{ file, says string }{
 		{"name: a\nelecton-timeout: 1s\n", `:2: unknown key "electon-timeout"; did you mean "election-timeout"?`},
 		{"colour: red\n", `:1: unknown key "colour"; the keys are the flags that`},
+		{"listen-client-urls: x\n", "muster serve --etcd-flags --config-file"},
+		{"peer-transport-security: {cert-file: c}\n", "muster serve --etcd-flags --config-file"},
 		{"config: x\n", `unknown key "config"`},
 		{"single: perhaps\n", `:1: single: `},
 		{"single:\n", `:1: single: the value is missing`},

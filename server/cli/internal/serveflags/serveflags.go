@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
 // Flags holds the values of the flags. Each flag can also be set by an environment
@@ -286,6 +288,7 @@ func (f *Flags) registerLog(set *pflag.FlagSet) {
 	set.String("config", "", "YAML file with these flags as keys, without the dashes in front")
 	set.BoolVar(&f.EtcdFlags, "etcd-flags", false,
 		"accept etcd's flags, ETCD_... environment variables and configuration file instead of muster's flags")
+	_ = set.SetAnnotation("etcd-flags", config.EtcdNames, slices.Concat(etcdflags.Names(), etcdflags.FileKeys(), []string{"config-file"}))
 }
 
 // ServerConfig returns the configuration that the flags describe.

@@ -3,6 +3,7 @@ package etcdflags
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -12,6 +13,9 @@ import (
 
 	"github.com/musterhq/muster/server/internal/config"
 )
+
+// FileKeys returns the names that only etcd's configuration file has at its top level.
+func FileKeys() []string { return slices.Sorted(maps.Keys(sections)) }
 
 // sections maps each section of etcd's configuration file to the prefix of its flags.
 var sections = map[string]string{
