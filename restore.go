@@ -37,6 +37,9 @@ type RestoreOptions struct {
 	// started with neither Config.Seeds nor Config.Discovery. It then won't found a cluster alone, even with
 	// Config.Single.
 	Seeds string
+	// Origin, if not nil, says how recent the snapshot is. It is read when the callback has returned, so the callback
+	// may fill it in.
+	Origin *cluster.Origin
 }
 
 // Restore is [RestoreWithFeatures] without a context and without features.
@@ -96,7 +99,7 @@ func Retire(dir, name string) (moved bool, err error) {
 
 // check validates opt for a restore to dir, and returns it with the default name filled in. Errors match ErrConfig.
 func (opt RestoreOptions) check(dir string) (offline.Founder, error) {
-	out := offline.Founder{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds)}
+	out := offline.Founder{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds), Origin: opt.Origin}
 	var faults []error
 	fault := func(format string, args ...any) { faults = append(faults, wording.Errorf(format, args...)) }
 	if dir == "" {

@@ -21,11 +21,16 @@ var (
 		"{node} was restored from a snapshot and no longer responds; it may have founded a cluster",
 		"start it again, or start a node with an empty data directory at its address; if neither is possible, "+
 			"stop all nodes, delete their data directories, and restore again")
-	ConflictSnapshotsDiffer = reason[func(node, itsSnapshot, snapshot string) Reason](event.CodeConflictSnapshotsDiffer,
+	ConflictSnapshotsDiffer = reason[func(node string, origins []string) Reason](event.CodeConflictSnapshotsDiffer,
 		"{node} was restored from a different snapshot than this node, with different options, or by an earlier "+
-			"release ({its snapshot} there, {snapshot} here); neither serves",
-		"stop the node that has the wrong data and delete its data directory; then start it empty, or restore "+
-			"the same file with the same options first")
+			"release, so neither serves: {origins}",
+		"choose the node whose data you keep; each restore has printed its revision. Stop the nodes with another snapshot, "+
+			"and move their data directories away. Then start them empty, or restore the same file with the same options first")
+	ConflictSnapshotsDifferInAge = reason[func(node string, origins, keep, others []string) Reason](
+		event.CodeConflictSnapshotsDiffer, "",
+		"first start any restored node that is not listed, because its data may be newer. Of those listed, keep the data of "+
+			"{keep}, which is the newest: stop {others}, move the data directory away there, and start again with an empty one. "+
+			"To serve older data instead, restore that snapshot on all nodes")
 	ConflictRestoredNode = reason[func(node string, itsCluster cluster.ClusterID) Reason](event.CodeConflictRestoredNode,
 		"this node was restored from a snapshot, but {node} is in cluster {its cluster}, which was not founded "+
 			"from that snapshot; this node does not serve",

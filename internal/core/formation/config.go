@@ -68,6 +68,8 @@ type Config struct {
 	Alone []byte
 	// ListedByRestore is set if restoring a backup has stored seed addresses. Configured seeds override them.
 	ListedByRestore bool
+	// Origin says how recent the backup of a restored node is. It is used in messages only.
+	Origin cluster.Origin
 	// ListenTicks is how long a node in Single mode waits before it founds a cluster. It may
 	// have lost its disk, and the other members need that time to dial it again. Founders in
 	// other modes wait half as long. See listen.go.

@@ -1,6 +1,8 @@
 package formation
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
@@ -170,4 +172,52 @@ func (f *Formation) explainRestored(x wire.Identity) event.Reason {
 		return diagnose.About(x.NodeID, x.PeerAddr, diagnose.SeedRefuses(node, p.refusal.Reason, fix))
 	}
 	return diagnose.About(x.NodeID, x.PeerAddr, diagnose.RestoredNodeMissing(node))
+}
+
+// explainBackupsDiffer explains that peer p was restored from another backup than this node. The advice considers all
+// restored nodes that respond, so that it is the same on each of them.
+func (f *Formation) explainBackupsDiffer(p *peer) event.Reason {
+	all := []wire.Hello{{Self: f.cfg.Self, Backup: f.d.Backup, Origin: f.cfg.Origin}}
+	for q := range f.allPeers() {
+		if q.live && q.hello.Backup != "" {
+			all = append(all, q.hello)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b wire.Hello) int { return cmp.Compare(a.Self.Name, b.Self.Name) })
+	// A member that has lost the leadership may have a high revision from entries that were never committed, and lack
+	// acknowledged ones. So if all logs are known, compare them as a Raft election does.
+	byLog := !slices.ContainsFunc(all, func(h wire.Hello) bool { return h.Origin.Term == 0 })
+	compare := func(a, b wire.Hello) int {
+		if byLog {
+			return cmp.Or(cmp.Compare(a.Origin.Term, b.Origin.Term), cmp.Compare(a.Origin.Index, b.Origin.Index))
+		}
+		return cmp.Compare(a.Origin.Revision, b.Origin.Revision)
+	}
+	newest, known := slices.MaxFunc(all, compare), true
+	var origins, keep, drop []string
+	for _, h := range all {
+		origins = append(origins, h.Self.Name+" has "+describeOrigin(h))
+		if h.Backup == newest.Backup {
+			keep = append(keep, h.Self.Name)
+			continue
+		}
+		drop = append(drop, h.Self.Name)
+		known = known && h.Origin.Revision != 0 && (byLog || compare(h, newest) < 0) // equal logs have the same writes
+	}
+	if !known || len(drop) == 0 {
+		return diagnose.ConflictSnapshotsDiffer(p.describe(), origins)
+	}
+	return diagnose.ConflictSnapshotsDifferInAge(p.describe(), origins, keep, drop)
+}
+
+// describeOrigin describes the backup from which the sender of h was restored.
+func describeOrigin(h wire.Hello) string {
+	switch o := h.Origin; {
+	case o.Revision == 0:
+		return "snapshot " + h.Backup
+	case o.Term == 0:
+		return fmt.Sprintf("revision %d (snapshot %s)", o.Revision, h.Backup)
+	default:
+		return fmt.Sprintf("revision %d (from a log that ends in term %d at index %d)", o.Revision, o.Term, o.Index)
+	}
 }

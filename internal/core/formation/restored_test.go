@@ -3,8 +3,10 @@ package formation
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -143,5 +145,33 @@ func TestAcceptedGenesisBlocksRestore(t *testing.T) {
 	w.start(b)
 	if w.run(100); !w.allIn() || b.disk.Backup != "monday" {
 		t.Errorf("the nodes are not in the restored cluster:\n%s", w.state())
+	}
+}
+
+// All nodes must name the same data to keep, and never data that may lack an acknowledged write.
+func TestDifferentBackupsAreRanked(t *testing.T) {
+	type origins = [3]cluster.Origin
+	for want, all := range map[string]origins{
+		"keep the data of c, which is the newest: stop a and b": {{Revision: 5}, {Revision: 7}, {Revision: 9}},
+		"keep the data of b and c, which is the newest: stop a": {{Revision: 5}, {Revision: 7}, {Revision: 7}},
+		"keep the data of b, which is the newest: stop a and c": {
+			{Revision: 9, Term: 2, Index: 20}, {Revision: 7, Term: 3, Index: 18}, {Revision: 6, Term: 3, Index: 17},
+		},
+		"choose the node": {{}, {Revision: 7}, {Revision: 9}}, // an earlier release has restored a
+	} {
+		w, seeds := newWorld(), []string{"a", "b", "c"}
+		for i, host := range seeds {
+			n := w.add(host, Static, seeds, byte(i+1))
+			w.restore(n, fmt.Sprint(all[i]))
+			n.cfg.Origin = all[i]
+			w.start(n)
+		}
+		w.run(100)
+		for _, n := range w.nodes {
+			why := n.f.Why()
+			if len(why) != 1 || !strings.Contains(why[0].WayOut, want) || !strings.Contains(why[0].Text, "b has revision 7") {
+				t.Errorf("%s says %+v, want %q", n.host, why, want)
+			}
+		}
 	}
 }

@@ -175,7 +175,7 @@ func (f *Formation) explainPeer(x problem) event.Reason {
 	case k == whyRestoreBlocked:
 		return diagnose.RestoreBlocked(node)
 	case k == whyBackupsDiffer:
-		return diagnose.ConflictSnapshotsDiffer(node, p.hello.Backup, f.d.Backup)
+		return f.explainBackupsDiffer(p)
 	}
 	panic(fmt.Sprintf("formation: no reason for a problem of kind %d", x.kind))
 }
@@ -286,8 +286,11 @@ func (f *Formation) explainNoCluster() []event.Reason {
 func (f *Formation) explainNotFounded() []event.Reason {
 	var reasons []event.Reason
 	founders, problems := f.founders()
-	for _, p := range problems {
-		reasons = append(reasons, f.explain(p))
+	for i, p := range problems {
+		isRepeated := p.kind == whyBackupsDiffer && slices.ContainsFunc(problems[:i], func(x problem) bool { return x.kind == p.kind })
+		if !isRepeated { // the first such reason describes all nodes
+			reasons = append(reasons, f.explain(p))
+		}
 	}
 	switch {
 	case f.attempt != nil:

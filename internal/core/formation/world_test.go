@@ -116,7 +116,7 @@ func (n *node) member() bool { return n.disk.Stage == wire.InCluster }
 func (n *node) hello() wire.Hello {
 	h := wire.Hello{
 		Protocol: wire.MinProtocol, Cluster: n.cfg.Cluster, ClusterID: n.disk.ClusterID,
-		Self: n.cfg.Self, Stage: n.disk.stage(), Seeds: sortedSet(n.cfg.Seeds), Backup: n.disk.Backup,
+		Self: n.cfg.Self, Stage: n.disk.stage(), Seeds: sortedSet(n.cfg.Seeds), Backup: n.disk.Backup, Origin: n.cfg.Origin,
 	}
 	if n.f != nil {
 		h.Pin = n.f.Pinned()

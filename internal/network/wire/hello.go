@@ -113,6 +113,8 @@ type Hello struct {
 	// Backup identifies the backup that the sender was restored from or, for a member, that
 	// its cluster was founded from.
 	Backup string `json:"backup,omitempty"`
+	// Origin says how recent that backup is, until the sender is a member. Earlier releases don't send it.
+	Origin cluster.Origin `json:"origin,omitzero"`
 
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
 	Program  Program          `json:"program,omitempty"`

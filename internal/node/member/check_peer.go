@@ -16,7 +16,7 @@ func (v *View) Hello() wire.Hello {
 		ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy, Kept: v.kept,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version, Backup: v.backup,
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault, HasLeader: v.Status.Leader != 0,
-		Log: v.log, Diverged: v.diverged, Duplicate: v.Duplicate, Program: v.cfg.Program,
+		Log: v.log, Diverged: v.diverged, Duplicate: v.Duplicate, Program: v.cfg.Program, Origin: v.origin,
 	}
 	// If features are required, demand a newer protocol version. That keeps out releases that can't check features.
 	if len(v.required) > 0 {

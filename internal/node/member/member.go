@@ -158,7 +158,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 			TickMillis: int(cfg.Heartbeat.Milliseconds()), Term: m.state.restoredTerm(cfg.Started),
 			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat),
 			Existing:    cfg.Existing, HasHostName: cfg.HasHostName, Aliases: cfg.Aliases,
-			ListedByRestore: m.state.Restored != nil && len(m.state.Restored.Seeds) > 0,
+			ListedByRestore: m.state.Restored != nil && len(m.state.Restored.Seeds) > 0, Origin: m.state.origin(),
 		}, m.state.Durable)
 	}
 	m.publish()

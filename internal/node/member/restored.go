@@ -1,11 +1,13 @@
 package member
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/raftlog"
@@ -22,7 +24,12 @@ type Restored struct {
 	Genesis []byte   `json:"genesis"`         // of the provisional cluster
 	Seeds   []string `json:"seeds,omitempty"` // used if the node is started without seeds or discovery
 	Term    uint64   `json:"term,omitempty"`  // of the backup's last entry; 0 if unknown. Earlier releases ignore it.
+
+	Origin cluster.Origin `json:"origin,omitzero"` // earlier releases ignore it
 }
+
+// origin returns how recent the backup of a restored node is, or the zero value.
+func (s *State) origin() cluster.Origin { return cmp.Or(s.Restored, &Restored{}).Origin }
 
 // BackupID returns a fingerprint of a restored snapshot, for use as [formation.Durable.Backup]. The source string
 // identifies the snapshot's content; if it is empty, BackupID hashes the snapshot's files instead.

@@ -31,6 +31,7 @@ type View struct {
 	cfg        *Config
 	pinned     cluster.ClusterID // see [formation.Formation.Pinned]
 	backup     string            // see [wire.Hello.Backup]
+	origin     cluster.Origin    // of that backup
 	peerAddrs  map[cluster.NodeID]string
 	known      runsByID
 	log        wire.LogSummary
@@ -105,7 +106,7 @@ func (m *Member) newView() *View {
 	// exists. An earlier release would ignore the role, so it must not found a cluster with this node.
 	v.required = wire.WithFeatures(m.state.Features, m.cfg.Self.NodeRole.Feature())
 	v.approvalByDefault, v.invited = m.state.ApprovalByDefault, m.announced.invited
-	v.backup, v.TokenOnly = m.state.Backup, m.state.TokenOnly()
+	v.backup, v.origin, v.TokenOnly = m.state.Backup, m.state.origin(), m.state.TokenOnly()
 	if m.disk.Log != nil {
 		v.Status.LogBytes = m.disk.Log.Size()
 	}

@@ -26,7 +26,8 @@ type Founder struct {
 	Source  string   // identifies the content of the backup; "": the files that the callback writes do
 	Seeds   []string // see [member.Restored]
 
-	Term uint64 // see [member.Restored]
+	Term   uint64          // see [member.Restored]
+	Origin *cluster.Origin // read after the callback has returned; may be nil
 }
 
 // Restored is the result of [Restore]. It is converted to muster.Restoration, which documents the fields.
@@ -67,11 +68,12 @@ func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Fe
 		if out.Backup, err = member.BackupID(snap, opt.Source); err != nil {
 			return err
 		}
+		origin := *cmp.Or(opt.Origin, &cluster.Origin{})
 		return d.SaveState(member.State{
 			Durable: formation.Durable{
 				Stage: wire.InCluster, Genesis: raw, ClusterID: out.ClusterID, Founded: true, Backup: out.Backup,
 			},
-			Restored: &member.Restored{Genesis: raw, Seeds: opt.Seeds, Term: opt.Term},
+			Restored: &member.Restored{Genesis: raw, Seeds: opt.Seeds, Term: opt.Term, Origin: origin},
 			Begun:    true,
 			Features: snap.Membership.Features,
 		})

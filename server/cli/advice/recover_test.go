@@ -34,6 +34,14 @@ var recoveryAdvice = []adviceCase{
 		w.follow("n2", "muster recover rejoin")
 		w.start("n2")
 	}}},
+	{"ConflictSnapshotsDifferInAge", "n1", restoreUnevenly, steps{
+		"keep the data of n3, which is the newest: stop n1 and n2": func(w *world) {
+			w.stop("n1 n2")
+			w.move("n1", "n1.restored")
+			w.move("n2", "n2.restored")
+			w.start("n1 n2", seeds(three))
+		},
+	}},
 	{"RestoreWaitsForListedSeed", "n1", func(w *world) { restoreListing(w, "n1 n2", three) }, steps{
 		"with an empty data directory": starts("n3"),
 		"restore each again": func(w *world) {
@@ -62,6 +70,20 @@ func restoreListing(w *world, hosts, listed string) {
 			file, name, w.path(name), strings.Join(members, ",")))
 	}
 	w.start(hosts, seeds(listed))
+}
+
+// restoreUnevenly restores n1 and n2 from a snapshot without lastKey, and n3 from one with it.
+func restoreUnevenly(w *world) {
+	w.found(three)
+	w.run("n1", "snapshot save "+w.path("early.db"))
+	w.until("a write succeeds", func() bool { return w.put("n1", lastKey, 1) == nil })
+	w.run("n1", "snapshot save "+w.path("late.db"))
+	w.stop(three)
+	for name, file := range map[string]string{"n1": "early.db", "n2": "early.db", "n3": "late.db"} {
+		w.move(name, name+".old")
+		w.run(name, fmt.Sprintf("restore %s --name %s --data-dir %s", w.path(file), name, w.path(name)))
+	}
+	w.start(three, seeds(three))
 }
 
 // writeWithout stops a member, and writes lastKey.

@@ -161,7 +161,15 @@ func swapDifferingMembers(c *cluster) {
 	all[2].expect("key", "etcd")
 	c.stopAll(all[1:]...)
 	c.followRestoreAdvice(all)
-	all[0].awaitLog("was restored from a different snapshot")
+	c.await("muster why shows the revisions", func() error {
+		out, _ := c.tool("muster", "why", "--endpoint", all[0].Client)
+		out = strings.Join(strings.Fields(out), " ")
+		if !strings.Contains(out, "m1 has revision 1 (") || !strings.Contains(out, "m3 has revision 2 (") ||
+			!strings.Contains(out, "keep the data of m") || !strings.Contains(out, "stop m1") {
+			return fmt.Errorf("it prints: %s", out)
+		}
+		return nil
+	}, all...)
 	for _, m := range all[:2] {
 		m.stop()
 		m.wipe()

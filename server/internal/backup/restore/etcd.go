@@ -40,6 +40,9 @@ func (e Etcd) restore(ctx context.Context, j *job) (err error) {
 		return err
 	}
 	j.result.Source = KindEtcd
+	if !e.Dir.Restored { // etcdutl begins a new log, which doesn't show the age of the data
+		j.origin.Term, j.origin.Index = e.Dir.LastTerm, e.Dir.LastIndex
+	}
 	return j.create(context.WithoutCancel(ctx), id, func(files string) (uint64, error) {
 		names, err := j.fs.List(staged)
 		for _, name := range names {

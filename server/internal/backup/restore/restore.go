@@ -100,6 +100,7 @@ type job struct {
 	result Result
 
 	required cluster.Features // by the restored store; set by prepare
+	origin   cluster.Origin   // prepare sets the revision
 }
 
 // chooseRevisions sets the restore's revision bump, and whether the history is marked as compacted. defaultBump is the
@@ -146,6 +147,7 @@ func (j *job) prepare(files string) (index uint64, err error) {
 	return index, kv.ReadSnapshot(fs, files, func(s *kv.Store) error {
 		r.StartRevision, _ = s.Revision()
 		r.Revision, r.Alarms = r.StartRevision-r.BumpRevision, []string{}
+		j.origin.Revision = r.Revision
 		if len(s.Quotas()) > 0 {
 			j.required = append(j.required, space.QuotaFeature)
 		}
@@ -170,7 +172,7 @@ func (j *job) noteEncryption(s *kv.Store) error {
 // Restored nodes form a cluster only if their log indexes and ids match. Different releases may restore them, so a
 // [Source] must never change how it computes those two values.
 func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) (err error) {
-	node := muster.RestoreOptions{Name: j.opt.Name, Cluster: j.opt.Cluster, Seeds: j.opt.Seeds, Source: id}
+	node := muster.RestoreOptions{Name: j.opt.Name, Cluster: j.opt.Cluster, Seeds: j.opt.Seeds, Source: id, Origin: &j.origin}
 	j.result.Restoration, err = muster.RestoreWithFeatures(ctx, j.dir, node, func(files string) (uint64, cluster.Features, error) {
 		index, err := write(files)
 		return index, j.required, err
