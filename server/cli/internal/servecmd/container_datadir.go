@@ -2,12 +2,13 @@ package servecmd
 
 import (
 	"cmp"
-	"errors"
 	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // The data directory defaults to that of Bitnami's image, where users mount their volume. But earlier muster releases
@@ -85,7 +86,7 @@ func (s *containerSettings) noteKept(dir, wanted string) {
 func (s *containerSettings) hasData(dir string) bool {
 	return slices.ContainsFunc([]string{"identity", "state", "machine", "member"}, func(name string) bool {
 		_, err := os.Lstat(filepath.Join(s.abs(dir), name))
-		return !errors.Is(err, os.ErrNotExist)
+		return !fsys.IsMissing(err)
 	})
 }
 
@@ -104,6 +105,5 @@ func (s *containerSettings) abs(dir string) string {
 	if path.IsAbs(dir) {
 		return path.Clean(dir)
 	}
-	current, _ := os.Getwd() // after an error, the relative path still works
-	return path.Join(cmp.Or(s.WorkDir, current), dir)
+	return path.Join(s.WorkDir, dir)
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
@@ -33,7 +32,7 @@ type containerSettings struct {
 	Env          map[string]string // the environment, with etcd's variables in place of Bitnami's
 	RootPassword string
 	Bitnami      bool     // the rules and defaults of Bitnami's image apply
-	WorkDir      string   // the directory to change to, or ""
+	WorkDir      string   // the working directory in which the settings apply
 	Notes        []string // for the log
 
 	// StoredNames returns the member name and cluster name stored in a data directory. When starting a member, set this
@@ -52,19 +51,9 @@ func etcdSettings(env map[string]string, mounted func(dir string) bool) (*contai
 	if !InContainer(env) {
 		return s, nil
 	}
+	s.WorkDir, _ = os.Getwd() // after an error, relative paths still work
 	if err := errors.Join(s.readFiles(), s.renameCfg()); err != nil {
 		return nil, err
-	}
-	// etcd's default data directory is relative to the working directory. Choose a working directory that puts the data
-	// in the volume that the user has mounted.
-	switch {
-	case !fsys.SamePath(".", home): // the user has chosen a working directory
-	case mounted(bitnamiVolume):
-		s.WorkDir = bitnamiVolume
-	case mounted("/var/lib/etcd"):
-		s.WorkDir = "/var/lib/etcd"
-	case mounted("/default.etcd"):
-		s.WorkDir = "/"
 	}
 	_, hasPassword := s.Env[rootPassword]
 	s.RootPassword = s.take(rootPassword)

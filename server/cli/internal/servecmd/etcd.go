@@ -78,20 +78,7 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 		Use: etcdCommand, Hidden: true, DisableFlagParsing: true,
 		Short: "serve --etcd-flags",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			settings, err := etcdSettings(p.Env, isMounted)
-			if err != nil {
-				return cmdline.Usagef("%w", err)
-			}
-			if settings.WorkDir != "" {
-				if err := os.Chdir(settings.WorkDir); err != nil {
-					return err
-				}
-			}
-			settings.StoredNames = func(dir string) (member, cluster string) {
-				stored, _ := muster.Inspect(dir) // serve reports the error
-				return stored.Name, stored.Cluster
-			}
-			flags, result, err := parseServe(args, p.Env, settings)
+			start, err := parseEtcd(workDirs(p.Env, isMounted), args, p.Env, isMounted)
 			switch {
 			case errors.Is(err, etcdflags.ErrHelp):
 				return etcdflags.PrintHelp(p.Out)
@@ -99,8 +86,9 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 				fmt.Fprintf(p.Out, "etcd Version: %s\nmuster Version: %s\n", server.EtcdVersion, muster.Version)
 				return nil
 			case err != nil:
-				return cmdline.Usagef("%w", err)
+				return explainVolume(p, err)
 			}
+			flags, result := start.flags, start.Result
 			flags.EtcdFlags, flags.EtcdWALDir = true, result.WALDir
 			if result.Discover != nil {
 				if err := result.Discover(cmd.Context(), func(text string) { fmt.Fprintln(p.Err, text) }); err != nil {

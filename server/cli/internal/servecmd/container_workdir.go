@@ -1,0 +1,163 @@
+package servecmd
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/internal/etcd/etcddir"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
+)
+
+// etcd's default data directory is relative to the working directory, and so may be any path in its settings. A
+// container doesn't show which image it ran before, so muster looks for the data below each image's working directory.
+
+// imageDirs are the working directories of the images that muster's image replaces.
+var imageDirs = []string{
+	"/var/lib/etcd",     // etcd's image since 3.4.24 and 3.5.7
+	"/",                 // etcd's earlier images
+	"/opt/bitnami/etcd", // Bitnami's image
+}
+
+// workDirs returns the directories to which relative paths may refer, beginning with the default.
+func workDirs(env map[string]string, mounted func(dir string) bool) []string {
+	switch {
+	case !InContainer(env):
+	case fsys.SamePath(".", "/"): // the image for kubeadm
+		return append([]string{"/"}, imageDirs...)
+	case fsys.SamePath(".", home):
+		usual := home
+		switch {
+		case mounted(bitnamiVolume):
+			usual = bitnamiVolume
+		case mounted("/var/lib/etcd"):
+			usual = "/var/lib/etcd"
+		case mounted("/default.etcd"):
+			usual = "/"
+		}
+		return slices.Concat([]string{usual}, imageDirs, []string{home})
+	}
+	return []string{"."} // the user has chosen the working directory
+}
+
+// etcdStart is the result of parsing etcd's settings in one working directory.
+type etcdStart struct {
+	*etcdflags.Result
+	flags    *serveflags.Flags
+	settings *containerSettings
+}
+
+// dataDir returns the absolute path of the data directory.
+func (e etcdStart) dataDir() string { return e.settings.abs(e.flags.NodeConfig().DataDir) }
+
+// parseEtcdIn changes to a working directory, and parses etcd's settings there.
+func parseEtcdIn(dir string, args []string, env map[string]string, mounted func(string) bool) (e etcdStart, err error) {
+	if dir != "." {
+		if err := os.Chdir(dir); err != nil {
+			return e, err
+		}
+	}
+	if e.settings, err = etcdSettings(env, mounted); err == nil {
+		e.settings.StoredNames = func(dir string) (member, cluster string) {
+			stored, _ := muster.Inspect(dir) // serve reports the error
+			return stored.Name, stored.Cluster
+		}
+		e.flags, e.Result, err = parseServe(args, env, e.settings)
+	}
+	if err != nil {
+		return e, cmdline.Usagef("%w", err)
+	}
+	return e, nil
+}
+
+// parseEtcd parses etcd's settings, and changes to the one of dirs in which they lead to the member's data. It returns
+// an error if there is data that the member would not use. dirs is the result of [workDirs].
+func parseEtcd(dirs, args []string, env map[string]string, mounted func(string) bool) (etcdStart, error) {
+	e, err := parseEtcdIn(dirs[0], args, env, mounted)
+	for _, dir := range dirs[1:] {
+		if err == nil {
+			break
+		}
+		if next, nextErr := parseEtcdIn(dir, args, env, mounted); nextErr == nil { // the configuration file is there
+			e, err = next, nil
+		}
+	}
+	if err != nil || len(dirs) == 1 {
+		return e, err
+	}
+	s, relative := e.settings, e.flags.NodeConfig().DataDir
+	if relative == bitnamiData && !s.hasData(relative) { // Bitnami's variables are also given to etcd's own image
+		relative = cmp.Or(env["ETCD_DATA_DIR"], e.flags.NodeConfig().Name+".etcd")
+	}
+	if path.IsAbs(relative) {
+		i := slices.IndexFunc(dirs, func(dir string) bool { return etcddir.HasLog(path.Join(dir, e.WALDir)) })
+		if e.WALDir == "" || path.IsAbs(e.WALDir) || i < 0 {
+			return e, nil
+		}
+		return parseEtcdIn(dirs[i], args, env, mounted)
+	}
+	var found []string
+	chosen := s.WorkDir
+	for _, dir := range dirs {
+		data := path.Join(dir, relative)
+		if s.hasData(data) && !slices.ContainsFunc(found, func(f string) bool { return f == data || fsys.SamePath(f, data) }) {
+			found, chosen = append(found, data), dir
+		}
+	}
+	if len(found) == 0 && slices.Contains(dirs, home) && s.WorkDir == dirs[0] && relative == e.flags.NodeConfig().DataDir {
+		chosen = s.volumeFor(dirs, relative)
+		_ = os.MkdirAll(chosen, 0o755) // a volume at a parent may hide the directory; parseEtcdIn reports an error
+	}
+	if chosen != s.WorkDir && len(found) < 2 {
+		if e, err = parseEtcdIn(chosen, args, env, mounted); err != nil {
+			return e, err
+		}
+	}
+	if len(found) == 0 || len(found) == 1 && fsys.SamePath(found[0], e.dataDir()) {
+		return e, nil
+	}
+	return e, refuseDataDirs(found)
+}
+
+// volumeFor returns the first of the working directories that puts a new, relative data directory into a volume of
+// the user. The image's own volume doesn't count, because a new container usually gets a new one.
+func (s *containerSettings) volumeFor(dirs []string, relative string) string {
+	i := slices.IndexFunc(dirs, func(dir string) bool { return dir != home && s.inVolume(path.Join(dir, relative)) })
+	return dirs[max(i, 0)]
+}
+
+// NewDataDir returns where etcdutl creates the data directory dir. In the container image, it resolves a relative path
+// as a new member does.
+func NewDataDir(env map[string]string, dir string) string {
+	dirs := workDirs(env, isMounted)
+	if path.IsAbs(dir) || !slices.Contains(dirs, home) {
+		return dir
+	}
+	return path.Join((&containerSettings{mounted: isMounted}).volumeFor(dirs, dir), dir)
+}
+
+// refuseDataDirs returns the error for directories of which each may be the member's data directory.
+func refuseDataDirs(found []string) error {
+	var list strings.Builder
+	for _, dir := range found {
+		if _, err := os.Stat(etcddir.Database(dir)); err != nil && !fsys.IsMissing(err) {
+			return fmt.Errorf("can't tell whether %s has this member's data: %w", dir, err)
+		}
+		holds := "etcd's data, which muster has not imported"
+		if started := muster.LastStart(dir); !started.IsZero() {
+			holds = "data on which muster last started at " + started.UTC().Format(time.RFC3339)
+		}
+		fmt.Fprintf(&list, "\n  %s has %s", dir, holds)
+	}
+	return cmdline.WithHint(fmt.Errorf("%w: the settings don't say which data directory is this member's:%s", muster.ErrData, &list),
+		"Give the absolute path of the directory to serve: in --data-dir, or as data-dir if there is a configuration file.\n"+
+			"With Bitnami's variables, set ETCD_CFG_DATA_DIR. No other directory is changed, or merged into it.")
+}
