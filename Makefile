@@ -124,7 +124,7 @@ chart-test: bin/etcd-v3.5.21 ## test the Helm chart against a Kubernetes control
 	$(DEPLOY_TEST) ./test/deploy/chart -etcd $(abspath $<)
 controlplane-test: ## test a Kubernetes control plane while events flood its store, and while the store moves
 	$(DEPLOY_TEST) ./test/deploy/controlplane
-release-test: release ## install and run the release under systemd and Podman
+release-test: release bin/etcd-v3.5.21 ## install and run the release under systemd and Podman
 	$(DEPLOY_TEST) ./test/deploy/release
 monitoring-test: ## test the alerts and the dashboard with Prometheus
 	$(DEPLOY_TEST) ./test/deploy/monitoring

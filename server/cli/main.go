@@ -80,7 +80,7 @@ func execute(p *cmdline.Process, newRoot func(*cmdline.Process) *cobra.Command, 
 // example, a link named etcd runs `muster serve --etcd-flags`.
 func runAs(p *cmdline.Process, program string, args []string) cmdline.ExitCode {
 	if servecmd.ContainerName(program) == "etcdutl" {
-		return execute(p, backupcmd.Etcdutl, args)
+		return execute(p, func(p *cmdline.Process) *cobra.Command { return backupcmd.Etcdutl(p, servecmd.NewDataDir) }, args)
 	}
 	args, external := servecmd.ContainerCommand(program, args, p.Env)
 	if !external {

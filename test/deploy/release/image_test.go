@@ -105,6 +105,71 @@ client-transport-security: {cert-file: /files/cert, key-file: /files/key, truste
 	}
 }
 
+// The images of etcd have several working directories, so a relative data directory may be at several paths.
+func TestImageFindsEtcdsData(t *testing.T) {
+	if !withPodman(t) {
+		return
+	}
+	etcd := repository + "/bin/etcd-v3.5.21/etcd"
+	server := background(t, etcd, "--name=a", "--data-dir=/run/etcd", "--wal-dir=/run/wal")
+	await(t, "OK", command(podman("run --rm --network host IMAGE etcdctl put greeting hello")...))
+	run(t, podman("run --rm --network host --user 0 -v /run:/files IMAGE etcdctl snapshot save /files/saved.db")...)
+	_ = server.Kill()
+	_, _ = server.Wait()
+	// volume returns a new directory with a copy of etcd's data at the relative path data, and its log at wal.
+	volume := func(data, wal string) string {
+		return run(t, "sh", "-ec", `v=$(mktemp -d -p /run); mkdir -p $v/$0; cp -r /run/etcd/. $v/$0; cp -r /run/wal $v/$1
+			chown -R 65532 $v; echo $v`, data, wal)
+	}
+	containers := 0
+	serves := func(args string) {
+		t.Helper()
+		containers++
+		name := fmt.Sprint("c", containers)
+		startContainer(t, name, "--network none "+args)
+		awaitHealthy(t, name)
+		await(t, "hello", command(podman("exec "+name+" etcdctl get greeting")...))
+		run(t, podman("stop "+name)...)
+	}
+	refuses := func(args, want string) {
+		t.Helper()
+		if out, err := try(podman("run --rm --timeout 60 --network none " + args)...); err == nil || !strings.Contains(out, want) {
+			t.Errorf("%s: got %v, want a failure with %q:\n%s", args, err, want, out)
+		}
+	}
+	writeFile(t, "/run/etcd.yaml", "name: a")
+	for _, tt := range []struct{ data, wal, mount string }{
+		{".", "member/wal", "/a.etcd IMAGE etcd --name a"},
+		{".", "member/wal", "/var/lib/etcd/a.etcd -e ETCD_NAME=a IMAGE"},
+		{".", "member/wal", "/a.etcd -v /run/etcd.yaml:/c.yaml IMAGE etcd --config-file c.yaml"},
+		{".", "member/wal", "/opt/bitnami/etcd/d -e ALLOW_NONE_AUTHENTICATION=yes IMAGE etcd --data-dir d"},
+		{"etcd/a.etcd", "etcd/a.etcd/member/wal", "/var/lib IMAGE etcd --name a"},
+		{"d", "w", "/data -e ETCD_DATA_DIR=data/d IMAGE etcd --wal-dir data/w"},
+	} {
+		args := "-v " + volume(tt.data, tt.wal) + ":" + tt.mount
+		serves(args)
+		serves(args)
+	}
+
+	dir := volume(".", "member/wal")
+	mounts := "-v own:/var/lib/muster -v " + dir + ":/a.etcd "
+	startContainer(t, "empty", "--network none -v own:/var/lib/muster IMAGE etcd --name a")
+	awaitHealthy(t, "empty")
+	run(t, podman("stop empty")...)
+	refuses(mounts+"IMAGE etcd --name a", "/a.etcd has etcd's data")
+	serves(mounts + "IMAGE etcd --name a --data-dir /a.etcd")
+
+	run(t, "chown", "-R", "0", dir)
+	for _, mount := range []string{"/a.etcd", "/var/lib/etcd", "/var/lib/etcd/a.etcd"} {
+		refuses("-v "+dir+":"+mount+" IMAGE etcd --name a", "runs as user 65532")
+	}
+
+	// etcdutl resolves a relative directory as the member does.
+	run(t, "chmod", "644", "/run/saved.db")
+	run(t, podman("run --rm --network none -v restored:/var/lib/etcd -v /run/saved.db:/s.db IMAGE etcdutl snapshot restore /s.db")...)
+	serves("-v restored:/var/lib/etcd IMAGE etcd")
+}
+
 // The image for kubeadm has the name and the paths that kubeadm and Kubernetes' manual expect, and
 // works on files that only root can use. test/deploy/kubeadm runs such an image with kubeadm.
 func TestImageForKubeadm(t *testing.T) {

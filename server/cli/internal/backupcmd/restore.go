@@ -81,15 +81,15 @@ copy. If the command is interrupted, repeat it.
 	return cmd
 }
 
-// snapshotRestore returns the command `muster snapshot restore`.
-func snapshotRestore(p *cmdline.Process) *cobra.Command {
+// snapshotRestore returns the command `muster snapshot restore`, or that of etcdutl if locate is not nil.
+func snapshotRestore(p *cmdline.Process, locate Locator) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Create a new cluster from a snapshot, with the flags and defaults of etcdutl",
 		Long: "Create a data directory from a snapshot. The command is `muster restore` with the defaults of\n" +
 			"`etcdutl snapshot restore`, whose command lines it accepts. `muster help restore` has the details.\n\n" + snapshotFileHelp,
 	}
-	addRestore(p, cmd, true)
+	addRestore(p, cmd, true).locate = locate
 	for name, text := range map[string]string{
 		"data-dir": "data directory to create (default: NAME.etcd)",
 		"name":     `name of the member (default "` + etcdflags.DefaultMemberName + `")`,
@@ -106,7 +106,8 @@ type restoreCall struct {
 	flags       *pflag.FlagSet
 	out         *cmdline.Printer
 	log         *slog.Logger
-	likeEtcdutl bool // the defaults are those of etcdutl
+	likeEtcdutl bool    // the defaults are those of etcdutl
+	locate      Locator // nil unless the program runs under the name etcdutl
 
 	dir, initialCluster, token string
 	bump                       int64
@@ -120,7 +121,7 @@ type restoreCall struct {
 }
 
 // addRestore registers the restore flags on cmd, and makes cmd run the restore.
-func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool) {
+func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool) *restoreCall {
 	flags := cmd.Flags()
 	c := &restoreCall{proc: p, flags: flags, out: cmdline.NewPrinter(p.Out, flags), likeEtcdutl: likeEtcdutl}
 	flags.StringVar(&c.dir, "data-dir", "",
@@ -162,6 +163,7 @@ func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool) {
 		}
 		return c.fromPath(cmd.Context(), args[0])
 	}
+	return c
 }
 
 // parse checks the flags, and fills in the defaults.
@@ -194,6 +196,9 @@ func (c *restoreCall) parse() (err error) {
 		if !c.flags.Changed("cluster") {
 			opt.Cluster = cmp.Or(cluster, opt.Cluster)
 		}
+	}
+	if c.locate != nil {
+		c.dir = c.locate(c.proc.Env, c.dir)
 	}
 	showReading(c.proc, &c.read, "restoring")
 	opt.EtcdProgress = c.read.Progress
@@ -249,10 +254,14 @@ func (c *restoreCall) fromSnapshot(ctx context.Context, path string) (r restore.
 			return err
 		}
 		defer file.Close()
-		if file.Library != nil {
+		switch {
+		case file.Library != nil:
 			c.library = describeLibrary(file.Library)
 			r.Restoration, err = c.fromLibrary(ctx, file)
-		} else {
+		case c.locate != nil && takeover.CanStage(c.dir):
+			alone, _, _ := strings.Cut(c.initialCluster, "=")
+			r, err = takeover.Stage(ctx, file, c.dir, c.opt, alone)
+		default:
 			r, err = takeover.Restore(ctx, restore.Opened{File: file}, c.dir, c.opt, c.hasEtcdLayout(), c.log)
 		}
 		return err

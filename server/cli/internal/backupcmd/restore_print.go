@@ -28,6 +28,11 @@ func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
 	}
 	cmdline.Field(w, "", "existing backups stay as they are; the new cluster writes a series of its own")
 
+	if r.ID == 0 {
+		cmdline.Printf(w, "\nRestored into %s, from snapshot %s.\n"+
+			"Start the member on this directory, or move its subdirectory member into the member's data directory.\n", r.Dir, r.Backup)
+		return
+	}
 	cmdline.Printf(w, "\nRestored into %s: member %s (%s) of the new cluster %q, from snapshot %s.\n\n",
 		r.Dir, r.Name, r.ID, r.Cluster, r.Backup)
 	switch r.Source {

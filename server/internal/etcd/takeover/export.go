@@ -72,7 +72,7 @@ type Exported struct {
 // data and the voters, and only members with identical data can form a cluster. That cluster needs a majority of the
 // former voters. Every majority includes a voter that has all acknowledged writes, so none of those is lost.
 func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, err error) {
-	if err := cmp.Or(snapshot.CheckStore(ctx, dir), checkNoExport(dir)); err != nil {
+	if err := cmp.Or(snapshot.CheckStore(ctx, dir), checkNoExport(dir), checkNotStaged(dir)); err != nil {
 		return out, err
 	}
 	defer keepOwner(dir)()

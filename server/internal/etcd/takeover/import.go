@@ -34,6 +34,9 @@ func HasServed(dir string) bool { return hasNode(dir) && hasServed(dir) }
 func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, log *slog.Logger) (restore.Result, error) {
 	defer keepOwner(dir)()
 	s := Start{Node: &muster.Config{DataDir: from, Name: opt.Name, Cluster: opt.Cluster}, WALDir: walDir}
+	if err := cmp.Or(checkNotStaged(from), checkNotStaged(dir)); err != nil {
+		return restore.Result{}, err
+	}
 	source, err := inspectMember(from)
 	files, missing := from, []string{}
 	if err == nil && source.hasStub() {
@@ -120,6 +123,9 @@ func Restore(
 	ctx context.Context, from restore.Source, dir string, opt restore.Options, likeEtcdutl bool, log *slog.Logger,
 ) (restore.Result, error) {
 	defer keepOwner(dir)()
+	if err := checkNotStaged(dir); err != nil {
+		return restore.Result{}, err
+	}
 	opt.BeforeWrite = func() error { return beforeRestore(dir, log) }
 	out, err := restore.Run(ctx, from, dir, opt)
 	if err != nil {

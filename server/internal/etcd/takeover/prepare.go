@@ -64,6 +64,8 @@ func Prepare(ctx context.Context, s Start) error {
 		return err
 	}
 	switch earlier := r.earlierData(dir, now); {
+	case isStaged(dir):
+		err = s.restoreStaged(ctx, &r)
 	case earlier != "":
 		err = s.refusePutBack(earlier, now)
 	case !hasNode(dir) && r.isSeparated(now):
@@ -94,6 +96,7 @@ func Prepare(ctx context.Context, s Start) error {
 // IsPending reports whether [Prepare] must run before a node starts on dir. That is the case if:
 //
 //   - etcd's files have yet to be imported or moved away,
+//   - a snapshot from [Stage] has yet to be restored,
 //   - the stub that replaces etcd's database was removed after an import, or
 //   - the subdirectory "member" was copied without the node's files.
 //
@@ -101,7 +104,7 @@ func Prepare(ctx context.Context, s Start) error {
 func IsPending(dir string) bool {
 	r, now, err := load(dir)
 	switch {
-	case r.Retiring != "" || r.Swap != swap{}:
+	case r.Retiring != "" || r.Swap != swap{} || isStaged(dir):
 		return true
 	case !hasNode(dir):
 		return err != nil || now.hasEtcdFiles() || r.isSeparated(now)
@@ -120,7 +123,7 @@ func PeerScheme(c *muster.Config) string {
 // KeepsNode reports whether dir holds a muster node's data that [Prepare] would accept and leave in place.
 func KeepsNode(dir string) bool {
 	r, now, err := load(dir)
-	return err == nil && r.Retiring == "" && r.earlierData(dir, now) == "" &&
+	return err == nil && r.Retiring == "" && !isStaged(dir) && r.earlierData(dir, now) == "" &&
 		(r.describes(now) || r.Member.Content == nothing && !now.hasEtcdFiles()) && hasNode(dir)
 }
 
@@ -128,7 +131,7 @@ func KeepsNode(dir string) bool {
 // present. [Prepare] refuses such a directory.
 func LacksNode(dir string) bool {
 	r, now, err := load(dir)
-	return err == nil && !hasNode(dir) && r.isSeparated(now)
+	return err == nil && !hasNode(dir) && !isStaged(dir) && r.isSeparated(now)
 }
 
 // withEtcdFiles is the part of [Prepare] that handles a "member" subdirectory with etcd's files. An import updates r.

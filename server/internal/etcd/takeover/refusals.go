@@ -81,10 +81,8 @@ func (s Start) refuseCluster(etcd *etcddir.Dir) error {
 	advice := []string{
 		"Stop etcd on all members. Run this command here, and on each other member the one that muster prints there:",
 		s.importCommand("--initial-cluster", s.initialCluster(etcd)),
-		"Then start them all. They serve only if they have the same data. If they report different snapshots, keep the member",
-		fmt.Sprintf("whose log has the highest term, and then the highest index (here: term %d, index %d). On the others,",
-			etcd.LastTerm, etcd.LastIndex),
-		"move the data directory away, and start them again. If the other members are lost, leave out --initial-cluster.",
+		"Then start them all. They serve only if they have the same data. Otherwise `muster why` says which data to keep.",
+		"If the other members are lost, leave out --initial-cluster.",
 	}
 	if len(clientURLs) > 0 {
 		advice = append(advice, migrate...)
@@ -135,7 +133,7 @@ func (s Start) refuseOutdated() error {
 func (s Start) refuseWipe() error {
 	return refuse(fmt.Errorf("the files in %s were removed, but muster's files beside them still have this member's data, "+
 		"and it knows no other member to join", s.path("member")),
-		"To go on with that data, run:", s.forgetCommand(false),
+		"To go on with that data, and restore nothing, run:", s.forgetCommand(false),
 		"To restore a snapshot, use muster's command, because etcdutl refuses a directory that is not empty:",
 		s.restoreCommand("SNAPSHOT"),
 		"To start without data, empty "+s.path("")+".")
@@ -152,7 +150,9 @@ func (s Start) refusePutBack(earlier string, now memberDir) error {
 
 func (s Start) refuseCopy() error {
 	return refuse(fmt.Errorf("%s was replaced by a copy, but it has no data: muster keeps its files beside it", s.path("member")),
-		"To go back to a copy, replace the whole data directory. To go on with the current data, run:", s.forgetCommand(false))
+		"If it comes from a restore, remove it, and repeat that restore with --data-dir "+wording.ShellQuote(s.path(""))+".",
+		"To go back to a copy, replace the whole data directory.",
+		"To give up the restore or the copy, and serve the OLD data that this member had before, run:", s.forgetCommand(false))
 }
 
 // refuseSeparated returns the error to report when only the "member" subdirectory was copied or moved, leaving muster's
