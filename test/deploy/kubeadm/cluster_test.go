@@ -158,6 +158,35 @@ func (c *cluster) change(image string) {
 	}
 }
 
+// restore saves a snapshot, writes a Secret, and restores the snapshot on all nodes.
+func (c *cluster) restore() {
+	c.t.Helper()
+	first := c.nodes[0]
+	first.await(c.block("snapshot save"))
+	first.await("kubectl get secret later || kubectl create secret generic later")
+	var members []string
+	for _, n := range c.nodes {
+		members = append(members, n.name+"=https://"+n.address+":2380")
+	}
+	for _, n := range c.nodes[1:] {
+		check(c.t, command("cp", "/proc/"+first.pid+"/root/tmp/snapshot.db", "/proc/"+n.pid+"/root/tmp"))
+	}
+	for _, n := range c.nodes {
+		n.follow("etcdutl snapshot restore", "members="+strings.Join(members, ","))
+	}
+	for _, step := range []string{"mkdir ~/stopped", "--backup=numbered"} {
+		for _, n := range c.nodes {
+			n.follow(step)
+		}
+	}
+	c.verify(musterImage, c.nodes...)
+	for _, n := range c.nodes {
+		if out := n.await(n.kubectl() + "get secrets"); strings.Contains(out, "later") {
+			c.t.Fatalf("%s has a Secret from after the snapshot:\n%s", n.name, out)
+		}
+	}
+}
+
 // checkEtcdFails checks that etcd's image doesn't start on the directory of the node's stopped member.
 func (n *node) checkEtcdFails() {
 	n.t.Helper()

@@ -67,6 +67,20 @@ func TestChangeOneMember(t *testing.T) {
 	c.verify(nextImage, cp1)
 }
 
+// The steps of a restore bring back the snapshot's data, also when they are repeated.
+func TestRestore(t *testing.T) {
+	c := newCluster(t, depth.Pick(1, 3))
+	c.nodes[0].init(musterImage)
+	c.verify(musterImage, c.nodes[0])
+	for _, n := range c.nodes[1:] {
+		n.join(c.nodes[0])
+	}
+	c.verify(musterImage, c.nodes...)
+	for range depth.Pick(1, 2) {
+		c.restore()
+	}
+}
+
 func TestChangeThreeMembers(t *testing.T) {
 	deep(t)
 	c := newCluster(t, 3)
