@@ -19,6 +19,7 @@ func TestEtcdutlOfTheImage(t *testing.T) {
 		{name: "without names", members: 3, steps: restoreWithoutNames, musterOnly: why},
 		{name: "fewer members than the flags list", steps: restoreAlone, musterOnly: why},
 		{name: "damaged files", members: 1, steps: restoreDamagedFiles, musterOnly: why},
+		{name: "overlooked by an earlier release", members: 1, steps: keepDataAfterOverlookedRestore, musterOnly: why},
 		{name: "files of muster snapshot restore", members: 1, steps: moveMemberOfMustersRestore, musterOnly: why},
 	})
 }
@@ -107,6 +108,21 @@ func restoreDamagedFiles(c *cluster) {
 	if moved, _ := filepath.Glob(m.Dir + "/muster-before-*"); len(moved) > 0 {
 		c.Errorf("the member's files were moved to %s", moved)
 	}
+}
+
+// keepDataAfterOverlookedRestore hides the restored files during one start, which is how an earlier release sees them.
+func keepDataAfterOverlookedRestore(c *cluster) {
+	m := c.members[0]
+	m.put("key", "saved")
+	c.shell(c.imageRestore(m.saveSnapshot("saved.db"), "new"))
+	m.stop()
+	m.start()
+	m.put("key", "later")
+	m.stop()
+	c.shell("mv new/member/muster-restore.* " + m.Dir + "/member")
+	c.shell(m.expectRefusal("an earlier release has served")["rm"])
+	m.start()
+	m.expect("key", "later")
 }
 
 // moveMemberOfMustersRestore follows the advice for a subdirectory member that doesn't have the restored data.

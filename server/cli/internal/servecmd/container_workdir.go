@@ -158,6 +158,6 @@ func refuseDataDirs(found []string) error {
 		fmt.Fprintf(&list, "\n  %s has %s", dir, holds)
 	}
 	return cmdline.WithHint(fmt.Errorf("%w: the settings don't say which data directory is this member's:%s", muster.ErrData, &list),
-		"Give the absolute path of the directory to serve: in --data-dir, or as data-dir if there is a configuration file.\n"+
-			"With Bitnami's variables, set ETCD_CFG_DATA_DIR. No other directory is changed, or merged into it.")
+		"Give the absolute path of the directory to serve: as data-dir in the configuration file if there is one, and\n"+
+			"otherwise in --data-dir or ETCD_DATA_DIR. No other directory is changed, or merged into it.")
 }

@@ -97,10 +97,16 @@ func Stage(ctx context.Context, file *snapshot.File, dir string, opt restore.Opt
 }
 
 // restoreStaged is the part of [Prepare] that replaces the node by the snapshot that [Stage] has left. It updates r.
-func (s Start) restoreStaged(ctx context.Context, r *memberRecord) error {
+func (s Start) restoreStaged(ctx context.Context, r *memberRecord, now memberDir) error {
 	dir := s.Node.DataDir
 	if !s.Node.Role.MayLead() {
 		return refuse(fmt.Errorf("%s has a restored snapshot, which a %s can't use", dir, s.Node.Role), "Give it an empty data directory.")
+	}
+	// An earlier release doesn't know the snapshot, and can be made to go on with the node beside it.
+	if at, _ := created(s.path(stagedSnapshot)); r.describes(now) && at.Before(muster.LastStart(dir)) && HasServed(dir) {
+		return refuse(fmt.Errorf("%s is from a restore, but an earlier release has served the previous data since", s.path(stagedSnapshot)),
+			"To restore that snapshot now, remove "+s.path(recordFile)+". To keep the current data instead, run:",
+			command("rm", s.path(stagedSnapshot)))
 	}
 	s.Log.Info("restoring the snapshot that etcdutl has left", "file", s.path(stagedSnapshot))
 	file, settings, err := openStaged(ctx, dir)
@@ -126,8 +132,7 @@ func (s Start) restoreStaged(ctx context.Context, r *memberRecord) error {
 	if err != nil {
 		return err
 	}
-	now, err := inspectMember(dir)
-	if err != nil {
+	if now, err = inspectMember(dir); err != nil {
 		return err
 	}
 	if err := r.adopt(dir, now); err != nil {
