@@ -24,8 +24,9 @@ var (
 	ConflictSnapshotsDiffer = reason[func(node string, origins []string) Reason](event.CodeConflictSnapshotsDiffer,
 		"{node} was restored from a different snapshot than this node, with different options, or by an earlier "+
 			"release, so neither serves: {origins}",
-		"choose the node whose data you keep; each restore has printed its revision. Stop the nodes with another snapshot, "+
-			"and move their data directories away. Then start them empty, or restore the same file with the same options first")
+		"choose the node whose data you keep. The newest data has the highest revision or, among directories of etcd, the highest "+
+			"last_term and then last_index; each restore has printed them. Stop the nodes with another snapshot, and move their "+
+			"data directories away. Then start them empty, or restore the same file with the same options first")
 	ConflictSnapshotsDifferInAge = reason[func(node string, origins, keep, others []string) Reason](
 		event.CodeConflictSnapshotsDiffer, "",
 		"first start any restored node that is not listed, because its data may be newer. Of those listed, keep the data of "+
