@@ -228,6 +228,7 @@ func rootWritesDataDirectory(t *testing.T) {
 		"muster restore DIR --name m1 --data-dir DIR",
 		"find DIR -mindepth 1 -delete; muster restore saved.db --name m1 --data-dir DIR",
 		"rm -r DIR; muster restore saved.db --name m1 --data-dir /var/lib/muster/a/b; mv /var/lib/muster/a/b DIR",
+		"rm -r DIR; ln -s $(command -v muster) etcdutl; ./etcdutl snapshot restore saved.db --data-dir DIR",
 		"muster export-etcd --data-dir DIR --initial-cluster m1=http://127.0.0.1:2380 --wal-dir /var/lib/muster/wal\n" +
 			"muster restore DIR --wal-dir /var/lib/muster/wal --name m1 --data-dir DIR",
 	} {
@@ -248,10 +249,12 @@ func rootOwnsFiles(t *testing.T) {
 	m.run("systemctl start muster")
 	serving(0, m)
 	m.write(1, 5)
+	m.run("muster snapshot save saved.db")
 	for _, script := range []string{
 		"chown root:root DIR/state",
 		"chown root:root DIR/LOCK; chmod 644 DIR/LOCK",
 		"chown -R root:root DIR/machine",
+		"ln -s $(command -v muster) etcdutl; ./etcdutl snapshot restore saved.db --data-dir new; mv new/member DIR",
 		"cp -r DIR DIR.copy; rm -r DIR; mv DIR.copy DIR",
 		"muster serve --config /etc/muster/muster.yaml 2>/dev/null & until muster healthcheck; do sleep 0.1; done; kill -9 $!; wait",
 	} {

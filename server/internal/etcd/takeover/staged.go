@@ -63,6 +63,7 @@ func CanStage(dir string) bool {
 // the node takes its name and the name of its cluster from its first start, so the result has no IDs. alone is the name
 // of the only member in etcdutl's --initial-cluster, or "". A node with that name ignores its configured seeds.
 func Stage(ctx context.Context, file *snapshot.File, dir string, opt restore.Options, alone string) (out restore.Result, err error) {
+	defer keepOwner(dir)()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return out, err
 	}
