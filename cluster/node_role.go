@@ -114,7 +114,8 @@ func (m Member) IsWitness() bool { return m.NodeRole == Witness }
 
 // Degraded describes a cluster that stores writes on fewer disks than usual. This happens when a witness acknowledges
 // writes in place of data members that are down or lagging, when fewer than [Policy.MinCopies] data-holding voters are
-// working, or when a removal or a restore has left all data on one disk.
+// working, or when a removal, a recovery or a restore has left one voter with data. Learners don't count, because
+// writes don't wait for them.
 type Degraded struct {
 	// Copies is the number of voters that store each write.
 	Copies int `json:"copies"`

@@ -4,7 +4,7 @@ import "github.com/musterhq/muster/event"
 
 const (
 	startLacking = "start {lacking}, or wait for the catch-up; start a member whose data is gone with " + emptyAndJoin
-	addData      = "add members that hold the data, until one more votes"
+	addData      = "start or add members that hold the data, in the voter zones if any are set, until one more votes"
 	allowFewer   = "; to accept writes with fewer copies, run `muster policy set min-copies={copies}`"
 	unblock      = "start the missing member, or a new one with " + emptyAndJoin + allowFewer
 )
@@ -14,7 +14,7 @@ var (
 	FewerCopies = reason[func(copies int, lacking []string) Reason](event.CodeDegraded,
 		"each write is on only {copies:disk}: the witness votes in place of {lacking}", startLacking)
 	FewerCopiesAlone = reason[func(copies int) Reason](event.CodeDegraded,
-		"each write is on only {copies:disk}, because no other voter holds the data",
+		"each write is on only {copies:disk}, because no other voter holds the data; writes don't wait for learners or standbys",
 		addData+"; if one is enough, run `muster policy set target-voters=1`")
 	WritesRefused = reason[func(copies, minCopies int, lacking []string) Reason](event.CodeWritesRefused,
 		"writes are refused: they would be on only {copies:disk}, and the policy wants {min copies}; {lacking} can't store them",

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/mustertest"
 )
 
-func TestRestoredNodeIsDegradedUntilAnotherHasItsData(t *testing.T) {
+func TestRestoredNodeIsDegradedUntilOthersVote(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := mustertest.New(t, mustertest.Options{Founders: 1})
 		restoreJournal(t, c, "n1", "monday")
@@ -19,8 +19,13 @@ func TestRestoredNodeIsDegradedUntilAnotherHasItsData(t *testing.T) {
 		}
 		c.Join(t.Context(), "n2")
 		c.Ready(t.Context())
+		if time.Sleep(time.Minute); !why(c.Member("n1"), event.CodeDegraded) {
+			t.Errorf("with a learner, for which no write waits, n1 reports %v", c.Member("n1").Why())
+		}
+		c.Join(t.Context(), "n3")
+		c.Ready(t.Context())
 		if time.Sleep(time.Minute); why(c.Member("n1"), event.CodeDegraded) {
-			t.Errorf("with a second member, n1 reports %v", c.Member("n1").Why())
+			t.Errorf("with three voters, n1 reports %v", c.Member("n1").Why())
 		}
 	})
 }

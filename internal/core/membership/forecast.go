@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
@@ -47,8 +48,7 @@ func Forecast(s State, p cluster.Policy, tick cluster.Duration, suppose string) 
 		}
 	}
 	x.run()
-	after := newView(x.State, x.policy)
-	x.waiting = slices.Concat(after.whyDegraded(), x.waiting)
+	x.waiting = slices.Concat(x.whyDegraded(cmp.Or(s.Size, f.Before.Voters)), x.waiting)
 	f.Changes, f.Waiting, f.After = append(f.Changes, x.steps...), append(f.Waiting, x.waiting...), strength(x.State)
 	return f, nil
 }

@@ -57,6 +57,20 @@ func (v *view) keepsCopies(c Change) bool {
 	return v.copiesAfter(c) >= min(v.policy.MinCopies, v.copiesAfter(Change{}))
 }
 
+// ExpectsCopies reports whether a cluster is meant to store each write on more than one disk. It is, unless it has kept
+// the single voter with which it was founded, or target-voters is 1. A witness, voter zones or a restore also show that
+// one disk is not enough.
+func ExpectsCopies(m *cluster.Membership, p cluster.Policy, restored bool) bool {
+	candidates, witness := 0, false
+	for _, mem := range m.Members {
+		if witness = witness || !mem.NodeRole.StoresData(); mem.NodeRole.MayLead() {
+			candidates++
+		}
+	}
+	hadMore := len(m.Removed) > 0 || m.Size != 1 && candidates > 1 // Size is 0 while all members are founders
+	return p.TargetVoters != 1 && (hadMore || witness || restored || len(p.VoterZones) > 0)
+}
+
 // CheckPolicy validates a policy change. It returns an error if the members can't satisfy the VoterZones of the new
 // policy p, or if p allows fewer voters than its MinCopies. MinCopies may exceed the number of members: a set-up script
 // sets it before the others join, and writes are refused until they have.

@@ -57,11 +57,15 @@ func (v *view) whyTwoVoters() Why {
 // isCurrentCopy reports whether voter m is active and stores all acknowledged writes.
 func isCurrentCopy(m MemberState) bool { return hasData(m) && m.Active && !m.Lacking }
 
-// whyDegraded returns a warning if the voters with up-to-date data are fewer than a quorum or than Policy.MinCopies.
-// Only [Forecast] uses it. For the real cluster, package replica computes the same warning.
-func (v *view) whyDegraded() []event.Reason {
+// whyDegraded returns a warning if the voters with up-to-date data are fewer than a quorum or than Policy.MinCopies,
+// or if one is left where [ExpectsCopies] wants more. For the real cluster, package replica computes the same warning.
+// size is [cluster.Membership.Size] as it would be after the assumed joins.
+func (x *simulation) whyDegraded(size int) []event.Reason {
+	v := newView(x.State, x.policy)
 	quorum, copies, least := majority(len(v.voters)), len(where(v.voters, isCurrentCopy)), v.policy.MinCopies
-	if countActive(v.voters) < quorum || copies == 0 || copies >= max(quorum, least) {
+	all := cluster.Membership{Members: x.assumedMembers(nil), Size: size, Removed: make([]cluster.Tombstone, len(x.Removed))}
+	alone := copies == 1 && ExpectsCopies(&all, x.settings, false)
+	if countActive(v.voters) < quorum || copies == 0 || copies >= max(quorum, least) && !alone {
 		return nil
 	}
 	lacking := sortedNames(where(v.voters, func(m MemberState) bool { return hasData(m) && !isCurrentCopy(m) }))

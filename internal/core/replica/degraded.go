@@ -9,12 +9,13 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // This file decides whether the cluster is degraded, meaning that writes reach fewer disks than usual, and which voters
 // are missing writes. A cluster is degraded if its quorum depends on the witness, if fewer than min-copies data members
-// are working, or if only one data member is left.
+// are working, or if only one voter with data is left.
 //
 // Raft's safety doesn't depend on these decisions. Giving up on a data member too early briefly leaves writes on fewer
 // disks; giving up too late delays them.
@@ -99,7 +100,8 @@ func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.De
 		return &cluster.Degraded{Copies: copies, Lacking: d.skipped, Refused: copies < least}
 	case working < least && (possible || voters < least): // without a quorum, this member will soon stop leading
 		return &cluster.Degraded{Copies: working, Lacking: d.skipped, Refused: true}
-	case voters == 1 && d.lostCopies():
+	case voters == 1 && membership.ExpectsCopies(&d.membership, d.effectivePolicy(), d.cfg.Restored):
+		// No learner counts as a copy, however current it is, because commits don't wait for it.
 		return &cluster.Degraded{Copies: 1}
 	}
 	// Earlier writes may have been committed with a witness's acknowledgement, and so have too few copies even if new
@@ -109,24 +111,6 @@ func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.De
 		return &cluster.Degraded{Copies: copies, Lacking: lacking}
 	}
 	return nil
-}
-
-// lostCopies reports whether this leader has the only copy of the data in a cluster that should have more. A cluster
-// should have more if it has removed a member, has a witness, or was restored. The caller must have checked that no
-// other voter stores data.
-func (d *degraded) lostCopies() bool {
-	m := &d.membership
-	copied := slices.ContainsFunc(m.Members, func(o cluster.Member) bool {
-		p := d.peers.known[o.ID]
-		if p == nil { // a new leader gives the learners of its predecessor time to respond
-			_, unseen := d.peers.silence(o.ID)
-			return o.ID != d.cfg.Self.ID && o.NodeRole.StoresData() && !unseen &&
-				d.tick-d.peers.began <= uint64(d.cfg.ElectionTicks)
-		}
-		return o.NodeRole.StoresData() && p.active(d.tick, d.cfg.ElectionTicks) && p.caughtUp
-	})
-	larger := len(m.Removed) > 0 || len(d.witnesses.feeds) > 0 || d.cfg.Restored
-	return larger && !copied && d.effectivePolicy().TargetVoters != 1
 }
 
 // holdsUpCommits reports whether a voter is down, or so slow that commits should not wait for it.

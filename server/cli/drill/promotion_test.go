@@ -156,6 +156,9 @@ func (p *promotion) awaitTakeover() (base *pb.RangeResponse, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s doesn't serve: %w", p.best.Name, err)
 	}
+	if err := p.checkSoleVoterIsDegraded(); err != nil {
+		return nil, err
+	}
 	if kept := base.Header.Revision - p.bump; kept < p.applied {
 		return nil, fmt.Errorf("the new history begins after revision %d, but a survivor had %d", kept, p.applied)
 	}
@@ -176,6 +179,21 @@ func (p *promotion) awaitTakeover() (base *pb.RangeResponse, err error) {
 		}
 		return nil
 	})
+}
+
+// checkSoleVoterIsDegraded checks that the best survivor reports writes on one disk until the others vote. They catch
+// up before that, but no write waits for them.
+func (p *promotion) checkSoleVoterIsDegraded() error {
+	for range 200 {
+		s := p.best.status()
+		if inside, outside := countVotes(s); inside+outside > 1 || s.Joint {
+			break
+		} else if s.State == "leader" && s.Degraded == nil {
+			return fmt.Errorf("%s is the only voter, and doesn't report that writes are on one disk", p.best.Name)
+		}
+		p.sleep(20 * time.Millisecond)
+	}
+	return nil
 }
 
 // checkOldRegionStopped returns an error if a member still belongs to the old cluster.
