@@ -1,6 +1,7 @@
 package advice
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,11 +10,16 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/service/outage"
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
 const eastHosts, westHosts = "n1 n2 n3", "n4 n5 n6"
@@ -273,7 +279,7 @@ func TestPromotionRightAfterACut(t *testing.T) {
 		defer w.net.Heal()
 		cut := time.Now()
 		w.checkSays(w.run("n5", "recover quorum --yes"),
-			"re-formed from n4", "n6 will not vote", "Only one of n4, n5 will vote", "away from n1, n2:")
+			"re-formed from n4", "n6 will not vote", "Only one of n4, n5 will vote", "away from n1, n2:", "only 1 disk")
 		if took := time.Since(cut); took > 10*time.Second {
 			w.t.Errorf("the promotion took %v", took)
 		}
@@ -308,5 +314,80 @@ func TestRejoinAsksForANewWitnessToken(t *testing.T) {
 		w.setWitnessToken("n3", w.run("n4", issue))
 		w.startEmpty("n3")
 		w.until("n3 has joined", func() bool { return w.status("n3").Leader != 0 })
+	})
+}
+
+// Writes don't wait for standbys, so a region's only voter has the only copy when it acknowledges one.
+func TestStandbysAreNoSecondCopy(t *testing.T) {
+	depth.NoRace(t)
+	t.Parallel()
+	for name, shrink := range map[string]func(*world){
+		"recovery": func(w *world) {
+			w.stop("n2 n3")
+			w.checkSays(w.run("n1", "recover quorum --yes --voter-zones east"), "only 1 disk")
+		},
+		"removal": func(w *world) {
+			for _, name := range []string{"n2", "n3"} {
+				w.retry("n1", "remove "+name+" --below-floor")
+				w.stopRemoved()
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inWorld(t, func(w *world) {
+				eastAndWest(w)
+				shrink(w)
+				w.checkServing()
+				time.Sleep(10 * time.Second)
+				for _, command := range []string{"why", "status", "plan"} {
+					w.checkSays(w.run("n4", command), "each write is on only 1 disk")
+				}
+				w.join("n7 n8", "--zone=east")
+				w.until("writes are on two disks", func() bool { return w.status("n1").Degraded == nil })
+			})
+		})
+	}
+}
+
+// etcd's client keeps only the endpoints of the voters when it syncs.
+func TestSyncingClientFindsThePromotedRegionAfterARestart(t *testing.T) {
+	depth.NoRace(t)
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		eastAndWest(w)
+		network := w.net.Node(servertest.ClientHost)
+		start := func() *clientv3.Client {
+			c, err := clientv3.New(clientv3.Config{
+				Endpoints:        []string{"n1:2379", "n4:2379"},
+				AutoSyncInterval: time.Second,
+				DialOptions:      []grpc.DialOption{grpc.WithContextDialer(network.Dial)},
+				Logger:           zap.NewNop(),
+			})
+			w.check(err)
+			time.Sleep(3 * time.Second)
+			return c
+		}
+		get := func(c *clientv3.Client) error {
+			ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
+			defer cancel()
+			_, err := c.Get(ctx, dataKey)
+			return err
+		}
+		old := start()
+		defer old.Close()
+		w.check(get(old))
+		w.stop(eastHosts)
+		w.checkSays(w.run("n4", "recover quorum --yes"), "AutoSyncInterval", "restart them with the client addresses of n4, n5, n6")
+		w.awaitVoters(westHosts)
+		if get(old) == nil {
+			w.t.Error("the client has found the promoted region by itself, so the advice is unnecessary")
+		}
+		restarted := start()
+		defer restarted.Close()
+		w.check(get(restarted))
+		if got := restarted.Endpoints(); len(got) != 3 {
+			w.t.Errorf("the restarted client uses %v", got)
+		}
 	})
 }

@@ -206,6 +206,7 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *BackupReport,
 		cmdline.Printf(w, "\nNext: start %s with the same flags as before.\n", r.Name)
 		return
 	}
+	fmt.Fprint(w, describeCopies(1, r.Policy.MinCopies, r.Policy.VoterZones))
 	cmdline.Printf(w, "Lost: writes that only other members had. These members are given up for good:\n\n")
 	var rows [][]string
 	for _, t := range r.Lost {
@@ -219,4 +220,7 @@ Next:
 `, r.Name)
 	self, _ := (&cluster.Membership{Members: r.Members}).Member(r.ID)
 	printJoin(w, r.Name, self.PeerAddr, program)
+	if len(r.Policy.VoterZones) > 0 && !program.IsLibrary() {
+		cmdline.Printf(w, syncingClients, r.Name)
+	}
 }

@@ -19,8 +19,11 @@ import (
 
 // printReturnSteps prints what to do about the lost members, if the policy restricts voters to certain zones.
 func (c *quorumCall) printReturnSteps(w io.Writer, lost []string) {
-	var old []string
+	var old, promoted []string
 	for _, m := range c.Best().Members {
+		if !slices.Contains(lost, m.Name) && m.NodeRole.StoresData() && c.Best().Policy.IsRemote(m) && slices.Contains(c.VoterZones, m.Zone) {
+			promoted = append(promoted, m.Name)
+		}
 		if slices.Contains(lost, m.Name) && m.NodeRole.StoresData() &&
 			(m.Role == cluster.Voter || !slices.Contains(c.VoterZones, m.Zone)) {
 			old = append(old, m.Name)
@@ -29,15 +32,20 @@ func (c *quorumCall) printReturnSteps(w io.Writer, lost []string) {
 	if len(old) > 0 {
 		cmdline.Printf(w, "  Keep clients away from %s: a region that is only cut off goes on taking writes.\n", sortedNames(old))
 	}
+	if len(promoted) > 0 && !c.Best().Program.IsLibrary() {
+		cmdline.Printf(w, syncingClients, sortedNames(promoted))
+	}
 	fmt.Fprint(w, `  If a member returns with lost writes, it stops. Then run "muster recover rejoin --data-dir DIR".
   Run "muster remove" for each member that will not return.
 `)
 }
 
-// missingVotes returns a line for each surviving member in the voter zones that won't vote until an operator acts.
+// missingVotes returns a line for each surviving member in the voter zones that won't vote until an operator acts. It
+// adds a warning if too few members are left to store each write.
 func (c *quorumCall) missingVotes() string {
 	best, survivors := c.Best(), c.Members()
 	var lines, eligible []string
+	copies := 0
 	for _, m := range best.Members {
 		survives := slices.ContainsFunc(survivors, func(s cluster.Member) bool { return s.Name == m.Name })
 		switch name := cmdline.Escape(m.Name); {
@@ -48,16 +56,41 @@ func (c *quorumCall) missingVotes() string {
 			lines = append(lines,
 				fmt.Sprintf("%s will not vote: it was added as a learner. Afterwards, run `muster promote %[1]s`.\n", name))
 		default:
-			eligible = append(eligible, name)
+			if eligible = append(eligible, name); m.NodeRole.StoresData() {
+				copies++
+			}
 		}
 	}
 	slices.Sort(lines)
-	if len(eligible) == 2 && best.Policy.MinCopies < 2 {
+	if len(eligible) == 2 && copies == 2 && best.Policy.MinCopies < 2 {
 		lines = append(lines, fmt.Sprintf("Only one of %s will vote by default, until a third member can vote.\n"+
 			"To let two members with data vote, run `muster policy set min-copies=2` afterwards.\n", sortedNames(eligible)))
+		copies = 1
 	}
+	lines = append(lines, describeCopies(copies, best.Policy.MinCopies, c.VoterZones))
 	return strings.Join(lines, "")
 }
+
+// describeCopies returns a warning if the given number of voters with data is 1 or below minCopies, and otherwise "".
+func describeCopies(voters, minCopies int, zones []string) string {
+	members := "members with data"
+	if len(zones) > 0 {
+		members += " in " + cmdline.Escape(strings.Join(zones, ","))
+	}
+	switch {
+	case minCopies > max(1, voters):
+		return fmt.Sprintf("Writes are refused until %d %s vote, or you lower min-copies.\n", minCopies, members)
+	case voters < 2:
+		return fmt.Sprintf("Each write is acknowledged when it is on only 1 disk, until more %s vote.\n", members)
+	}
+	return ""
+}
+
+// syncingClients says what to do about clients that know only the old voters. etcd's client replaces its endpoints with
+// the client URLs of the members that are not learners, so it has forgotten the standbys. The argument names members.
+const syncingClients = `  Clients that sync their endpoints (AutoSyncInterval) know only the region that voted before:
+    restart them with the client addresses of %s.
+`
 
 // chooseZones checks --voter-zones, or sets its default.
 func (c *quorumCall) chooseZones() (err error) {
