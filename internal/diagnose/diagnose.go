@@ -125,17 +125,8 @@ func (a *arguments) format(placeholder string) string {
 	return fmt.Sprint(value)
 }
 
-// List returns words as an enumeration, such as "a, b and c".
-func List(words []string) string {
-	switch n := len(words); n {
-	case 0:
-		return "none"
-	case 1:
-		return words[0]
-	default:
-		return strings.Join(words[:n-1], ", ") + " and " + words[n-1]
-	}
-}
+// List is short for [wording.List].
+func List(words []string) string { return wording.List(words) }
 
 // Names returns the names of members, sorted, in the form "a, b and c".
 func Names(names []string) string { return List(slices.Sorted(slices.Values(names))) }

@@ -96,3 +96,15 @@ func (n names) in(p Program) string {
 	}
 	return n.etcd
 }
+
+// List returns words as an enumeration, such as "a, b and c".
+func List(words []string) string {
+	switch n := len(words); n {
+	case 0:
+		return "none"
+	case 1:
+		return words[0]
+	default:
+		return strings.Join(words[:n-1], ", ") + " and " + words[n-1]
+	}
+}

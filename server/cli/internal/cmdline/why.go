@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -34,7 +35,7 @@ func Why(w io.Writer, endpoint string, why admin.WhyAnswer) {
 		if len(sections) > 1 || s.title != ownTitle {
 			Printf(w, "\n%s\n", s.title)
 		}
-		Reasons(w, s.reasons)
+		printReasons(w, s.reasons, s.alsoFrom)
 	}
 	if silent := notAsked(why); silent != "" {
 		Printf(w, "\n%s\n", silent)
@@ -45,6 +46,8 @@ func Why(w io.Writer, endpoint string, why admin.WhyAnswer) {
 type section struct {
 	title   string
 	reasons []event.Reason
+
+	alsoFrom map[event.Reason][]string // for each reason, the other members that report it
 }
 
 // ownTitle is the heading of this node's section in `muster why`. It is omitted if there is no other section.
@@ -56,7 +59,7 @@ func whySections(why admin.WhyAnswer) []section {
 	var printed, links []event.Reason
 	add := func(title string, owner cluster.NodeID, reasons, links []event.Reason) {
 		if rest := withoutRepeats(owner, reasons, links, printed); len(rest) > 0 {
-			out = append(out, section{title, rest})
+			out = append(out, section{title, rest, map[event.Reason][]string{}})
 			printed = append(printed, rest...)
 		}
 	}
@@ -73,11 +76,38 @@ func whySections(why admin.WhyAnswer) []section {
 	}
 	for _, m := range others {
 		if m.Name != why.Leader {
-			add(m.Name+" says:", m.ID, m.Reasons, links)
+			own := slices.DeleteFunc(withoutRepeats(m.ID, m.Reasons, links, printed), func(r event.Reason) bool {
+				return addReporter(out, r, m.Name)
+			})
+			add(m.Name+" says:", m.ID, own, links)
 		}
 	}
 	add("Between the members:", 0, links, nil)
 	return out
+}
+
+// addReporter looks for a reason in sections that says the same as r. If there is one, it records that the named
+// member reports that reason too, and returns true.
+func addReporter(sections []section, r event.Reason, name string) bool {
+	for _, s := range sections {
+		if i := slices.IndexFunc(s.reasons, func(o event.Reason) bool { return sameReport(o, r) }); i >= 0 {
+			s.alsoFrom[s.reasons[i]] = append(s.alsoFrom[s.reasons[i]], name)
+			return true
+		}
+	}
+	return false
+}
+
+// elapsed matches a duration such as "for 1m5s".
+var elapsed = regexp.MustCompile(`for [0-9][0-9.dhms]*`)
+
+// sameReport reports whether two members give the same reason. Members notice the loss of their leader at slightly
+// different times, so the durations in such a reason may differ.
+func sameReport(a, b event.Reason) bool {
+	if a.Code == event.CodeNoQuorumReachable || a.Code == event.CodeNoLeader {
+		a.Text, b.Text = elapsed.ReplaceAllString(a.Text, ""), elapsed.ReplaceAllString(b.Text, "")
+	}
+	return a == b
 }
 
 func idOf(name string, ms []event.MemberReport) cluster.NodeID {
@@ -149,17 +179,6 @@ func notAsked(why admin.WhyAnswer) string {
 
 // textWidth is the column at which the output of `muster why` is wrapped, for a terminal of 100 columns.
 const textWidth = 98
-
-// Reasons prints an empty line, and then each reason why the cluster is waiting, with advice for the operator.
-func Reasons(w io.Writer, reasons []event.Reason) {
-	fmt.Fprintln(w)
-	for _, r := range reasons {
-		fmt.Fprintln(w, Wrap("  - ", "    ", r.Text))
-		if r.WayOut != "" {
-			fmt.Fprintln(w, Wrap("      way out: ", "        ", r.WayOut))
-		}
-	}
-}
 
 // Wrap wraps text at textWidth. first is the prefix of the first line, rest that of the
 // others.
