@@ -44,6 +44,11 @@ var (
 	// writes without it. The request did not happen.
 	ErrTooFewCopies = live.ErrTooFewCopies
 
+	// ErrApprovalHeld accompanies [ErrUnknownOutcome] from [Node.Announce] while a write waits for the copies that
+	// [cluster.Policy.MinCopies] requires. The leader admits the node, and records the announcement once that write is
+	// committed. If the leader changes before that, the announcement is lost.
+	ErrApprovalHeld = live.ErrApprovalHeld
+
 	// ErrWitness means that the request needs the state machine, but this node is a witness. The request had no effect.
 	ErrWitness = live.ErrWitness
 

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -157,6 +158,9 @@ func (c *Client) Approve(ctx context.Context, peerAddr string) (Done, error) {
 	return c.Post(ctx, "/v1/approve"+query("addr", peerAddr), nil)
 }
 
+// approvalWait is how long a request waits for its approval to be committed while the cluster refuses writes.
+const approvalWait = 2 * time.Second
+
 func (h *Handler) approve(ctx context.Context, r *http.Request) (any, error) {
 	given := r.URL.Query().Get("addr")
 	parsed, err := address.Parse(given)
@@ -164,7 +168,12 @@ func (h *Handler) approve(ctx context.Context, r *http.Request) (any, error) {
 		return nil, fmt.Errorf("%w: %q is not a peer address: want host:port, as `muster why` shows it", muster.ErrConfig, given)
 	}
 	addr := parsed.Lower().String()
-	if _, err := h.node.ReadIndex(ctx); err != nil {
+	if d := h.node.Status().Degraded; d != nil && d.Refused {
+		// Reads and commits may be waiting for the copy that the new node is to hold, so wait for neither.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, approvalWait)
+		defer cancel()
+	} else if _, err := h.node.ReadIndex(ctx); err != nil {
 		return nil, fmt.Errorf("approve %s: %w", addr, err)
 	}
 	st := h.node.Status()
@@ -184,6 +193,10 @@ func (h *Handler) approve(ctx context.Context, r *http.Request) (any, error) {
 		peerURL = "https://" + addr
 	}
 	a, err := h.node.Announce(ctx, []string{peerURL}, false)
+	if errors.Is(err, muster.ErrApprovalHeld) {
+		warning := muster.ErrApprovalHeld.Error() + "; if the leader changes or restarts before that, approve the node again"
+		return Done{Done: done, ID: a.ID, Warning: warning}, nil
+	}
 	if err != nil {
 		return nil, fmt.Errorf("approve %s: %w", addr, err)
 	}

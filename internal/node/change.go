@@ -49,7 +49,7 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 	}
 	// All attempts share one ID, so that a change whose reply was lost is not made a second time.
 	c.Request = rand.Text()
-	unknown := false
+	unknown, held := false, false
 	var last wire.ChangeReply
 	for {
 		if out := membershipErr(n.live.View()); out != nil {
@@ -69,6 +69,7 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 		case wire.ChangeUnknown:
 			unknown = true // this attempt may still be applied, whatever later attempts return
 		}
+		held = last.Code == wire.CodeApprovalHeld || held && ctx.Err() != nil
 		select {
 		case <-time.After(n.cfg.Heartbeat):
 		case <-n.ctx.Done():
@@ -77,6 +78,9 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 			}
 			return last, n.live.StoppedErr()
 		case <-ctx.Done():
+			if held {
+				return last, fmt.Errorf("%w: %w: %w", live.ErrUnknownOutcome, live.ErrApprovalHeld, ctx.Err())
+			}
 			if unknown {
 				return last, fmt.Errorf("%w: %s: %w", live.ErrUnknownOutcome, last.Reason, ctx.Err())
 			}

@@ -14,7 +14,8 @@ import (
 // When a member fails, a command may be left with fewer copies than min-copies requires. That blocks the log: no later
 // entry can commit, and the command can't be dropped, because an earlier leader may have committed it. If the member
 // doesn't return, there are two ways out that need no commit. Lowering min-copies takes effect as soon as the leader
-// appends the entry. And a joining node can receive the log before it is added.
+// appends the entry. And a joining node can receive the log before it is added. If that node needs approval, the leader
+// holds the announcement in memory until it can propose it.
 
 // blocked reports whether this member is a leader that can't commit a command because fewer than min-copies members are
 // healthy.
@@ -23,7 +24,8 @@ func (c *copies) blocked() bool {
 }
 
 // serveBlocked handles the queued membership changes while commits are blocked by a command with too few copies. It
-// replies to all of them, but proposes only those that lower min-copies. It reports whether commits are blocked.
+// replies to all of them, but proposes only those that lower min-copies, and holds those that announce a member. It
+// reports whether commits are blocked.
 func (q *changes) serveBlocked() bool {
 	if q.degraded.refusesWrites() {
 		q.copies.raiseLimit()
@@ -45,12 +47,40 @@ func (q *changes) serveBlocked() bool {
 			// The change is proposed but not applied, so respond that its outcome is unknown. The caller then retries,
 			// and gets the outcome once the entry is applied.
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeWritesRefused, Reason: "the change is not applied yet"}
+		} else if invalid == "" && q.holdApproval(next.c) {
+			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: wire.CodeApprovalHeld,
+				Reason: "the node may join, but that is recorded only when a write that was in flight has enough copies"}
 		}
 		q.replyAll(next, reply)
 	}
 	q.queue = q.queue[:inFlight]
 	return true
 }
+
+// holdApproval keeps the valid change c until commits resume, if c announces a member, and reports whether it did. A
+// log entry would not do: a later leader could not apply it, and would admit no node; see [Replica.KnowsMembership].
+func (q *changes) holdApproval(c wire.Change) bool {
+	if len(c.Steps) != 1 || c.Steps[0].Op != wire.OpAnnounce || len(q.earlyJoins) >= maxChanges {
+		return false
+	}
+	if i := q.heldApproval(c.Steps[0].Announced.Addrs()...); i >= 0 {
+		q.earlyJoins[i] = c // the announcement must stay ahead of the change that adds the node
+	} else {
+		q.earlyJoins = append(q.earlyJoins, c)
+	}
+	return true
+}
+
+// heldApproval returns the position in q.earlyJoins of the announcement of one of the peer addresses, or -1.
+func (q *changes) heldApproval(addrs ...string) int {
+	return slices.IndexFunc(q.earlyJoins, func(c wire.Change) bool {
+		return c.Steps[0].Op == wire.OpAnnounce && slices.ContainsFunc(addrs, c.Steps[0].Announced.Expects)
+	})
+}
+
+// HoldsApproval reports whether an operator has announced a member at the peer address while this leader's commits are
+// blocked. A later leader doesn't know of that announcement.
+func (r *Replica) HoldsApproval(addr string) bool { return r.changes.heldApproval(addr) >= 0 }
 
 // KnowsMembership reports whether this member is the leader, and has applied all membership and policy changes from
 // earlier terms. Unlike [Replica.LeadsUpToDate], it can be true while an under-replicated command blocks all commits.

@@ -29,7 +29,7 @@ type changes struct {
 	index     uint64 // log index of the first one; 0 if it is not in flight
 	inherited bool   // when this term began, the log had configuration changes not known to be committed
 
-	earlyJoins []wire.Change // the changes that add the nodes of Replica.JoinEarly; queued once commits resume
+	earlyJoins []wire.Change // the changes that announce and add the nodes of Replica.JoinEarly; queued once commits resume
 }
 
 type change struct {

@@ -48,6 +48,8 @@ type Nack struct {
 const (
 	CodeUnreachable = "unreachable" // the leader can't reach the node that asks to join
 	CodeBeingAsked  = "being_asked" // the founders that an operator calls gone are being probed
+
+	CodeApprovalHeld = "approval_held" // the leader honors an announcement that it can't commit yet
 )
 
 // Error implements error.

@@ -10,6 +10,7 @@ import (
 // Package muster exports and documents these errors.
 var (
 	ErrUnknownOutcome = errors.New("outcome unknown: no answer in time")
+	ErrApprovalHeld   = errors.New("only the leader knows of the approval until the node has joined and caught up")
 	ErrNotLeader      = errors.New("no leader")
 	ErrOverloaded     = errors.New("overloaded: too many requests are waiting")
 	ErrDiskFull       = errors.New("the disk of this member is full: it takes no writes until there is room")

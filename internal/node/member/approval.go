@@ -86,6 +86,9 @@ func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
 		old, isMember := all.Member(id)
 		return !isMember || old.Name == node.Name
 	}
+	if a.rep.HoldsApproval(node.PeerAddr) {
+		return true
+	}
 	// A survivor that took part in `muster recover quorum` needs no approval, unless it was removed after the recovery.
 	removedSince := func(t cluster.Tombstone) bool { return t.Name == node.Name && t.Index > all.Rejoin.Index }
 	if addr, ok := all.Rejoin.Approved[node.Name]; ok && addr == node.PeerAddr && !slices.ContainsFunc(all.Removed, removedSince) {
@@ -163,7 +166,7 @@ func (a *approvals) why(all *cluster.Membership) (out []event.Reason) {
 		return []event.Reason{diagnose.JoinOpen()}
 	}
 	for _, u := range a.waiting {
-		if a.rep.LeadsUpToDate() && !a.stoppedAsking(u) && !a.mayJoin(all, u.join) {
+		if a.rep.KnowsMembership() && !a.stoppedAsking(u) && !a.mayJoin(all, u.join) {
 			out = append(out, explainUnapproved(all, u.join.Self))
 		}
 	}

@@ -4,6 +4,14 @@ package advice
 var copiesAdvice = []adviceCase{
 	{"ChangesBlocked", "n1", blockLog, unblockLog},
 	{"ReadsBlocked", "n1", func(w *world) { blockLog(w); w.stop("n1"); w.start("n1") }, unblockLog},
+	{"NotApproved ChangesBlocked", "n1", joinBlockedLog, steps{"muster approve": nil}},
+	{"NotApproved ReadsBlocked", "n1", func(w *world) { joinBlockedLog(w); w.stop("n1"); w.start("n1") }, steps{"muster approve": nil}},
+}
+
+// joinBlockedLog starts a node that could hold the missing copy, but needs approval.
+func joinBlockedLog(w *world) {
+	blockLogWith(w, "join=approved")
+	w.start("n4")
 }
 
 var unblockLog = steps{
@@ -13,9 +21,12 @@ var unblockLog = steps{
 }
 
 // blockLog leaves a write in the log of n1 that n2 has missed, with min-copies=2.
-func blockLog(w *world) {
+func blockLog(w *world) { blockLogWith(w, "") }
+
+// blockLogWith is like blockLog, with further settings of the policy.
+func blockLogWith(w *world, settings string) {
 	withWitness(w)
-	w.run("n1", "policy set min-copies=2")
+	w.run("n1", "policy set min-copies=2 "+settings)
 	w.retry("n1", "transfer n1")
 	w.check(w.put("n1", "two copies", 1))
 	w.cut("n2", "n1 n3")

@@ -57,10 +57,25 @@ func loseACopy(e *episode, d dice) bool {
 		e.end(e.leader(), how)
 		e.sleep(8 * time.Second)
 	}
+	// A new node could hold the missing copy, so its approval must not wait for that copy.
+	approve := func(ctx context.Context) error { return errorOf(e.root.admin(e.leader()).Approve(ctx, "spare:2380")) }
+	for try := 1; !e.try("approve spare:2380", approve) && e.ctx.Err() == nil; try++ {
+		if try == 2 {
+			e.fail("no node can be approved while %s is away", m.Name)
+		}
+	}
 	e.history.requireCopies(0)
 	for try := 1; !set("") && e.ctx.Err() == nil; try++ {
 		if try == 2 {
 			e.fail("min-copies can't be lowered while %s is away", m.Name)
+		}
+	}
+	e.sleep(time.Second)
+	for _, a := range e.leader().status().Announced {
+		if a.Expects("spare:2380") {
+			e.try("remove spare", func(ctx context.Context) error {
+				return errorOf(e.root.admin(e.leader()).Remove(ctx, a.ID.String(), false))
+			})
 		}
 	}
 	return true

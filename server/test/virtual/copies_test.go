@@ -11,6 +11,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -94,6 +95,44 @@ func TestRootLowersMinCopiesWhileReadsWait(t *testing.T) {
 		check(t, err)
 		c.WaitReady(leader)
 	})
+}
+
+// An approval lets a node read all data. The write that blocks the log may be an acknowledged change of root's password.
+func TestApprovalOnABlockedLogChecksTheUsersInTheLog(t *testing.T) {
+	for _, changesPassword := range []bool{false, true} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			leader, lost, _ := foundWithWitness(c, nil)
+			ctx, auth := t.Context(), pb.NewAuthClient(leader.Conn())
+			needTwoCopies(t, leader)
+			_, add := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "root"})
+			_, grant := auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+			_, enable := auth.AuthEnable(ctx, &pb.AuthEnableRequest{})
+			login, err := auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "root"})
+			check(t, errors.Join(add, grant, enable, err))
+			asRoot := metadata.AppendToOutgoingContext(ctx, "token", login.Token)
+			if cutOff(c, lost); changesPassword {
+				_, err = auth.UserChangePassword(asRoot, &pb.AuthUserChangePasswordRequest{Name: "root", Password: "new"})
+			} else {
+				err = put(asRoot, pb.NewKVClient(leader.Conn()), "in flight", 1)
+			}
+			if err == nil {
+				t.Fatal("the write was acknowledged")
+			}
+			leader.Kill()
+			start(t, leader)
+			time.Sleep(5 * time.Second)
+
+			client := leader.Admin()
+			if _, err := client.Approve(ctx, "new:2380"); err == nil {
+				t.Error("a node was approved without a password")
+			}
+			client.User, client.Password = "root", "root"
+			done, err := client.Approve(ctx, "new:2380")
+			if (err != nil) != changesPassword || err == nil && done.Warning == "" {
+				t.Errorf("with a change of the password in the log: %v; the response is %+v, %v", changesPassword, done, err)
+			}
+		})
+	}
 }
 
 func TestEitherMemberLeadsAfterAShutdownWithBackupsAndLeases(t *testing.T) {

@@ -25,7 +25,11 @@ effect.`,
 		Example: "  muster approve 10.0.0.4:2380 --user root",
 		Args:    cmdline.Args(1, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
-		return s.PrintDone(s.Approve(ctx, args[0]))
+		done, err := s.Approve(ctx, args[0])
+		if done.Warning != "" {
+			cmdline.Printf(p.Err, "warning: %s\n", done.Warning)
+		}
+		return s.PrintDone(done, err)
 	})
 }
 

@@ -82,7 +82,7 @@ var Sections = []Section{
 			Doc: "the same for this member"},
 		{Pattern: "POST /v1/members/{id}/promote", Command: "`promote`",
 			Doc: "lets a member vote that was added as a learner"},
-		{Pattern: "POST /v1/approve", Command: "`approve`",
+		{Pattern: "POST /v1/approve", Rule: Rule{Root, LatestOrRefusing, Change, Keep}, Command: "`approve`",
 			Doc: "`?addr=host:port` allows the node at that peer address to join"},
 		{Pattern: "POST /v1/transfer", Command: "`transfer`",
 			Doc: "transfers leadership, to `?to=` or to the most up-to-date voter"},

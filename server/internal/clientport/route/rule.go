@@ -51,9 +51,9 @@ type State byte
 const (
 	// Latest requires the member to have applied every entry committed before the request. This needs a quorum.
 	Latest State = iota
-	// LatestOrRefusing is like Latest, but lets root lower min-copies while the cluster is refusing writes for lack of
-	// copies. A read index may time out in that state, so an up-to-date voter checks the request against its local
-	// state instead.
+	// LatestOrRefusing is like Latest, but lets root lower min-copies or approve a node while the cluster is refusing
+	// writes for lack of copies. A read index may time out in that state, so an up-to-date voter checks the request
+	// against its local state instead.
 	LatestOrRefusing
 	// SinceStart requires a member that has caught up at least once since it was started.
 	SinceStart
