@@ -19,7 +19,7 @@ import (
 //	User(name string) (*authpb.User, bool)
 //	Role(name string) (*authpb.Role, bool)
 //	HasRole(user, role string) bool
-//	Predates(c Caller) bool // c may be an earlier user of the same name
+//	Predates(c Caller) bool // c may have used an earlier password, or be an earlier user of the same name
 //	MayRead(c Caller, key, end []byte) error // nil, ErrUserEmpty, ErrAuthOldRevision or ErrPermissionDenied
 //	MayWrite(c Caller, key, end []byte) error
 //	MayReadTxn(c Caller, t *pb.TxnRequest) error

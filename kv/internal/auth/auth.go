@@ -43,7 +43,7 @@ type State struct {
 type account struct {
 	*authpb.User
 	root        bool
-	since       uint64 // a revision at which the user existed; it is not stored, and so differs between members
+	since       uint64 // no earlier login is known to be with this password; it is not stored, and so differs between members
 	read, write keyrange.Spans
 }
 
@@ -91,8 +91,9 @@ func (s *State) User(name string) (*authpb.User, bool) {
 	return nil, false
 }
 
-// Predates reports whether c authenticated before the current user c.Name was created. If so, c may be a deleted user
-// of the same name. Creation times are not stored, so [Load] and [Replace] treat users as newly created.
+// Predates reports whether c authenticated before the user c.Name was created or got its current password. These
+// revisions are not stored, so [Load] and [Replace] treat users as newly created. The result may thus differ between
+// members, and must not decide how a command is applied.
 func (s *State) Predates(c Caller) bool {
 	u := s.users[c.Name]
 	return u != nil && c.Revision < u.since
@@ -167,6 +168,9 @@ func (s *State) account(u *authpb.User) *account {
 	a.read, a.write = keyrange.Granted(u, s.Role)
 	if old := s.users[string(u.GetName())]; old != nil {
 		a.since = old.since
+		if !bytes.Equal(old.GetPassword(), u.GetPassword()) {
+			a.since = s.revision + 1 // the revision that this change gets
+		}
 	}
 	return a
 }

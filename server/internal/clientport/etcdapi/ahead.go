@@ -132,7 +132,7 @@ func tokenIndex(ctx context.Context) uint64 {
 // usersFor returns the users and roles against which a lease renewal is checked. It asks the leader only if this
 // member's own log doesn't determine them.
 func (s *Server) usersFor(ctx context.Context) (kv.AuthOutlook, error) {
-	if o, ok := s.knownUsers(ctx); ok {
+	if o, ok := s.knownUsers(ctx); ok && !s.jwtIsAhead(ctx, o.Auth) {
 		return o, nil
 	}
 	ctx, cancel := s.withRenewalDelay(ctx)
@@ -292,6 +292,6 @@ func (u UsersAhead) LoggedIn(ctx context.Context) (bool, error) {
 		return false, s.toGRPC(err)
 	}
 	c, err := s.callerIn(ctx, o)
-	_, exists := o.Auth.User(c.Name) // a signed token outlives its user
+	_, exists := o.Auth.User(c.Name) // the signed token of another program outlives its user
 	return err == nil && exists, s.toGRPC(err)
 }

@@ -34,11 +34,14 @@ type Credentials interface {
 func changeAuth[Resp response](ctx context.Context, s *authService, r proto.Message) (Resp, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
+	var none Resp
+	if err := s.confirmLogin(ctx); err != nil {
+		return none, err
+	}
 	if c := s.cfg.Credentials; c != nil {
 		// First revoke any remaining certificates of deleted users. If this change recreated such a user, a later
 		// review would mistake the old certificates for the new user's.
 		if err := c.Review(ctx); err != nil {
-			var none Resp
 			return none, s.toGRPC(err)
 		}
 		defer c.Review(ctx) //nolint:errcheck // the periodic review repeats it
@@ -103,16 +106,17 @@ func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateReques
 				continue // the login token would be outdated from the start
 			}
 		}
-		resp, err := s.grantToken(ctx, kv.Caller{Name: r.GetName(), Revision: o.Auth.Revision()})
+		resp, err := s.grantToken(ctx, o.Auth, r.GetName())
 		if !errors.Is(err, kv.ErrAuthOldRevision) || ctx.Err() != nil {
 			return resp, err
 		}
 	}
 }
 
-func (s *authService) grantToken(ctx context.Context, c kv.Caller) (*pb.AuthenticateResponse, error) {
+func (s *authService) grantToken(ctx context.Context, auth *kv.Auth, user string) (*pb.AuthenticateResponse, error) {
+	c := kv.Caller{Name: user, Revision: auth.Revision()}
 	if jwt := s.cfg.Auth.JWT; jwt != nil {
-		token, err := jwt.sign(c)
+		token, err := jwt.sign(loginClaims{c, passwordID(auth, user)})
 		if err != nil {
 			return nil, status.Error(codes.Unknown, err.Error())
 		}

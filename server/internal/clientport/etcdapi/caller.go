@@ -38,7 +38,13 @@ type Authentication struct {
 // that user to be applied.
 func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 	o := s.usersAhead() // read first: otherwise a change that is applied between the two calls would be missed
+	applied := s.cfg.Store.Auth()
 	c, err := s.appliedCaller(ctx)
+	if err != nil && s.jwtIsAhead(ctx, applied) {
+		if err = s.readIndex(ctx); err == nil {
+			c, err = s.appliedCaller(ctx)
+		}
+	}
 	if c.Name != "" {
 		if call := callOf(ctx); call != nil {
 			call.user = c.Name
@@ -51,6 +57,16 @@ func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 		return kv.Caller{}, err
 	}
 	return s.appliedCaller(ctx)
+}
+
+// confirmLogin makes a request with a login token wait until this member has applied all committed changes of users.
+// Call it before proposing a command that root's role permits. The state machine accepts such a command whatever the
+// age of the login, in all releases alike, so only the proposing member can refuse the token of an old password.
+func (s *Server) confirmLogin(ctx context.Context) error {
+	if !HasToken(ctx) {
+		return nil
+	}
+	return s.toGRPC(s.readIndex(ctx))
 }
 
 // appliedCaller is like [Server.caller], but ignores changes of users that are committed and not yet applied.
@@ -67,11 +83,9 @@ func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func
 	if values := tokenOf(md); len(values) > 0 {
 		switch token := strings.TrimPrefix(values[0], "Bearer "); {
 		case s.cfg.Auth.JWT != nil:
-			c, err := s.cfg.Auth.JWT.caller(token)
-			if err == nil && auth.Predates(c) { // it may be the token of a deleted user of that name
-				return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
+			if c, err := s.cfg.Auth.JWT.claims(token); err == nil && !c.outdated(auth) {
+				return c.Caller, nil
 			}
-			return c, err
 		case s.cfg.Auth.Tokens != nil:
 			return bySimpleToken(token)
 		}

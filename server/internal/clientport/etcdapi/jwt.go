@@ -1,9 +1,12 @@
 package etcdapi
 
 import (
+	"context"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/rsa"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
@@ -20,7 +23,8 @@ import (
 )
 
 // JWT signs and verifies login tokens that contain the user's name and the revision of users and roles. All members
-// need the same keys. A change of users or roles invalidates all tokens. A JWT is immutable.
+// need the same keys. After any change of users or roles, a token can't read or write keys. After a change of its
+// user's password, it is invalid. A JWT is immutable.
 type JWT struct {
 	Clock clock.Clock // decides when tokens expire
 
@@ -150,28 +154,67 @@ func setKeyPair[Private, Public any](j *JWT, private, public []byte,
 	return nil
 }
 
-// sign returns a login token for c.
-func (j *JWT) sign(c kv.Caller) (string, error) {
+// loginClaims is the content of a signed login token.
+type loginClaims struct {
+	kv.Caller
+	// passwordID is the result of [passwordID] at the login. It is empty in the tokens of etcd, of other programs, and of
+	// releases up to 0.5.0, which also ignore it.
+	passwordID string
+}
+
+// passwordIDClaim is the name of the claim that holds loginClaims.passwordID.
+const passwordIDClaim = "password_id"
+
+// passwordID returns a value that changes whenever the user gets another password, or is deleted. The value doesn't
+// help to guess the password, because it covers the secret salt of the password's hash.
+func passwordID(auth *kv.Auth, user string) string {
+	u, _ := auth.User(user)
+	sum := sha256.Sum256(u.GetPassword())
+	return hex.EncodeToString(sum[:16])
+}
+
+// outdated reports whether the user's password in auth may differ from the one at the login. The revision decides only
+// for a token without a password ID, because a restore sets the revision back.
+func (c loginClaims) outdated(auth *kv.Auth) bool {
+	if c.passwordID == "" {
+		return auth.Predates(c.Caller)
+	}
+	return c.passwordID != passwordID(auth, c.Name)
+}
+
+// sign returns a login token with the claims c.
+func (j *JWT) sign(c loginClaims) (string, error) {
 	if j.signing == nil {
 		return "", errVerifyOnly
 	}
 	return jwt.NewWithClaims(j.method, jwt.MapClaims{
-		"username": c.Name, "revision": c.Revision, "exp": j.Clock.Now().Add(j.ttl).Unix(),
+		"username": c.Name, "revision": c.Revision, "exp": j.Clock.Now().Add(j.ttl).Unix(), passwordIDClaim: c.passwordID,
 	}).SignedString(j.signing)
 }
 
-// caller verifies a login token and returns its user. The claims have the same names and checks as in etcd, so that the
+// claims verifies a login token and returns its claims. They have the same names and checks as in etcd, so that the
 // tokens of other programs are accepted.
-func (j *JWT) caller(text string) (kv.Caller, error) {
+func (j *JWT) claims(text string) (loginClaims, error) {
 	claims := jwt.MapClaims{}
 	key := func(*jwt.Token) (any, error) { return j.verify, nil }
 	_, err := jwt.ParseWithClaims(text, claims, key, jwt.WithValidMethods([]string{j.method.Alg()}), jwt.WithTimeFunc(j.Clock.Now))
 	name, named := claims["username"].(string)
 	revision, dated := claims["revision"].(float64)
 	if err != nil || !named || !dated || revision < 0 {
-		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
+		return loginClaims{}, rpctypes.ErrGRPCInvalidAuthToken
 	}
-	return kv.Caller{Name: name, Revision: uint64(revision)}, nil
+	id, _ := claims[passwordIDClaim].(string)
+	return loginClaims{kv.Caller{Name: name, Revision: uint64(revision)}, id}, nil
+}
+
+// jwtIsAhead reports whether the request's signed login token is from a later revision than auth, and names a password
+// that auth lacks. This member must then catch up before it refuses the token.
+func (s *Server) jwtIsAhead(ctx context.Context, auth *kv.Auth) bool {
+	if s.cfg.Auth.JWT == nil {
+		return false
+	}
+	c, err := s.cfg.Auth.JWT.claims(LoginToken(ctx))
+	return err == nil && c.Revision > auth.Revision() && c.outdated(auth)
 }
 
 // issuedWithin reports whether a verified login token is at most d old.

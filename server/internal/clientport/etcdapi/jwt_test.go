@@ -78,7 +78,7 @@ func mustParse(t *testing.T, spec string) *JWT {
 
 func TestJWT(t *testing.T) {
 	depth.Slow(t)
-	ann := kv.Caller{Name: "ann", Revision: 7}
+	ann := loginClaims{kv.Caller{Name: "ann", Revision: 7}, "id"}
 	for _, method := range []string{"RS256", "PS512", "ES256", "EdDSA", "HS256"} {
 		t.Run(method, func(t *testing.T) {
 			private, public := filepath.Join(t.TempDir(), "secret"), ""
@@ -101,13 +101,13 @@ func TestJWT(t *testing.T) {
 			}
 			one := mustParse(t, "jwt,priv-key="+private+",sign-method="+method)
 			for _, j := range []*JWT{both, one} {
-				if got, err := j.caller(text); err != nil || got != ann {
+				if got, err := j.claims(text); err != nil || got != ann {
 					t.Errorf("%v, %v; want %v", got, err, ann)
 				}
 			}
 			if public != "" {
 				verifier := mustParse(t, "jwt,pub-key="+public+",sign-method="+method)
-				if got, err := verifier.caller(text); err != nil || got != ann {
+				if got, err := verifier.claims(text); err != nil || got != ann {
 					t.Errorf("by the public key: %v, %v; want %v", got, err, ann)
 				}
 				if _, err := verifier.sign(ann); !errors.Is(err, errVerifyOnly) {
@@ -118,7 +118,7 @@ func TestJWT(t *testing.T) {
 				}
 			}
 			other := mustParse(t, "jwt,sign-method="+method+",priv-key="+another)
-			if _, err := other.caller(text); !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
+			if _, err := other.claims(text); !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
 				t.Errorf("a token that another key signed: %v", err)
 			}
 			refused := func(what string, claims jwt.MapClaims, m jwt.SigningMethod, key any) {
@@ -127,7 +127,7 @@ func TestJWT(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if got, err := both.caller(text); !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
+				if got, err := both.claims(text); !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
 					t.Errorf("%s: %v, %v", what, got, err)
 				}
 			}
@@ -153,7 +153,7 @@ func TestJWT(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if got, err := both.caller(text); err != nil || got != ann {
+				if got, err := both.claims(text); err != nil || got != (loginClaims{Caller: ann.Caller}) {
 					t.Errorf("%v: %v, %v; want %v", more, got, err, ann)
 				}
 			}

@@ -47,6 +47,11 @@ func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) 
 // LeaseRevoke implements etcd's Lease.LeaseRevoke. It checks the permission before proposing, although the state
 // machine checks it too: a revocation in the log blocks renewals until it is applied, even if it is then refused.
 func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	if s.cfg.Store.Auth().HasRole(s.User(ctx), rootName) {
+		if err := s.confirmLogin(ctx); err != nil {
+			return nil, err
+		}
+	}
 	err := s.mayUseLeases(ctx, (*kv.Auth).MayWrite, r.GetID())
 	if errors.Is(err, kv.ErrPermissionDenied) {
 		if err := s.readIndex(ctx); err != nil {

@@ -57,7 +57,7 @@ func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return c.Name != "" && s.HasUser(c.Name), nil // a signed token outlives its user
+	return c.Name != "" && s.HasUser(c.Name), nil // the signed token of another program outlives its user
 }
 
 // newLoginHelps reports whether a stream has met err only because users or roles changed just after its login, and its
