@@ -2,8 +2,15 @@ package diagnose
 
 import "github.com/musterhq/muster/event"
 
+// NoPublicKey says why a cluster takes no backups until its operator has decided on encryption.
+const NoPublicKey = "this cluster has no public key, but its target has encrypted backups, " +
+	"or its own may have been encrypted before it was restored or re-formed"
+
 // Diagnostic messages about backups.
 var (
+	BackupNeedsKey = reason[func() Reason](event.CodeBackupFailing,
+		"no backups are taken without `--encrypt-to KEY` or `--encrypt-to none`: "+NoPublicKey,
+		"run `muster backup set --encrypt-to KEY`, or choose plain text with `muster backup set --encrypt-to none`")
 	BackupFailing = reason[func(member, task, cause string) Reason](event.CodeBackupFailing,
 		"backups fail, because {member} can't {task}: {cause}; requests are still served",
 		"remove the cause, and the cluster tries again by itself; or choose another target with `muster backup set --to TARGET`")

@@ -233,6 +233,7 @@ var followedElsewhere = map[string]string{
 		"ChangePending NoStandbyStop WouldLoseQuorumStop IsLeader",
 	"server/internal/testkit/sim TestRepairEndsVoterStuck":             "VoterStuck RepairStuck",
 	"server/internal/service/backups TestOutageOfTheTargetLeavesNoGap": "BackupFailing BackupNone BackupFullOverdue BackupChangesOverdue",
+	"server/internal/service/backups TestNoPlainTextBesideEncrypted":   "BackupNeedsKey",
 	"server/internal/service/backups TestPendingChangesAreBounded":     "BackupGap",
 	"server/internal/service/backups TestDamageIsNoticed":              "BackupDamaged",
 	"server/internal/service/backups TestALostHoldIsReported":          "BackupHoldLost",

@@ -45,17 +45,43 @@ func (s *Series) EndsEncrypted(ctx context.Context, t target.Target, strict bool
 		if f.Merged { // its first part may be much older
 			continue
 		}
-		err = readFile(ctx, t, &f, func(r *reader) error {
-			encrypted = r.header.AgeBytes > 0
-			return errStop
-		})
-		if err == nil || !ConcernsOneFile(ctx, t, s.Name, err) {
+		if encrypted, err = isEncrypted(ctx, t, f); err == nil || !ConcernsOneFile(ctx, t, s.Name, err) {
 			break
 		}
 		if strict {
 			return true, nil
 		}
 	}
+	return encrypted, err
+}
+
+// HoldsEncrypted reports whether s has any encrypted backup. It reads the headers of all full backups, because each
+// period of encryption begins with one. It skips a damaged file, unless no full backup is readable.
+func (s *Series) HoldsEncrypted(ctx context.Context, t target.Target) (encrypted bool, err error) {
+	if encrypted, err = s.EndsEncrypted(ctx, t, false); encrypted || err != nil {
+		return encrypted, err
+	}
+	var damage []error
+	for _, f := range s.Fulls {
+		switch encrypted, err := isEncrypted(ctx, t, f); {
+		case errors.Is(err, ErrDamaged), errors.Is(err, fs.ErrNotExist): // its cluster may have just deleted it
+			damage = append(damage, err)
+		case encrypted || err != nil:
+			return encrypted, err
+		}
+	}
+	if len(damage) > 0 && len(damage) == len(s.Fulls) {
+		return false, damage[0]
+	}
+	return false, nil
+}
+
+// isEncrypted reports whether the header of f says that the file is encrypted.
+func isEncrypted(ctx context.Context, t target.Target, f File) (encrypted bool, err error) {
+	err = readFile(ctx, t, &f, func(r *reader) error {
+		encrypted = r.header.AgeBytes > 0
+		return errStop
+	})
 	return encrypted, err
 }
 

@@ -211,6 +211,9 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	if err == nil && len(s.Fulls) == 0 && !archive.IsSeries(ctx, u.target, u.series) {
 		err = fmt.Errorf("%s does not have the series %s", u.target, u.series)
 	}
+	if err == nil {
+		err = u.checkPlain(ctx, st, s)
+	}
 	// Reading the backup catalog costs a request, so do it in only two cases. If st reports damage, the catalog may
 	// list more damaged files. If st lists no catalog writers for this folder, only the catalog itself can show whether
 	// it was written under newer settings.

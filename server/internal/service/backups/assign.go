@@ -132,7 +132,7 @@ func withoutRemote(members []cluster.MemberStatus, p cluster.Policy) []cluster.M
 // firstThatWrites returns the first candidate that can write to the backup target, or 0.
 func (a *assigner) firstThatWrites(ctx context.Context, st *state, candidates []cluster.MemberStatus) cluster.NodeID {
 	for i, m := range candidates {
-		if a.probeAll(ctx, st.backupRecord, candidates[i:i+1], false)[0].ok() {
+		if a.probeAll(ctx, st.backupRecord, candidates[i:i+1], probeWrite)[0].ok() {
 			return m.ID
 		}
 	}

@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -93,17 +94,18 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 			"unless the new target has them: copy the folder %s from %s, or release the holds", series, old.Settings.Location))
 	}
 	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
-	if !sameTarget && slices.ContainsFunc(p.features(), func(f cluster.Feature) bool { return !members.Features.Has(f) }) {
-		// The new settings need a new cluster feature, and enabling one is irreversible, so first test that the backup
-		// target works. The test doesn't create the backup folder, which would be left behind if s.require then failed.
-		if err := refuseUnlessOneWrites(s.probeAll(ctx, &backupRecord{Settings: p.Settings}, members.Members, true)); err != nil {
+	if !sameTarget && (next.plainByDefault() || len(p.features().Without(members.Features)) > 0) {
+		// Test the backup target first, because enabling a cluster feature is irreversible. The test doesn't create the
+		// backup folder, which would be left behind if the request then failed.
+		probes := s.probeAll(ctx, &next, members.Members, probeBeforeUse)
+		if err := cmp.Or(refuseUnlessOneWrites(probes), refusePlain(probes)); err != nil {
 			return nil, err
 		}
 	}
 	if err := s.require(ctx, p); err != nil {
 		return nil, err
 	}
-	probes := s.probeAll(ctx, &next, members.Members, true)
+	probes := s.probeAll(ctx, &next, members.Members, probeOperations)
 	if err := refuseUnlessOneWrites(probes); err != nil && !sameTarget {
 		return nil, err
 	}
@@ -186,7 +188,7 @@ func (r *backupRecord) set(settings Settings, keysChosen bool, series string, me
 		r.Shipped, r.Gap, r.ChainStart = nil, nil, 0
 		delete(r.Failures, taskShip)
 	}
-	r.Settings = settings
+	r.Settings, r.Plain = settings, len(settings.Recipients) == 0 && (keysChosen || r.Plain && !moved)
 	// After recovering from a lost quorum, the cluster reads its previous backups to learn whether they were encrypted;
 	// see checkPrevious. Cancel that check if the operator has now decided on the encryption. Also cancel it if the
 	// target has changed or backups were off, because the previous backups may not be found then.

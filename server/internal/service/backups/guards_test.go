@@ -115,6 +115,120 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 	}
 }
 
+// withEncryptedBackups returns a directory to which another cluster has written encrypted backups. If ended is set, that
+// cluster has then gone on in plain text.
+func withEncryptedBackups(t testing.TB, ended bool) string {
+	c := newCluster(t, 1, nil)
+	_, recipient, err := archive.NewKey()
+	c.check(err)
+	s := c.settings()
+	s.Recipients = []string{recipient}
+	c.set(s)
+	if ended {
+		s.Recipients = []string{backups.None}
+		c.set(s)
+		c.put("a", "")
+		c.now()
+	}
+	c.stop(0)
+	return c.dir
+}
+
+// wantSeriesWithFiles checks how many series in the cluster's directory have backup files.
+func (c *cluster) wantSeriesWithFiles(want int) {
+	c.t.Helper()
+	files, _ := filepath.Glob(c.dir + "/*/[fc][uh]*/*")
+	series := map[string]bool{}
+	for _, f := range files {
+		series[filepath.Dir(filepath.Dir(f))] = true
+	}
+	if len(series) != want {
+		c.t.Errorf("the series %v have files, want %d", series, want)
+	}
+}
+
+// wantNoPlainText checks that a request for s is refused with the advice that ends the refusal.
+func (c *cluster) wantNoPlainText(s backups.Settings, cause string) {
+	c.t.Helper()
+	_, err := c.client().Set(c.context(), s)
+	if err == nil || !strings.Contains(err.Error(), cause) || !strings.Contains(err.Error(), "--encrypt-to none") {
+		c.t.Errorf("settings without a key: %v, want %q", err, cause)
+	}
+}
+
+// A cluster that is restored from etcd's format knows as little about earlier encryption as a new one.
+func TestNoPlainTextBesideEncrypted(t *testing.T) {
+	for name, test := range map[string]func(t testing.TB){
+		"by request": func(t testing.TB) {
+			dir, c := withEncryptedBackups(t, true), newCluster(t, 1, nil)
+			s := c.settings()
+			s.Recipients = []string{backups.None}
+			c.set(s) // this order is for another target
+			c.dir = dir
+			c.wantNoPlainText(c.settings(), "has encrypted backups")
+			c.wantSeriesWithFiles(1)
+			s.Location = dir
+			c.set(s)
+			c.wantSeriesWithFiles(2)
+		},
+		"by configuration": func(t testing.TB) {
+			dir := withEncryptedBackups(t, false)
+			c := newCluster(t, 3, func(c *cluster, cfg *server.Config) { c.dir, cfg.Backup.To = dir, dir })
+			c.await("the advice", func(st backups.Status) bool {
+				return len(st.Problems) == 1 && strings.Contains(st.Problems[0].Next, "`muster backup set --encrypt-to none`")
+			})
+			c.put("a", "")
+			c.stop(0)
+			c.start(0)
+			c.now()
+			c.wantSeriesWithFiles(1)
+			_, err := c.client().Change(c.context(), backups.Change{Only: []string{"encrypt_to"}})
+			c.check(err)
+			c.awaitOK()
+			c.wantSeriesWithFiles(2)
+		},
+		"with the order in the configuration": func(t testing.TB) {
+			c := newCluster(t, 1, func(c *cluster, cfg *server.Config) {
+				cfg.Backup.To, cfg.Backup.EncryptTo = c.dir, []string{backups.None}
+			})
+			c.awaitOK()
+			c.stop(0)
+			c.dir = withEncryptedBackups(t, false)
+			c.configs[0].Backup.To = c.dir
+			c.start(0)
+			c.await("backups on the new target", func(st backups.Status) bool { return st.OK && st.Settings.Location == c.dir })
+			c.wantSeriesWithFiles(2)
+		},
+		"in a bucket that can't be read": func(t testing.TB) {
+			c := newCluster(t, 1, nil)
+			c.dir = withEncryptedBackups(t, false)
+			old, _ := os.ReadDir(c.dir)
+			b, s := c.useBucket()
+			b.setFault(func(_ context.Context, _, name string) error {
+				if strings.HasPrefix(name, old[0].Name()) {
+					return os.ErrPermission
+				}
+				return nil
+			})
+			c.wantNoPlainText(s, "it is unknown whether")
+			c.stop(0)
+			c.configs[0].Backup.To = s.Location
+			c.start(0)
+			if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "--encrypt-to none") {
+				t.Error(text)
+			}
+			b.setFault(nil)
+			c.await("a required key", func(st backups.Status) bool { return st.Settings.CheckKeys() != nil })
+			c.wantSeriesWithFiles(1)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			bubble.Loopback(t, test)
+		})
+	}
+}
+
 func TestARequestedBackupWaitsForTheChangesOfAnOutage(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {

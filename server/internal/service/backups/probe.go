@@ -25,11 +25,27 @@ type probeRequest struct {
 	Create bool          `json:"create"` // see target.Options
 	// Exercise is the timeout for a test of every operation that backups need. 0 skips the test.
 	Exercise time.Duration `json:"exercise,omitempty"`
+	// PlainSeries, if set, is the series that the cluster would write in plain text. The member then also looks for
+	// encrypted backups on the target. Releases up to 0.5.0 ignore it.
+	PlainSeries string `json:"plain_series,omitempty"`
 }
+
+// probeKind says what a probe tests.
+type probeKind int
+
+const (
+	probeWrite      probeKind = iota // writing a file to the backup folder
+	probeOperations                  // every operation that backups need, in the backup folder
+	probeBeforeUse                   // the same outside the backup folder, and whether the target permits plain text
+)
 
 type probeResponse struct {
 	Marker  string `json:"marker"`
 	Warning string `json:"warning,omitempty"`
+	// Encrypted says which series on the target has encrypted backups. Unreadable says why that is unknown. Both are
+	// empty if the search did not end in time; the uploader repeats it without a timeout.
+	Encrypted  string `json:"encrypted,omitempty"`
+	Unreadable string `json:"unreadable,omitempty"`
 }
 
 // probe is the result of a probeRequest.
@@ -45,22 +61,28 @@ func (p probe) ok() bool { return p.err == nil }
 // request that configures backups.
 const probeTimeout = 5 * time.Second
 
-// probeAll asks each member to test write access to r's backup folder, and returns the results in the same order. If
-// exercise is true, the members try every operation that backups need.
-func (s *backups) probeAll(ctx context.Context, r *backupRecord, members []cluster.MemberStatus, exercise bool) []probe {
+// probeAll asks each member to test write access to r's backup folder, and returns the results in the same order.
+func (s *backups) probeAll(ctx context.Context, r *backupRecord, members []cluster.MemberStatus, kind probeKind) []probe {
 	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, s.RequestTimeout*3/4))
 	defer cancel()
 	probes := make([]probe, len(members))
 	var group sync.WaitGroup
 	marked := make(chan struct{})
 	setMarked := sync.OnceFunc(func() { close(marked) })
-	if r.Series == "" {
+	series, plainSeries := r.Series, ""
+	if kind == probeBeforeUse {
+		series = ""
+		if r.plainByDefault() {
+			plainSeries = r.Series
+		}
+	}
+	if series == "" {
 		setMarked()
 	}
 	for i, m := range members {
 		p, done := &probes[i], make(chan struct{})
-		req := probeRequest{Target: r.Settings.Config, Series: r.Series, Create: r.mayCreate(m.ID)}
-		if deadline, _ := ctx.Deadline(); exercise {
+		req := probeRequest{Target: r.Settings.Config, Series: series, Create: r.mayCreate(m.ID), PlainSeries: plainSeries}
+		if deadline, _ := ctx.Deadline(); kind != probeWrite {
 			req.Exercise = time.Until(deadline) / 2 // the rest is for cleaning up
 		}
 		group.Go(func() {
@@ -117,6 +139,15 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 	if err := t.Delete(ctx, name); err != nil && !errors.Is(err, ctx.Err()) {
 		warnings = append(warnings, "new files on the target can't be deleted, so expired backups stay until that is allowed")
 	}
+	if req.PlainSeries != "" {
+		limited, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		if err := checkPlain(limited, t, req.PlainSeries); errors.Is(err, errEncrypted) {
+			resp.Encrypted = err.Error()
+		} else if err != nil && limited.Err() == nil {
+			resp.Unreadable = err.Error()
+		}
+	}
 	resp.Warning = strings.Join(warnings, "; ")
 	return resp, err
 }
@@ -146,7 +177,7 @@ func (u *uploader) learnMarkers(ctx context.Context) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	probes := u.probeAll(ctx, st.backupRecord, unknown, false)
+	probes := u.probeAll(ctx, st.backupRecord, unknown, probeWrite)
 	return u.update(ctx, func(e *edit) {
 		for _, p := range probes {
 			if p.ok() {

@@ -38,6 +38,9 @@ func (u *uploader) open(ctx context.Context) (err error) {
 	}
 	series, err := archive.ReadSeries(ctx, u.target, u.series)
 	if err == nil {
+		err = u.guardPlain(ctx, st, series)
+	}
+	if err == nil {
 		u.catalog = newCatalog(series, st.Uptime)
 		err = u.checkSeries(ctx, series)
 	}

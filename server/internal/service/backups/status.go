@@ -112,6 +112,9 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	if err := s.allowed.Check(st.Settings.Config); err != nil {
 		reasons = append(reasons, diagnose.BackupNotAllowed(s.Node.Status().Self.Name, err.Error()))
 	}
+	if st.Settings.CheckKeys() != nil { // the other reasons would only follow from this one
+		return append(reasons, diagnose.BackupNeedsKey())
+	}
 	if cause := s.savedSince(st).err; cause != nil && s.readOnly() {
 		reasons = append(reasons, diagnose.BackupFailing("this member", "save its data", errorText(cause)))
 	}

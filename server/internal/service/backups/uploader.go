@@ -148,7 +148,7 @@ func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err
 	predecessorFailed := before.hasFailed(t) && before.Failures[t].Epoch != u.epoch
 	var successor cluster.NodeID
 	if blocksJobs && !predecessorFailed && !errors.Is(err, archive.ErrDamaged) {
-		probes := u.probeAll(ctx, before.backupRecord, reachableOthers(u.Node.Status()), false)
+		probes := u.probeAll(ctx, before.backupRecord, reachableOthers(u.Node.Status()), probeWrite)
 		if i := slices.IndexFunc(probes, probe.ok); i >= 0 {
 			successor = probes[i].member.ID
 		}
