@@ -29,8 +29,12 @@ var (
 		"give the members "+newSecrets)
 	WitnessNotJoined = reason[func(name, addr, state, tokenID string) Reason](event.CodeWitnessNotJoined,
 		"the witness {name} has a witness token, but has not joined from {addr}: {state}",
-		"start it there with that token as its {--token-file}, and open that port for the members. "+
+		"start it there with that token as its {--token-file} and an empty data directory, and open that port for the members. "+
 			"To give it up, run `muster token revoke {token ID}`")
+	WitnessTokenUnused = reason[func(name, tokenID string) Reason](event.CodeWitnessNotJoined,
+		"the witness {name} is a member and runs, but the later witness token {token ID} for it is unused",
+		"to keep the witness as it is, run `muster token revoke {token ID}`. "+
+			"To replace it, stop it, and start it with the later token as its {--token-file} and an empty data directory")
 	WitnessTokenRevoked = reason[func(name string) Reason](event.CodeWitnessTokenRevoked,
 		"the members don't connect to the witness {name}, because its witness token was revoked", newWitness)
 	WitnessNotDialled = reason[func(addr string) Reason](event.CodeWitnessNotDialled,

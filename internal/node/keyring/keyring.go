@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
@@ -49,6 +50,7 @@ type Cluster interface {
 
 // Transport is the part of the node's transport that this package uses.
 type Transport interface {
+	Peers() []transport.PeerStatus
 	Call(ctx context.Context, addr string, to cluster.NodeID, req wire.Request) (wire.Response, wire.Hello, error)
 	CloseOutdated()
 	SetWitnesses([]pki.TokenInfo)

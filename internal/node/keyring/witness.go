@@ -114,13 +114,20 @@ func (k *Keeper) whyWitnesses() (out []event.Reason) {
 		out = append(out, diagnose.WitnessHadSecrets(ids))
 	}
 	for _, t := range k.Keyring.WitnessTokens() {
-		if holder, _ := replica.TokenHolder(&v.Membership, t.ID); holder == 0 {
-			w, state := t.Witness, "a witness responds there; run `muster why` at it"
-			if err := k.Transport.SpareError(w.Addr); err != nil {
-				state = strings.TrimPrefix(err.Error(), w.Addr+": ")
-			}
-			out = append(out, diagnose.About(0, w.Addr, diagnose.WitnessNotJoined(w.Name, w.Addr, state, t.ID)))
+		if holder, _ := replica.TokenHolder(&v.Membership, t.ID); holder != 0 {
+			continue
 		}
+		w, state := t.Witness, "a witness responds there; run `muster why` at it"
+		if err := k.Transport.SpareError(w.Addr); err != nil {
+			state = strings.TrimPrefix(err.Error(), w.Addr+": ")
+		}
+		reason := diagnose.WitnessNotJoined(w.Name, w.Addr, state, t.ID)
+		for _, p := range k.Transport.Peers() {
+			if m, _ := v.Membership.Member(p.ID); p.Connected && m.Name == w.Name {
+				reason = diagnose.WitnessTokenUnused(w.Name, t.ID)
+			}
+		}
+		out = append(out, diagnose.About(0, w.Addr, reason))
 	}
 	return out
 }

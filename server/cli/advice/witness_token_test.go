@@ -52,6 +52,13 @@ var witnessTokenAdvice = []adviceCase{
 		"muster token revoke":            nil,
 	}},
 	{"WitnessNotJoined", "n1", unreachableWitness, steps{"open that port": repairsNetwork}},
+	{"WitnessTokenUnused", "n1", func(w *world) { withWitnessToken(w); w.issueWitnessToken("n3") }, steps{
+		"muster token revoke":           nil,
+		"start it with the later token": func(w *world) { w.startEmpty("n3"); w.awaitVote("n3") },
+	}},
+	{"WitnessNotJoined", "n1", func(w *world) { withWitnessToken(w); w.stop("n3"); w.issueWitnessToken("n3") }, steps{
+		"and an empty data directory": func(w *world) { w.startEmpty("n3"); w.awaitVote("n3") },
+	}},
 	{"WitnessNotDialled", "n3", unreachableWitness, steps{"check that n3:2380 leads to": repairsNetwork}},
 	{"WitnessNotDialled", "n3", func(w *world) { withWitnessToken(w); w.start("n3", "--peer-listen=n3:2381") }, steps{
 		"check that n3:2380 leads to": starts("n3", "--peer-listen=n3:2380"),

@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // maxExplainTime limits how long [Client.Explain] spends querying the members.
@@ -41,6 +44,34 @@ func (c *Client) Explain(ctx context.Context, err error) (endpoint string, why *
 		return endpoint, &all
 	}
 	return endpoint, &own
+}
+
+// AwaitLeader waits until a member knows a leader, and returns that member's status. It also waits for nodes that are
+// still starting or founding their cluster.
+func (c *Client) AwaitLeader(ctx context.Context) (cluster.Status, error) {
+	var last error
+	for pause := retryInterval; ; pause = wait.Backoff(pause, retryInterval, maxRetryInterval) {
+		c.Endpoints = slices.Clone(c.given)
+		st, err := c.Status(ctx)
+		switch refused, _ := errors.AsType[*admin.Error](err); {
+		case err == nil && st.Leader != 0:
+			return st, nil
+		case err == nil:
+			last = errors.New("the cluster is not founded yet, or has no leader; nothing was changed")
+		case ended(ctx) && last != nil:
+		case errors.As(err, new(*unreachableError)),
+			refused != nil && (refused.Code == admin.CodeNoLeader || refused.Code == admin.CodeNotMember):
+			last = err
+		default:
+			return st, err
+		}
+		if wait.Sleep(ctx, pause) != nil {
+			if errors.As(last, new(*unreachableError)) {
+				return st, last
+			}
+			return st, &timeoutError{c.timeout, last}
+		}
+	}
 }
 
 // timedOut reports whether the time for a request has run out, here or on the member.

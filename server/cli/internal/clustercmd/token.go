@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -99,12 +100,13 @@ secret of the cluster, and can change nothing. The token ends when the witness i
 If you run this command again with the same name or address, it revokes the earlier token, unless
 a witness has already joined with that token.
 
+The command waits until the cluster is founded and has a leader, for at most --timeout.
 The first witness token needs all members running, and ` + cmdline.NoDowngrade("0.5.0") + `.`,
 		Args: cmdline.Args(2, 2),
 	}
 	zone := cmd.Flags().String("zone", "", "failure domain of the witness, such as its rack or data center")
 	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
-		status, err := s.Status(ctx)
+		status, err := s.AwaitLeader(ctx)
 		if err != nil {
 			return err
 		}
@@ -112,7 +114,17 @@ The first witness token needs all members running, and ` + cmdline.NoDowngrade("
 		if err != nil {
 			return cmdline.Usagef("%s", strings.TrimPrefix(err.Error(), muster.ErrConfig.Error()+": "))
 		}
-		return addAndPrint(ctx, p, s, token)
+		ctx, cancel := s.Timeout(cmd.Context()) // the wait must not leave this request too little time
+		defer cancel()
+		if err := addAndPrint(ctx, p, s, token); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(status.Members, func(m cluster.MemberStatus) bool { return m.Name == args[0] && m.Connected }) {
+			info, _ := muster.ParseToken(token) // a new token is valid
+			cmdline.Printf(p.Err, "warning: The witness %s is a member and runs, so it needs no new token. To keep it, run\n"+
+				"`muster token revoke %s`. The new token replaces it only with an empty data directory.\n", args[0], info.ID)
+		}
+		return nil
 	})
 }
 
