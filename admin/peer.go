@@ -33,7 +33,7 @@ func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) 
 	var response peerResponse[any]
 	switch u.Path {
 	case "/v1/status":
-		response.Body = memberStatus{*h.node.Status(), h.protection()}
+		response.Body = h.ownStatus(h.node.Status())
 	case "/v1/disk":
 		response.Body = h.ownDisk()
 	case "/v1/plan":

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/release"
 )
 
 // ClusterStatus is the response to GET /v1/status?cluster=1, which `muster status`
@@ -30,6 +31,13 @@ type ClusterStatus struct {
 
 	// RequiredVersion is the application version that the cluster requires. It is nil if no member is known to have one.
 	RequiredVersion *int `json:"required_version,omitempty"`
+
+	// OldestRelease is the oldest release of muster to which all members can be downgraded, such as "0.4.0". It follows
+	// from the features that the cluster and the data directories of the responding members require. It is empty if the
+	// responding node is no member, or runs a release up to 0.5.0.
+	OldestRelease string `json:"oldest_release,omitempty"`
+	// StoreFormat is the format of the server's store, 1 or 2. It is 0 if it is unknown; see Config.StoreFormat.
+	StoreFormat int `json:"store_format,omitempty"`
 
 	Degraded *cluster.Degraded `json:"degraded,omitempty"` // see cluster.Status
 
@@ -87,7 +95,12 @@ type MemberLine struct {
 // memberStatus is what a member tells the others about itself.
 type memberStatus struct {
 	cluster.Status
-	Protection Protection `json:"protection,omitzero"`
+	Protection    Protection `json:"protection,omitzero"`
+	OldestRelease string     `json:"oldest_release,omitempty"` // see Config.OldestRelease
+}
+
+func (h *Handler) ownStatus(st *cluster.Status) memberStatus {
+	return memberStatus{*st, h.protection(), h.cfg.OldestRelease}
 }
 
 // Status returns what the node knows about itself and the cluster.
@@ -114,9 +127,20 @@ func leads(st *cluster.Status) bool { return st.Leader != 0 && st.Leader == st.S
 func (h *Handler) ClusterStatus(ctx context.Context) ClusterStatus {
 	began, st := time.Now(), h.node.Status()
 	views, errs := askAll(ctx, h, st, "/v1/status",
-		func() memberStatus { return memberStatus{*st, h.protection()} }, func(v memberStatus) cluster.NodeID { return v.Self.ID })
+		func() memberStatus { return h.ownStatus(st) }, func(v memberStatus) cluster.NodeID { return v.Self.ID })
 	out := merge(st, views, errs, time.Since(began))
 	out.addAppVersions(h.node.Status()) // the requests may have opened connections
+	var required cluster.Features
+	for i, v := range views { // this member may lag behind the others
+		if errs[i] == nil {
+			required = append(required, v.Features...)
+			oldest := release.Oldest(slices.Concat(v.Features, v.RecordedFeatures))
+			out.OldestRelease = max(out.OldestRelease, oldest, v.OldestRelease)
+		}
+	}
+	if h.cfg.StoreFormat != nil && out.OldestRelease != "" {
+		out.StoreFormat = h.cfg.StoreFormat(required)
+	}
 	return out
 }
 

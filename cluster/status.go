@@ -34,6 +34,10 @@ type Status struct {
 	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires
 	Degraded  *Degraded   `json:"degraded,omitempty"`  // nil unless writes are on fewer disks than usual, or are refused
 
+	// RecordedFeatures are the features that Self's data directory requires beyond Features. For example, a call of
+	// Node.Require may have failed after this member had recorded the feature.
+	RecordedFeatures Features `json:"recorded_features,omitempty"`
+
 	// Supported has the features of Self's program, and those that each connected member announced when it connected.
 	// A member may restart with fewer features, so only [Status.Guarantees] makes a feature safe to use in the log.
 	Supported map[NodeID]Features `json:"-"`

@@ -13,6 +13,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -21,18 +23,32 @@ var peerTimeout = time.Second
 
 // newAdmin returns the handler of the routes under /v1/.
 func (s *Server) newAdmin() *admin.Handler {
+	oldest := ""
+	if takeover.IsDirectory(s.cfg.Node.DataDir) {
+		oldest = "0.3.0" // earlier releases refuse a directory with etcd's subdirectory "member"
+	}
 	return admin.NewHandler(admin.Config{
-		Node:        s.node,
-		Timeout:     s.cfg.RequestTimeout,
-		Events:      &s.callbacks.events,
-		Disk:        s.diskUsage,
-		PeerTLS:     s.cfg.peerScheme() == "https",
-		Authority:   s.authority,
-		Protection:  s.protection,
-		RequestType: service.AdminRequest,
-		PeerTimeout: peerTimeout,
-		Fallback:    s.clientOf,
+		Node:          s.node,
+		Timeout:       s.cfg.RequestTimeout,
+		Events:        &s.callbacks.events,
+		Disk:          s.diskUsage,
+		PeerTLS:       s.cfg.peerScheme() == "https",
+		Authority:     s.authority,
+		Protection:    s.protection,
+		StoreFormat:   storeFormat,
+		OldestRelease: oldest,
+		RequestType:   service.AdminRequest,
+		PeerTimeout:   peerTimeout,
+		Fallback:      s.clientOf,
 	})
+}
+
+// storeFormat returns the store format of a cluster that requires these features.
+func storeFormat(required cluster.Features) int {
+	if required.Has(kv.FeatureFormat2) {
+		return 2
+	}
+	return 1
 }
 
 // diskUsage measures the store and the file system of this member.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/release"
 	"github.com/musterhq/muster/internal/testkit/generated"
 )
 
@@ -90,28 +91,25 @@ var notFormats = []string{
 	"sharedport.statusVersion",
 }
 
-// features has, for each feature, the first release that supports it, and what requires it.
-var features = map[string]struct{ release, requiredBy string }{
-	"migration": {"0.3.0", "`muster migrate`"},
-	"migration-encrypted-credentials": {"0.3.0",
-		"`muster migrate` with a password or a private key; the leader, for such a migration of an earlier release"},
-	"backup":       {"0.3.0", "the first `muster backup set`, or `--backup-to`"},
-	"backup-2":     {"0.4.0", "a hold, a grace period other than 24 hours, or server-side encryption; a restore from encrypted backups"},
-	"prefix-quota": {"0.4.0", "the first `muster quota set`; a restore of data with quotas"},
-	"store-format-2": {"0.5.0",
-		"the first value of 512 bytes or more in a new cluster; `--store-format=2`; a restore of a native snapshot with blob files"},
-	"muster/token": {"0.3.0",
-		"founding or joining with a cluster token; in a running cluster, the leader, once all members have the token"},
-	"muster/certificate-revocation": {"0.4.0", "the first revocation of a client certificate"},
-	"muster/join-policy":            {"0.3.0", "the policy setting `join`"},
-	"muster/witness-token":          {"0.5.0", "a witness token"},
-	"muster/voter-zones":            {"0.5.0", "the setting `voter-zones`"},
-	"muster/certificate-limits":     {"0.5.0", "`muster cert client` with `--max-ttl` or `--proxy`"},
-	"muster/recovery-command":       {"0.5.0", "a recovery from a lost majority that has raised the revision"},
-	"muster/node-roles":             {"0.4.0", "a witness or a read replica; the policy setting `min-copies`"},
-	"muster/typed-format-2": {"0.4.0", "package `typed`: the first command of a new cluster; " +
-		"in an older one, a value that JSON would change, or `ResetTime`"},
-	"muster/app-version=N": {"0.3.0", "`Node.RequireVersion`; it includes all lower versions"},
+// requiredBy says what requires each feature of release.OfFeature.
+var requiredBy = map[string]string{
+	"migration":                       "`muster migrate`",
+	"migration-encrypted-credentials": "`muster migrate` with a password or a private key; the leader, for such a migration of an earlier release",
+	"backup":                          "the first `muster backup set`, or `--backup-to`",
+	"backup-2":                        "a hold, a grace period other than 24 hours, or server-side encryption; a restore from encrypted backups",
+	"prefix-quota":                    "the first `muster quota set`; a restore of data with quotas",
+	"store-format-2":                  "the first value of 512 bytes or more in a new cluster; `--store-format=2`; a restore of a native snapshot with blob files",
+	"muster/token":                    "founding or joining with a cluster token; in a running cluster, the leader, once all members have the token",
+	"muster/certificate-revocation":   "the first revocation of a client certificate",
+	"muster/join-policy":              "the policy setting `join`",
+	"muster/witness-token":            "a witness token",
+	"muster/voter-zones":              "the setting `voter-zones`",
+	"muster/certificate-limits":       "`muster cert client` with `--max-ttl` or `--proxy`",
+	"muster/recovery-command":         "a recovery from a lost majority that has raised the revision",
+	"muster/node-roles":               "a witness or a read replica; the policy setting `min-copies`",
+	"muster/typed-format-2": "package `typed`: the first command of a new cluster; " +
+		"in an older one, a value that JSON would change, or `ResetTime`",
+	"muster/app-version=N": "`Node.RequireVersion`; it includes all lower versions",
 }
 
 const formatsPage = "docs/reference/formats.md"
@@ -162,12 +160,19 @@ func TestListOfFeaturesIsGenerated(t *testing.T) {
 		}
 	}
 	names := slices.Sorted(maps.Keys(declared))
-	if listed := slices.Sorted(maps.Keys(features)); !slices.Equal(names, listed) {
-		t.Fatalf("the code declares the features %q, but this test lists %q", names, listed)
+	for where, list := range map[string]map[string]string{"this test": requiredBy, "release.OfFeature": release.OfFeature} {
+		if listed := slices.Sorted(maps.Keys(list)); !slices.Equal(names, listed) {
+			t.Fatalf("the code declares the features %q, but %s lists %q", names, where, listed)
+		}
+	}
+	for name, since := range release.OfFeature {
+		if len(since) != len("0.1.0") {
+			t.Errorf("%s: release.Oldest can't compare the release %s as a string", name, since)
+		}
 	}
 	table := generated.Header("feature", "since", "required by")
 	for _, name := range names {
-		table += generated.Row(generated.Code(name), features[name].release, features[name].requiredBy)
+		table += generated.Row(generated.Code(name), release.OfFeature[name], requiredBy[name])
 	}
 	generated.Block(t, formatsPage, "features", table)
 }

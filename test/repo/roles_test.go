@@ -116,7 +116,7 @@ func TestTableOfRolesIsGenerated(t *testing.T) {
 	table := generated.Header("`--role`", "stores the data, serves clients", "may vote", "may lead", "required feature")
 	for _, r := range cluster.NodeRoles() {
 		feature := string(r.Feature())
-		if _, ok := features[feature]; !ok && feature != "" {
+		if _, ok := requiredBy[feature]; !ok && feature != "" {
 			t.Errorf("the role %s needs the feature %q, which is not in the list of features", r, feature)
 		}
 		table += generated.Row(generated.Code(r.String()), word[r.StoresData()], word[r.MayVote()], word[r.MayLead()],

@@ -46,7 +46,7 @@ var SettingFeatures = map[string]cluster.Feature{
 }
 
 // LibraryFeatures lists the features that this build supports with any state machine. A
-// new feature also gets a line in test/repo/formats_test.go.
+// new feature also gets a line in release.OfFeature.
 var LibraryFeatures = cluster.Features{
 	FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles, FeatureRecoveryCommand, FeatureWitnessToken,
 	FeatureCertificateLimits, FeatureVoterZones,

@@ -105,6 +105,9 @@ func (m *Member) newView() *View {
 	// If this node has a special role, such as witness, require its peers to support that role even before a cluster
 	// exists. An earlier release would ignore the role, so it must not found a cluster with this node.
 	v.required = wire.WithFeatures(m.state.Features, m.cfg.Self.NodeRole.Feature())
+	if recorded := v.required.Without(v.Status.Features); len(recorded) > 0 {
+		v.Status.RecordedFeatures = recorded
+	}
 	v.approvalByDefault, v.invited = m.state.ApprovalByDefault, m.announced.invited
 	v.backup, v.origin, v.TokenOnly = m.state.Backup, m.state.origin(), m.state.TokenOnly()
 	if m.disk.Log != nil {

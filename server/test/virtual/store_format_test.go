@@ -205,3 +205,25 @@ func TestRestoreOfBlobFilesRequiresFormat2(t *testing.T) {
 		})
 	}
 }
+
+func TestStatusShowsTheFormatAndHowFarBackTheClusterCanGo(t *testing.T) {
+	depth.NoRace(t)
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, func(h *servertest.Host) { h.Config.StoreFormat = 1 })
+		expect := func(format int, release string) {
+			t.Helper()
+			for _, h := range hosts {
+				if st := h.Server().ClusterStatus(t.Context()); st.StoreFormat != format || st.OldestRelease != release {
+					t.Errorf("%s has format %d and release %q, want %d and %s", h.Name, st.StoreFormat, st.OldestRelease, format, release)
+				}
+			}
+		}
+		expect(1, "0.1.0")
+		check(t, hosts[0].Server().Node().Require(t.Context(), "prefix-quota"))
+		check(t, hosts[0].Server().Node().Require(t.Context(), "backup"))
+		expect(1, "0.4.0")
+		restartWithFormat(t, c, 2, hosts[0])
+		expectFormat(t, 2, hosts...)
+		expect(2, "0.5.0")
+	})
+}
