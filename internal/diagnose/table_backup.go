@@ -9,7 +9,7 @@ const NoPublicKey = "this cluster has no public key, but its target has encrypte
 // Diagnostic messages about backups.
 var (
 	BackupNeedsKey = reason[func() Reason](event.CodeBackupFailing,
-		"no backups are taken without `--encrypt-to KEY` or `--encrypt-to none`: "+NoPublicKey,
+		"no backups are taken: "+NoPublicKey,
 		"run `muster backup set --encrypt-to KEY`, or choose plain text with `muster backup set --encrypt-to none`")
 	BackupFailing = reason[func(member, task, cause string) Reason](event.CodeBackupFailing,
 		"backups fail, because {member} can't {task}: {cause}; requests are still served",

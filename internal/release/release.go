@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// OfFeature has the first release that supports each feature of the library and of the server. A test checks that
-// it is complete, and generates the table in docs/reference/formats.md from it. The test also checks that releases can be
+// OfFeature has the first release that supports each feature of the library and of the server. A test generates
+// the table in docs/reference/formats.md from it. The test also checks that it is complete, and that its releases can be
 // compared as strings.
 var OfFeature = map[string]string{
 	"backup":                          "0.3.0",

@@ -92,9 +92,7 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 				cfg.Backup.To = c.dir
 				before, _ := filepath.Glob(c.dir + "/*/[fc][uh]*/*")
 				c.start(0)
-				if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "--encrypt-to none") {
-					t.Error(text)
-				}
+				c.awaitAdviceOnKeys()
 				c.put("a", "")
 				c.now()
 				_, err = c.client().Off(c.context())
@@ -147,6 +145,13 @@ func (c *cluster) wantSeriesWithFiles(want int) {
 	}
 }
 
+func (c *cluster) awaitAdviceOnKeys() {
+	c.t.Helper()
+	c.await("the advice to choose a key", func(st backups.Status) bool {
+		return len(st.Problems) == 1 && strings.Contains(st.Problems[0].Next, "`muster backup set --encrypt-to none`")
+	})
+}
+
 // wantNoPlainText checks that a request for s is refused with the advice that ends the refusal.
 func (c *cluster) wantNoPlainText(s backups.Settings, cause string) {
 	c.t.Helper()
@@ -174,9 +179,7 @@ func TestNoPlainTextBesideEncrypted(t *testing.T) {
 		"by configuration": func(t testing.TB) {
 			dir := withEncryptedBackups(t, false)
 			c := newCluster(t, 3, func(c *cluster, cfg *server.Config) { c.dir, cfg.Backup.To = dir, dir })
-			c.await("the advice", func(st backups.Status) bool {
-				return len(st.Problems) == 1 && strings.Contains(st.Problems[0].Next, "`muster backup set --encrypt-to none`")
-			})
+			c.awaitAdviceOnKeys()
 			c.put("a", "")
 			c.stop(0)
 			c.start(0)
@@ -218,7 +221,7 @@ func TestNoPlainTextBesideEncrypted(t *testing.T) {
 				t.Error(text)
 			}
 			b.setFault(nil)
-			c.await("a required key", func(st backups.Status) bool { return st.Settings.CheckKeys() != nil })
+			c.awaitAdviceOnKeys()
 			c.wantSeriesWithFiles(1)
 		},
 	} {
