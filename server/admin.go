@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -14,7 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/etcd/takeover"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -24,7 +24,7 @@ var peerTimeout = time.Second
 // newAdmin returns the handler of the routes under /v1/.
 func (s *Server) newAdmin() *admin.Handler {
 	oldest := ""
-	if takeover.IsDirectory(s.cfg.Node.DataDir) {
+	if _, err := s.cfg.fs().Stat(filepath.Join(s.cfg.Node.DataDir, "member")); err == nil {
 		oldest = "0.3.0" // earlier releases refuse a directory with etcd's subdirectory "member"
 	}
 	return admin.NewHandler(admin.Config{

@@ -63,7 +63,8 @@ func checkPlain(ctx context.Context, t target.Target, own string) error {
 		unread = cmp.Or(unread, err)
 	}
 	if unread != nil {
-		return fmt.Errorf("it is unknown whether the target has encrypted backups: %.500s; make it readable, or %s", unread, chooseKeys)
+		return fmt.Errorf("it is unknown whether the target has encrypted backups: %.500s; make it readable, or %s",
+			unread.Error(), chooseKeys)
 	}
 	return nil
 }
