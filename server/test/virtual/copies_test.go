@@ -11,7 +11,10 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -133,6 +136,40 @@ func TestApprovalOnABlockedLogChecksTheUsersInTheLog(t *testing.T) {
 			}
 		})
 	}
+}
+
+// While writes are refused, only one member knows a new login token. etcd's client may open its stream on another
+// member, and gives a watch up for good if it is refused there.
+func TestLocalLoginTokenCancelsNoWatch(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, nil)
+		ctx, auth := t.Context(), pb.NewAuthClient(hosts[0].Conn())
+		_, policy := hosts[0].Admin().SetPolicy(ctx, admin.PolicyEdit{Settings: map[string]string{"min-copies": "3"}})
+		_, add := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "root"})
+		_, grant := auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+		_, enable := auth.AuthEnable(ctx, &pb.AuthEnableRequest{})
+		check(t, errors.Join(policy, add, grant, enable))
+		time.Sleep(time.Second)
+		hosts[2].Kill()
+		time.Sleep(10 * time.Second)
+		login, err := auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "root"})
+		check(t, err)
+		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, login.Token, rpctypes.MetadataClientAPIVersionKey, "3.6")
+		watch := func() (*pb.WatchResponse, error) {
+			stream, err := pb.NewWatchClient(hosts[1].Conn()).Watch(ctx)
+			check(t, err)
+			create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("key")}}
+			check(t, stream.Send(&pb.WatchRequest{RequestUnion: create}))
+			return stream.Recv()
+		}
+		if r, err := watch(); status.Code(err) != codes.Unavailable {
+			t.Errorf("got %v and the error %v, want Unavailable", r, err)
+		}
+		time.Sleep(10 * time.Minute) // a client with a fixed token must not retry for ever
+		if r, err := watch(); !r.GetCanceled() {
+			t.Errorf("with an old token: got %v and the error %v", r, err)
+		}
+	})
 }
 
 func TestEitherMemberLeadsAfterAShutdownWithBackupsAndLeases(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -162,6 +163,7 @@ func (s *authService) grantLocalToken(ctx context.Context, c kv.Caller, secret s
 	if err != nil {
 		return nil, s.toGRPC(err)
 	}
+	secret = fmt.Sprintf(localPrefix, time.Now().Unix()) + secret
 	s.cfg.Auth.Tokens.Grant(fmt.Sprintf("%s.%d", hashSecret(secret), applied), c.Name)
 	// Fail if users or roles have changed since the password was checked. Deleting a user or changing a password
 	// revokes only the tokens that exist at that time, so it would have missed the token that was just granted.

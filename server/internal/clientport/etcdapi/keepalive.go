@@ -11,7 +11,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/internal/wait"
 )
 
 type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
@@ -128,7 +127,7 @@ func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, ba
 	ids := make([]int64, 0, len(batch))
 	for _, r := range batch {
 		if refused = s.toGRPC(s.mayRenew(ctx, users, r.id)); refused != nil {
-			if s.newLoginHelps(ctx, refused) && wait.Sleep(ctx, undecidedRetry) == nil { // the client retries without a pause
+			if s.awaitNewLogin(ctx, refused) {
 				refused = reopenError{"can't renew the lease now", refused}
 			}
 			break // respond to the requests before this one, then end the stream

@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
@@ -60,12 +64,22 @@ func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 	return c.Name != "" && s.HasUser(c.Name), nil // the signed token of another program outlives its user
 }
 
-// newLoginHelps reports whether a stream has met err only because users or roles changed just after its login, and its
-// client would log in again if the stream ended with Unavailable. etcd's Go client logs in for each stream. A client with
-// a fixed JWT would retry for ever, so only a token that was just issued counts.
-func (s *Server) newLoginHelps(ctx context.Context, err error) bool {
-	return errors.Is(err, kv.ErrAuthOldRevision) && IsGoClient(ctx) && s.cfg.Auth.JWT != nil &&
-		s.cfg.Auth.JWT.issuedWithin(LoginToken(ctx), s.cfg.RequestTimeout)
+// awaitNewLogin reports whether a stream that has met err should end with Unavailable, so that its client logs in again.
+// It pauses before it returns true, because the client may retry at once.
+//
+// etcd's Go client logs in for each stream. That helps if users or roles changed just after its login, or if another
+// member has issued a local token. A client with a fixed token would retry for ever, so only a recent token counts.
+func (s *Server) awaitNewLogin(ctx context.Context, err error) bool {
+	switch jwt, token := s.cfg.Auth.JWT, LoginToken(ctx); {
+	case !IsGoClient(ctx):
+		return false
+	case jwt != nil:
+		return errors.Is(err, kv.ErrAuthOldRevision) && jwt.issuedWithin(token, s.cfg.RequestTimeout) &&
+			wait.Sleep(ctx, undecidedRetry) == nil
+	default:
+		// The client may take turns between two members until writes resume, and each login costs a bcrypt hash.
+		return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) && isRecentLocalToken(token) && wait.Sleep(ctx, time.Second) == nil
+	}
 }
 
 // LoggedInHTTP is like [Server.LoggedIn] for an HTTP request. It also accepts HTTP Basic authentication.

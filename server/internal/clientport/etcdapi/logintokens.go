@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"maps"
 	"strconv"
 	"strings"
@@ -116,6 +117,16 @@ func indexOf(text string) (index uint64, ok bool) {
 	_, after, found := strings.Cut(text, ".")
 	index, err := strconv.ParseUint(after, 10, 64)
 	return index, found && err == nil
+}
+
+// localPrefix begins the secret of a login token that only one member knows. It has the Unix time of the login.
+const localPrefix = "local-%d-"
+
+// isRecentLocalToken reports whether a login token claims to be a local one that may not have expired yet.
+func isRecentLocalToken(text string) bool {
+	var issued int64
+	_, err := fmt.Sscanf(text, localPrefix, &issued)
+	return err == nil && time.Since(time.Unix(issued, 0)).Abs() < DefaultTokenTTL
 }
 
 // hashPrefix marks a login token's secret as hashed. No unhashed secret begins with it.

@@ -24,7 +24,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		// Clients give a refused watch up for good, but may retry after the stream has ended. Only etcd's Go client is
 		// known to resume the stream's other watches too.
 		mayEnd := len(ws.watches) == 0 || IsGoClient(ctx) || ctx.Err() != nil
-		if mayEnd && status.Code(err) == codes.Unavailable || len(ws.watches) == 0 && ws.newLoginHelps(ctx, err) {
+		if mayEnd && status.Code(err) == codes.Unavailable || len(ws.watches) == 0 && ws.awaitNewLogin(ctx, err) {
 			return reopenError{"can't create a watch now", err}
 		}
 		if len(ws.watches) > 0 { // if the stream is about to end, its client may create the watch after a new login
