@@ -9,21 +9,39 @@ import (
 
 // These tests follow the manual on machines that are set up as its users set them up; see [machine].
 
-const dataDir = "/var/lib/muster/data"
+const (
+	dataDir      = "/var/lib/muster/data"
+	unwrappedWhy = `muster why | tr -s '\n ' ' '`
+)
 
-// installed follows docs/operate/install.md on three machines, and writes 5 keys.
-func installed(t *testing.T) (*site, []*machine) {
-	s, ms := newSite(t, 3)
-	ms[0].run(section(t, "docs/operate/install.md", "Configure"))
-	settings := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(sectionText(t, "docs/operate/install.md", "Configure"))[1]
+// install follows docs/operate/install.md on the machines, which are the first of their site. It doesn't wait for the
+// founding.
+func install(t *testing.T, ms []*machine) {
+	const page = "docs/operate/install.md"
+	ms[0].run(section(t, page, "Configure"))
 	for _, m := range ms {
-		m.configure(strings.NewReplacer("listen: 192.0.2.1", "listen: "+m.addr, "//192.0.2.1", "//"+m.addr, "m1", m.name).Replace(settings))
-		m.run(section(t, "docs/operate/install.md", "Start", "muster status\n", ""))
+		pairs := []string{"listen: 192.0.2.1", "listen: " + m.addr, "//192.0.2.1", "//" + m.addr, "m1", m.name}
+		if len(ms) == 2 {
+			pairs = append(pairs, ",192.0.2.3:2380", "")
+		}
+		m.configure(strings.NewReplacer(pairs...).Replace(settingsOf(t, page, "Configure")))
+		m.run(section(t, page, "Start", "muster status\n", ""))
 		m.profile = "export MUSTER_TOKEN_FILE=/etc/muster/token"
 	}
+}
+
+// settingsOf returns the last block of YAML in a section of the manual.
+func settingsOf(t *testing.T, page, heading string) string {
+	return regexp.MustCompile("(?s).*```yaml\n(.*?)```").FindStringSubmatch(sectionText(t, page, heading))[1]
+}
+
+// installed follows docs/operate/install.md on three machines, and writes 5 keys.
+func installed(t *testing.T) []*machine {
+	_, ms := newSite(t, 3)
+	install(t, ms)
 	serving(0, ms...)
 	ms[0].write(1, 5)
-	return s, ms
+	return ms
 }
 
 // withDefaults starts a cluster on n machines that have only a peer address and seeds, and writes 5 keys.
@@ -42,7 +60,7 @@ func withDefaults(t *testing.T, n int) (*site, []*machine) {
 // followWhy waits until `muster why` reports a lost majority, and returns the command that it advises.
 func (m *machine) followWhy() string {
 	m.t.Helper()
-	return m.await("muster why | tr -s '\\n ' ' '", "`(muster recover quorum [^`]*)`")
+	return m.await(unwrappedWhy, "`(muster recover quorum [^`]*)`")
 }
 
 // checkOwner checks that all files of the member belong to the service user.
@@ -56,6 +74,8 @@ func TestDocumentedCommandsAsInstalled(t *testing.T) {
 	for name, procedure := range map[string]func(*testing.T){
 		"backup and restore":               backUpAndRestore,
 		"snapshot and replacement":         restoreSnapshotAndReplace,
+		"upgrade and lost majority":        upgradeAndLoseMajority,
+		"witness":                          addWitness,
 		"running survivor":                 recoverFromRunningSurvivor,
 		"survivor that joined later":       recoverFromUnlistedSurvivor,
 		"reused addresses":                 recoverAfterAddressesWereReused,
@@ -71,7 +91,7 @@ func TestDocumentedCommandsAsInstalled(t *testing.T) {
 }
 
 func backUpAndRestore(t *testing.T) {
-	_, ms := installed(t)
+	ms := installed(t)
 	const page = "docs/operate/backup.md"
 	ms[0].run(section(t, page, "Set it up", "muster backup keygen backup.key", "key=$(muster backup keygen backup.key | grep -o 'age1.*')",
 		"age1…", "$key"))
@@ -85,7 +105,7 @@ func backUpAndRestore(t *testing.T) {
 }
 
 func restoreSnapshotAndReplace(t *testing.T) {
-	_, ms := installed(t)
+	ms := installed(t)
 	const page = "docs/operate/backups/snapshots.md"
 	ms[0].run(section(t, page, "Save"))
 	ms[0].write(6, 7)
@@ -99,6 +119,41 @@ func restoreSnapshotAndReplace(t *testing.T) {
 	ms[0].run("systemctl kill muster; rm -r " + dataDir + "; systemctl start muster")
 	serving(5, ms...)
 	ms[1].run(section(t, "docs/operate/security.md", "Clients", "--dir /etc/app", "--dir ."))
+}
+
+func upgradeAndLoseMajority(t *testing.T) {
+	ms := installed(t)
+	const page = "docs/operate/upgrading.md"
+	ms[0].run(section(t, page, "Before you start"))
+	ms[0].expect(section(t, page, "Go back"), "store    format 1\nrollback to release 0.3.0 or later")
+	ms[0].run("echo 'store-format: 2' >>/etc/muster/muster.yaml; systemctl restart muster")
+	ms[1].await("muster status", "store    format 2\nrollback to release 0.5.0 or later")
+
+	serving(5, ms...)
+	each(ms[1:], "systemctl kill muster")
+	ms[0].run(ms[0].followWhy())
+	for _, m := range ms[1:] {
+		m.run("rm -r " + dataDir + "; echo 'join-only: true' >>/etc/muster/muster.yaml; systemctl start muster")
+	}
+	serving(5, ms...)
+}
+
+func addWitness(t *testing.T) {
+	_, ms := newSite(t, 3)
+	install(t, ms[:2])
+	const page, withoutSystemd = "docs/operate/members/witness.md", "muster serve --config /etc/muster/muster.yaml --data-dir " + dataDir
+	onMember, onWitness, _ := strings.Cut(section(t, page, "Set it up", withoutSystemd, "", "muster status\n", ""), "scp w.token 192.0.2.3:")
+	ms[0].run(onMember)
+	ms[2].configure(settingsOf(t, page, "Set it up"))
+	ms[2].run(onWitness)
+	ms[0].await("muster status", `w +witness`)
+	ms[0].await("muster why", "It waits for nothing")
+
+	ms[0].expect("muster token witness w 192.0.2.3:2380 >/dev/null", "is a member and runs")
+	ms[0].run(ms[0].await(unwrappedWhy, "`(muster token revoke [^`]*)`"))
+	ms[0].await("muster why", "It waits for nothing")
+	ms[1].run("systemctl kill muster")
+	ms[0].await("muster put k v", "written at")
 }
 
 // The client address 127.0.0.1:2379 of m2 leads to m1 there. The command must still find that m2 has more data.
