@@ -35,7 +35,7 @@ var formats = []format{
 	{"`etcd-member.json`", "1", "0.3.0", "ea76bbe", "server/internal/etcd/takeover", "", "earlier releases ignore it"},
 	{"`member/muster.json`, stub `member/snap/db`", "1", "0.4.0", "bf8b9b8d", "server/internal/etcd/takeover", "",
 		"earlier releases ignore the first"},
-	{"`member/muster-restore.db` and `.json`", "1", "0.6.0", "6b98cdba", "server/internal/etcd/takeover", "",
+	{"`member/snap/muster-restore.db` and `.json`", "1", "0.6.0", "6b98cdba", "server/internal/etcd/takeover", "",
 		"earlier releases refuse the directory"},
 	{"Raft log", "1", "0.1.0", "0cab7e0", "internal/storage/raftlog", "version", ""},
 	{"`log/.summary`", "1", "0.4.0", "63af4ab0", "internal/storage/raftlog", "summaryVersion",

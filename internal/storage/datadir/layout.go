@@ -69,6 +69,10 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 				fmt.Sprintf("the file is missing, although %q exists (if that is not muster's, rename it: muster needs the name)", name))
 		}
 	}
+	if _, err := fs.Stat(filepath.Join(path, "member", "snap", "muster-restore.db")); err == nil {
+		return false, fmt.Errorf("%s is %w yet: it holds a snapshot from etcdutl, which the first start of `muster serve` restores",
+			path, ErrForeign)
+	}
 	// Refuse an etcd data directory, where a new node would serve an empty store instead of etcd's data.
 	if _, err := fs.Stat(filepath.Join(path, "member", "snap", "db")); err == nil {
 		return false, fmt.Errorf("%s is %w: it holds etcd's data; import it with `muster restore`, or choose another directory",

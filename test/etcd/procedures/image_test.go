@@ -19,7 +19,7 @@ func TestEtcdutlOfTheImage(t *testing.T) {
 		{name: "without names", members: 3, steps: restoreWithoutNames, musterOnly: why},
 		{name: "fewer members than the flags list", steps: restoreAlone, musterOnly: why},
 		{name: "damaged files", members: 1, steps: restoreDamagedFiles, musterOnly: why},
-		{name: "overlooked by an earlier release", members: 1, steps: keepDataAfterOverlookedRestore, musterOnly: why},
+		{name: "only the database is copied", members: 1, steps: copyOnlyTheDatabase, musterOnly: why},
 		{name: "files of muster snapshot restore", members: 1, steps: moveMemberOfMustersRestore, musterOnly: why},
 	})
 }
@@ -44,6 +44,7 @@ func restoreInEachWay(c *cluster) {
 		{"muster", "RESTORE; mv $d/member $d/member.old; mv new/member $d; rmdir new"},
 		{"muster", "RESTORE; rm -r $d/member; cp -r new/member $d; rm -r new"},
 		{"etcd", "RESTORE; cp -r new/member $d; rm -r new"},
+		{"muster", "RESTORE; cp -r new/member/snap new/member/wal $d/member; rm -r new"},
 		{"etcd", "RESTORE; rm -r $d; mv new $d"},
 		{"muster", "rm -r $d/member; ln -s $d new; RESTORE; rm new"},
 	} {
@@ -103,26 +104,27 @@ func restoreDamagedFiles(c *cluster) {
 	m.stop()
 	c.shell("rm -r " + m.Dir + "/member && " + c.imageRestore(file, m.Dir))
 	c.shell("muster restore " + file + " --data-dir " + m.Dir + " 2>&1 | grep 'next start restores'")
-	c.shell("truncate -s -4096 " + m.Dir + "/member/muster-restore.db")
+	c.shell("truncate -s -4096 " + m.Dir + "/member/snap/muster-restore.db")
 	m.expectRefusal("incomplete or damaged")
 	if moved, _ := filepath.Glob(m.Dir + "/muster-before-*"); len(moved) > 0 {
 		c.Errorf("the member's files were moved to %s", moved)
 	}
 }
 
-// keepDataAfterOverlookedRestore hides the restored files during one start, which is how an earlier release sees them.
-func keepDataAfterOverlookedRestore(c *cluster) {
+// copyOnlyTheDatabase checks that a member doesn't serve its old data after a script has copied only member/snap/db.
+// Earlier releases look only at that file too.
+func copyOnlyTheDatabase(c *cluster) {
 	m := c.members[0]
 	m.put("key", "saved")
 	c.shell(c.imageRestore(m.saveSnapshot("saved.db"), "new"))
-	m.stop()
-	m.start()
+	c.shell("muster recover inspect --data-dir new 2>&1 | grep 'a snapshot from etcdutl'")
 	m.put("key", "later")
 	m.stop()
-	c.shell("mv new/member/muster-restore.* " + m.Dir + "/member")
-	c.shell(m.expectRefusal("an earlier release has served")["rm"])
+	c.shell("cp new/member/snap/db " + m.Dir + "/member/snap/db")
+	m.expectRefusal("replace that subdirectory as a whole")
+	c.shell("rm -r " + m.Dir + "/member && mv new/member " + m.Dir)
 	m.start()
-	m.expect("key", "later")
+	m.expect("key", "saved")
 }
 
 // moveMemberOfMustersRestore follows the advice for a subdirectory member that doesn't have the restored data.

@@ -28,7 +28,7 @@ func (s Start) fence(r *memberRecord) error {
 	}
 	defer etcd.Close()
 	_ = renewMark(dir) // it keeps the files from being imported again; if they are read-only, the move fails too
-	err = cmp.Or(os.RemoveAll(staging), writeText(filepath.Join(staging, placeholderFile), placeholderText), createStub(staging))
+	err = cmp.Or(os.RemoveAll(staging), writeText(filepath.Join(staging, placeholderFile), placeholderText), createStub(staging, stubText))
 	if err != nil {
 		return err
 	}

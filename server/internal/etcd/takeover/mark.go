@@ -38,10 +38,13 @@ const stubText = `This is not a database. It shows that this data directory belo
 muster keeps the data beside the directory "member". To save a snapshot, run "muster snapshot save".
 `
 
-var stubSum = func() string {
-	sum := sha256.Sum256([]byte(stubText))
+var stubSum = textSum(stubText)
+
+// textSum returns memberDir.Sum for a stub with this text.
+func textSum(text string) string {
+	sum := sha256.Sum256([]byte(text))
 	return hex.EncodeToString(sum[:])
-}()
+}
 
 const markNote = "muster keeps this member's current data beside this directory. Copy the whole data directory, not only this one."
 
@@ -107,7 +110,7 @@ func writeStub(dir string) error {
 	if err != nil || now.Content != placeholder || !r.describes(now) {
 		return err
 	}
-	if err := createStub(dir); err != nil {
+	if err := createStub(dir, stubText); err != nil {
 		return err
 	}
 	// Update recordFile. Release 0.3.0 mistakes the stub file for etcd's database, and starts only if recordFile
@@ -119,8 +122,8 @@ func writeStub(dir string) error {
 }
 
 // createStub writes a stub file at the path of etcd's database. It also creates an empty member/wal, which k3s checks.
-func createStub(dir string) error {
-	return cmp.Or(os.MkdirAll(filepath.Join(dir, "member", "wal"), 0o700), writeText(etcddir.Database(dir), stubText))
+func createStub(dir, text string) error {
+	return cmp.Or(os.MkdirAll(filepath.Join(dir, "member", "wal"), 0o700), writeText(etcddir.Database(dir), text))
 }
 
 // maintainMember updates muster's files in the subdirectory "member". It rewrites markFile, and creates the stub for

@@ -65,7 +65,7 @@ func Prepare(ctx context.Context, s Start) error {
 	}
 	switch earlier := r.earlierData(dir, now); {
 	case isStaged(dir):
-		err = s.restoreStaged(ctx, &r, now)
+		err = s.restoreStaged(ctx, &r)
 	case earlier != "":
 		err = s.refusePutBack(earlier, now)
 	case !hasNode(dir) && r.isSeparated(now):

@@ -21,9 +21,15 @@ import (
 // Scripts for etcdutl restore a snapshot to a new directory, and move only its subdirectory "member" into place. So
 // that subdirectory must have all the data. [Stage] puts the snapshot there, and the next start restores it.
 const (
-	stagedSnapshot = "member/muster-restore.db"
-	stagedFile     = "member/muster-restore.json"
+	stagedSnapshot = "member/snap/muster-restore.db"
+	stagedFile     = "member/snap/muster-restore.json"
 )
+
+// stagedStubText takes the place of stubText until the restore. If the two were equal, a member would go on with its old
+// data after a script has copied only that file, and so would an earlier release, which doesn't know stagedSnapshot.
+const stagedStubText = `This is not a database. It shows that this data directory has a snapshot from etcdutl, beside this file.
+The next start of muster 0.6.0 or later restores that snapshot.
+`
 
 // staged is the content of stagedFile.
 type staged struct {
@@ -34,10 +40,11 @@ type staged struct {
 	MarkCompacted *bool  `json:"mark_compacted,omitempty"`
 }
 
-// isStaged reports whether dir has a snapshot that the next start restores.
+// isStaged reports whether dir has files from [Stage] that no start has restored yet. They may be incomplete.
 func isStaged(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, stagedSnapshot))
-	return err == nil
+	now, _ := inspectContent(dir) // the callers report the error
+	return err == nil || now.Sum == textSum(stagedStubText)
 }
 
 // checkNotStaged returns an error if the next start would replace the data in dir by a staged snapshot.
@@ -68,7 +75,7 @@ func Stage(ctx context.Context, file *snapshot.File, dir string, opt restore.Opt
 		return out, err
 	}
 	err = snapshot.UseScratch(fsys.OS, dir, func(scratch string) error {
-		// Restore once for a trial, so that a start replaces a member's data only by a snapshot that is known to load.
+		// Try the restore first, so that a start replaces a member's data only by a snapshot that is known to load.
 		trial := filepath.Join(scratch, "trial")
 		if out, err = restore.Run(ctx, restore.Opened{File: file}, trial, opt); err != nil {
 			return err
@@ -77,7 +84,7 @@ func Stage(ctx context.Context, file *snapshot.File, dir string, opt restore.Opt
 			Sum: hex.EncodeToString(file.Sum), Seeds: opt.Seeds, Alone: alone,
 			BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted,
 		})
-		err := cmp.Or(os.RemoveAll(trial), createStub(scratch), etcddir.WriteFile(filepath.Join(scratch, stagedFile), settings))
+		err := cmp.Or(os.RemoveAll(trial), createStub(scratch, stagedStubText), etcddir.WriteFile(filepath.Join(scratch, stagedFile), settings))
 		if err != nil {
 			return err
 		}
@@ -98,16 +105,10 @@ func Stage(ctx context.Context, file *snapshot.File, dir string, opt restore.Opt
 }
 
 // restoreStaged is the part of [Prepare] that replaces the node by the snapshot that [Stage] has left. It updates r.
-func (s Start) restoreStaged(ctx context.Context, r *memberRecord, now memberDir) error {
+func (s Start) restoreStaged(ctx context.Context, r *memberRecord) error {
 	dir := s.Node.DataDir
 	if !s.Node.Role.MayLead() {
 		return refuse(fmt.Errorf("%s has a restored snapshot, which a %s can't use", dir, s.Node.Role), "Give it an empty data directory.")
-	}
-	// An earlier release doesn't know the snapshot, and can be made to go on with the node beside it.
-	if at, _ := created(s.path(stagedSnapshot)); r.describes(now) && at.Before(muster.LastStart(dir)) && HasServed(dir) {
-		return refuse(fmt.Errorf("%s is from a restore, but an earlier release has served the previous data since", s.path(stagedSnapshot)),
-			"To restore that snapshot now, remove "+s.path(recordFile)+". To keep the current data instead, run:",
-			command("rm", s.path(stagedSnapshot)))
 	}
 	s.Log.Info("restoring the snapshot that etcdutl has left", "file", s.path(stagedSnapshot))
 	file, settings, err := openStaged(ctx, dir)
@@ -123,8 +124,8 @@ func (s Start) restoreStaged(ctx context.Context, r *memberRecord, now memberDir
 		Name: s.Node.Name, Cluster: s.Node.Cluster, Seeds: settings.Seeds,
 		BumpRevision: settings.BumpRevision, MarkCompacted: settings.MarkCompacted,
 		BeforeWrite: func() error {
-			// This write also shows that the snapshot can be deleted. Otherwise each start would move another node away.
-			if err := writeText(filepath.Join(dir, placeholderFile), placeholderText); err != nil {
+			// Fail early if the files are read-only. The snapshot would stay, and each start would move another node away.
+			if err := cmp.Or(writeText(s.path(placeholderFile), placeholderText), createStub(dir, stagedStubText)); err != nil {
 				return err
 			}
 			return replaceNode(dir, r, memberRecord{FixedFounders: settings.Seeds != "" || settings.Alone == s.Node.Name}, s.Log)
@@ -133,7 +134,11 @@ func (s Start) restoreStaged(ctx context.Context, r *memberRecord, now memberDir
 	if err != nil {
 		return err
 	}
-	if now, err = inspectMember(dir); err != nil {
+	if err := createStub(dir, stubText); err != nil {
+		return err
+	}
+	now, err := inspectMember(dir)
+	if err != nil {
 		return err
 	}
 	if err := r.adopt(dir, now); err != nil {
@@ -144,7 +149,7 @@ func (s Start) restoreStaged(ctx context.Context, r *memberRecord, now memberDir
 		return err
 	}
 	s.Log.Info("restored the snapshot", "revision", out.StartRevision, "alarms", out.Alarms)
-	return cmp.Or(fsys.SyncDir(fsys.OS, s.path("member")), os.Remove(s.path(stagedFile)))
+	return cmp.Or(fsys.SyncDir(fsys.OS, s.path("member/snap")), os.Remove(s.path(stagedFile)))
 }
 
 // openStaged opens and verifies the snapshot that [Stage] has left in dir.
