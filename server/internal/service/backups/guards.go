@@ -128,7 +128,11 @@ func (u *uploader) checkPrevious(ctx context.Context, st *state) error {
 	if err != nil {
 		return err
 	}
-	return cmp.Or(u.update(ctx, func(e *edit) { e.leavePrevious(encrypted) }), errReplaced)
+	return cmp.Or(u.update(ctx, func(e *edit) {
+		// Plain backups continue in the new series, even if other series on the target are encrypted.
+		e.Plain = e.Plain || len(previous.Fulls) > 0 && len(e.Settings.Recipients) == 0
+		e.leavePrevious(encrypted)
+	}), errReplaced)
 }
 
 // leavePrevious forgets the backup folder used before a quorum recovery, so that backups can start in a new one. If

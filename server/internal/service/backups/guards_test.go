@@ -202,6 +202,17 @@ func TestNoPlainTextBesideEncrypted(t *testing.T) {
 			c.await("backups on the new target", func(st backups.Status) bool { return st.OK && st.Settings.Location == c.dir })
 			c.wantSeriesWithFiles(2)
 		},
+		"unless the cluster wrote plain text there before a recovery": func(t testing.TB) {
+			c := newCluster(t, 1, func(c *cluster, cfg *server.Config) { cfg.Backup.To = c.dir })
+			before := c.awaitOK().Series
+			c.stop(0)
+			c.check(os.CopyFS(c.dir, os.DirFS(withEncryptedBackups(t, false))))
+			_, err := muster.ForceNew(c.configs[0].Node.DataDir, muster.ForceNewOptions{})
+			c.check(err)
+			c.start(0)
+			c.await("backups in a new series", func(st backups.Status) bool { return st.OK && st.Series != before })
+			c.wantSeriesWithFiles(3)
+		},
 		"in a bucket that can't be read": func(t testing.TB) {
 			c := newCluster(t, 1, nil)
 			c.dir = withEncryptedBackups(t, false)

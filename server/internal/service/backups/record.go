@@ -36,8 +36,8 @@ type backupRecord struct {
 	// Configurations holds the backup settings that each member was started with. If a member running an older release
 	// drops this field, it is rebuilt using the checksum in the Configuration field.
 	Configurations *configurations `json:"configurations,omitempty"`
-	// Plain is set if the operator has chosen plain text for the current target; see checkPlain. If a member running an
-	// older release drops this field, the operator may have to choose again.
+	// Plain is set if the operator has chosen plain text for the current target, or if the cluster wrote plain text there
+	// before a recovery; see checkPlain. If a member of an older release drops this field, the operator may have to choose.
 	Plain bool `json:"plain,omitempty"`
 
 	Series string `json:"series"`
