@@ -15,16 +15,23 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/internal/etcd/etcddir"
 	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
-// etcd's default data directory is relative to the working directory, and so may be any path in its settings. A
+// etcd's default data directory is relative to the working directory, and other paths in its settings may be too. A
 // container doesn't show which image it ran before, so muster looks for the data below each image's working directory.
 
-// imageDirs are the working directories of the images that muster's image replaces.
-var imageDirs = []string{
-	"/var/lib/etcd",     // etcd's image since 3.4.24 and 3.5.7
-	"/",                 // etcd's earlier images
-	"/opt/bitnami/etcd", // Bitnami's image
+// imageDirs returns the working directories of the images that may have run with this container's volumes.
+func imageDirs(mounted func(dir string) bool) []string {
+	dirs := []string{
+		"/var/lib/etcd", // etcd's image since 3.4.24 and 3.5.7
+		"/",             // etcd's earlier images
+	}
+	const bitnami = "/opt/bitnami/etcd"
+	if (&containerSettings{mounted: mounted}).inVolume(bitnami) { // that volume would have hidden the programs of Bitnami's image
+		return dirs
+	}
+	return append(dirs, bitnami)
 }
 
 // workDirs returns the directories to which relative paths may refer, beginning with the default.
@@ -32,7 +39,7 @@ func workDirs(env map[string]string, mounted func(dir string) bool) []string {
 	switch {
 	case !InContainer(env):
 	case fsys.SamePath(".", "/"): // the image for kubeadm
-		return append([]string{"/"}, imageDirs...)
+		return append([]string{"/"}, imageDirs(mounted)...)
 	case fsys.SamePath(".", home):
 		usual := home
 		switch {
@@ -43,7 +50,7 @@ func workDirs(env map[string]string, mounted func(dir string) bool) []string {
 		case mounted("/default.etcd"):
 			usual = "/"
 		}
-		return slices.Concat([]string{usual}, imageDirs, []string{home})
+		return slices.Concat([]string{usual}, imageDirs(mounted), []string{home})
 	}
 	return []string{"."} // the user has chosen the working directory
 }
@@ -78,15 +85,15 @@ func parseEtcdIn(dir string, args []string, env map[string]string, mounted func(
 	return e, nil
 }
 
-// parseEtcd parses etcd's settings, and changes to the one of dirs in which they lead to the member's data. It returns
-// an error if there is data that the member would not use. dirs is the result of [workDirs].
+// parseEtcd parses etcd's settings, and changes to the working directory below which the member's data is. It returns
+// an error if it finds data that the member would not use. dirs is the result of [workDirs].
 func parseEtcd(dirs, args []string, env map[string]string, mounted func(string) bool) (etcdStart, error) {
 	e, err := parseEtcdIn(dirs[0], args, env, mounted)
 	for _, dir := range dirs[1:] {
 		if err == nil {
 			break
 		}
-		if next, nextErr := parseEtcdIn(dir, args, env, mounted); nextErr == nil { // the configuration file is there
+		if next, nextErr := parseEtcdIn(dir, args, env, mounted); nextErr == nil { // a relative --config-file exists in dir
 			e, err = next, nil
 		}
 	}
@@ -94,7 +101,7 @@ func parseEtcd(dirs, args []string, env map[string]string, mounted func(string) 
 		return e, err
 	}
 	s, relative := e.settings, e.flags.NodeConfig().DataDir
-	if relative == bitnamiData && !s.hasData(relative) { // Bitnami's variables are also given to etcd's own image
+	if relative == bitnamiData && !s.hasData(relative) { // people also set Bitnami's variables for etcd's image, which ignores them
 		relative = cmp.Or(env["ETCD_DATA_DIR"], e.flags.NodeConfig().Name+".etcd")
 	}
 	if path.IsAbs(relative) {
@@ -111,6 +118,10 @@ func parseEtcd(dirs, args []string, env map[string]string, mounted func(string) 
 		if s.hasData(data) && !slices.ContainsFunc(found, func(f string) bool { return f == data || fsys.SamePath(f, data) }) {
 			found, chosen = append(found, data), dir
 		}
+	}
+	// The image of another vendor may have set ETCD_DATA_DIR to a volume such as /var/lib/etcd.
+	if i := slices.IndexFunc(dirs[1:], takeover.IsDirectory); i >= 0 && len(found) == 0 {
+		return e, refuseDataDirs(dirs[i+1 : i+2])
 	}
 	if len(found) == 0 && slices.Contains(dirs, home) && s.WorkDir == dirs[0] && relative == e.flags.NodeConfig().DataDir {
 		chosen = s.volumeFor(dirs, relative)
@@ -144,7 +155,7 @@ func NewDataDir(env map[string]string, dir string) string {
 	return path.Join((&containerSettings{mounted: isMounted}).volumeFor(dirs, dir), dir)
 }
 
-// refuseDataDirs returns the error for directories of which each may be the member's data directory.
+// refuseDataDirs returns an error that lists the possible data directories, and asks the user to choose.
 func refuseDataDirs(found []string) error {
 	var list strings.Builder
 	for _, dir := range found {

@@ -30,6 +30,8 @@ func TestDataIsFoundBelowEachWorkingDirectory(t *testing.T) {
 		"a file in its place":     {files: "old/default.etcd new/default.etcd" + db, want: "new"},
 		"beside an earlier store": {files: "own/default.etcd/state old/default.etcd" + db},
 		"two directories of etcd": {files: "new/default.etcd" + db + " old/default.etcd" + db},
+		"a vendor's variable":     {files: "old" + db},
+		"the same, after a start": {files: "own/default.etcd/state old" + db, want: "own"},
 		"absolute":                {args: "--data-dir /x", files: "old/x" + db, want: "own"},
 		"Bitnami's default":       {env: "ALLOW_NONE_AUTHENTICATION=yes", files: "old/default.etcd" + db},
 		"Bitnami's variable":      {env: "ALLOW_NONE_AUTHENTICATION=yes ETCD_DATA_DIR=x", files: "old/x" + db, want: "old"},
@@ -47,7 +49,7 @@ func TestDataIsFoundBelowEachWorkingDirectory(t *testing.T) {
 			}
 			_, err := parseEtcd(dirs, strings.Fields(tt.args), environment("MUSTER_CONTAINER=true "+tt.env), func(string) bool { return false })
 			if tt.want == "" {
-				if !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), root+"/old/default.etcd") {
+				if !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), root+"/old") {
 					t.Errorf("got %v, want a refusal that names the data", err)
 				}
 			} else if got, _ := os.Getwd(); err != nil || filepath.Base(got) != tt.want {
@@ -58,11 +60,12 @@ func TestDataIsFoundBelowEachWorkingDirectory(t *testing.T) {
 }
 
 func TestNewDataGoesToTheUsersVolume(t *testing.T) {
-	dirs := append(append([]string{home}, imageDirs...), home)
 	for volume, want := range map[string]string{
 		"/a.etcd": "/", "/var/lib/etcd/a.etcd": "/var/lib/etcd", "/var/lib": "/var/lib/etcd", "/b.etcd": home,
+		"/opt": home, "/opt/bitnami/etcd/a.etcd": "/opt/bitnami/etcd",
 	} {
 		s := &containerSettings{mounted: func(dir string) bool { return dir == volume || dir == home }}
+		dirs := append(append([]string{home}, imageDirs(s.mounted)...), home)
 		if got := s.volumeFor(dirs, "a.etcd"); got != want {
 			t.Errorf("with a volume at %s, the working directory is %s, want %s", volume, got, want)
 		}
