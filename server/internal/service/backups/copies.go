@@ -113,6 +113,7 @@ func (u *uploader) leaveSeries(ctx context.Context, cause string) error {
 	members := u.Node.Status()
 	err := u.update(ctx, func(e *edit) {
 		e.startSeries(newSeriesName(members), members, u.Clock.Now())
+		e.Plain = false // the operator may have chosen encryption since the copy was made
 		e.Left = fmt.Sprintf("the earlier backups and holds are in the series %s, which --from reads; "+
 			"this cluster no longer changes that series, because %s", u.series, cause)
 	})

@@ -202,6 +202,26 @@ func TestNoPlainTextBesideEncrypted(t *testing.T) {
 			c.await("backups on the new target", func(st backups.Status) bool { return st.OK && st.Settings.Location == c.dir })
 			c.wantSeriesWithFiles(2)
 		},
+		"on a copy of the disk from before the encryption": func(t testing.TB) {
+			c := newCluster(t, 1, nil)
+			s := c.settings()
+			s.Recipients = []string{backups.None}
+			c.set(s)
+			c.stop(0)
+			stale := c.copyDisk(0)
+			c.start(0)
+			_, recipient, err := archive.NewKey()
+			c.check(err)
+			s.Recipients = []string{recipient}
+			c.set(s)
+			c.put("secret", "")
+			c.now()
+			c.stop(0)
+			c.configs[0].Node.DataDir = stale
+			c.start(0)
+			c.awaitAdviceOnKeys()
+			c.wantSeriesWithFiles(1)
+		},
 		"unless the cluster wrote plain text there before a recovery": func(t testing.TB) {
 			c := newCluster(t, 1, func(c *cluster, cfg *server.Config) { cfg.Backup.To = c.dir })
 			before := c.awaitOK().Series
