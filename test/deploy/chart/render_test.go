@@ -118,6 +118,7 @@ func TestChartAcceptsTheFlagsWithWhichMusterStarts(t *testing.T) {
 		max-txn-ops=999999 max-txn-ops=0 quota-backend-bytes=8GB quota-backend-bytes=-1 quota-backend-bytes=big cache-bytes=1KiB
 		bcrypt-cost=4 bcrypt-cost=32 log-level=INFO log-level=trace log-format=JSON metrics=all enable-pprof=yes enable-pprof=T
 		cors=* cors=https://a.example cors=a.example tls-names=a tls-min-version=1.3 auth-token=simple auth-token=jwk
+		peer-tls-system-roots=0
 		auth-token-ttl=300 auth-token-ttl=1d12h auth-token-ttl=-1s scrub-interval=-1s snapshot-count=1
 		heartbeat-interval=200ms heartbeat-interval=201ms election-timeout=499ms election-timeout=0
 		heartbeat-interval=0.3s,election-timeout=1500ms heartbeat-interval=1s,election-timeout=1m0s

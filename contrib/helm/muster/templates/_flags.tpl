@@ -90,7 +90,7 @@ Each pattern must match all that muster accepts, so that no running release is r
   {{- else if and $range $amount (or (ne $type "duration") (float64 $amount))
     (or (lt (float64 $amount) (first $range | float64)) (gt (float64 $amount) (index $range 1 | float64))) }}
     {{- $advice = last $range }}
-  {{- else if and $complete (not (or $v.tls.enabled ($v.token).enabled (has $value (list "" "false"))))
+  {{- else if and $complete (not (or $v.tls.enabled ($v.token).enabled (has (lower $value) (list "" "false" "f" "0"))))
     (regexMatch `^(client-c|peer-(c|tls-)|tls-(client-|names))` $flag) (not (hasKey $flags "peer-auto-tls")) }}
     {{- $advice = "it with tls.enabled or token.enabled" }}
   {{- end }}
