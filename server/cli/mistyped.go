@@ -113,7 +113,7 @@ func suggestFlag(cmd *cobra.Command, err error) error {
 	}
 	// etcd also accepts its flags with one dash, which pflag takes for a group of shorthands.
 	name, _, _ := strings.Cut(cmp.Or(unknown.GetSpecifiedShortnames(), unknown.GetSpecifiedName()), "=")
-	if config.IsEtcds(cmd.Flags(), name) {
+	if config.IsEtcdSetting(cmd.Flags(), name) {
 		return fmt.Errorf("unknown flag: --%s, which is etcd's; to use etcd's flags, add --etcd-flags. %s", name, config.EtcdNamesHint)
 	}
 	var known []string

@@ -43,7 +43,7 @@ type State struct {
 type account struct {
 	*authpb.User
 	root        bool
-	since       uint64 // no earlier login is known to be with this password; it is not stored, and so differs between members
+	since       uint64 // a revision at which the user had this password; it is not stored, and so differs between members
 	read, write keyrange.Spans
 }
 

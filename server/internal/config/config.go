@@ -73,8 +73,8 @@ const EtcdNames = "etcd-names"
 // EtcdNamesHint tells the user where to find muster's names for etcd's settings.
 const EtcdNamesHint = "`muster serve --etcd-flags --help` lists muster's own name for each setting"
 
-// IsEtcds reports whether flags are those of `muster serve`, and name is a setting of etcd.
-func IsEtcds(flags *pflag.FlagSet, name string) bool {
+// IsEtcdSetting reports whether name is a setting of etcd. It returns false unless flags are those of `muster serve`.
+func IsEtcdSetting(flags *pflag.FlagSet, name string) bool {
 	f := flags.Lookup("etcd-flags")
 	return f != nil && slices.Contains(f.Annotations[EtcdNames], strings.TrimPrefix(name, "experimental-"))
 }
@@ -120,7 +120,7 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 		default:
 			// Unknown variables are not errors: Kubernetes sets MUSTER_PORT and others
 			// if there is a service named muster.
-			if IsEtcds(flags, name) {
+			if IsEtcdSetting(flags, name) {
 				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; %s", variable, EtcdNamesHint))
 			} else if similar := Closest(name, known); similar != "" {
 				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; did you mean %s?",
@@ -165,7 +165,7 @@ func setKey(flags *pflag.FlagSet, known []string, seen map[string]bool, key stri
 	value, ok := Scalar(node)
 	switch {
 	case !slices.Contains(known, key):
-		if IsEtcds(flags, key) {
+		if IsEtcdSetting(flags, key) {
 			return fmt.Errorf("unknown key %q, which is etcd's; for a configuration file of etcd, run "+
 				"`muster serve --etcd-flags --config-file FILE`. %s", key, EtcdNamesHint)
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
-// Locator returns where etcdutl creates the data directory that the user has called dir.
+// Locator resolves dir, the value of --data-dir, to the path at which etcdutl creates the data directory.
 type Locator func(env map[string]string, dir string) string
 
 // Etcdutl returns the root command to use when muster is invoked as etcdutl. It omits muster's own commands, because

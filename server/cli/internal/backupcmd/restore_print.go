@@ -28,7 +28,7 @@ func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
 	}
 	cmdline.Field(w, "", "existing backups stay as they are; the new cluster writes a series of its own")
 
-	if r.ID == 0 {
+	if r.ID == 0 { // the snapshot is staged, and the member gets its ID at the first start
 		cmdline.Printf(w, "\nRestored into %s, from snapshot %s.\n"+
 			"Start the member on this directory, or move its subdirectory member into the member's data directory.\n", r.Dir, r.Backup)
 		return

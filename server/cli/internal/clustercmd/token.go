@@ -121,8 +121,8 @@ The first witness token needs all members running, and ` + cmdline.NoDowngrade("
 		}
 		if slices.ContainsFunc(status.Members, func(m cluster.MemberStatus) bool { return m.Name == args[0] && m.Connected }) {
 			info, _ := muster.ParseToken(token) // a new token is valid
-			cmdline.Printf(p.Err, "warning: The witness %s is a member and runs, so it needs no new token. To keep it, run\n"+
-				"`muster token revoke %s`. The new token replaces it only with an empty data directory.\n", args[0], info.ID)
+			cmdline.Printf(p.Err, "warning: The witness %s is a running member, so it needs no new token. To keep the witness, run\n"+
+				"`muster token revoke %s`. To replace it, start it with the new token and an empty data directory.\n", args[0], info.ID)
 		}
 		return nil
 	})

@@ -138,8 +138,8 @@ func parseEtcd(dirs, args []string, env map[string]string, mounted func(string) 
 	return e, refuseDataDirs(found)
 }
 
-// volumeFor returns the first of the working directories that puts a new, relative data directory into a volume of
-// the user. The image's own volume doesn't count, because a new container usually gets a new one.
+// volumeFor returns the first of the working directories that puts a new, relative data directory into a volume that
+// the user has mounted. The image's own volume doesn't count, because a new container usually gets an empty one.
 func (s *containerSettings) volumeFor(dirs []string, relative string) string {
 	i := slices.IndexFunc(dirs, func(dir string) bool { return dir != home && s.inVolume(path.Join(dir, relative)) })
 	return dirs[max(i, 0)]

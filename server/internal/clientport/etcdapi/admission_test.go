@@ -77,7 +77,7 @@ func TestLeaseCallsCountTowardsTheMemory(t *testing.T) {
 	})
 }
 
-func TestRefusalForMemoryIsEtcdsErrorAndIsLogged(t *testing.T) {
+func TestRefusalForMemoryIsEtcdSettingErrorAndIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		r := newRig(t, func(c *Config) {

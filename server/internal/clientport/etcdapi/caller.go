@@ -60,8 +60,8 @@ func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 }
 
 // confirmLogin makes a request with a login token wait until this member has applied all committed changes of users.
-// Call it before proposing a command that root's role permits. The state machine accepts such a command whatever the
-// age of the login, in all releases alike, so only the proposing member can refuse the token of an old password.
+// Call it before proposing a command that needs the role root. The state machine doesn't check when root logged in, and
+// must apply commands as earlier releases do, so only the proposing member can refuse the token of an old password.
 func (s *Server) confirmLogin(ctx context.Context) error {
 	if !HasToken(ctx) {
 		return nil

@@ -231,7 +231,7 @@ func (t *translator) ignore(reason string, names ...string) {
 	}
 }
 
-// alwaysOn records that a flag has no effect if the user has tried to switch it off.
+// alwaysOn reports the flag as ignored if the user has set it to false.
 func (t *translator) alwaysOn(name string) {
 	if isFalse(t.given[name]) {
 		t.Ignored = append(t.Ignored, "--"+name+"=false (always on)")

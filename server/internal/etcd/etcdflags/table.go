@@ -85,7 +85,7 @@ var ownFlags = map[string]string{
 
 const forService = "for `--discovery-endpoints`, as in etcd"
 
-// alwaysOn lists the boolean flags of etcd for what muster always does. Only the value false is reported as ignored.
+// alwaysOn lists the boolean flags of etcd whose features are always on in muster. Only the value false is reported as ignored.
 var alwaysOn = strings.Fields(`
 	strict-reconfig-check pre-vote socket-reuse-address peer-skip-client-san-verification
 	compact-hash-check-enabled enable-lease-checkpoint enable-lease-checkpoint-persist`)
@@ -106,7 +106,7 @@ var ignored = strings.Fields(`
 	bootstrap-defrag-threshold-megabytes max-learners downgrade-check-time wait-cluster-ready-timeout
 	proxy proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout proxy-read-timeout`)
 
-// ignoredBools are the boolean flags of etcd for what muster never does. Only the value true is reported as ignored.
+// ignoredBools are the boolean flags of etcd whose features muster lacks. Only the value true is reported as ignored.
 var ignoredBools = strings.Fields(`
 	initial-election-tick-advance memory-mlock socket-reuse-port enable-log-rotation unsafe-no-fsync enable-v2 debug
 	stop-grpc-service-on-defrag txn-mode-write-with-shared-buffer set-member-localaddr`)

@@ -43,9 +43,9 @@ func (r *backupRecord) plainByDefault() bool {
 
 var errEncrypted = errors.New("the target has encrypted backups")
 
-// checkPlain returns nil if the series own may be written to t in plain text without the operator's order. That is so if
-// t has no encrypted backups, or if the series already continues in plain text there. The error wraps errEncrypted,
-// unless t can't be read. Both errors say what to do.
+// checkPlain returns nil if the cluster may write plain backups to t without asking the operator: either t has no
+// encrypted backups, or the newest backup in own, the cluster's series, is plain already. If t has encrypted backups, the
+// error wraps errEncrypted. Any other error means that t can't be read.
 //
 // A cluster can't rely on its own state: it may be new, or restored from a snapshot in etcd's format.
 func checkPlain(ctx context.Context, t target.Target, own string) error {
