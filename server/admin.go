@@ -63,8 +63,8 @@ func (s *Server) diskUsage() admin.DiskUsage {
 
 // clientOf returns a client for another member's client port. Releases up to 0.2.0 serve their status only there.
 func (s *Server) clientOf(m cluster.Member) (*admin.Client, error) {
-	if m.ClientAddr == "" || m.ClientAddr == s.advertise {
-		return nil, fmt.Errorf("%s is starting or runs an earlier release, and has no client address that leads to it", m.Name)
+	if m.ClientAddr == "" || m.ClientAddr == s.advertise && m.ID != s.Status().Self.ID {
+		return nil, fmt.Errorf("%s has no client address of its own", m.Name)
 	}
 	cfg, err := s.cfg.TLS.forClient()
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
@@ -38,6 +39,16 @@ func (c *virtualCluster) annAsRoot(auth pb.AuthClient, withPassword, withCertifi
 	}
 }
 
+// proposeAsRoot returns a function that appends a change of users to the log of n3. The API would first confirm the
+// caller's login with a quorum.
+func (c *virtualCluster) proposeAsRoot(change proto.Message) func(context.Context) {
+	command, err := kv.EncodeAuth(change)
+	c.must(nil, err)
+	return func(ctx context.Context) {
+		_, _ = c.servers["n3"].node.Propose(ctx, kv.EncodeAs(kv.Caller{Name: "root", Revision: 100}, command))
+	}
+}
+
 // enableAuthLast prepares the users, so that one request enables authentication.
 func enableAuthLast(c *virtualCluster, auth pb.AuthClient) ([]caller, []func(context.Context)) {
 	c.must(auth.UserAdd(c.t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "root"}))
@@ -50,25 +61,19 @@ var changesOfAccess = map[string]changeOfAccess{
 	"auth enable": enableAuthLast,
 	"auth enable and disable": func(c *virtualCluster, auth pb.AuthClient) ([]caller, []func(context.Context)) {
 		callers, change := enableAuthLast(c, auth)
-		disable, _ := kv.EncodeAuth(&pb.AuthDisableRequest{})
-		return callers, append(change, func(ctx context.Context) {
-			_, _ = c.servers["n3"].node.Propose(ctx, kv.EncodeAs(kv.Caller{Name: "root", Revision: 100}, disable))
-		})
+		return callers, append(change, c.proposeAsRoot(&pb.AuthDisableRequest{}))
 	},
 	"user delete": func(c *virtualCluster, auth pb.AuthClient) ([]caller, []func(context.Context)) {
 		callers := c.annAsRoot(auth, visitor, stranger)
-		remove, _ := kv.EncodeAuth(&pb.AuthUserDeleteRequest{Name: "ann"})
-		return callers, []func(context.Context){func(ctx context.Context) {
-			_, _ = c.servers["n3"].node.Propose(ctx, kv.EncodeAs(kv.Caller{Name: "root", Revision: 100}, remove))
-		}}
+		return callers, []func(context.Context){c.proposeAsRoot(&pb.AuthUserDeleteRequest{Name: "ann"})}
 	},
 	"user passwd": func(c *virtualCluster, auth pb.AuthClient) ([]caller, []func(context.Context)) {
 		r := &pb.AuthUserChangePasswordRequest{Name: "ann", HashedPassword: "b3RoZXI="}
-		return c.annAsRoot(auth, visitor, root), []func(context.Context){later(auth.UserChangePassword, r)}
+		return c.annAsRoot(auth, visitor, root), []func(context.Context){c.proposeAsRoot(r)}
 	},
 	"user revoke-role": func(c *virtualCluster, auth pb.AuthClient) ([]caller, []func(context.Context)) {
 		r := &pb.AuthUserRevokeRoleRequest{Name: "ann", Role: "root"}
-		return c.annAsRoot(auth, user, user), []func(context.Context){later(auth.UserRevokeRole, r)}
+		return c.annAsRoot(auth, user, user), []func(context.Context){c.proposeAsRoot(r)}
 	},
 	"role revoke-permission": func(c *virtualCluster, auth pb.AuthClient) ([]caller, []func(context.Context)) {
 		c.enableAuth()
@@ -77,7 +82,7 @@ var changesOfAccess = map[string]changeOfAccess{
 		c.must(auth.UserGrantRole(c.asRoot(), &pb.AuthUserGrantRoleRequest{User: "ann", Role: "ann"}))
 		r := &pb.AuthRoleRevokePermissionRequest{Role: "ann", Key: secret.Key}
 		ann := caller{name: "ann", rank: user, basic: "ann:ann", token: c.login("ann")}
-		return []caller{ann}, []func(context.Context){later(auth.RoleRevokePermission, r)}
+		return []caller{ann}, []func(context.Context){c.proposeAsRoot(r)}
 	},
 }
 
