@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // ErrPinPlace is returned if a [PinFile] can't be written at the given path.
@@ -50,11 +51,15 @@ func OpenPin(fs fsys.FS, path string) (*PinFile, error) {
 func (p *PinFile) Path() string { return p.path }
 
 // LoadPin decodes the value last saved by SavePin into v. It returns false if nothing was
-// saved, and [ErrDamaged] if the file is damaged.
+// saved, [ErrDamaged] if the file is damaged, and [fsys.ErrNoAccess] if this user may not read it.
 func (p *PinFile) LoadPin(v any) (bool, error) {
 	b, err := readAll(p.fs, p.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
+	}
+	if errors.Is(err, os.ErrPermission) {
+		return false, fmt.Errorf("%w: this user can't read the pin file %s; run as root: chown %d %s",
+			fsys.ErrNoAccess, p.path, os.Geteuid(), wording.ShellQuote(p.path))
 	}
 	if err == nil {
 		err = decode(p.path, b, v)
@@ -75,9 +80,11 @@ func (p *PinFile) LoadPin(v any) (bool, error) {
 // SavePin durably replaces the content of the file with v, encoded as JSON. On failure it
 // returns [ErrFailed].
 func (p *PinFile) SavePin(v any) error {
+	dir, name := filepath.Dir(p.path), filepath.Base(p.path)
+	defer fsys.OwnerOf(p.fs, dir).Keep(dir, name)()
 	b, err := encode(v)
 	if err == nil {
-		err = replace(p.fs, nil, filepath.Dir(p.path), filepath.Base(p.path), b)
+		err = replace(p.fs, nil, dir, name, b)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: store the pin %s: %w", ErrFailed, p.path, err)

@@ -68,6 +68,12 @@ func ownerOf(info os.FileInfo) Owner {
 	return Owner{int(s.Uid), int(s.Gid)}
 }
 
+// inode returns the device and inode numbers of a file, and the number of its hard links.
+func inode(info os.FileInfo) (file [2]uint64, links uint64) {
+	s := info.Sys().(*syscall.Stat_t)
+	return [2]uint64{uint64(s.Dev), s.Ino}, uint64(s.Nlink) //nolint:unconvert // the types differ between systems
+}
+
 // mayUse reports whether the permissions of a file let this process read it, and write or search it if asked.
 func mayUse(path string, write, search bool) bool {
 	mode := uint32(unix.R_OK)

@@ -84,4 +84,6 @@ func IsHardLinked(os.FileInfo) bool { return false }
 
 func ownerOf(os.FileInfo) Owner { return Owner{} }
 
+func inode(os.FileInfo) ([2]uint64, uint64) { return [2]uint64{}, 1 }
+
 func mayUse(string, bool, bool) bool { return true }

@@ -54,9 +54,13 @@ func existingParent(path string) (parent, next string) {
 	return parent, next
 }
 
-// Keep prepares for a change of dir by root. The returned function gives o the files that root has added to dir since,
-// the directories that root has created for dir, and root's files below the given names in dir. Other files keep their
-// owner, because the operator may have put them there.
+// Keep is called before root changes dir. The returned function makes o the owner of these files, if root owns them:
+//
+//   - dir and its parents, if they were missing when Keep was called
+//   - the entries that were added to dir after that call, with their content
+//   - the entries of dir that have the given names, with their content
+//
+// Other files keep their owner, because the operator may have put them there. So does a file with a hard link elsewhere.
 //
 // The function ignores errors, because the change has been made by then. [CheckAccess] reports any file that is left.
 func (o Owner) Keep(dir string, names ...string) (giveBack func()) {
@@ -72,13 +76,17 @@ func (o Owner) Keep(dir string, names ...string) (giveBack func()) {
 		}
 		defer root.Close()
 		now, _ := OS.List(dir)
+		found := map[[2]uint64]uint64{} // the number of names of each file
 		for _, name := range now {
 			if missing != "" && name != missing || slices.Contains(before, name) && !slices.Contains(names, name) {
 				continue
 			}
 			_ = fs.WalkDir(root.FS(), name, func(path string, _ fs.DirEntry, _ error) error {
 				if info, err := root.Lstat(path); err == nil && ownerOf(info).uid == 0 {
-					_ = root.Lchown(path, o.uid, o.gid)
+					file, links := inode(info)
+					if found[file]++; info.IsDir() || found[file] == links {
+						_ = root.Lchown(path, o.uid, o.gid)
+					}
 				}
 				return nil
 			})
@@ -127,20 +135,35 @@ func checkAccess(dir string, names []string, write bool) error {
 		return fmt.Errorf("%w: %s belongs to user %s, but this process runs as user %s; if user %[4]s is to run the member, "+
 			"run as root: %s", ErrNoAccess, path, ownerOf(info).user(), self.user(), command)
 	}
+	install := fmt.Sprintf("install -d -m 700 -o %s -g %s ", self.user(), self.group())
 	if parent, next := existingParent(dir); next != "" {
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrPermission) {
 			return check(parent, "chmod o+x "+wording.ShellQuote(parent))
 		}
-		return check(parent, fmt.Sprintf("install -d -m 700 -o %s -g %s %s", self.user(), self.group(), wording.ShellQuote(dir)))
+		return check(parent, install+wording.ShellQuote(dir))
 	}
-	chown := fmt.Sprintf("chown -R %s:%s %s", self.user(), self.group(), wording.ShellQuote(dir))
-	err := check(dir, chown)
+	if hasOnlyOtherFiles(dir) { // such as /var/lib, for which chown -R would do harm
+		return check(dir, install+wording.ShellQuote(filepath.Join(dir, "muster"))+" # and use that as the data directory")
+	}
+	chown := fmt.Sprintf("chown -R %s:%s ", self.user(), self.group())
+	err := check(dir, chown+wording.ShellQuote(dir))
 	for _, name := range names {
+		path, top := filepath.Join(dir, name), dir
+		if target, err := filepath.EvalSymlinks(path); err == nil && target != path && !write {
+			path, top = target, target // such as a log on another disk
+		}
 		if err == nil {
-			err = filepath.WalkDir(filepath.Join(dir, name), func(path string, _ fs.DirEntry, _ error) error { return check(path, chown) })
+			err = filepath.WalkDir(path, func(path string, _ fs.DirEntry, _ error) error { return check(path, chown+wording.ShellQuote(top)) })
 		}
 	}
 	return err
+}
+
+// hasOnlyOtherFiles reports whether dir has files, but is not a data directory of muster or etcd.
+func hasOnlyOtherFiles(dir string) bool {
+	names, _ := OS.List(dir)
+	return slices.ContainsFunc(names, func(s string) bool { return s != "lost+found" }) &&
+		!slices.ContainsFunc(names, func(s string) bool { return s == LockFile || s == "identity" || s == "member" })
 }
 
 // user returns the name of the user, or the number if the user has no name.
