@@ -25,7 +25,8 @@ type Inspection struct {
 	Cluster    string            `json:"cluster,omitempty"` // its name; "" if the node doesn't know one yet
 	ClusterID  cluster.ClusterID `json:"cluster_id"`
 	Generation uint64            `json:"generation"`
-	Stage      string            `json:"stage"` // blank, promised, accepted, member or removed
+	ReformedBy cluster.NodeID    `json:"reformed_by,omitempty"` // see [cluster.Membership.ReformedBy]
+	Stage      string            `json:"stage"`                 // blank, promised, accepted, member or removed
 
 	// Restored is true if a restore has created the directory, and the node has not yet founded or
 	// joined a cluster.

@@ -60,9 +60,8 @@ func (s *starting) startRepair(nc node.Config) *Node {
 	n := &Node{run: &running{done: done, repairs: nc.Repairs, keyring: nc.Keyring, dir: nc.Dir}, addr: nc.Self.PeerAddr}
 	held, inspectErr := offline.InspectDamaged(nc.Dir, errors.New(nc.Repairs.Record().Repair.Damage.Err))
 	n.run.inspectDamaged = func() (offline.Report, error) { return held, inspectErr }
-	end := cluster.LogEnd{Generation: held.Generation, Term: held.LastTerm, Index: held.LastIndex}
 	n.run.first = node.StartIdle(nc, func(ctx context.Context, report func(event.Reason)) error {
-		second, err := s.repairAndStart(ctx, nc, end, report)
+		second, err := s.repairAndStart(ctx, nc, &held, report)
 		if err != nil {
 			s.undo()
 		}
@@ -80,7 +79,7 @@ func (s *starting) startRepair(nc node.Config) *Node {
 }
 
 func (s *starting) repairAndStart(
-	ctx context.Context, nc node.Config, end cluster.LogEnd, report func(event.Reason),
+	ctx context.Context, nc node.Config, held *offline.Report, report func(event.Reason),
 ) (*node.Node, error) {
 	listen := addrs(s.cfg.PeerListen)
 	for i, l := range nc.Listeners {
@@ -94,7 +93,9 @@ func (s *starting) repairAndStart(
 		Discovery: nc.Discovery,
 		Report:    report,
 		Clock:     nc.Clock,
-		LogEnd:    end,
+		LogEnd:    cluster.LogEnd{Generation: held.Generation, Term: held.LastTerm, Index: held.LastIndex},
+
+		ReformedBy: held.ReformedBy,
 	})
 	if err != nil {
 		return nil, err

@@ -174,8 +174,8 @@ type Membership struct {
 	Generation uint64 `json:"generation,omitempty"`
 	// ReformedBy is the surviving member from which the cluster was rebuilt in its last recovery from a lost quorum.
 	ReformedBy NodeID `json:"reformed_by,omitempty"`
-	// Rejoin says which members may return automatically after the last recovery from a lost quorum. It is zero unless
-	// that recovery compared the logs of the surviving members.
+	// Rejoin says which members may return automatically after the last recovery from a lost quorum. It admits none
+	// unless that recovery compared the logs of the surviving members.
 	Rejoin Rejoin `json:"rejoin,omitzero"`
 
 	// Size is the cluster's original number of voters. It is recorded when the first non-founder joins, and is 0 until

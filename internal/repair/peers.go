@@ -45,6 +45,8 @@ type Peers struct {
 	Clock     clock.Clock
 	LogEnd    cluster.LogEnd     // of the damaged log; zero if it is unknown
 	Report    func(event.Reason) // called with what the repair waits for
+
+	ReformedBy cluster.NodeID // see [cluster.Membership.ReformedBy]; of the damaged log
 }
 
 // remote is the state of a repair that needs other members; see [Disk.FromPeers].
@@ -205,7 +207,7 @@ func (r *remote) hasMoreThan(peer wire.Hello) bool {
 	if r.memberView.Load().Hello().Log.Contradicts(peer.Log) {
 		return true
 	}
-	return peer.Generation > r.generation && (end.Index == 0 || !peer.Kept.Covers(end))
+	return peer.Generation > r.generation && (end.Index == 0 || !peer.Kept.Covers(end) || peer.Kept.ReformedBy != r.cfg.ReformedBy)
 }
 
 // damage describes the damage that is being repaired.

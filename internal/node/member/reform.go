@@ -145,13 +145,13 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 		next.Reform.Command, next.Reform.Index = opt.Command, r.Last+2
 		next.Features = wire.WithFeatures(next.Features, wire.FeatureRecoveryCommand)
 	}
-	kept := cluster.KeptLog{Committed: r.Commit, Revision: opt.Revision}
+	kept := cluster.KeptLog{Committed: r.Commit, Revision: opt.Revision, ReformedBy: m.ReformedBy}
 	kept.Generation = max(m.Generation, r.State.Generation)
 	if opt.Revision != 0 {
-		next.Reform.Rejoin.Kept = kept // without the end of the log, it lets no member discard its data
+		next.Reform.Rejoin.Kept = kept // it has no term and index, so no member discards its data because of it
 	}
 	if len(opt.Survivors) > 0 {
-		kept.Term, kept.Index, kept.ReformedBy, kept.Members = r.LastTerm, r.Last, m.ReformedBy, opt.Policy != nil
+		kept.Term, kept.Index, kept.Members = r.LastTerm, r.Last, opt.Policy != nil
 		next.Reform.Rejoin = cluster.Rejoin{Kept: kept, Index: next.Reform.Index, Approved: map[string]string{}}
 		for _, s := range opt.Survivors {
 			next.Reform.Rejoin.Approved[s.Name] = s.PeerAddr

@@ -37,8 +37,8 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	next.Stays = next.Stays && !m.rep.Unlisted() // the kept log may lack the entry that has added this member
 	// The two logs may come from independent recoveries, for example if each of two regions was recovered without the
 	// other. A higher term then doesn't mean a more complete log, so discard the result of the comparison.
-	if s.Kept.Members && s.Kept.ReformedBy != m.logReformedBy() {
-		next.Rejoins, next.Stays, next.Successor.Kept = !m.cfg.Self.NodeRole.StoresData(), false, cluster.KeptLog{}
+	if s.Kept.ReformedBy != m.logReformedBy() {
+		next.Rejoins, next.Stays, next.Successor.Kept = next.Rejoins && !m.cfg.Self.NodeRole.StoresData(), false, cluster.KeptLog{}
 	}
 	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
 	peers := m.addrs.peers()

@@ -49,6 +49,7 @@ type Report struct {
 	Cluster     string
 	ClusterID   cluster.ClusterID
 	Generation  uint64
+	ReformedBy  cluster.NodeID
 	Stage       string
 	Restored    bool
 	NodeRole    cluster.NodeRole
@@ -240,9 +241,11 @@ func (p *stopped) report() Report {
 		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil, NodeRole: h.State.NodeRole,
 		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.SnapshotIndex,
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
-		LogInDoubt: h.Doubt != raftlog.Doubt{}, Policy: all.Policy, Duplicate: h.State.IsDuplicate(),
+		LogInDoubt: h.Doubt != raftlog.Doubt{}, Policy: all.Policy, Duplicate: h.State.IsDuplicate(), ReformedBy: all.ReformedBy,
 	}
-	if kept := h.State.Successor.Kept; h.State.Outdated != "" && kept.Generation == r.Generation && len(h.State.Diverged) == 0 {
+	kept := h.State.Successor.Kept
+	sameHistory := kept.Generation == r.Generation && kept.ReformedBy == r.ReformedBy && len(h.State.Diverged) == 0
+	if h.State.Outdated != "" && sameHistory {
 		r.SharedIndex, r.SharedRevision = kept.Committed, kept.Revision
 	}
 	if h.State.Outdated == "" && h.State.Newer > r.Generation {

@@ -133,8 +133,9 @@ func (s *Survey) Rejoins(a *Asked) bool {
 		self, _ := (&cluster.Membership{Members: a.Members}).Member(a.ID)
 		return a.Outdated == "" && self.WitnessToken == ""
 	}
-	return a.Generation == best.Generation && best.CompareLog(&a.Inspection) >= 0 && a.Outdated == "" && !a.BestCopy &&
-		a.Role() != 0
+	apart := a.ReformedBy != best.ReformedBy && a.ReformedBy != 0 && best.ReformedBy != 0 // earlier releases report 0
+	return a.Generation == best.Generation && !apart && best.CompareLog(&a.Inspection) >= 0 && a.Outdated == "" &&
+		!a.BestCopy && a.Role() != 0
 }
 
 // Members returns the IDs, names and peer addresses of the nodes that may join the recovered cluster without approval.
