@@ -179,7 +179,12 @@ func (h *Handler) approve(ctx context.Context, r *http.Request) (any, error) {
 	st := h.node.Status()
 	for _, m := range st.Members {
 		if m.PeerAddr == addr {
-			return Done{Done: fmt.Sprintf("%s at %s is a member already", m.Name, addr), ID: m.ID}, nil
+			done := Done{Done: fmt.Sprintf("%s at %s is a member already", m.Name, addr), ID: m.ID}
+			if !m.Connected {
+				done.Warning = fmt.Sprintf("%s doesn't respond; if another node has its address, start that node with the name %[1]s "+
+					"and an empty data directory, or run `muster remove %[1]s` and approve it again", m.Name)
+			}
+			return done, nil
 		}
 	}
 	done := fmt.Sprintf("the node at %s may join", addr)
