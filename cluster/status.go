@@ -122,6 +122,7 @@ type Traffic struct {
 	Connected      bool   // messages can be sent to the member
 	Sent, Received uint64 // bytes on all connections, without the overhead of TLS
 	Dropped        uint64 // batches of messages dropped before they were sent
+	Incoming       bool   // the member has a connection on which it sends messages to this node
 }
 
 // Known returns the member with the given ID or alias.

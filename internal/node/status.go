@@ -54,7 +54,9 @@ func (n *Node) Status() *cluster.Status {
 // Traffic returns how much this node has exchanged with each peer, sorted by ID.
 func (n *Node) Traffic() (out []cluster.Traffic) {
 	for _, p := range n.tr.Peers() {
-		out = append(out, cluster.Traffic{ID: p.ID, Connected: p.Connected, Sent: p.Sent, Received: p.Received, Dropped: p.Dropped})
+		out = append(out, cluster.Traffic{
+			ID: p.ID, Connected: p.Connected, Incoming: p.Incoming, Sent: p.Sent, Received: p.Received, Dropped: p.Dropped,
+		})
 	}
 	return out
 }

@@ -139,6 +139,13 @@ const (
 
 // serveMessages passes received batches to the Handler until the connection ends.
 func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
+	defer func() {
+		if p := t.peer(peer.Self.NodeID); p != nil {
+			p.mu.Lock()
+			p.incoming = false
+			p.mu.Unlock()
+		}
+	}()
 	small := bufio.NewReaderSize(&messageReader{conn: c, peer: peer.Self.NodeID}, idleReadBuffer)
 	in, limit := frameReader{r: small}, wire.MaxFrame
 	if witnessOf(c) != nil {
@@ -188,7 +195,7 @@ func (r *messageReader) Read(b []byte) (int, error) {
 		r.answered = now
 		if p := r.t.peer(r.peer); p != nil {
 			p.mu.Lock()
-			p.heard = now
+			p.heard, p.incoming = now, true
 			p.mu.Unlock()
 		}
 		if err := r.writeFrame(keepAliveFrame); err != nil {

@@ -47,6 +47,7 @@ type peer struct {
 	since     time.Time  // of the last change of connected
 	began     time.Time  // when it became a peer
 	heard     time.Time  // when data arrived last on the connection that the peer dialled
+	incoming  bool       // that connection is open
 	err       error      // of the last attempt or connection; nil: connected
 	reported  string     // the refusal that Handler.Refused was called with
 }
@@ -91,7 +92,7 @@ func (p *peer) status() PeerStatus {
 	defer p.mu.Unlock()
 	s := PeerStatus{
 		ID: p.id, Addr: p.addr, Connected: p.connected, Protocol: p.hello.Agreed(), Since: p.since, Began: p.began, Heard: p.heard,
-		Release: p.hello.Version, Features: p.hello.Features,
+		Release: p.hello.Version, Features: p.hello.Features, Incoming: p.incoming,
 		QueueBytes: p.queue.bytes, Dropped: p.queue.dropped, Sent: p.traffic.sent.Load(), Received: p.traffic.received.Load(),
 	}
 	if p.err != nil {

@@ -283,6 +283,7 @@ type PeerStatus struct {
 	Since      time.Time        // when Connected changed last; zero: never
 	Began      time.Time        // when it became a peer
 	Heard      time.Time        // when messages arrived last from the peer, with an accuracy of KeepAlive/2; zero: never
+	Incoming   bool             // the peer has a connection to send messages to this node
 	QueueBytes int              // approximate size of the queued messages
 	Dropped    uint64           // batches dropped since it became a peer
 	Sent       uint64           // bytes since it became a peer, on all connections

@@ -172,7 +172,7 @@ func (q *survey) askThroughPeers(ctx context.Context, survivors []Asked) bool {
 				to.ID = m.ID
 				a, err := askSurvivor(ctx, q.client, to)
 				if err == nil && a.ID != m.ID {
-					err = &admin.Error{Code: admin.CodeRefused, Message: via.Name + " runs a release that forwards no request"}
+					err = errors.New("its release can't forward the request")
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -296,17 +296,21 @@ func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
 
 // explain says why the member m could not be asked, and whether it may still run.
 //
-// A response at m's client address says nothing about m, because that address may be the same on each machine. Only
-// one node can listen at m's peer address, but m may have moved away from it.
+// A survivor's connection to m shows that m runs, because a handshake checks the ID. Without one, explain relies on m's
+// peer address. A response at m's client address says nothing about m: that address may be the same on each machine.
 func (q *survey) explain(m cluster.Member, survivors []Asked) Unasked {
 	u := Unasked{Name: m.Name, Member: m}
 	displaced := false
 	for _, via := range survivors {
-		refusal, ok := errors.AsType[*admin.Error](q.forwarded[[2]cluster.NodeID{via.ID, m.ID}])
-		if ok && refusal.Code == admin.CodeRefused && slices.Contains(via.Connected, m.ID) {
-			u.Error, u.Runs = refusal.Message, true
+		err := q.forwarded[[2]cluster.NodeID{via.ID, m.ID}]
+		if m.NodeRole.StoresData() && slices.Contains(via.Connected, m.ID) {
+			u.Error, u.Runs = "it is connected to "+via.Name, true
+			if err != nil {
+				u.Error += ", which reports: " + err.Error()
+			}
 			return u
 		}
+		refusal, ok := errors.AsType[*admin.Error](err)
 		displaced = displaced || ok && refusal.Code == admin.CodeNoSuchMember
 	}
 	i := slices.IndexFunc(q.nodes, func(a Asked) bool { return a.Endpoint != "" && a.PeerAddr == m.PeerAddr })

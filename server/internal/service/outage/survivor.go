@@ -1,6 +1,7 @@
 package outage
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,7 +52,7 @@ type Survivor struct {
 	// MustStop is set if the member must be stopped before its data can be used to recover the cluster. Such a member
 	// is awaiting repair and may have an outdated user list, so it can't authorize a [RecoveryRequest].
 	MustStop bool `json:"must_stop,omitempty"`
-	// Connected lists the other members to which this member is connected, even if they joined after its log ends.
+	// Connected lists the members that have a connection to or from this member, even if they joined after its log ends.
 	Connected []cluster.NodeID `json:"connected,omitempty"`
 }
 
@@ -185,8 +186,8 @@ func (v *survivorService) reserve(ctx context.Context, req RecoveryRequest) (any
 }
 
 // forward sends req to the member with the given ID, and returns its response. The error has the code
-// [admin.CodeRefused] if that member runs, but doesn't carry out the request. It has [admin.CodeNoSuchMember] if a node
-// from outside the cluster has taken the member's peer address.
+// [admin.CodeRefused] if that member doesn't carry out the request, and [admin.CodeNoSuchMember] if a node from outside
+// the cluster has taken the member's peer address.
 func (v *survivorService) forward(ctx context.Context, to string, req RecoveryRequest) (json.RawMessage, error) {
 	var id cluster.NodeID
 	if err := id.UnmarshalText([]byte(to)); err != nil {
@@ -233,7 +234,7 @@ func describe(ctx context.Context, m *service.Member, node Node) (s Survivor, er
 	s.Revision, _ = m.Store.Revision()
 	s.MustStop = st.ClusterID.IsZero() && m.Store.Applied() < s.LastIndex
 	for _, other := range node.Traffic() {
-		if other.Connected {
+		if other.Connected || other.Incoming {
 			s.Connected = append(s.Connected, other.ID)
 		}
 	}
@@ -292,10 +293,13 @@ func (s *Survivor) refusal(req *RecoveryRequest) string {
 	case s.MustStop:
 		return "it can't check permissions until it is repaired"
 	}
-	// A member that has joined after this log ends may have connected only since the survivors were compared.
+	// A member may have connected since the survivors were compared. The command of an earlier release may also have
+	// overlooked one. That command identifies the survivors only by name.
 	for _, id := range s.Connected {
-		if !slices.ContainsFunc(slices.Concat(s.Members, req.Survivors), func(m cluster.Member) bool { return m.ID == id }) {
-			return fmt.Sprintf("member %s runs, and was not compared with it; try again", id)
+		m, _ := (&cluster.Membership{Members: s.Members}).Member(id)
+		compared := func(c cluster.Member) bool { return c.ID == id || c.ID == 0 && c.Name == m.Name }
+		if m.NodeRole.StoresData() && !slices.ContainsFunc(req.Survivors, compared) {
+			return cmp.Or(m.Name, id.String()) + " runs, but was not compared with it; repeat the command, with this member's release"
 		}
 	}
 	return s.Unfit
