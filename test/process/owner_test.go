@@ -20,10 +20,7 @@ func (m *machine) followRefusal(command string) {
 func TestOwnerOfFilesOutsideTheDataDirectory(t *testing.T) {
 	_, ms := newSite(t, 1)
 	m := ms[0]
-	m.run("systemctl start muster")
-	serving(0, m)
-	m.run("systemctl stop muster")
-
+	m.run("install -d -o muster -g muster /var/lib/muster")
 	m.configure("single: true\npin-file: /var/lib/muster/pin")
 	m.run(serveAsRoot)
 	m.checkOwner()

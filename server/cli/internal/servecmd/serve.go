@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -86,6 +87,8 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 	if err != nil {
 		return cmdline.Usagef("%w", err)
 	}
+	// The server also writes while the node doesn't hold the directory's lock, whose release covers the other files.
+	defer fsys.OwnerOf(fsys.OS, cfg.Node.DataDir).Keep(cfg.Node.DataDir, ballast.ServerDir)()
 	defer func() { err = fsys.ExplainAccess(cfg.Node.DataDir, err) }()
 	// server.Start checks this too, but the modes below write to the directory before they call it.
 	if err := snapshot.CheckServer(ctx, cfg.Node.DataDir); err != nil {
