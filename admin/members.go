@@ -169,7 +169,7 @@ func (h *Handler) approve(ctx context.Context, r *http.Request) (any, error) {
 	}
 	addr := parsed.Lower().String()
 	if d := h.node.Status().Degraded; d != nil && d.Refused {
-		// Reads and commits may be waiting for the copy that the new node is to hold, so wait for neither.
+		// Reads and commits may be blocked until the new node has joined. So skip the read, and limit the wait.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, approvalWait)
 		defer cancel()

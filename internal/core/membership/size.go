@@ -57,9 +57,9 @@ func (v *view) keepsCopies(c Change) bool {
 	return v.copiesAfter(c) >= min(v.policy.MinCopies, v.copiesAfter(Change{}))
 }
 
-// ExpectsCopies reports whether a cluster is meant to store each write on more than one disk. It is, unless it has kept
-// the single voter with which it was founded, or target-voters is 1. A witness, voter zones or a restore also show that
-// one disk is not enough.
+// ExpectsCopies reports whether a cluster is meant to store each write on more than one disk. It returns false if
+// target-voters is 1. Otherwise it returns true if the cluster was founded with several members, has removed a member,
+// has a witness or voter zones, or was restored.
 func ExpectsCopies(m *cluster.Membership, p cluster.Policy, restored bool) bool {
 	candidates, witness := 0, false
 	for _, mem := range m.Members {

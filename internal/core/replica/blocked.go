@@ -49,7 +49,7 @@ func (q *changes) serveBlocked() bool {
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeWritesRefused, Reason: "the change is not applied yet"}
 		} else if invalid == "" && q.holdApproval(next.c) {
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: wire.CodeApprovalHeld,
-				Reason: "the node may join, but that is recorded only when a write that was in flight has enough copies"}
+				Reason: "the node may join, but the approval is recorded only when a pending write has enough copies"}
 		}
 		q.replyAll(next, reply)
 	}
@@ -57,8 +57,9 @@ func (q *changes) serveBlocked() bool {
 	return true
 }
 
-// holdApproval keeps the valid change c until commits resume, if c announces a member, and reports whether it did. A
-// log entry would not do: a later leader could not apply it, and would admit no node; see [Replica.KnowsMembership].
+// holdApproval reports whether the valid change c announces a member, and if so keeps c in memory until commits resume.
+// It doesn't propose c, because a later leader admits no node while its log has a change that it can't apply; see
+// [Replica.KnowsMembership].
 func (q *changes) holdApproval(c wire.Change) bool {
 	if len(c.Steps) != 1 || c.Steps[0].Op != wire.OpAnnounce || len(q.earlyJoins) >= maxChanges {
 		return false

@@ -61,7 +61,7 @@ func Open(path string, opt Options) (*Dir, error) {
 	opt.FS = cmp.Or(opt.FS, fsys.OS)
 	fs := opt.FS
 	if !opt.Offline {
-		// Check the access before anything is changed, and so that an unreadable file is not taken for a damaged one.
+		// Check the access first, or a file that this user can't read would be taken for a damaged one.
 		if err := cmp.Or(fsys.CheckAccess(fs, path, neededFiles...), makeDir(fs, path)); err != nil {
 			return nil, err
 		}
