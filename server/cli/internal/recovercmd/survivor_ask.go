@@ -89,7 +89,7 @@ type survey struct {
 	client *client.Client
 	nodes  []Asked
 	errs   map[string]error // of each endpoint that was asked; nil if it has responded
-	// forwarded has the result of each request that one member was to forward to another, by the IDs of the two.
+	// forwarded has the error of each forwarded request, or nil. The key has the IDs of the forwarder and the receiver.
 	forwarded map[[2]cluster.NodeID]error
 	// library is set if the members run a program that embeds the library. Their client addresses are not muster's.
 	library bool
@@ -148,9 +148,9 @@ func (q *survey) ask(ctx context.Context, endpoints []string) bool {
 	return len(endpoints) > 0
 }
 
-// askThroughPeers asks the running survivors to forward the request to the missing members. They address a member by its
-// ID, so they reach it even if its client address is unreachable, or leads to another node. askThroughPeers reports
-// whether it has sent a request.
+// askThroughPeers asks the running survivors to forward the request to the missing members. A survivor addresses a
+// member by ID at its peer port, so the member's client address doesn't matter. askThroughPeers reports whether it has
+// sent a request.
 func (q *survey) askThroughPeers(ctx context.Context, survivors []Asked) bool {
 	var mu sync.Mutex
 	var requests sync.WaitGroup
@@ -166,14 +166,7 @@ func (q *survey) askThroughPeers(ctx context.Context, survivors []Asked) bool {
 				if !slices.Contains(via.Connected, m.ID) && !q.peerResponds[m.PeerAddr]() {
 					return // the request would only time out
 				}
-				ctx, cancel := context.WithTimeout(ctx, q.timeout)
-				defer cancel()
-				to := Asked{Endpoint: via.Endpoint, Via: via.Name}
-				to.ID = m.ID
-				a, err := askSurvivor(ctx, q.client, to)
-				if err == nil && a.ID != m.ID {
-					err = errors.New("its release can't forward the request")
-				}
+				a, err := q.forward(ctx, via, m.ID)
 				mu.Lock()
 				defer mu.Unlock()
 				if q.forwarded[pair] = err; err == nil {
@@ -187,7 +180,29 @@ func (q *survey) askThroughPeers(ctx context.Context, survivors []Asked) bool {
 	return len(q.forwarded) > before
 }
 
-// askSurvivor asks a node for the state of its log and membership. It uses only Endpoint, Via and ID of the argument.
+// errDisconnected means that a survivor has lost its connection to a member while the command ran.
+var errDisconnected = errors.New("the connection has ended")
+
+// forward asks the member with the given ID through the survivor via.
+func (q *survey) forward(ctx context.Context, via Asked, id cluster.NodeID) (Asked, error) {
+	requestCtx, cancel := context.WithTimeout(ctx, q.timeout)
+	defer cancel()
+	to := Asked{Endpoint: via.Endpoint, Via: via.Name}
+	to.ID = id
+	a, err := askSurvivor(requestCtx, q.client, to)
+	if err == nil && a.ID != id {
+		return a, errors.New("its release can't forward the request")
+	}
+	// A connection stays open for a few seconds after the network has failed, so check it again.
+	if err != nil && slices.Contains(via.Connected, id) {
+		if now, again := askSurvivor(ctx, q.client, via); again == nil && !slices.Contains(now.Connected, id) {
+			return a, errDisconnected
+		}
+	}
+	return a, err
+}
+
+// askSurvivor asks the node that a.Endpoint, a.Via and a.ID name for the state of its log and membership.
 func askSurvivor(ctx context.Context, c *client.Client, a Asked) (_ Asked, err error) {
 	ctx, cancel := c.Timeout(ctx)
 	defer cancel()
@@ -303,7 +318,7 @@ func (q *survey) explain(m cluster.Member, survivors []Asked) Unasked {
 	displaced := false
 	for _, via := range survivors {
 		err := q.forwarded[[2]cluster.NodeID{via.ID, m.ID}]
-		if m.NodeRole.StoresData() && slices.Contains(via.Connected, m.ID) {
+		if m.NodeRole.StoresData() && slices.Contains(via.Connected, m.ID) && !errors.Is(err, errDisconnected) {
 			u.Error, u.Runs = "it is connected to "+via.Name, true
 			if err != nil {
 				u.Error += ", which reports: " + err.Error()

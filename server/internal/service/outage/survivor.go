@@ -130,7 +130,7 @@ func (v *survivorService) get(ctx context.Context, r *http.Request) (any, error)
 	if to := r.URL.Query().Get("member"); to != "" {
 		return v.forward(ctx, to, RecoveryRequest{})
 	}
-	return describe(ctx, v.m, v.node)
+	return v.describe(ctx)
 }
 
 func (v *survivorService) post(ctx context.Context, r *http.Request) (any, error) {
@@ -155,7 +155,7 @@ func (v *survivorService) post(ctx context.Context, r *http.Request) (any, error
 	if req.Chosen != "" {
 		return v.reserve(ctx, req)
 	}
-	s, err := describe(ctx, v.m, v.node)
+	s, err := v.describe(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -213,7 +213,7 @@ func (v *survivorService) respond(ctx context.Context, _ cluster.NodeID, body []
 	if err == nil && req.Chosen != "" {
 		response, err = v.reserve(ctx, req)
 	} else if err == nil {
-		response, err = describe(ctx, v.m, v.node)
+		response, err = v.describe(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -221,8 +221,14 @@ func (v *survivorService) respond(ctx context.Context, _ cluster.NodeID, body []
 	return json.Marshal(response)
 }
 
-func describe(ctx context.Context, m *service.Member, node Node) (s Survivor, err error) {
-	s.Quorum = quorum(ctx, m, node)
+func (v *survivorService) describe(ctx context.Context) (s Survivor, err error) {
+	m, node := v.m, v.node
+	if s.Quorum = quorum(ctx, m, node); s.Quorum != Leader {
+		// This member learns of one that has joined while it was down only when that member dials it.
+		if err := wait.Sleep(ctx, meetTime-time.Since(v.started)); err != nil {
+			return s, err
+		}
+	}
 	if s.Inspection, err = node.Inspect(ctx); err != nil {
 		return s, err
 	}
@@ -299,7 +305,7 @@ func (s *Survivor) refusal(req *RecoveryRequest) string {
 		m, _ := (&cluster.Membership{Members: s.Members}).Member(id)
 		compared := func(c cluster.Member) bool { return c.ID == id || c.ID == 0 && c.Name == m.Name }
 		if m.NodeRole.StoresData() && !slices.ContainsFunc(req.Survivors, compared) {
-			return cmp.Or(m.Name, id.String()) + " runs, but was not compared with it; repeat the command, with this member's release"
+			return cmp.Or(m.Name, "member "+id.String()) + " runs, but was not compared with it; try again, with muster 0.6.0 or later"
 		}
 	}
 	return s.Unfit
