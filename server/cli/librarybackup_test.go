@@ -81,6 +81,7 @@ func wantEmpty(t testing.TB, dir string) {
 
 func TestAProgramIsSavedAndRestoredInEachFormat(t *testing.T) {
 	withProgram(t, nil, func(t testing.TB, p *program) {
+		p.Ready(t.Context(), "n3")
 		if err := p.Member("n1").RequireVersion(t.Context(), 2); err != nil {
 			t.Fatal(err)
 		}
