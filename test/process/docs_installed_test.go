@@ -149,7 +149,7 @@ func addWitness(t *testing.T) {
 	ms[0].await("muster status", `w +witness`)
 	ms[0].await("muster why", "It waits for nothing")
 
-	ms[0].expect("muster token witness w 192.0.2.3:2380 >/dev/null", "is a member and runs")
+	ms[0].expect("muster token witness w 192.0.2.3:2380 >/dev/null", "is a running member")
 	ms[0].run(ms[0].await(unwrappedWhy, "`(muster token revoke [^`]*)`"))
 	ms[0].await("muster why", "It waits for nothing")
 	ms[1].run("systemctl kill muster")
@@ -167,7 +167,10 @@ func recoverFromRunningSurvivor(t *testing.T) {
 	ms[0].run("systemctl start muster")
 	command := ms[0].followWhy()
 	ms[0].expect(command, `(?s)m2 has the most data.*Repeat this command on the machine of m2`)
-	ms[1].expect(command, `(?s)asked through m2.*re-formed from m2.*Leave m1 running`)
+	ms[1].run("kill -STOP $(cat /var/muster.pid)")
+	ms[0].expect(command, "m2 runs and may have more data")
+	ms[1].run("kill -CONT $(cat /var/muster.pid)")
+	ms[1].await(command, `(?s)asked through m2.*re-formed from m2.*Leave m1 running`)
 	serving(50, ms[0], ms[1])
 }
 
@@ -183,10 +186,11 @@ func recoverFromUnlistedSurvivor(t *testing.T) {
 	each(ms[1:], "systemctl kill muster")
 	ms[0].run("systemctl start muster")
 	command := ms[0].followWhy()
-	ms[0].expect(command, "m4 has the most data")
-	late.expect(command, "(?s)m1 runs and may have more data.*If it has less data.* stop it")
+	ms[0].expect(command, "(?s)m4 has the most data.*First stop m1")
 	ms[0].run("systemctl stop muster")
+	ms[0].expect(command+" --data-dir "+dataDir, "a node on 192.0.2.4 tries to reach m1")
 	late.run(command)
+	ms[0].listenTo([]*machine{late}, "join-only: true") // otherwise the two meet only when m4 next probes its seeds
 	ms[0].run("systemctl start muster")
 	serving(10, ms[0], late)
 }
@@ -282,6 +286,7 @@ func rootWritesDataDirectory(t *testing.T) {
 		"rm DIR/LOCK; muster recover inspect --data-dir DIR",
 		"muster restore DIR --name m1 --data-dir DIR",
 		"find DIR -mindepth 1 -delete; muster restore saved.db --name m1 --data-dir DIR",
+		"rm -r DIR; mkdir DIR; muster restore saved.db --name m1 --data-dir DIR",
 		"rm -r DIR; muster restore saved.db --name m1 --data-dir /var/lib/muster/a/b; mv /var/lib/muster/a/b DIR",
 		"rm -r DIR; ln -s $(command -v muster) etcdutl; ./etcdutl snapshot restore saved.db --data-dir DIR",
 		"muster export-etcd --data-dir DIR --initial-cluster m1=http://127.0.0.1:2380 --wal-dir /var/lib/muster/wal\n" +

@@ -29,14 +29,14 @@ var ErrNoAccess = fmt.Errorf("%w", fs.ErrPermission)
 type Owner struct{ uid, gid int }
 
 // OwnerOf returns the user who runs the member in the data directory dir. For a directory that no member has used, it
-// returns the owner of dir, or of its nearest existing parent.
+// returns the owner of dir. If dir is missing, or root has just created it, it returns the owner of the nearest parent.
 func OwnerOf(fsys FS, dir string) Owner {
 	if fsys != OS {
 		return Owner{}
 	}
 	info, err := os.Lstat(filepath.Join(dir, LockFile))
 	if err != nil {
-		parent, _ := existingParent(dir)
+		parent, _ := usedParent(dir)
 		info, err = os.Stat(parent)
 	}
 	if err != nil {
@@ -54,9 +54,19 @@ func existingParent(path string) (parent, next string) {
 	return parent, next
 }
 
+// usedParent is like existingParent, but counts path as missing if it is an empty directory of root.
+func usedParent(path string) (parent, next string) {
+	parent, next = existingParent(path)
+	names, _ := OS.List(parent)
+	if info, err := os.Stat(parent); err == nil && next == "" && len(names) == 0 && ownerOf(info).uid == 0 {
+		return filepath.Dir(parent), filepath.Base(parent)
+	}
+	return parent, next
+}
+
 // Keep is called before root changes dir. The returned function makes o the owner of these files, if root owns them:
 //
-//   - dir and its parents, if they were missing when Keep was called
+//   - dir and its parents, if they were missing when Keep was called, or if dir was empty
 //   - the entries that were added to dir after that call, with their content
 //   - the entries of dir that have the given names, with their content
 //
@@ -67,7 +77,7 @@ func (o Owner) Keep(dir string, names ...string) (giveBack func()) {
 	if o.uid == 0 || os.Geteuid() != 0 {
 		return func() {}
 	}
-	dir, missing := existingParent(dir)
+	dir, missing := usedParent(dir)
 	before, _ := OS.List(dir)
 	return func() {
 		root, err := os.OpenRoot(dir) // so that no symbolic link of the service user leads out of dir
@@ -78,7 +88,7 @@ func (o Owner) Keep(dir string, names ...string) (giveBack func()) {
 		now, _ := OS.List(dir)
 		found := map[[2]uint64]uint64{} // the number of names of each file
 		for _, name := range now {
-			if missing != "" && name != missing || slices.Contains(before, name) && !slices.Contains(names, name) {
+			if name != missing && (missing != "" || slices.Contains(before, name) && !slices.Contains(names, name)) {
 				continue
 			}
 			_ = fs.WalkDir(root.FS(), name, func(path string, _ fs.DirEntry, _ error) error {

@@ -35,7 +35,7 @@ var ExitMeanings = []string{
 	ExitUnknown: "the outcome is unknown: no response arrived in time, and the change may have been made; check before you repeat it; " +
 		"backup undo has perhaps written only some of the keys",
 	ExitData: "the data directory or the pin file was refused: it is damaged beyond repair, in use, a copy, " +
-		"an older state, or from before the cluster was re-formed; or it belongs to another node, cluster or user; " +
+		"an older state, or from before the cluster was re-formed; or it belongs to another node or cluster; " +
 		"or it requires a feature that this release lacks; nothing in it was changed",
 	ExitDisk:   "the disk failed, or was full at the start; the node stopped, and no acknowledged write is lost",
 	ExitOutput: "the output could not be written; a change that the command has made stays in effect",

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/wording"
@@ -169,6 +170,14 @@ func (c *quorumCall) checkBest() error {
 					earlierRelease+"\nIf another cluster has taken its peer address, use `muster recover force-new`.")
 		}
 	}
+	if c.dialler != "" {
+		hint := fmt.Sprintf("Start %s, and repeat this command without --data-dir: it then compares the two. Or stop that node.", best.Name)
+		if best.Program.IsLibrary() {
+			hint = stopProgram
+		}
+		return cmdline.WithHint(
+			fmt.Errorf("nothing was changed: a node on %s tries to reach %s, and may be a member with more data", c.dialler, best.Name), hint)
+	}
 	without := fmt.Sprintf("To go on without %s, stop it, and repeat this command without its directory.", best.Name)
 	switch {
 	case best.NeedsOutdated():
@@ -181,9 +190,15 @@ func (c *quorumCall) checkBest() error {
 			fmt.Errorf("nothing was changed: %s has the most data, but can't check permissions until it is repaired", best.Name),
 			fmt.Sprintf("Stop it, and repeat this command on its machine with --data-dir %s", wording.ShellQuote(best.Dir)))
 	case best.Via != "":
+		hint := fmt.Sprintf("Repeat this command on the machine of %s, which has the peer address %s.", best.Name, best.PeerAddr)
+		for _, a := range c.Survivors {
+			if a.Endpoint != "" && !slices.ContainsFunc(a.Members, func(m cluster.Member) bool { return m.ID == best.ID }) {
+				hint += fmt.Sprintf("\nFirst stop %s, which doesn't know %s and would not respond to it. Start it again afterwards.",
+					a.Name, best.Name)
+			}
+		}
 		return cmdline.WithHint(
-			fmt.Errorf("nothing was changed: %s has the most data, but its client port can't be reached from here", best.Name),
-			fmt.Sprintf("Repeat this command on the machine of %s, which has the peer address %s.", best.Name, best.PeerAddr))
+			fmt.Errorf("nothing was changed: %s has the most data, but its client port can't be reached from here", best.Name), hint)
 	}
 	return nil
 }
@@ -258,6 +273,10 @@ func (c *quorumCall) printSurvey(w io.Writer) {
 	cmdline.Table(w, []string{"SURVIVOR", "ROLE", "AT", "GENERATION", "LAST TERM", "LAST INDEX", "NOTES"}, rows)
 	for _, u := range c.Unasked {
 		cmdline.Printf(w, "Could not ask %s: %s.\n", u.Name, u.Error)
+	}
+	if best := c.Best(); best.Endpoint != "" && best.Connected == nil && len(c.Unasked) > 0 {
+		cmdline.Printf(w, "warning: %s runs an earlier release, which doesn't report members that have moved, or joined while it was down.\n"+
+			"If such a member may run, first restart %[1]s with this release.\n", best.Name)
 	}
 	fmt.Fprintln(w)
 }

@@ -64,7 +64,7 @@ func (c *quorumCall) missingVotes() string {
 	slices.Sort(lines)
 	if len(eligible) == 2 && copies == 2 && best.Policy.MinCopies < 2 {
 		lines = append(lines, fmt.Sprintf("Only one of %s will vote by default, until a third member can vote.\n"+
-			"To let two members with data vote, run `muster policy set min-copies=2` afterwards.\n", sortedNames(eligible)))
+			"To let two members with data vote, remove or start the lost members, and then run `muster policy set min-copies=2`.\n", sortedNames(eligible)))
 		copies = 1
 	}
 	lines = append(lines, describeCopies(copies, best.Policy.MinCopies, c.VoterZones))

@@ -81,6 +81,12 @@ func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []strin
 		}
 	}
 	slices.SortFunc(s.Unasked, func(a, b Unasked) int { return cmp.Compare(a.Name, b.Name) })
+	// A stopped member doesn't know who has moved or joined since. But such a member keeps dialling it.
+	foundNode := slices.ContainsFunc(q.nodes, func(a Asked) bool { return a.Endpoint != "" }) ||
+		slices.ContainsFunc(s.Unasked, func(u Unasked) bool { return u.Runs || u.Joins })
+	if !foundNode && len(s.Unasked) > 0 {
+		s.dialler = whoDials(ctx, c.Network, s.Best().PeerAddr)
+	}
 	return s, ctx.Err()
 }
 
@@ -103,6 +109,7 @@ type survey struct {
 // port, so a dead member costs one timeout instead of two. It is skipped if the client port responds quickly, since a
 // probe can make a healthy member report a refused connection.
 func (q *survey) probePeers(ctx context.Context, survivors []Asked) {
+	hasZones := len(survivors[0].Policy.VoterZones) > 0
 	for _, m := range missing(survivors) {
 		if q.peerResponds[m.PeerAddr] == nil {
 			// Callers wait on a channel, because waiting inside a sync.Once would stop the virtual time of tests.
@@ -110,7 +117,10 @@ func (q *survey) probePeers(ctx context.Context, survivors []Asked) {
 			probe := sync.OnceFunc(func() {
 				go func() {
 					defer close(done)
-					responds = peerPortResponds(ctx, q.client.Network, m.PeerAddr, max(q.timeout, peerProbeTimeout/2))
+					// A member that hangs may still have the most data. But a lost region's load balancer may accept
+					// connections too, and must not prevent a promotion.
+					port := probePeerPort(ctx, q.client.Network, m.PeerAddr, max(q.timeout, peerProbeTimeout/2))
+					responds = port == portResponds || port == portHangs && !hasZones
 				}()
 			})
 			q.peerResponds[m.PeerAddr] = func() bool { probe(); <-done; return responds }
@@ -341,13 +351,12 @@ func (q *survey) explain(m cluster.Member, survivors []Asked) Unasked {
 	case q.library:
 		u.Error, u.Runs = "its data directory was not given", q.peerResponds[m.PeerAddr]()
 	default:
-		u.Error, u.Runs = "it has no client address", q.peerResponds[m.PeerAddr]()
-		if err, asked := q.errs[m.ClientAddr]; err != nil {
-			u.Error = err.Error()
-		} else if asked && u.Runs {
-			u.Error = "its client address " + m.ClientAddr + " leads to another node"
-		} else if asked {
-			u.Error = "nothing responds at its peer address " + m.PeerAddr
+		u.Error, u.Runs = "nothing responds at its peer address "+m.PeerAddr, q.peerResponds[m.PeerAddr]()
+		if u.Runs {
+			u.Error = "it, or another node, runs at its peer address " + m.PeerAddr
+		}
+		if err := q.errs[m.ClientAddr]; err != nil {
+			u.Error += ", and its client address fails: " + err.Error()
 		}
 	}
 	return u

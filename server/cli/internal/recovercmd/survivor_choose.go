@@ -47,6 +47,8 @@ type Unasked struct {
 type Survey struct {
 	Survivors []Asked   `json:"survivors"` // the best one first; never empty
 	Unasked   []Unasked `json:"unasked"`
+
+	dialler string // the host of an unknown node that tries to reach the stopped best survivor, or ""
 }
 
 // Best returns the most up-to-date surviving member, from which the cluster should be rebuilt.

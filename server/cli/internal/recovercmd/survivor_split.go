@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -28,7 +30,7 @@ func WhySplit(ctx context.Context, host address.Host, stored *muster.Inspection)
 	var wg sync.WaitGroup
 	for i, m := range stored.Members {
 		if m.ID != stored.ID {
-			wg.Go(func() { responds[i] = peerPortResponds(ctx, host, m.PeerAddr, peerProbeTimeout) })
+			wg.Go(func() { responds[i] = probePeerPort(ctx, host, m.PeerAddr, peerProbeTimeout) == portResponds })
 			wg.Go(func() { lists[i] = memberNames(ctx, host, m.PeerAddr) })
 		}
 	}
@@ -77,21 +79,63 @@ func memberNames(ctx context.Context, host address.Host, addr string) (names []s
 	return names
 }
 
-// peerPortResponds reports whether a node listens at addr. It sends a plain HTTP request, because a proxy may accept
+// portState is the result of [probePeerPort].
+type portState int
+
+const (
+	portClosed   portState = iota
+	portHangs              // the connection was accepted, but no response came
+	portResponds           // a node has responded
+)
+
+// probePeerPort finds out whether a node listens at addr. It sends a plain HTTP request, because a proxy may accept
 // connections even if the node behind it is down. This works for a node that uses TLS too, which responds with a
 // refusal.
-func peerPortResponds(ctx context.Context, host address.Host, addr string, timeout time.Duration) bool {
+func probePeerPort(ctx context.Context, host address.Host, addr string, timeout time.Duration) portState {
 	const proxyError = "HTTP/1.1 5"
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := address.Dial(ctx, host, "tcp", addr)
 	if err != nil {
-		return false
+		return portClosed
 	}
 	defer conn.Close()
 	err = conn.SetDeadline(time.Now().Add(timeout))
 	_, writeErr := fmt.Fprintf(conn, "GET /version HTTP/1.1\r\nHost: %s\r\n\r\n", addr)
 	head := make([]byte, len(proxyError))
 	_, readErr := io.ReadFull(conn, head)
-	return errors.Join(err, writeErr, readErr) == nil && string(head) != proxyError
+	switch {
+	case errors.Is(readErr, os.ErrDeadlineExceeded):
+		return portHangs
+	case errors.Join(err, writeErr, readErr) == nil && string(head) != proxyError:
+		return portResponds
+	}
+	return portClosed
+}
+
+// dialWait is how long [whoDials] listens. A member dials a missing one at least twice in that time.
+const dialWait = time.Second
+
+// whoDials listens briefly at the peer address of a stopped member, and returns the host that connects first. It returns
+// "" if none does, or if addr is not an address of this machine.
+func whoDials(ctx context.Context, host address.Host, addr string) string {
+	ctx, cancel := context.WithTimeout(ctx, dialWait)
+	defer cancel()
+	listen := func(addr string) (net.Listener, error) { return new(net.ListenConfig).Listen(ctx, "tcp", addr) }
+	if host != nil {
+		listen = host.Listen
+	}
+	l, err := listen(addr)
+	if err != nil {
+		return ""
+	}
+	defer l.Close()
+	context.AfterFunc(ctx, func() { _ = l.Close() })
+	conn, err := l.Accept()
+	if err != nil {
+		return ""
+	}
+	defer conn.Close()
+	from, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
+	return from
 }

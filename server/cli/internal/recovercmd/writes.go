@@ -33,7 +33,7 @@ of users, roles or leases. It changes nothing.`,
 		}
 		r, err := muster.Inspect(dir)
 		after = cmp.Or(after, r.SharedRevision)
-		if kept, _ := fs.Glob(os.DirFS(dir), "before-generation-*"); len(kept) > 0 && (err != nil || after == 0) {
+		if kept, _ := fs.Glob(os.DirFS(dir), "before-generation-*"); len(kept) > 0 && (err != nil || after == 0 || r.Snapshot <= 1) {
 			text := "`muster recover rejoin` has moved the old data of this member; run:"
 			for _, name := range kept {
 				text += "\n  muster recover writes --data-dir " + wording.ShellQuote(filepath.Join(dir, name))

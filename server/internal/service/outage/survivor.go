@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -53,7 +54,8 @@ type Survivor struct {
 	// is awaiting repair and may have an outdated user list, so it can't authorize a [RecoveryRequest].
 	MustStop bool `json:"must_stop,omitempty"`
 	// Connected lists the members that have a connection to or from this member, even if they joined after its log ends.
-	Connected []cluster.NodeID `json:"connected,omitempty"`
+	// It is nil if the member runs an earlier release.
+	Connected []cluster.NodeID `json:"connected,omitzero"`
 }
 
 // RecoveryRequest asks a member to re-form the cluster from its own log.
@@ -200,7 +202,7 @@ func (v *survivorService) forward(ctx context.Context, to string, req RecoveryRe
 	case errors.As(err, &refusal) && refusal.NodeOutside(v.node.Status().ClusterID):
 		return nil, &admin.Error{Code: admin.CodeNoSuchMember, Message: err.Error(), Outcome: admin.DidNotHappen}
 	case errors.Is(err, muster.ErrOverloaded), errors.As(err, new(*muster.AnswerError)):
-		return nil, fmt.Errorf("%w: %s", muster.ErrRefused, err.Error())
+		return nil, fmt.Errorf("%w: %s", muster.ErrRefused, strings.TrimPrefix(err.Error(), muster.ErrOverloaded.Error()+": "))
 	}
 	return response, err
 }
@@ -239,6 +241,7 @@ func (v *survivorService) describe(ctx context.Context) (s Survivor, err error) 
 	s.PeerAddr, s.Backups = st.Self.PeerAddr, m.Store.Journal().State().On
 	s.Revision, _ = m.Store.Revision()
 	s.MustStop = st.ClusterID.IsZero() && m.Store.Applied() < s.LastIndex
+	s.Connected = []cluster.NodeID{}
 	for _, other := range node.Traffic() {
 		if other.Connected || other.Incoming {
 			s.Connected = append(s.Connected, other.ID)
