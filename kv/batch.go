@@ -127,6 +127,7 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	b := a.DB.NewBatchWithSize(size)
 	defer b.Close()
 	d := a.database
+	started := time.Now() // before the lock, because its holder may be waiting for a slow disk
 	// Hold the write lock from encoding the batch until it is applied. If the build of the keys-only index started in
 	// between, the batch would have no index entries, and the index would miss its keys.
 	d.LockWrites()
@@ -152,7 +153,6 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	// after that flush would never be subtracted.
 	d.Unflushed.Add(written)
 	d.NoteWrite(written)
-	started := time.Now()
 	if err := a.DB.Apply(b, pebble.NoSync); err != nil {
 		return 0, err
 	}
