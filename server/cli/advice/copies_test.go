@@ -4,8 +4,8 @@ package advice
 var copiesAdvice = []adviceCase{
 	{"ChangesBlocked", "n1", blockLog, unblockLog},
 	{"ReadsBlocked", "n1", func(w *world) { blockLog(w); w.stop("n1"); w.start("n1") }, unblockLog},
-	{"NotApproved ChangesBlocked", "n1", joinBlockedLog, steps{"muster approve": nil}},
-	{"NotApproved ReadsBlocked", "n1", func(w *world) { joinBlockedLog(w); w.stop("n1"); w.start("n1") }, steps{"muster approve": nil}},
+	{"ChangesBlocked NotApproved", "n1", joinBlockedLog, steps{"muster approve": nil}},
+	{"ReadsBlocked NotApproved", "n1", func(w *world) { joinBlockedLog(w); w.stop("n1"); w.start("n1") }, steps{"muster approve": nil}},
 }
 
 // joinBlockedLog starts a node that could hold the missing copy, but needs approval.

@@ -52,8 +52,11 @@ var witnessTokenAdvice = []adviceCase{
 		"muster token revoke":            nil,
 	}},
 	{"WitnessNotJoined", "n1", unreachableWitness, steps{"open that port": repairsNetwork}},
+	{"WitnessTokenUnused", "n1", func(w *world) {
+		withWitnessToken(w)
+		w.run("n1", "token witness n3 n3:2380")
+	}, steps{"muster token revoke": nil}},
 	{"WitnessTokenUnused", "n1", func(w *world) { withWitnessToken(w); w.issueWitnessToken("n3") }, steps{
-		"muster token revoke":           nil,
 		"start it with the later token": func(w *world) { w.startEmpty("n3"); w.awaitVote("n3") },
 	}},
 	{"WitnessNotJoined", "n1", func(w *world) { withWitnessToken(w); w.stop("n3"); w.issueWitnessToken("n3") }, steps{
