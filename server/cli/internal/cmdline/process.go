@@ -54,6 +54,10 @@ func (p *Process) Subprocess(command []string, env ...string) *exec.Cmd {
 	return c
 }
 
+// brokenPipe receives SIGPIPE, and is never read. It is global because a test may call [Interruptible] in a synctest
+// bubble, and the runtime must not deliver a signal to a channel that was made there.
+var brokenPipe = make(chan os.Signal, 1)
+
 // Interruptible calls run with a context that is canceled on the first signal, so that run can remove its temporary
 // files. A second signal kills the process.
 func Interruptible(ctx context.Context, run func(context.Context) error) error {
@@ -67,7 +71,6 @@ func Interruptible(ctx context.Context, run func(context.Context) error) error {
 	defer stop()
 	defer context.AfterFunc(ctx, stop)()
 	// Catch SIGPIPE, so that printing progress to a closed pipe doesn't kill the process.
-	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
 	err := run(ctx)
