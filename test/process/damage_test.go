@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -99,13 +100,21 @@ func withTables(t *testing.T, ms []*member, flags ...string) {
 		m.start(flags...)
 	}
 	ready(t, ms...)
-	putRandomValues(t, ms[0])
-	scanRandomValues(t, ms...)
-	for _, m := range ms {
-		m.term()
-		m.start(flags...)
-		ready(t, ms...)
+	lacksBlobFile := func(m *member) bool {
+		files, _ := filepath.Glob(filepath.Join(m.Dir, "machine/db-*/*.blob"))
+		return len(files) == 0
 	}
+	// Each store switches to format 2 shortly after the cluster does, so the first round may be too early.
+	eventually(t, "each member has its files", func() bool {
+		putRandomValues(t, ms[0])
+		scanRandomValues(t, ms...)
+		for _, m := range ms {
+			m.term()
+			m.start(flags...)
+			ready(t, ms...)
+		}
+		return !slices.Contains(flags, format2) || !slices.ContainsFunc(ms, lacksBlobFile)
+	})
 }
 
 func TestDamagedLeaderAndReplacedMember(t *testing.T) {
