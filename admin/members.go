@@ -169,7 +169,8 @@ func (h *Handler) approve(ctx context.Context, r *http.Request) (any, error) {
 	}
 	addr := parsed.Lower().String()
 	if d := h.node.Status().Degraded; d != nil && d.Refused {
-		// Reads and commits may be blocked until the new node has joined. So skip the read, and limit the wait.
+		// The cluster has too few copies, so ReadIndex and commits may block until the new node has joined.
+		// Skip ReadIndex, and wait only briefly for the approval to commit.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, approvalWait)
 		defer cancel()

@@ -107,7 +107,8 @@ func TestOnlyANewPasswordEndsAnAdministratorsJWT(t *testing.T) {
 	})
 }
 
-// The state machine doesn't check the age of an administrator's login, so the proposing member must be up to date.
+// The state machine accepts an administrator's login token even if the password has changed since. So a lagging
+// member must catch up, and refuse the token before it proposes the command.
 func TestLaggingMemberKnowsTheNewPassword(t *testing.T) {
 	for name, request := range map[string]func(lt *leaseTest, h *servertest.Host, old string){
 		"old token adds a user": func(lt *leaseTest, h *servertest.Host, old string) {

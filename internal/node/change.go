@@ -200,7 +200,7 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) e
 // Announce registers a member whose node will join later; see muster.Node.Announce.
 func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
 	a := cluster.Announced{ID: newID(), PeerURLs: peerURLs, Learner: learner, At: n.cfg.Clock.Now().UnixMilli()}
-	// The step gets a copy, because the event loop may still read it after ctx has ended.
+	// Pass a copy of a. If ctx ends first, the event loop may still read the announcement while a.Index is set below.
 	index, err := n.changeMember(ctx, wire.Step{Op: wire.OpAnnounce, Member: cluster.Member{ID: a.ID}, Announced: new(a)})
 	a.Index = index
 	return a, err

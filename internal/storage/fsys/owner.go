@@ -29,7 +29,7 @@ var ErrNoAccess = fmt.Errorf("%w", fs.ErrPermission)
 type Owner struct{ uid, gid int }
 
 // OwnerOf returns the user who runs the member in the data directory dir. For a directory that no member has used, it
-// returns the owner of dir. If dir is missing, or root has just created it, it returns the owner of the nearest parent.
+// returns the owner of dir. If dir is missing, or is empty and root's, it returns the owner of the nearest parent.
 func OwnerOf(fsys FS, dir string) Owner {
 	if fsys != OS {
 		return Owner{}
@@ -86,7 +86,7 @@ func (o Owner) Keep(dir string, names ...string) (giveBack func()) {
 		}
 		defer root.Close()
 		now, _ := OS.List(dir)
-		found := map[[2]uint64]uint64{} // the number of names of each file
+		found := map[[2]uint64]uint64{} // for each inode, the number of hard links seen so far
 		for _, name := range now {
 			if name != missing && (missing != "" || slices.Contains(before, name) && !slices.Contains(names, name)) {
 				continue

@@ -112,7 +112,7 @@ func restoreDamagedFiles(c *cluster) {
 }
 
 // copyOnlyTheDatabase checks that a member doesn't serve its old data after a script has copied only member/snap/db.
-// Earlier releases look only at that file too.
+// Earlier releases of muster also notice a restore only by a change of that file.
 func copyOnlyTheDatabase(c *cluster) {
 	m := c.members[0]
 	m.put("key", "saved")

@@ -81,7 +81,8 @@ func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []strin
 		}
 	}
 	slices.SortFunc(s.Unasked, func(a, b Unasked) int { return cmp.Compare(a.Name, b.Name) })
-	// A stopped member doesn't know who has moved or joined since. But such a member keeps dialling it.
+	// A stopped member's directory doesn't show which members have moved or joined since it stopped. Those members
+	// keep dialling its peer address, so listen there.
 	foundNode := slices.ContainsFunc(q.nodes, func(a Asked) bool { return a.Endpoint != "" }) ||
 		slices.ContainsFunc(s.Unasked, func(u Unasked) bool { return u.Runs || u.Joins })
 	if !foundNode && len(s.Unasked) > 0 {

@@ -87,7 +87,8 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 	if err != nil {
 		return cmdline.Usagef("%w", err)
 	}
-	// The server also writes while the node doesn't hold the directory's lock, whose release covers the other files.
+	// Unlocking the data directory restores the owner of the node's files. The server also writes files while the
+	// directory is not locked, so restore their owner here.
 	defer fsys.OwnerOf(fsys.OS, cfg.Node.DataDir).Keep(cfg.Node.DataDir, ballast.ServerDir)()
 	defer func() { err = fsys.ExplainAccess(cfg.Node.DataDir, err) }()
 	// server.Start checks this too, but the modes below write to the directory before they call it.
