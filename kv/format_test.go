@@ -67,9 +67,10 @@ func (u *format2Use) check(t *testing.T, seed uint64) {
 }
 
 // openBlobDriver opens a store with format 2. It puts the key a, and waits for the index, whose build would otherwise
-// cause a flush at some later time.
+// cause a flush at some later time. The store rewrites its blob files only if they have more garbage than Pebble allows.
 func openBlobDriver(t *testing.T, opt Options, adjust ...func(*Store)) *driver {
-	d := openDriver(t, opt, append(adjust, (*Store).EnableFormat2)...)
+	keepGarbage := func(s *Store) { s.engine().Purge.KeepGarbage = true }
+	d := openDriver(t, opt, append(adjust, (*Store).EnableFormat2, keepGarbage)...)
 	d.put("a", largeText)
 	d.waitForIndex()
 	must(t, d.Reclaim(t.Context()))

@@ -130,7 +130,7 @@ func readToHash(ctx context.Context, s *Store, f func(*engine.Database, pebble.R
 		return err
 	}
 	defer h.Release()
-	if liveBytes(h.Metrics()) > max(s.opt.CacheBytes/16, 4<<20) { // the scan would fill much of the cache
+	if engine.LiveBytes(h.Metrics()) > max(s.opt.CacheBytes/16, 4<<20) { // the scan would fill much of the cache
 		return withCheckpoint(s, f)
 	}
 	return withSnapshot(s, f)

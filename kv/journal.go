@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/auth"
@@ -40,6 +42,16 @@ func (j storeJournal) MeasureContent(ctx context.Context) (bytes int64, err erro
 		return err
 	})
 	return bytes, err
+}
+
+// MinContent implements [journal.Space].
+func (j storeJournal) MinContent() (bytes int64) {
+	measure(j.s, func(d *engine.Database, m *pebble.Metrics) {
+		if history, ok := d.HistoryBound(m); ok && !j.WasEverOn() {
+			bytes = max(0, usedBytes(d, m)-history)
+		}
+	})
+	return bytes
 }
 
 // Held implements [journal.Space].

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/kv/internal/engine"
 )
@@ -37,7 +36,7 @@ func TestMergesKeepUpWithWrites(t *testing.T) {
 	})
 }
 
-func TestOnlyPurgedTablesOfAscendingKeysOverlapLaterOnes(t *testing.T) {
+func TestTablesOfAscendingKeysDoNotOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, size = 12, 100 << 10
 		d, value, rnd := openDriver(t, Options{FS: vfs.NewMem()}), make([]byte, size), newRand(1)
@@ -55,16 +54,6 @@ func TestOnlyPurgedTablesOfAscendingKeysOverlapLaterOnes(t *testing.T) {
 			if table.Size > size && bytes.Compare(table.Largest.UserKey, engine.StateKey) >= 0 {
 				t.Errorf("a table with values ends at %q", table.Largest.UserKey)
 			}
-		}
-
-		d.do(&pb.DeleteRangeRequest{Key: numberedKey(0), RangeEnd: numberedKey(n)})
-		rev, _ := d.Revision()
-		must(t, d.compactAndPurge(rev))
-		for i := range 4 {
-			d.flushPuts(1, string(numberedKey(n+i)), "")
-		}
-		if used := d.Used(); used > size {
-			t.Errorf("%d bytes are left after the purge", used)
 		}
 	})
 }

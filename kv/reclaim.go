@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +27,7 @@ func (s *Store) Files() (out Files) {
 	measure(s, func(d *engine.Database, m *pebble.Metrics) {
 		out = Files{
 			Count:     int64(m.Table.Local.LiveCount + m.BlobFiles.Local.LiveCount),
-			Bytes:     liveBytes(m),
+			Bytes:     engine.LiveBytes(m),
 			Obsolete:  int64(m.Table.Local.ObsoleteSize + m.BlobFiles.Local.ObsoleteSize),
 			Unflushed: d.Unflushed.Load(),
 			Rewriting: m.Compact.InProgressBytes,
@@ -38,64 +37,22 @@ func (s *Store) Files() (out Files) {
 	return out
 }
 
-// reclaimStep is about how many bytes of Pebble tables Reclaim rewrites at once. It bounds the extra disk space needed,
-// because old tables are deleted only after their replacements are written.
-const reclaimStep = 128 << 20
-
-// Reclaim frees the disk space used by compacted history. It waits until that history has been deleted, then rewrites
-// the SSTables, and the blob files that hold some of it. This may read and write the whole store, so call it only when
-// space is short or on an operator's request. Normally the engine's own compactions are more efficient.
+// Reclaim frees all disk space used by compacted history, without pauses. It waits until that history has been deleted,
+// then rewrites the SSTables, and the blob files that hold some of it. This may read and write the whole store, so call
+// it only when space is short or on an operator's request. The store frees most of that space by itself; see [Store.Used].
 func (s *Store) Reclaim(ctx context.Context) error {
 	for {
-		if err := s.reclaimLive(ctx); !errors.Is(err, context.Canceled) || ctx.Err() != nil {
+		err := s.Purged(ctx)
+		if err == nil {
+			err = engineOf(s).Use(func(d *engine.Database) error {
+				if err := engineOf(s).Reclaim(ctx, d); err != nil {
+					return fmt.Errorf("kv: reclaim space: %w", err)
+				}
+				return nil
+			})
+		}
+		if !errors.Is(err, context.Canceled) || ctx.Err() != nil { // otherwise a snapshot has replaced the database
 			return err
 		}
 	}
-}
-
-// reclaimLive does the work of Reclaim on the current database. If a snapshot replaces that database meanwhile,
-// reclaimLive stops and returns context.Canceled. Continuing would keep the obsolete database on disk beside the new
-// one, and could fill the disk.
-func (s *Store) reclaimLive(ctx context.Context) error {
-	if err := s.Purged(ctx); err != nil {
-		return err
-	}
-	// Retry failed Pebble compactions quickly until this call returns. Otherwise the manual compaction below could wait
-	// a long time behind one that has failed on a full disk.
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	return engineOf(s).Use(func(d *engine.Database) error {
-		defer d.Hurry()()
-		go func() {
-			engineOf(s).RetryOften(ctx, d)
-			cancel()
-		}()
-		bounds, err := reclaimBounds(d.DB)
-		for i := 1; i < len(bounds) && err == nil; i++ {
-			err = d.DB.Compact(ctx, bounds[i-1], bounds[i], true)
-		}
-		if err == nil {
-			err = engineOf(s).RewriteBlobs(ctx, d)
-		}
-		if err != nil {
-			return fmt.Errorf("kv: reclaim space: %w", err)
-		}
-		return nil
-	})
-}
-
-// reclaimBounds returns ascending keys that divide the database into the ranges that Reclaim rewrites one at a time.
-func reclaimBounds(db *pebble.DB) ([][]byte, error) {
-	levels, err := db.SSTables()
-	if err != nil {
-		return nil, err
-	}
-	bounds, size := [][]byte{{0}}, uint64(0)
-	for _, table := range levels[len(levels)-1] { // the last level has most of the data, in the order of keys
-		if size >= reclaimStep {
-			bounds, size = append(bounds, bytes.Clone(table.Smallest.UserKey)), 0
-		}
-		size += table.Size
-	}
-	return append(bounds, []byte{0xff}), nil
 }

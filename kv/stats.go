@@ -31,7 +31,7 @@ func (s *Store) Stats() (out Stats) {
 			Revision:      st.Current,
 			Compacted:     max(st.Compacted, 0),
 			DiskBytes:     int64(m.DiskSpaceUsage()),
-			LiveBytes:     liveBytes(m),
+			LiveBytes:     engine.LiveBytes(m),
 			MemTableBytes: int64(m.MemTable.Size),
 			CacheBytes:    m.BlockCache.Size,
 			ReadAmp:       m.ReadAmp(),
@@ -79,8 +79,9 @@ func (c *opCounters) addTxn(b branch) {
 
 // Used returns the size of the store's content in bytes: tables in use, their share of the blob files, and data that
 // is not flushed yet. Quotas are based on it. Unlike the disk space, it does not include files that wait for deletion.
-// After a compaction it falls as the engine rewrites its tables; [Store.Reclaim] makes that happen at once. Used
-// returns 0 while the store is not open.
+// Used returns 0 while the store is not open.
+//
+// Soon after a compaction, at most an eighth of that size is compacted history. [Store.Reclaim] frees the rest.
 //
 // Compacted history that is kept only for backups is not included either, once the server has measured it.
 func (s *Store) Used() int64 {
@@ -102,7 +103,7 @@ func (s *Store) Purged(ctx context.Context) error { return engineOf(s).Purged(ct
 // merged.
 func (s *Store) ImageBytes() (size int64, settled bool) {
 	measure(s, func(d *engine.Database, m *pebble.Metrics) {
-		size, settled = liveBytes(m)+d.Unflushed.Load(), d.IsPurged() && m.Compact.NumInProgress == 0 && !d.Merging()
+		size, settled = engine.LiveBytes(m)+d.Unflushed.Load(), d.IsPurged() && m.Compact.NumInProgress == 0 && !d.Merging()
 	})
 	return size, settled
 }
@@ -119,8 +120,7 @@ func (s *Store) Size() (total, used int64) {
 // compare the total with the quota.
 func (s *Store) sizes() (total, used, held int64) {
 	measure(s, func(d *engine.Database, m *pebble.Metrics) {
-		pending := d.Unflushed.Load()
-		total, used, held = int64(m.DiskSpaceUsage())+pending, liveBytes(m)-engine.Garbage(m)+pending, 0
+		total, used, held = int64(m.DiskSpaceUsage())+d.Unflushed.Load(), usedBytes(d, m), 0
 		if content := d.ContentBound(m); content < used {
 			if st := d.State.Load(); st.Journal.Holds(st.Compacted) {
 				held = used - content
@@ -140,6 +140,7 @@ func measure(s *Store, f func(*engine.Database, *pebble.Metrics)) {
 	}
 }
 
-func liveBytes(m *pebble.Metrics) int64 {
-	return int64(m.Table.Local.LiveSize + m.BlobFiles.Local.LiveSize)
+// usedBytes returns the size of the data in d, including compacted history that is not merged away yet.
+func usedBytes(d *engine.Database, m *pebble.Metrics) int64 {
+	return engine.LiveBytes(m) - engine.Garbage(m) + d.Unflushed.Load()
 }

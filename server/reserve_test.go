@@ -169,6 +169,38 @@ func TestCompactedValuesInBlobFilesCauseNoAlarm(t *testing.T) {
 	}
 }
 
+// The client is faster than the store frees space, and the values are too small for blob files.
+func TestCompactedValuesDoNotCountTowardsTheQuota(t *testing.T) {
+	const keys, size, batch = 1000, 900, 100
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, func(h *servertest.Host) { h.Config.Limits.QuotaBytes = 3 * keys * size })[0]
+		client := etcdClientOf(t, c, h)
+		write := func(first int) (resp *clientv3.TxnResponse, err error) {
+			for i := first; i < first+keys && err == nil; i += batch {
+				var puts []clientv3.Op
+				for j := range batch {
+					puts = append(puts, clientv3.OpPut(fmt.Sprint(i+j), string(randomValue(size))))
+				}
+				resp, err = client.Txn(t.Context()).Then(puts...).Commit()
+			}
+			return resp, err
+		}
+		for round := range 10 {
+			resp, err := write(0)
+			if err == nil {
+				_, err = client.Compact(t.Context(), resp.Header.Revision)
+			}
+			if err != nil {
+				t.Fatalf("round %d: %v", round, err)
+			}
+		}
+		_, second := write(keys)
+		if _, third := write(2 * keys); second != nil || !errors.Is(third, rpctypes.ErrNoSpace) {
+			t.Errorf("two thirds of the quota: %v; all of it: %v", second, third)
+		}
+	})
+}
+
 func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 	depth.Slow(t)
 	const size = 24 << 20

@@ -114,7 +114,7 @@ type Store interface {
 	ViewForScan(ctx context.Context, read func(context.Context, View) error) error
 }
 
-// Space measures a store's data separately from the compacted history that is kept only for backups.
+// Space measures a store's data separately from its compacted history, which may be kept for backups, or not be freed yet.
 type Space interface {
 	// WasEverOn reports whether backups were ever configured, in which case the store's files may contain history kept
 	// for them.
@@ -122,6 +122,8 @@ type Space interface {
 	// MeasureContent returns the store's size in bytes without compacted history and the backup journal. Afterwards,
 	// kv.Store.Size excludes the history that was compacted before the call. MeasureContent may read the whole store.
 	MeasureContent(ctx context.Context) (int64, error)
+	// MinContent estimates a lower bound on the result of MeasureContent, and reads nothing.
+	MinContent() int64
 	// Held estimates the bytes of compacted history that stay on disk only for backups, as of the last call of
 	// MeasureContent.
 	Held() int64

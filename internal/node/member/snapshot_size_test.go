@@ -76,7 +76,7 @@ func TestShrunkMachineGetsAnImage(t *testing.T) {
 func TestShrunkALittle(t *testing.T) {
 	depth.NoRace(t)
 	s, b := newBulky(t, 3*snapshotSlack)
-	b.now = snapshotSlack // a new one would free two thirds
+	b.now = 2 * snapshotSlack
 	s.ticks(60 * secondsOfTicks)
 	if s.shots != 1 {
 		t.Errorf("%d images", s.shots)

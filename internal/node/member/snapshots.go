@@ -374,7 +374,7 @@ func (s *Snapshots) send(x *raftpb.Message) {
 
 // These constants control snapshots that are taken just to free disk space. A snapshot pins files that the state
 // machine has since deleted, and an idle cluster would never replace it. So once the state machine stops shrinking, a
-// new snapshot is taken if the current one exceeds twice the machine's size plus snapshotSlack.
+// new snapshot is taken if the current one exceeds the machine's size by a sixteenth plus snapshotSlack.
 const (
 	sizeCheckInterval = 10 * time.Second
 	snapshotSlack     = 64 << 20 // bytes
@@ -396,7 +396,7 @@ func (s *Snapshots) checkSize() {
 		s.checkingSize, s.machineBytes = false, size
 		// A new snapshot needs a higher index than the current one.
 		if applied, _ := s.Indexes(); steady && s.current.snap != nil && applied > s.current.snap.Index &&
-			s.current.snap.Size() > 2*size+snapshotSlack {
+			s.current.snap.Size() > size+size/16+snapshotSlack {
 			s.take()
 		}
 	})

@@ -43,8 +43,12 @@ func (e *Engine) loadRewriteInput(d *Database) error {
 }
 
 // rewriteEnded handles the result of the rewrite of a blob file, which Pebble doesn't report as a background error.
-func (e *Engine) rewriteEnded(d *Database, err error) {
+func (e *Engine) rewriteEnded(d *Database, result pebble.BlobFileRewriteInfo) {
 	d.blobs.rewrite.input.Store(nil)
+	err := result.Err
+	if err == nil && result.Output.Size > result.Input.Size-result.Input.Size/minRewriteGain {
+		d.blobs.afterPurge.Store(nil)
+	}
 	if err == nil || errors.Is(err, pebble.ErrCancelledCompaction) {
 		return
 	}

@@ -24,8 +24,13 @@ const (
 	SeparatedValue = 1 << 10
 
 	// maxGarbage is the share of garbage in all blob files above which Pebble rewrites the file that has the most.
-	// Under random overwrites, each value is then written about twice.
 	maxGarbage = 0.3
+
+	// After a purge, blob files are also rewritten until their garbage is at most 1/garbageShare of their size, but
+	// only as long as each rewrite frees at least 1/minRewriteGain of its file. Under random overwrites, each
+	// value is then written about three times.
+	garbageShare   = 32
+	minRewriteGain = 3
 )
 
 // blobState is the state of a database's value separation.
@@ -33,6 +38,8 @@ type blobState struct {
 	existed    bool         // the database had blob files when it was opened
 	reclaiming atomic.Int32 // number of running calls of Engine.RewriteBlobs
 	rewrite    rewriteState
+
+	afterPurge atomic.Pointer[float64] // if not nil, replaces maxGarbage; see Engine.startBlobRewrites
 
 	hidden  atomic.Pointer[error] // see blobWriter
 	objects objstorage.Provider   // Pebble's list of files; set before the first merge, which may precede Database.DB
@@ -59,11 +66,25 @@ func (e *Engine) separation(d *Database) pebble.ValueSeparationPolicy {
 	}
 	if d.blobs.reclaiming.Load() > 0 {
 		p.TargetGarbageRatio = 0
+	} else if target := d.blobs.afterPurge.Load(); target != nil {
+		p.TargetGarbageRatio = *target
 	}
 	return p
 }
 
-// RewriteBlobs frees the space of the garbage in d's blob files. It rewrites one file at a time.
+// startBlobRewrites makes Pebble rewrite the blob files that have much garbage, and doesn't wait for that. Pebble
+// starts with the file that has the most, and Engine.rewriteEnded stops it once a rewrite frees little.
+func (e *Engine) startBlobRewrites(d *Database) error {
+	// Compare the garbage before compression with the size on disk, because garbage may compress worse than the rest.
+	b := d.Metrics().BlobFiles
+	if e.Purge.KeepGarbage || b.ValueSize-b.ReferencedValueSize <= b.LiveSize/garbageShare {
+		return nil
+	}
+	d.blobs.afterPurge.Store(new(min(float64(b.LiveSize)/float64(b.ValueSize), 1) / garbageShare))
+	return e.FlushPaced(d) // Pebble looks for work after each flush
+}
+
+// RewriteBlobs frees the space of all garbage in d's blob files. It rewrites one file at a time.
 func (e *Engine) RewriteBlobs(ctx context.Context, d *Database) error {
 	d.blobs.reclaiming.Add(1)
 	defer d.blobs.reclaiming.Add(-1)

@@ -40,7 +40,6 @@ type Database struct {
 
 	blobs                  blobState
 	checkpointDir          atomic.Pointer[string] // set during Engine.Checkpoint
-	overlapUntil           atomic.Int64           // a number of flushes; see Engine.spanPolicy
 	load                   load
 	scheduler              *scheduler
 	flushPacer, mergePacer pacer

@@ -55,18 +55,14 @@ func (x *Index) HasLargeValue() bool { return x.Phase.Load() == indexNeeded || x
 // blob file contains a password; see [Engine.CleanCopy].
 //
 // The stored [State] is part of every flush. A table with both versions and the state would overlap all others, and be
-// rewritten repeatedly even if keys are written in ascending order. A store without blob files uses that just after
-// compacted history was deleted: the overlap makes Pebble merge the tables sooner, which frees the space.
+// rewritten repeatedly even if keys are written in ascending order.
 func (e *Engine) spanPolicy(d *Database, start []byte) (policy pebble.SpanPolicy, end []byte) {
 	inTables := pebble.SpanPolicy{ValueStoragePolicy: pebble.ValueStorageLowReadLatency}
-	separate := e.separates(d)
 	switch lower, upper := mvcc.VersionBounds(); {
-	case !separate && !d.Index.Maintained(), bytes.Compare(start, upper) >= 0:
+	case !e.separates(d) && !d.Index.Maintained(), bytes.Compare(start, upper) >= 0:
 		return inTables, nil
 	case bytes.Compare(start, lower) < 0:
 		return inTables, lower
-	case !separate && d.load.flushes.Load() < d.overlapUntil.Load():
-		return inTables, nil
 	default:
 		return pebble.SpanPolicy{}, upper
 	}
@@ -120,11 +116,11 @@ func (d *Database) NoteChanges(changes []mvcc.Change) {
 
 // deleteVersion adds the deletion of a key version and of its index entry to a batch. key is the Pebble key of either,
 // and is modified.
-func (d *Database) deleteVersion(b *pebble.Batch, key []byte) error {
+func (d *Database) deleteVersion(b *pebble.Batch, key []byte, v obsoleteVersion) error {
 	if d.Index.Maintained() {
-		if err := b.Delete(mvcc.ToIndexKey(key), nil); err != nil {
+		if err := b.DeleteSized(mvcc.ToIndexKey(key), uint32(v.indexLen), nil); err != nil {
 			return err
 		}
 	}
-	return b.Delete(mvcc.ToVersionKey(key), nil)
+	return b.DeleteSized(mvcc.ToVersionKey(key), uint32(v.versionLen), nil)
 }

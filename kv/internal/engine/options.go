@@ -79,7 +79,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	o.EventListener.BlobFileRewriteBegin = func(i pebble.BlobFileRewriteInfo) {
 		d.blobs.rewrite.name.Store(new(fileName(uint64(i.Input.DiskFileNum), blobSuffix)))
 	}
-	o.EventListener.BlobFileRewriteEnd = func(i pebble.BlobFileRewriteInfo) { e.rewriteEnded(d, i.Err) }
+	o.EventListener.BlobFileRewriteEnd = func(i pebble.BlobFileRewriteInfo) { e.rewriteEnded(d, i) }
 	o.Experimental.L0CompactionConcurrency = 4
 	o.Experimental.CompactionScheduler = d.scheduler
 	o.Experimental.SpanPolicyFunc = func(start []byte) (pebble.SpanPolicy, []byte, error) {

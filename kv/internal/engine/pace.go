@@ -36,6 +36,9 @@ type load struct {
 
 func (l *load) now() int64 { return int64(time.Since(l.opened)) }
 
+// age returns a number that grows by one with each flush, and every five seconds.
+func (l *load) age() int64 { return l.flushes.Load() + l.now()/int64(5*time.Second) }
+
 // comesFirst reports whether the write load currently takes priority over background work.
 func (l *load) comesFirst() bool { return l.hurried.Load() == 0 && l.now() < l.busyUntil.Load() }
 
@@ -122,8 +125,9 @@ func (d *Database) paceFlush() bool {
 	return l.flushing.Load() == 0 && d.Unflushed.Load() < l.memTableBytes*3/2 && d.flushPacer.pace(l, pauseRatio) > 0
 }
 
-// paceMerge throttles a Pebble compaction, and reports whether it paused. So that compactions keep up with writes, the
-// pauses shrink with each memtable flushed during the current round of compactions.
+// paceMerge throttles a Pebble compaction, and reports whether it paused. The pauses shrink with each memtable flushed
+// during the current round of compactions, so that compactions keep up with writes. They also shrink with time, so that a
+// large store gets its space back within minutes.
 func (d *Database) paceMerge() bool {
-	return d.mergePacer.pace(&d.load, pauseRatio-(d.load.flushes.Load()-d.scheduler.roundStart.Load())) > 0
+	return d.mergePacer.pace(&d.load, pauseRatio-(d.load.age()-d.scheduler.roundStart.Load())) > 0
 }

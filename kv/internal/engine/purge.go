@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
 // purger deletes compacted history from a database in the background: key versions that were superseded at or before
@@ -24,7 +24,7 @@ import (
 // History that is not backed up yet is kept; see State.purgeLimit.
 //
 // The purger works in small batches with pauses in between, so that commands don't queue behind it. Between purges it
-// builds the keys-only index, if that is needed.
+// builds the keys-only index, if that is needed. A second goroutine frees the space; see reclaim.go.
 type purger struct {
 	e           *Engine
 	database    *Database
@@ -35,9 +35,8 @@ type purger struct {
 	pacer       pacer
 	lastApplied uint64 // applied index at the last pause
 
-	unmerged uint64        // bytes of deletes since the last merge that mergeDeletes has started
-	garbage  uint64        // bytes of the values in blob files that these deletes have removed
-	merging  chan struct{} // has a value during such a merge
+	unmerged    atomic.Pointer[unmerged] // nil before the first purge
+	reclaimedTo atomic.Int64             // purger.reclaim has finished for this compacted revision
 
 	mu         sync.Mutex
 	purgedTo   int64         // the purge up to this compacted revision is complete
@@ -51,6 +50,7 @@ type PurgeLimits struct {
 	MinPause  time.Duration // minimum pause between two batches
 	IndexStep int           // bytes of versions that one step of an indexBuilder reads
 
+	KeepGarbage bool                             // don't rewrite blob files after a purge
 	BeforeBatch func(quit <-chan struct{}) error // called before each batch, if set
 }
 
@@ -65,8 +65,8 @@ func (e *Engine) startPurge(d *Database) {
 	d.purger = &purger{
 		e: e, database: d, purgedTo: -1, ctx: ctx, cancel: cancel,
 		wake: make(chan struct{}, 1), done: make(chan struct{}), progressed: make(chan struct{}),
-		merging: make(chan struct{}, 1),
 	}
+	d.purger.reclaimedTo.Store(-1)
 	d.purger.notify()
 	go d.purger.run()
 }
@@ -89,10 +89,10 @@ func (p *purger) stop() {
 
 func (p *purger) run() {
 	defer close(p.done)
-	defer func() {
-		p.cancel()
-		p.merging <- struct{}{}
-	}()
+	var reclaiming sync.WaitGroup // on a full disk, a merge may have to wait for the next purge
+	reclaiming.Go(p.reclaimLoop)
+	defer reclaiming.Wait()
+	defer p.cancel()
 	builder := indexBuilder{p: p}
 	for {
 		select {
@@ -102,7 +102,6 @@ func (p *purger) run() {
 		}
 		worked, err := p.purgeCompacted()
 		if err == nil && !worked {
-			p.mergeDeletes() // the last purge may have ended during an earlier merge
 			worked, err = builder.step()
 		}
 		if errors.Is(err, context.Canceled) {
@@ -129,38 +128,12 @@ func (p *purger) purgeCompacted() (worked bool, err error) {
 	if err := p.purge(compacted); err != nil {
 		return true, fmt.Errorf("purge the history before revision %d: %w", compacted, err)
 	}
-	p.mergeDeletes() // first, so that IsPurged stays false
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.purgedTo = compacted
 	close(p.progressed)
 	p.progressed = make(chan struct{})
 	return true, nil
-}
-
-// mergeDeletes starts to merge all tables of key versions, if the deletes since the last such merge have removed enough
-// keys or values to justify it. Only a merge shows Pebble which values in the blob files are garbage, and an idle store
-// would never run one. The tables of a store with blob files are usually small.
-func (p *purger) mergeDeletes() {
-	d := p.database
-	m := d.Metrics()
-	tables := m.Table.Local.LiveSize
-	due := p.unmerged >= tables/4 || p.garbage > max(tables, m.BlobFiles.ValueSize/8)
-	if m.BlobFiles.LiveSize < uint64(p.e.MemTableBytes) || !due || len(p.merging) > 0 {
-		return
-	}
-	p.merging <- struct{}{}
-	p.unmerged, p.garbage = 0, 0
-	go func() { // on a full disk, the merge may have to wait for the next purge
-		defer func() {
-			<-p.merging
-			p.notify()
-		}()
-		if p.e.FlushPaced(d) == nil {
-			lower, upper := mvcc.VersionBounds()
-			_ = d.DB.Compact(p.ctx, lower, upper, true) // backgroundError handles a failure
-		}
-	}()
 }
 
 // pause sleeps between batches of deletes. If commands are being applied, it sleeps for as long as the last batch took;
@@ -240,11 +213,10 @@ func (e *Engine) Purged(ctx context.Context) error {
 	}
 }
 
-// IsPurged reports whether all compacted history is deleted, except what backups still need, and the merge that
-// follows a large purge has ended.
+// IsPurged reports whether all compacted history is deleted, except what backups still need, and the merge that may
+// follow a purge has ended.
 func (d *Database) IsPurged() bool {
-	purgedTo, _ := d.purger.progress()
-	return purgedTo >= d.State.Load().purgeLimit() && len(d.purger.merging) == 0
+	return d.purger.reclaimedTo.Load() >= d.State.Load().purgeLimit()
 }
 
 // progress returns the revision up to which compacted history has been deleted, and a channel that is closed when that

@@ -54,11 +54,16 @@ type purgeWindow struct {
 // of its versions a compaction deletes. Changes after the compacted revision are left
 // out.
 type purgeKey struct {
-	first    mvcc.Revision   // first change in the window
-	newest   mvcc.Revision   // last change in the window
-	created  bool            // the key did not exist before first
-	deleted  bool            // newest is a tombstone
-	obsolete []mvcc.Revision // versions to delete, oldest first
+	newest  mvcc.Revision // last change in the window
+	deleted bool          // newest is a tombstone
+	created bool          // newest has created the key, and is its only change in the window
+}
+
+// obsoleteVersion is a key version that the purge deletes. The lengths are those of the stored values of the
+// version and of its index entry, or 0 if they are unknown.
+type obsoleteVersion struct {
+	rev                  mvcc.Revision
+	versionLen, indexLen int
 }
 
 // read loads event log records into w, starting at the given Pebble key, until w reaches
@@ -109,12 +114,12 @@ func (w *purgeWindow) pace() {
 func (w *purgeWindow) addEvent(e mvcc.Event) {
 	k := w.keys[string(e.Key)]
 	if k == nil {
-		k = &purgeKey{first: e.Revision, created: e.Created}
+		k = &purgeKey{created: e.Created}
 		w.keys[string(e.Key)] = k
-		w.size += len(e.Key) + 160
-	} else if k.newest.Main < w.compacted {
-		k.obsolete = append(k.obsolete, k.newest)
-		w.size += 16
+		w.size += len(e.Key) + 100
+	} else {
+		k.created = false
+		w.size += 32 // for an obsoleteVersion
 	}
 	k.newest, k.deleted = e.Revision, e.Deleted
 }
@@ -130,7 +135,7 @@ func (w *purgeWindow) delete() (err error) {
 	}
 	w.batch, w.started = w.p.database.DB.NewBatch(), time.Now()
 	defer func() { err = cmp.Or(err, it.Close(), w.batch.Close()) }()
-	maps.DeleteFunc(w.keys, func(_ string, k *purgeKey) bool { return k.created && k.newest == k.first }) // nothing to delete
+	maps.DeleteFunc(w.keys, func(_ string, k *purgeKey) bool { return k.created }) // nothing to delete
 	for _, user := range slices.Sorted(maps.Keys(w.keys)) {
 		if err := w.removeVersions(it, []byte(user), w.keys[user]); err != nil {
 			return fmt.Errorf("key %q: %w", user, err)
@@ -156,83 +161,61 @@ func (w *purgeWindow) removeRecords() error {
 	return w.batch.DeleteRange(w.first, end, nil)
 }
 
-// removeVersions deletes a key's compacted versions, oldest first. They are the versions listed in k, plus any older
-// version that survived the previous compaction.
+// removeVersions deletes a key's compacted versions and their index entries, oldest first. Each tombstone records the
+// size of what it deletes; see purger.measureUnmerged.
 func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeKey) error {
 	prefix := mvcc.AppendPrefix(w.key[:0], user)
-	w.key = prefix
-	earlier, err := w.findEarlier(it, k)
+	w.key = mvcc.AppendSuffix(prefix, k.newest)
+	obsolete, err := w.findObsolete(it, k)
 	if err != nil {
 		return err
 	}
-	k.obsolete = append(earlier, k.obsolete...)
-	if k.deleted && k.newest.Main < w.compacted {
-		k.obsolete = append(k.obsolete, k.newest)
-	}
-	for _, rev := range k.obsolete {
-		w.key = mvcc.AppendSuffix(w.key[:len(prefix)], rev)
-		if err := w.remove(w.key); err != nil {
+	for _, v := range slices.Backward(obsolete) {
+		w.key = mvcc.AppendSuffix(w.key[:len(prefix)], v.rev)
+		if err := w.p.database.deleteVersion(w.batch, w.key, v); err != nil {
 			return err
+		}
+		if w.batch.Len() >= w.p.e.Purge.Batch {
+			if err := w.flush(); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// findEarlier returns the versions of a key before k.first that must be deleted, oldest first. w.key must hold the
-// key's prefix. There are none if k.first created the key: only a tombstone can precede a creation, and tombstones are
-// deleted separately.
+// findObsolete returns the versions of a key that must be deleted, newest first. w.key must be the Pebble key of the
+// version k.newest.
 //
-// There is usually one such version. The keys-only index can list more, if an older release has deleted history without
-// updating the index. Those entries must be deleted too, or one of them would become the key's newest.
-//
-// In a store with blob files, findEarlier also counts the garbage in those files, which saves a second seek for each
-// key. For each version older than k.newest whose value is large, it adds the value's size to purger.garbage.
-func (w *purgeWindow) findEarlier(it *pebble.Iterator, k *purgeKey) (earlier []mvcc.Revision, err error) {
-	from, indexed := k.first, w.p.database.Index.Complete()
-	countGarbage := indexed && w.p.e.separates(w.p.database)
-	if countGarbage {
-		from = k.newest
-	} else if k.created {
-		return nil, nil // skip the seek, which might read a block from disk
-	}
-	w.key = mvcc.AppendSuffix(w.key, from)
+// It reads the keys-only index if there is one, because that has no values. The index can also list versions that an
+// older release has deleted without updating it. Those entries must be deleted too, or one of them would become the key's
+// newest.
+func (w *purgeWindow) findObsolete(it *pebble.Iterator, k *purgeKey) (obsolete []obsoleteVersion, err error) {
+	indexed := w.p.database.Index.Complete()
 	if indexed {
 		mvcc.ToIndexKey(w.key)
 	}
 	for it.SeekPrefixGE(w.key); it.Valid(); it.Next() {
 		_, _, rev, ok := mvcc.SplitVersion(it.Key(), nil)
-		switch {
-		case !ok:
+		if !ok {
 			return nil, fmt.Errorf("damaged store: %x is not the key of a version", it.Key())
-		case k.created || !rev.Less(k.first):
-		case rev.Main >= w.compacted:
-			return nil, nil
-		default:
-			earlier = append(earlier, rev)
 		}
-		if countGarbage && rev != k.newest {
+		if rev.Main >= w.compacted || rev == k.newest && !k.deleted {
+			continue
+		}
+		stored := it.LazyValue()
+		v := obsoleteVersion{rev: rev, versionLen: stored.Len()}
+		if indexed && stored.Len() > 0 {
 			c, err := w.reader.Decode(it)
 			if err != nil {
 				return nil, err
 			}
-			if c.ValueLen() >= SeparatedValue {
-				w.p.garbage += uint64(c.ValueLen())
-			}
+			var meta [mvcc.MaxMetaLen]byte
+			v.versionLen, v.indexLen = mvcc.PutMeta(meta[:], c.Main, c.Meta)+c.ValueLen(), stored.Len()
 		}
+		obsolete = append(obsolete, v)
 	}
-	slices.Reverse(earlier)
-	return earlier, it.Error()
-}
-
-// remove deletes a key version and its index entry, given the Pebble key of either.
-func (w *purgeWindow) remove(key []byte) error {
-	if err := w.p.database.deleteVersion(w.batch, key); err != nil {
-		return err
-	}
-	if w.batch.Len() < w.p.e.Purge.Batch {
-		return nil
-	}
-	return w.flush()
+	return obsolete, it.Error()
 }
 
 // flush writes the collected deletes to Pebble, then pauses to leave room for other work.
@@ -248,10 +231,7 @@ func (w *purgeWindow) flush() error {
 	if err := w.p.e.Failure(); err != nil {
 		return err
 	}
-	d := w.p.database
-	d.overlapUntil.Store(d.load.flushes.Load() + mergeDepth + 1) // by then, these deletes are due for a merge
-	w.p.unmerged += uint64(w.batch.Len())
-	if err := d.apply(w.batch); err != nil {
+	if err := w.p.database.apply(w.batch); err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
 	closeQuietly(w.batch)

@@ -47,9 +47,9 @@ func (e *Engine) waitToRetry(delay time.Duration) {
 // RetryNow makes Pebble's failed flushes and compactions retry at once.
 func (e *Engine) RetryNow() { e.lastJobFailure.Store(nil) }
 
-// RetryOften makes Pebble retry the failed flushes and compactions of d after a shorter delay than usual, until ctx
+// retryOften makes Pebble retry the failed flushes and compactions of d after a shorter delay than usual, until ctx
 // ends or d is no longer in use.
-func (e *Engine) RetryOften(ctx context.Context, d *Database) {
+func (e *Engine) retryOften(ctx context.Context, d *Database) {
 	var flushed int64 // the revision up to which the deletes of the purge are in tables
 	for e.RetryNow(); wait.Sleep(ctx, shortRetryDelay) == nil && e.Live() == d; e.RetryNow() {
 		// If a Pebble compaction lacks disk space, call Purged to flush the tombstones of deleted history. The

@@ -20,12 +20,22 @@ type scheduler struct {
 
 	waiting    atomic.Bool  // Pebble may have a merge to run
 	running    atomic.Int32 // number of merges
-	roundStart atomic.Int64 // number of flushes when the current round began
+	held       atomic.Int32 // number of callers that keep the round from ending; see holdRound
+	roundStart atomic.Int64 // result of load.age when the current round began
 }
 
 // Merging reports whether a Pebble compaction is running or pending.
 func (d *Database) Merging() bool {
-	return d.scheduler.waiting.Load() || d.scheduler.running.Load() > 0
+	return d.scheduler.waiting.Load() || d.scheduler.running.Load() > 0 || d.scheduler.held.Load() > 0
+}
+
+// holdRound makes all merges belong to one round, until release is called.
+func (s *scheduler) holdRound() (release func()) {
+	s.held.Add(1)
+	return func() {
+		s.held.Add(-1)
+		s.notify()
+	}
 }
 
 func newScheduler(d *Database) *scheduler {
@@ -37,7 +47,7 @@ func (s *scheduler) notify() { wait.Notify(s.wake) }
 func (s *scheduler) run(db pebble.DBForCompaction) {
 	defer close(s.done)
 	for s.await(s.waiting.Load) {
-		s.roundStart.Store(s.d.load.flushes.Load())
+		s.roundStart.Store(s.d.load.age())
 		finished := func() bool {
 			s.startMerges(db)
 			return !s.d.Merging()

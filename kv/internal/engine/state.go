@@ -187,7 +187,7 @@ func (d *Database) RemoveAfter(current int64) error {
 		}
 		for _, e := range events {
 			key = mvcc.AppendSuffix(mvcc.AppendPrefix(key[:0], e.Key), e.Revision)
-			if err := d.deleteVersion(b, key); err != nil {
+			if err := d.deleteVersion(b, key, obsoleteVersion{}); err != nil {
 				return false, err
 			}
 		}

@@ -87,40 +87,25 @@ func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context
 	return err
 }
 
-// trackHeld measures the compacted history that is held for backups, and reclaims its space once it is released. Both
-// steps scan the whole store, so trackHeld limits the load by sleeping 20 times as long as it worked.
+// trackHeld measures the compacted history that is held for backups. That scans the whole store, so trackHeld limits the
+// load by sleeping 20 times as long as it worked.
 func (s *backups) trackHeld(ctx context.Context) {
 	if !s.Changes.Await(ctx, wait.NoTimeout, s.Store.JournalSpace().WasEverOn) {
 		return
 	}
-	var measured, reclaimed int64 // the compacted revision at the last of each step
+	var measured int64 // the compacted revision at the last measurement
 	_, previous := s.Store.Revision()
 	for {
-		began, j := time.Now(), s.journal.State()
+		began := time.Now()
 		_, compacted := s.Store.Revision()
-		switch {
-		case j.Holds(previous) && compacted != measured: // history that is shipped at once is not worth measuring
+		if s.journal.State().Holds(previous) && compacted != measured { // history that is shipped at once is not worth measuring
 			if _, err := s.Store.JournalSpace().MeasureContent(ctx); err == nil {
 				measured = compacted
 			}
-		case !j.Holds(compacted) && compacted != reclaimed && s.isWorthReclaiming():
-			reclaimed = compacted
-			_ = s.Store.Reclaim(ctx) // otherwise the store frees the space later
 		}
 		previous = compacted
 		if wait.Sleep(ctx, max(time.Second, 20*time.Since(began))) != nil {
 			return
 		}
 	}
-}
-
-// isWorthReclaiming reports whether compacted history is known to take more than half of the store's tables, and the
-// disk has room to rewrite them. If the disk lacks that room, freeing the space is left to space.Reserve.
-func (s *backups) isWorthReclaiming() bool {
-	used := s.Store.Used()
-	if s.Store.Files().Bytes < 2*used+1<<20 {
-		return false
-	}
-	d := s.disk()
-	return d.Total == 0 || d.Free > 2*used
 }

@@ -44,7 +44,7 @@ func oneKey(int) string { return "/apps/hog/state" }
 
 func TestWhyNamesThePrefixThatFillsTheStore(t *testing.T) { testFullStore(t, false) }
 
-// With compressible values, the store is far below its quota soon after the alarm.
+// With compressible values, the store is far below its quota while the alarm is raised.
 func TestWhyNamesThePrefixWhileTheAlarmIsRaised(t *testing.T) { testFullStore(t, true) }
 
 func testFullStore(t *testing.T, compressible bool) {
@@ -69,6 +69,12 @@ func testFullStore(t *testing.T, compressible bool) {
 			expect("nearly full", 1, "")
 		}
 		fill(t, h, 10, compressible, oneKey)
+		if compressible {
+			alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1}
+			if _, err := pb.NewMaintenanceClient(h.Conn()).Alarm(ctx, alarm); err != nil {
+				t.Fatal(err)
+			}
+		}
 		expect("full", 1, "")
 		for _, h := range hosts {
 			h.Stop()

@@ -24,15 +24,15 @@ type Store interface {
 	Alarms() []*pb.AlarmMember
 }
 
-// StoreQuota decides whether the store has room for a request. It estimates the store's size as the last measurement by
-// [StoreQuota.Check] plus the bytes written since then. It implements etcdapi.Quota.
+// StoreQuota decides whether the store has room for a request. It estimates the store's size as the last measurement, which is
+// repeated every second, plus the bytes written since then. It implements etcdapi.Quota.
 //
-// Compacted history that is kept only for backups doesn't count. So a cluster with backups measures the store without
-// that history before it refuses a request or raises the alarm.
+// Compacted history doesn't count, whether it is kept for backups or its space is not freed yet. So if such history may
+// make the difference, the store is measured without it before a request is refused or the alarm is raised.
 type StoreQuota struct {
 	limit   int64 // bytes
 	store   Store
-	backups Backups
+	meter   Content
 	base    atomic.Int64 // Used minus Written at the last measurement
 	refused atomic.Int64 // cost of the last refused request, until there is room for it
 
@@ -40,16 +40,11 @@ type StoreQuota struct {
 
 	mu      sync.Mutex
 	running *contentMeasurement // nil: none
-
-	// These fields are used only by the method Check.
-	reclaimed time.Time     // when Check last reclaimed space
-	pause     time.Duration // until it does so again
-	compacted int64         // revision up to which history was compacted then
 }
 
 // NewStoreQuota returns a quota of limit bytes.
-func NewStoreQuota(limit int64, store Store, backups Backups) *StoreQuota {
-	q := &StoreQuota{limit: limit, store: store, backups: backups}
+func NewStoreQuota(limit int64, store Store, content Content) *StoreQuota {
+	q := &StoreQuota{limit: limit, store: store, meter: content}
 	q.measure()
 	return q
 }
@@ -69,7 +64,7 @@ func (q *StoreQuota) Admit(cost int64) bool {
 	if q.base.Load()+q.store.Written()+cost < q.limit {
 		return true
 	}
-	if q.backups.WasEverOn() && q.contentHasRoom(cost) {
+	if q.contentHasRoom(cost) {
 		return true
 	}
 	q.refused.Store(cost)
@@ -81,7 +76,7 @@ func (q *StoreQuota) Limit() int64 { return q.limit }
 
 // Reclaim frees the space of compacted history if the store is low on space.
 func (q *StoreQuota) Reclaim(ctx context.Context) error {
-	if q.backups.WasEverOn() {
+	if q.meter.WasEverOn() {
 		defer q.awaitContent() // so that the sizes are current after a defragmentation
 	}
 	if !q.lowOnSpace(q.measure()) {
@@ -99,45 +94,13 @@ func (q *StoreQuota) lowOnSpace(used int64) bool {
 	})
 }
 
-// Bounds of the exponential backoff between attempts that reclaim little space.
-const (
-	minPause = 5 * time.Second
-	maxPause = 10 * time.Minute
-)
-
-// Check measures the store and reports whether the quota is exceeded. While space is
-// short, it reclaims space: the storage engine alone would free it much later. It is
-// called about once a second, by one goroutine.
-func (q *StoreQuota) Check(ctx context.Context, now time.Time) (exceeded bool) {
-	exceeded = q.isExceeded(ctx)
-	used := q.measure()
-	if !q.lowOnSpace(used) {
-		q.pause = 0
-		return false
-	}
-	if _, compacted := q.store.Revision(); compacted != q.compacted { // there is more to reclaim
-		q.compacted, q.pause = compacted, 0
-	}
-	if now.Sub(q.reclaimed) < q.pause {
-		return exceeded
-	}
-	q.reclaimed = now
-	_ = q.store.Reclaim(ctx) // a store that can't be written to stops the member
-	after := q.measure()
-	q.pause = max(q.pause, minPause)
-	if after > used-used/100 {
-		q.pause = wait.Backoff(q.pause, minPause, maxPause)
-	}
-	return q.isExceeded(ctx)
-}
-
 // Service returns the service that raises the alarm NOSPACE when the quota is exceeded. If q is nil, it does nothing. A
 // learner in the standby region only warns, because the alarm would stop the whole cluster's writes.
 func (q *StoreQuota) Service(m *service.Member) service.Service {
 	return service.Service{Run: func(ctx context.Context) {
-		warning := rate.Sometimes{Interval: maxPause}
+		warning := rate.Sometimes{Interval: 10 * time.Minute}
 		for q != nil && wait.Tick(ctx, time.Second) == nil {
-			if !q.Check(ctx, time.Now()) {
+			if !q.isExceeded(ctx) {
 				continue
 			}
 			if st := m.Node.Status(); st.Policy.IsRemote(st.Self) {

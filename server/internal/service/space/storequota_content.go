@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Backups has the methods of journal.Space that a [StoreQuota] needs. The store keeps compacted history until it has been
-// backed up, and these methods let the quota leave that history out of the store's size.
-type Backups interface {
+// Content has the methods of journal.Space that let a [StoreQuota] leave compacted history out of the store's size.
+type Content interface {
+	MinContent() int64
 	WasEverOn() bool
 	MeasureContent(ctx context.Context) (int64, error)
 }
@@ -16,7 +16,7 @@ type Backups interface {
 // measurement. If measuring takes longer, requests are admitted without its result.
 const contentWait = 500 * time.Millisecond
 
-// contentMeasurement is a call of Backups.MeasureContent that concurrent requests share.
+// contentMeasurement is a call of Content.MeasureContent that concurrent requests share.
 type contentMeasurement struct {
 	deadline time.Time
 	done     chan struct{}
@@ -33,13 +33,13 @@ func (q *StoreQuota) contentHasRoom(cost int64) bool {
 }
 
 // minContent returns a lower bound on the store's size, excluding compacted history. Only a compaction can reduce that
-// size, so the bound is the last measured size, or 0 if the store has been compacted since.
+// size, so the last measured size is such a bound until the next compaction.
 func (q *StoreQuota) minContent() int64 {
 	_, compacted := q.store.Revision()
 	if last := q.content.Load(); last != nil && last.compacted == compacted {
-		return last.bytes
+		return max(last.bytes, q.meter.MinContent())
 	}
-	return 0
+	return q.meter.MinContent()
 }
 
 // awaitContent returns the size of the store without compacted history, or 0 if that is not known in time.
@@ -78,15 +78,14 @@ func (q *StoreQuota) startMeasurement() *contentMeasurement {
 func (q *StoreQuota) measureContent(ctx context.Context) int64 {
 	defer q.measure()
 	_, compacted := q.store.Revision()
-	bytes, _ := q.backups.MeasureContent(ctx) // a store that can't be read stops the member
+	bytes, _ := q.meter.MeasureContent(ctx) // a store that can't be read stops the member
 	q.content.Store(&contentSize{bytes, compacted})
 	return bytes
 }
 
-// isExceeded reports whether the store has reached its quota. Compacted history that is kept only until it has been
-// backed up doesn't count.
+// isExceeded reports whether the store has reached its quota. Compacted history doesn't count.
 func (q *StoreQuota) isExceeded(ctx context.Context) bool {
-	if full := q.measure() >= q.limit; !full || !q.backups.WasEverOn() {
+	if full := q.measure() >= q.limit; !full || q.minContent() >= q.limit {
 		return full
 	}
 	// Measure again if there was a compaction meanwhile, because an operator may just have made room. Do so only once,

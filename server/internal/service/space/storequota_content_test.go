@@ -10,7 +10,8 @@ import (
 // slowBackups takes ten seconds to measure a content of this size.
 type slowBackups int64
 
-func (slowBackups) WasEverOn() bool { return true }
+func (slowBackups) WasEverOn() bool   { return true }
+func (slowBackups) MinContent() int64 { return 0 }
 
 func (b slowBackups) MeasureContent(context.Context) (int64, error) {
 	time.Sleep(10 * time.Second)
@@ -37,19 +38,19 @@ func TestASlowMeasurementCountsUntilTheNextCompaction(t *testing.T) {
 	})
 }
 
-// compactedMidway is a full store that an operator empties while its second measurement runs.
+// compactedMidway is a full store that an operator empties while its first measurement runs.
 type compactedMidway struct {
 	measured
 	calls int
 }
 
-func (*compactedMidway) WasEverOn() bool { return true }
+func (*compactedMidway) MinContent() int64 { return 0 }
 
 func (s *compactedMidway) MeasureContent(context.Context) (int64, error) {
 	if s.compacted > 0 {
 		return 100, nil
 	}
-	if s.calls++; s.calls == 2 {
+	if s.calls++; s.calls == 1 {
 		s.compacted = 1
 	}
 	return 1100, nil
@@ -57,7 +58,7 @@ func (s *compactedMidway) MeasureContent(context.Context) (int64, error) {
 
 func TestAnOutdatedMeasurementDoesNotRaiseTheAlarmAgain(t *testing.T) {
 	s := &compactedMidway{measured: measured{used: 1200, after: 1200}}
-	if NewStoreQuota(1000, s, s).Check(t.Context(), time.Now()) {
+	if NewStoreQuota(1000, s, s).isExceeded(t.Context()) {
 		t.Error("the quota counts as exceeded after the compaction")
 	}
 }
