@@ -63,7 +63,7 @@
 //     skips versions that are newer than its revision.
 //   - A compaction sets the revision below which reads are refused. Each member then
 //     deletes the older history in the background ([Store.Purged]), without affecting running
-//     reads. Pebble frees the space when it merges its tables, so there is no defragmentation.
+//     reads. The space comes back by itself ([Store.Used]), so there is no defragmentation.
 //   - After a failed write to disk, the store refuses all further requests, and the
 //     member stops.
 //

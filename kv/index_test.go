@@ -49,7 +49,9 @@ func (d *driver) reopen(change func(*pebble.DB)) {
 		must(d, db.Flush())
 		must(d, db.Close())
 	}
+	keepGarbage := d.engine().Purge.KeepGarbage
 	d.Store = New(d.opt)
+	d.engine().Purge.KeepGarbage = keepGarbage
 	_, err := d.Open("kv")
 	must(d, err)
 }

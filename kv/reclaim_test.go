@@ -16,15 +16,6 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// restart closes the store, and opens it again in the same format.
-func (d *driver) restart(t *testing.T) *driver {
-	must(t, d.Close())
-	next := openDriver(t, d.opt)
-	next.index = d.index
-	next.engine().Separate.Store(d.engine().Separate.Load())
-	return next
-}
-
 // foundFrom returns a store of the same format as d, with the content of the snapshot "image" on d's disk.
 func (d *driver) foundFrom(t *testing.T) *driver {
 	disk := vfs.NewMem()
@@ -72,14 +63,15 @@ func TestSpaceComesBackAfterACompaction(t *testing.T) {
 			d.compactAllBut(0)
 			return d
 		},
-		"restarted before the compaction": func(t *testing.T, d *driver) *driver {
-			d = d.restart(t)
+		"restarted before the compaction": func(_ *testing.T, d *driver) *driver {
+			d.reopen(nil)
 			d.compactAllBut(0)
 			return d
 		},
-		"restarted after the purge": func(t *testing.T, d *driver) *driver {
+		"restarted after the purge": func(_ *testing.T, d *driver) *driver {
 			d.purgeWithoutMerge()()
-			return d.restart(t)
+			d.reopen(nil)
+			return d
 		},
 		"received after the purge": func(t *testing.T, d *driver) *driver {
 			defer d.purgeWithoutMerge()()
@@ -168,7 +160,8 @@ func TestSpaceComesBackAfterThePurgeOfAnEarlierRelease(t *testing.T) {
 			key := mvcc.AppendSuffix(mvcc.AppendPrefix(nil, numberedKey(i)), mvcc.Revision{Main: int64(i + 2)})
 			must(t, d.engine().Live().DB.Delete(key, pebble.NoSync))
 		}
-		d.restart(t).expectSize(keys / 2 * size)
+		d.reopen(nil)
+		d.expectSize(keys / 2 * size)
 	})
 }
 

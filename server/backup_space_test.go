@@ -154,7 +154,7 @@ func TestRunbookWorksAtOnceWithBackups(t *testing.T) {
 				c.t.Errorf("%d bytes were accepted with a quota of 3 MiB", accepted)
 			}
 			checkOutOfSpace(c.t, c.client, c.hosts)
-			followRunbook(c.t, c.client, c.hosts)
+			followRunbook(c.t, c.client, c.hosts, true)
 			c.expectSmall()
 			time.Sleep(3 * time.Second)
 			c.expectSmall()

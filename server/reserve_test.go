@@ -98,7 +98,8 @@ func checkOutOfSpace(t *testing.T, client *clientv3.Client, hosts []*servertest.
 }
 
 // followRunbook takes the steps that etcd's manual gives for the alarm NOSPACE, and checks that puts work afterwards.
-func followRunbook(t *testing.T, client *clientv3.Client, hosts []*servertest.Host) {
+// muster's own manual has the same steps without the defrag.
+func followRunbook(t *testing.T, client *clientv3.Client, hosts []*servertest.Host, defrag bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -117,8 +118,10 @@ func followRunbook(t *testing.T, client *clientv3.Client, hosts []*servertest.Ho
 	_, err = client.Compact(ctx, deleted.Header.Revision)
 	check("compact", err)
 	for _, h := range hosts {
-		_, err = pb.NewMaintenanceClient(h.Conn()).Defragment(ctx, &pb.DefragmentRequest{})
-		check("defrag", err)
+		if defrag {
+			_, err = pb.NewMaintenanceClient(h.Conn()).Defragment(ctx, &pb.DefragmentRequest{})
+			check("defrag", err)
+		}
 	}
 	_, err = client.AlarmDisarm(ctx, &clientv3.AlarmMember{})
 	check("alarm disarm", err)
@@ -248,7 +251,7 @@ func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 					} else {
 						checkOutOfSpace(t, client, hosts)
 					}
-					followRunbook(t, client, hosts)
+					followRunbook(t, client, hosts, round == 1)
 				}
 			})
 		})
@@ -314,7 +317,7 @@ func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
 					t.Errorf("revoke: %v", err)
 				}
 				if !tc.inodes { // a compaction frees too few inodes for the reserve
-					followRunbook(t, client, hosts)
+					followRunbook(t, client, hosts, tc.restart)
 					putUntilRefused(t, client, 1, 100_000)
 				} else if _, err := client.Delete(t.Context(), "key/0"); err != nil {
 					t.Errorf("delete: %v", err)

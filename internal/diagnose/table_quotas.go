@@ -2,6 +2,8 @@ package diagnose
 
 import "github.com/musterhq/muster/event"
 
+const afterCompaction = "The space comes back by itself, without a defrag. If puts are refused, then run `muster alarm disarm`"
+
 // Diagnostic messages about the space and the quotas of key prefixes.
 var (
 	PrefixQuotaFull = reason[func(prefix, percentage string) Reason](event.CodePrefixQuotaFull,
@@ -9,10 +11,8 @@ var (
 		"run `muster quota list` to see all quotas; delete keys with that prefix, or raise its limits with `muster quota set`")
 	StoreFilled = reason[func(revision int64, keys, percentage, sizes string) Reason](event.CodeStoreFilled,
 		"the store is short of space, and at revision {revision} {keys} take {percentage} of its data: {sizes}",
-		"delete keys there, which `muster du` helps to choose, and compact the history. If puts are refused, then run "+
-			"`etcdctl defrag --cluster`, which waits until the space is free, and `muster alarm disarm`")
+		"delete keys there, which `muster du` helps to choose, and compact the history. "+afterCompaction)
 	StoreFilledByHistory = reason[func(revision int64, keys, percentage, sizes string, current int64) Reason](event.CodeStoreFilled, "",
-		"run `muster compact {current} --physical`, which discards the history of all keys. If puts are refused, then run "+
-			"`etcdctl defrag --cluster`, which waits until the space is free, and `muster alarm disarm`. A prefix's quota "+
+		"run `muster compact {current} --physical`, which discards the history of all keys. "+afterCompaction+". A prefix's quota "+
 			"doesn't limit history, so slow down the writer or set a short {--auto-compaction-retention}")
 )

@@ -70,7 +70,7 @@ func (p *purger) reclaim(purgedTo int64) error {
 	if err != nil {
 		return err
 	}
-	if u.bytes > LiveBytes(d.Metrics())/deletedShare {
+	if m := d.Metrics(); u.bytes > (LiveBytes(m)-Garbage(m))/deletedShare {
 		// A merge must keep the versions that an open Pebble snapshot can read, and no later merge would return to them.
 		for s := d.Metrics().Snapshots; s.Count > 0 && uint64(s.EarliestSeqNum) <= u.newest; s = d.Metrics().Snapshots {
 			if err := wait.Sleep(p.ctx, reclaimPause); err != nil {

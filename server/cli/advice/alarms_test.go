@@ -28,7 +28,6 @@ var alarmAdvice = []adviceCase{
 				}
 				return err
 			}))
-			time.Sleep(3 * time.Second)
 			disarmAndWrite(w)
 		},
 		"a larger --quota-backend-bytes": func(w *world) {
@@ -45,7 +44,6 @@ var alarmAdvice = []adviceCase{
 		}
 	}, steps{"muster compact": func(w *world) {
 		w.follow("n2", "muster compact")
-		w.follow("n2", "etcdctl defrag")
 		w.follow("n2", disarm)
 		w.check(w.put("n1", "app/key", 100_000))
 	}}},
@@ -138,16 +136,11 @@ func (w *world) raise(alarm pb.AlarmType, id cluster.NodeID) {
 // etcdctl sends the requests of an etcdctl command. The program itself can't reach a network
 // in memory.
 func (w *world) etcdctl(args string) {
-	const defrag = "defrag --cluster"
-	if args != "endpoint hashkv --cluster" && args != defrag {
+	if args != "endpoint hashkv --cluster" {
 		w.t.Fatalf("unknown command: etcdctl %s", args)
 	}
 	for _, name := range w.running() {
 		w.check(w.call(name, func(ctx context.Context, conn *grpc.ClientConn) error {
-			if args == defrag {
-				_, err := pb.NewMaintenanceClient(conn).Defragment(ctx, &pb.DefragmentRequest{})
-				return err
-			}
 			_, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{})
 			return err
 		}))
