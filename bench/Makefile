@@ -14,6 +14,10 @@ bench-scale: ## one member with much data: restart, memory, streams, deletes (BE
 	go run ./scale $(BENCH)
 bench-groups: ## three processes with many groups on one port each (BENCH='-groups 100,2000@1s')
 	go run ./groups $(BENCH)
+bench-large: ## a store of 30 GB in 1 GiB of memory, beside 3 GB in muster and etcd; writes bin/large.json
+	mkdir -p $(BIN)
+	status=0; go run $(measure-large) -json >$(BIN)/large.json || status=$$?; \
+	test ! -s $(BIN)/large.json || go run ./figures -large $(BIN)/large.json; exit $$status
 bench-soak: ## the soak test: an hour of faults under Kubernetes, beside etcd
 	mkdir -p $(BIN)
 	go run $(measure-soak)
@@ -25,7 +29,7 @@ bench-others: ## print the figures of bench/README.md that are not generated
 	go -C .. test ./server/internal/clientport/audit -run '^$$' -bench Put
 
 # The command for each file of bench/results.
-measure-large = ./etcd -only large -duration 1m -timeout 4h $(BENCH)
+measure-large = ./etcd -only large -duration 1m -timeout 4h -logs $(BIN)/large-logs $(BENCH)
 measure-snapshots = ./etcd -only snapshots -timeout 4h $(BENCH)
 measure-controlplane = ./etcd -only controlplane -rounds 1 $(BENCH)
 measure-rates = ./etcd -only rates -rates 200 -duration 10m $(BENCH)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -46,12 +47,28 @@ func (s settings) withServers(ctx context.Context, dir, system string, c cluster
 		return err
 	}
 	defer srv.kill()
+	if s.logDir != "" {
+		defer func() { err = errors.Join(err, s.saveLogs(srv)) }()
+	}
 	probes, err := dial(srv.Members)
 	defer closeAll(probes)
 	if err != nil {
 		return err
 	}
 	return f(srv, probes)
+}
+
+// saveLogs copies the members' logs to a new directory below s.logDir.
+func (s settings) saveLogs(srv *servers) error {
+	name := notInFileName.ReplaceAllString(srv.system.name+" "+srv.setup.size+" "+filepath.Base(srv.dir), "-")
+	dir := filepath.Join(s.logDir, name)
+	logs, err := filepath.Glob(filepath.Join(srv.dir, "*.log"))
+	err = errors.Join(err, os.MkdirAll(dir, 0o755))
+	for _, log := range logs {
+		text, readErr := os.ReadFile(log)
+		err = errors.Join(err, readErr, os.WriteFile(filepath.Join(dir, filepath.Base(log)), text, 0o644))
+	}
+	return err
 }
 
 // window runs one measurement window of workload l over new connections, and stores the results in sample. The probe

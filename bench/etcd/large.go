@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,62 +11,133 @@ import (
 	"slices"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
-
+	"github.com/musterhq/muster/bench/internal/largestore"
 	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/internal/testkit/testproc"
-	"github.com/musterhq/muster/internal/wait"
 )
 
-const (
-	historyPercent = 20 // share of the large store's values that are older versions
-	largeRate      = 50 // updates per second; they leave most of two cores to the step that is timed
-	stepTimeout    = 30 * time.Minute
-)
+const largeRate = 100 // updates per second
 
-// largeStore is a cluster with gigabytes of objects and their history.
-type largeStore struct {
-	*rig
-	srv     *servers
-	objects objects
-	values  int // in all versions
+// largeSettings holds the flags of the suite large.
+type largeSettings struct {
+	sizes     []int // megabytes of values in muster
+	etcdSize  int
+	spaceWait time.Duration
+	stepLimit time.Duration
 }
 
-// large returns the suite that times maintenance operations on a large store.
-func (s settings) large() suite {
-	filling := fillTime((s.largeMB + s.largeEtcdMB) / 2)
-	largeStep := func(name string, takes time.Duration, step largeFunc) load {
-		return storeStep("large store: "+name, takes, s.largeSize, step)
+// timeout returns the time limit of a step.
+func (s largeSettings) timeout(step string) time.Duration {
+	switch step {
+	case largestore.Fill:
+		return 3 * s.stepLimit // without the fill, no other step can run
+	case largestore.Compaction, largestore.Space:
+		return s.stepLimit + s.spaceWait
 	}
-	return suite{
+	return s.stepLimit
+}
+
+// largeStore is one member with gigabytes of objects, half of them history. It lasts for all steps of one size.
+type largeStore struct {
+	*rig      // of the current step
+	srv       *servers
+	first     *testproc.Member
+	megabytes int
+	objects   objects
+
+	filled       int64 // revision at the end of the fill; 0 until the fill has succeeded
+	fillErr      error
+	liveBytes    int64 // of the values that are current at the revision filled
+	historyBytes int64 // of the older values
+
+	hash         uint32 // result of the step hashKV
+	hashRevision int64  // 0 if that step has not run
+
+	compacted bool           // the compaction was requested
+	space     measure.Sample // measured together with the compaction
+	spaceErr  error
+}
+
+// large returns the suite that times maintenance operations on a large store. It measures the smaller stores first, so
+// that a mistake shows early.
+func (s settings) large() suite {
+	u := suite{
 		name: "large",
-		about: fmt.Sprintf("3 member processes, values of 10 KB of which %d %% are history, "+
-			"%d updates a second except during the fill", historyPercent, largeRate),
-		once: true,
+		about: fmt.Sprintf("1 member process with GOMEMLIMIT=1GiB, values of 10 to 20 KB of which half are history, "+
+			"%d updates a second, an empty page cache before each step", largeRate),
+		once:        true,
+		independent: true,
 		prepare: func(_ context.Context, s settings, dir string) error {
 			return s.checkDisk(dir, "-large-mb and -large-etcd-mb", func(sys system) int64 {
-				return int64(sys.largeDisk * float64(s.largeSize(sys.name)))
+				return int64(sys.largeDisk * float64(slices.Max(s.largeSizes(sys.name))))
 			})
 		},
-		write: measure.WriteColumns(measure.Stored, measure.Seconds, measure.P50, measure.P99, measure.Failed,
-			measure.CPUSeconds, measure.Device, measure.MemberPeak, measure.MemberDisk),
-		loads: []load{
-			largeStep("fill", filling, largeStore.fill),
-			largeStep("steady updates", s.duration, largeStore.update),
-			largeStep("restart after kill -9", filling/20, onFollower(largeStore.restart)),
-			largeStep("replace a member", filling/10, onFollower(largeStore.replace)),
-			largeStep("save a snapshot", filling/5, onFollower(largeStore.save)),
+		write: func(w io.Writer, reports []*measure.Report) error {
+			_, err := io.WriteString(w, largestore.Tables(reports))
+			return err
 		},
 	}
+	for _, system := range []string{"etcd", "muster"} {
+		for _, megabytes := range s.largeSizes(system) {
+			u.loads = append(u.loads, s.largeLoads(system, megabytes)...)
+		}
+	}
+	return u
 }
 
-// largeSize returns the megabytes of values in the large store of a system.
-func (s settings) largeSize(system string) int {
+// largeSizes returns the megabytes of values in each large store of a system, in ascending order.
+func (s settings) largeSizes(system string) []int {
 	if system == "etcd" {
-		return s.largeEtcdMB
+		return []int{s.largeFlags.etcdSize}
 	}
-	return s.largeMB
+	return slices.Compact(slices.Sorted(slices.Values(s.largeFlags.sizes)))
+}
+
+// largeLoads returns the steps for one store. The backup and the second member are deleted before the next step, so the
+// disk holds at most two copies of the store.
+func (s settings) largeLoads(system string, megabytes int) (loads []load) {
+	l := &largeStore{megabytes: megabytes, objects: largeObjects("/registry/pods/", megabytes*megabyte/2/meanLargeValue)}
+	add := func(name string, takes time.Duration, step func(context.Context, *measure.Sample) error) {
+		run := func(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
+			l.rig, l.srv, l.first = r, srv, srv.Members[0]
+			if l.filled == 0 && name != largestore.Fill {
+				if err := l.fill(ctx, new(measure.Sample)); err != nil {
+					return fmt.Errorf("fill the store: %w", err)
+				}
+			}
+			ctx, cancel := context.WithTimeout(ctx, s.largeFlags.timeout(name))
+			defer cancel()
+			err := step(ctx, sample)
+			if name != largestore.Compaction { // it prints its result before it waits for the space
+				l.print(name, *sample)
+			}
+			if !l.first.Running() { // the next step may still succeed
+				err = errors.Join(err, l.first.Alive(), l.first.Start())
+			}
+			return err
+		}
+		load := scenario(largestore.Prefix+name, "updates", takes, run)
+		load.only = system
+		load.cluster = cluster{single: true, env: "GOMEMLIMIT=1GiB", size: fmt.Sprintf("%d MB", megabytes)}
+		loads = append(loads, load)
+	}
+	scan := fillTime(megabytes) / 40
+	add(largestore.Fill, 5*scan, l.fill)
+	add(largestore.Steady, s.duration, l.steady)
+	add(largestore.Start, s.warmUp, l.restart)
+	add(largestore.List, scan, l.listAll)
+	add(largestore.Hash, scan, l.hashKV)
+	if system == "muster" {
+		add(largestore.Usage, scan, l.diskUsage)
+		add(largestore.Backup, 4*scan, l.backup)
+	}
+	if megabytes <= s.largeFlags.etcdSize { // a larger store has no peer to be compared with, and uses backups
+		add(largestore.Snapshot, 4*scan, l.streamSnapshot)
+	}
+	add(largestore.Join, scan, l.join)
+	add(largestore.Compaction, scan, l.compact)
+	add(largestore.Space, scan, l.spaceResult)
+	return loads
 }
 
 // checkDisk returns an error if the disk is too small for a system. flags names the flags that set the size.
@@ -88,199 +160,60 @@ func (s settings) checkDisk(dir, flags string, megabytes func(system) int64) err
 	return nil
 }
 
-// largeFunc measures one step on the large store.
-type largeFunc func(largeStore, context.Context, *measure.Sample) error
-
-func storeStep(name string, takes time.Duration, megabytes func(system string) int, step largeFunc) load {
-	run := func(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
-		size := megabytes(srv.system.name)
-		l := largeStore{rig: r, srv: srv, objects: bulkObjects(size)}
-		l.values = l.objects.keys
-		l.objects.keys -= l.values * historyPercent / 100
-		err := step(l, ctx, sample)
-		sample.StoredBytes = int64(size) * megabyte
-		return err
-	}
-	return scenario(name, "updates", takes, run)
-}
-
-func (l largeStore) fill(ctx context.Context, sample *measure.Sample) error {
-	return l.record(ctx, l.srv, sample, func() (measure.Window, error) { return l.bulkFill(ctx, l.srv, l.objects, l.values) })
-}
-
-// updater fills the store if necessary, and returns a warmed-up client that updates its keys.
-func (l largeStore) updater(ctx context.Context) (*updater, error) {
-	if _, err := l.bulkFill(ctx, l.srv, l.objects, l.values); err != nil {
-		return nil, err
-	}
-	u, err := l.prepareUpdates(ctx, l.srv, l.objects)
-	if err == nil {
-		_, err = u.run(ctx, largeRate, l.warmUp)
-	}
-	return u, err
-}
-
-func (l largeStore) update(ctx context.Context, sample *measure.Sample) error {
-	u, err := l.updater(ctx)
+// prepare waits briefly for the background work of the previous step, and returns an updater of the objects o.
+func (l *largeStore) prepare(ctx context.Context, o objects) (*updater, error) {
+	u, err := newUpdater(ctx, o, l.conns, l.conns[0])
 	if err != nil {
-		return err
+		return nil, fmt.Errorf("prepare the updates: %w", err)
 	}
-	return l.recordUntilIdle(ctx, l.srv, sample, func() (measure.Window, error) { return u.run(ctx, largeRate, l.duration) })
+	l.settle(ctx, 15*time.Second)
+	return u, nil
 }
 
-// onFollower returns a benchmark step that runs f on one follower while the other members receive updates. It picks the
-// follower that has no watches. The step writes no CPU profiles, since f may stop a process.
-func onFollower(f func(largeStore, context.Context, *testproc.Member) error) largeFunc {
-	return func(l largeStore, ctx context.Context, sample *measure.Sample) error {
-		u, err := l.updater(ctx)
-		if err != nil {
-			return err
-		}
-		at := (l.srv.leader + 2) % len(l.srv.Members)
-		u.conns = slices.Delete(slices.Clone(u.conns), at, at+1)
-		ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-		defer cancel()
-		sample.Window, err = l.srv.withResources(func() (measure.Window, error) {
-			return during(ctx, largeRate, u.update, func() error { return f(l, ctx, l.srv.Members[at]) })
-		})
-		if err != nil {
-			return err
-		}
-		return errors.Join(u.verify(ctx), l.check(ctx, l.srv.Members[at]))
-	}
-}
-
-func (l largeStore) restart(ctx context.Context, m *testproc.Member) error {
-	m.Kill()
-	return l.startAndWait(ctx, m)
-}
-
-// replace wipes the member's disk and rejoins it to the cluster.
-func (l largeStore) replace(ctx context.Context, m *testproc.Member) error {
-	m.Kill()
-	if err := l.srv.wipe(ctx, m, l.conns[l.srv.leader], l.conns[(l.srv.leader+1)%len(l.conns)]); err != nil {
-		return err
-	}
-	return l.startAndWait(ctx, m)
-}
-
-// startAndWait starts a member, and waits until it is a voter and serves a linearizable read.
-func (l largeStore) startAndWait(ctx context.Context, m *testproc.Member) error {
-	if err := m.Start(); err != nil {
-		return err
-	}
-	ready := func(ctx context.Context) error {
-		conn, err := dialWithoutRetries(m) // an old connection would wait before it reconnects
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
-		if err != nil {
-			return err
-		}
-		if status.IsLearner || status.Leader == 0 {
-			return fmt.Errorf("%s is a learner, or knows no leader", m.Name)
-		}
-		resp, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(l.objects.key(0))})
-		return expect(err, 1, (*clientv3.GetResponse)(resp))
-	}
-	return l.srv.waitAlive(ctx, func() error {
-		time.Sleep(heartbeat) // frequent connections would slow the member down
-		return withTimeout(ctx, ready)
-	})
-}
-
-// check verifies that the member has all keys, and can still read the first version of an overwritten key.
-func (l largeStore) check(ctx context.Context, m *testproc.Member) error {
-	conns, err := dial([]*testproc.Member{m})
-	defer closeAll(conns)
-	if err != nil {
-		return err
-	}
-	c, o, i := conns[0], l.objects, l.objects.order(0)[0]
-	newest, err := c.Get(ctx, o.key(i), clientv3.WithSerializable())
-	if err := expect(err, 1, newest); err != nil {
-		return err
-	}
-	first, err := c.Get(ctx, o.key(i), clientv3.WithSerializable(), clientv3.WithRev(newest.Kvs[0].CreateRevision))
-	if err := expect(err, 1, first); err != nil {
-		return err
-	}
-	if string(first.Kvs[0].Value) != o.value(i, 0) {
-		return fmt.Errorf("%s has a wrong first version of %s", m.Name, o.key(i))
-	}
-	return o.read(ctx, c, 0, 0, 0, clientv3.WithCountOnly(), clientv3.WithSerializable())
-}
-
-func (l largeStore) snapshotFile() string { return filepath.Join(l.srv.dir, "snapshot.db") }
-
-// save writes a snapshot of the member to a file, as etcdctl does.
-func (l largeStore) save(ctx context.Context, m *testproc.Member) error {
-	return saveSnapshot(ctx, l.conns[slices.Index(l.srv.Members, m)], l.snapshotFile())
-}
-
-func saveSnapshot(ctx context.Context, c *clientv3.Client, file string) error {
-	resp, err := c.SnapshotWithVersion(ctx)
-	if err != nil {
-		return err
-	}
-	defer resp.Snapshot.Close()
-	f, err := os.Create(file)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(f, resp.Snapshot)
-	return errors.Join(err, f.Sync(), f.Close())
-}
-
-// restore deletes the cluster, and measures the time until a single member serves the saved snapshot.
-func (l largeStore) restore(ctx context.Context, sample *measure.Sample, file string) (err error) {
-	for _, m := range l.srv.Members {
-		m.Kill()
-		if err := m.Wipe(); err != nil {
-			return err
-		}
-	}
-	l.srv.Members = l.srv.Members[:1]
-	m, sys := l.srv.Members[0], l.srv.system
-	m.Founders = l.srv.Members
-	m.Flags = slices.DeleteFunc(m.Flags, func(flag string) bool { return flag == sys.joinFlag })
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+// settle waits until the member is idle, or the limit has passed.
+func (l *largeStore) settle(ctx context.Context, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	var command measure.Usage
-	sample.Window, err = l.srv.withResources(func() (_ measure.Window, err error) {
-		begin := time.Now()
-		command, err = runToEnd(ctx, &m.Process, l.binaries[sys.restorer], m.RestoreArgs(file))
-		if err == nil {
-			err = l.startAndWait(ctx, m)
-		}
-		return measure.Latencies(nil, time.Since(begin)), err
-	})
+	_ = measure.WaitIdle(ctx, time.Second/2, l.srv.usage) // a busy member is measured as it is
+}
+
+// step empties the page cache of the member's files, and measures f beside updates of the store's objects.
+func (l *largeStore) step(ctx context.Context, sample *measure.Sample, f func() error) error {
+	u, err := l.prepare(ctx, l.objects)
 	if err != nil {
 		return err
 	}
-	sample.CPUSeconds += command.CPU.Seconds()
-	sample.MemberPeak = max(sample.MemberPeak, command.PeakRSS)
-	return l.check(ctx, m)
+	if err := measure.EmptyPageCache(l.first.Dir); err != nil {
+		return err
+	}
+	err = l.observe(ctx, sample, l.load, func() (measure.Window, error) { return during(ctx, largeRate, u.update, f) })
+	if err != nil {
+		return err
+	}
+	return u.verify(ctx)
 }
 
-// runToEnd runs a program in the process p until it exits, and returns its last measured CPU time and memory.
-func runToEnd(ctx context.Context, p *testproc.Process, program string, args []string) (last measure.Usage, err error) {
-	if err := p.Start(program, args...); err != nil {
-		return last, err
+// observe calls f, and stores its measurements and the members' resource usage in sample, even if f fails. It profiles
+// the first member under the given name, unless that is "".
+func (l *largeStore) observe(ctx context.Context, sample *measure.Sample, name string, f func() (measure.Window, error)) error {
+	var profile string
+	if name != "" {
+		profile = l.profileFile(l.srv, name, 1)
 	}
-	defer p.Kill()
-	for p.Running() {
-		if u, err := measure.Process(p.PID()); err == nil { // fails if the process has just ended
-			last = u
-		}
-		if err := wait.Sleep(ctx, memoryInterval); err != nil {
-			return last, err
-		}
-	}
-	if p.ExitCode() != 0 {
-		return last, fmt.Errorf("%s failed: %s", program, p.LastLines(10))
-	}
-	return last, nil
+	var stepErr error
+	err := withProfile(ctx, l.srv, profile, func() (err error) {
+		sample.Window, err = l.srv.withResources(func() (w measure.Window, _ error) {
+			w, stepErr = f()
+			return w, nil
+		})
+		return err
+	})
+	sample.StoredBytes = int64(l.megabytes) * megabyte
+	return cmp.Or(stepErr, err)
+}
+
+// print writes the result of a step to the standard error.
+func (l *largeStore) print(step string, sample measure.Sample) {
+	fmt.Fprintf(os.Stderr, "%s %s, %d MB, %s: %s\n",
+		time.Now().Format(time.TimeOnly), l.srv.system.name, l.megabytes, step, largestore.Summary(sample))
 }

@@ -49,14 +49,16 @@ type settings struct {
 	values     int
 	readTime   time.Duration
 	profileDir string
+	logDir     string
 	listers    int
 	maxMemory  int64 // MiB
 	kills      int
 	leases     int
 
-	fillMB, largeMB, largeEtcdMB, snapshotMB int // megabytes of values
-	plane                                    planeSettings
-	soak                                     soakSettings
+	largeFlags         largeSettings
+	fillMB, snapshotMB int // megabytes of values
+	plane              planeSettings
+	soak               soakSettings
 }
 
 // The values of the flag -to.
@@ -67,11 +69,11 @@ const (
 
 func parse(args []string) (settings, error) {
 	var s settings
-	var only, load, names, targets, clients, rates, sizes, etcd, etcdutl, muster string
+	var only, load, names, targets, clients, rates, sizes, largeSizes, etcd, etcdutl, muster string
 	f := flag.NewFlagSet("bench-etcd", flag.ContinueOnError)
 	f.StringVar(&only, "only", "puts,reads,txn,watch,lease,memory,rates,delays,idle,fill,expiry,floods,costs,lists,failover",
 		"`suites` to run, separated by commas; large and snapshots run only if they are named")
-	f.StringVar(&load, "load", "", "run only the loads whose names contain this `text`")
+	f.StringVar(&load, "load", "", "run only the loads whose names contain this `text`; separate alternatives by |")
 	f.StringVar(&names, "systems", "etcd,muster", "`systems` to measure, in the order of the table")
 	f.StringVar(&targets, "to", toLeader+","+toAll, "members that the clients connect to: leader (puts and keep-alives only), all")
 	f.StringVar(&clients, "clients", "1,100,1000", "`numbers` of concurrent clients")
@@ -92,13 +94,16 @@ func parse(args []string) (settings, error) {
 	f.DurationVar(&s.readTime, "read-time", 300*time.Millisecond, "costs: how long a read is repeated, after a warm-up of the same duration")
 	f.StringVar(&s.profileDir, "profile", "",
 		"`directory` for CPU profiles of the members (rates, delays, idle, fill, expiry, costs, large)")
+	f.StringVar(&s.logDir, "logs", "", "`directory` in which to keep the members' logs")
 	f.IntVar(&s.listers, "lists", 100, "lists: number of concurrent lists")
 	f.Int64Var(&s.maxMemory, "max-memory", 4096, "lists: resident memory in `MiB` above which a server is killed")
 	f.IntVar(&s.kills, "kills", 20, "failover: how often the leader is killed")
 	f.IntVar(&s.leases, "leases", 10_000, "expiry: number of leases that end together")
 	f.IntVar(&s.fillMB, "fill-mb", 1000, "fill: `megabytes` of values")
-	f.IntVar(&s.largeMB, "large-mb", 10_000, "large: `megabytes` of values in muster, with their history")
-	f.IntVar(&s.largeEtcdMB, "large-etcd-mb", 5000, "large: `megabytes` of values in etcd, with their history")
+	f.StringVar(&largeSizes, "large-mb", "3000,30000", "large: `megabytes` of values in each store of muster, with their history")
+	f.IntVar(&s.largeFlags.etcdSize, "large-etcd-mb", 3000, "large: `megabytes` of values in etcd, with their history")
+	f.DurationVar(&s.largeFlags.spaceWait, "large-wait", 15*time.Minute, "large: how long to wait for the space after the compaction")
+	f.DurationVar(&s.largeFlags.stepLimit, "large-timeout", 15*time.Minute, "large: time limit for a step; three times that for the fill")
 	f.IntVar(&s.snapshotMB, "snapshot-mb", 1000, "snapshots: `megabytes` of values, with their history")
 	f.StringVar(&etcdutl, "etcdutl", "", "snapshots: `program` to run as etcdutl (default: built from the pinned module)")
 	s.plane.addFlags(f)
@@ -115,6 +120,9 @@ func parse(args []string) (settings, error) {
 	}
 	if s.sizes, err = multiples(sizes, namespaceKeys); err != nil {
 		return s, fmt.Errorf("-sizes: %w", err)
+	}
+	if s.largeFlags.sizes, err = multiples(largeSizes, 1); err != nil {
+		return s, fmt.Errorf("-large-mb: %w", err)
 	}
 	if s.suites, err = suitesOf(s.allSuites(), only); err != nil {
 		return s, err
@@ -137,7 +145,7 @@ func parse(args []string) (settings, error) {
 	if min(s.conns, s.keys, s.rounds, s.values, s.listers, s.kills) < 1 || s.maxMemory < 1 {
 		return s, errors.New("-conns, -keys, -rounds, -values, -lists, -kills and -max-memory: want at least 1")
 	}
-	if min(s.leases, s.fillMB) < 1 || min(s.largeMB, s.largeEtcdMB, s.snapshotMB) < 10 {
+	if min(s.leases, s.fillMB) < 1 || min(slices.Min(s.largeFlags.sizes), s.largeFlags.etcdSize, s.snapshotMB) < 10 {
 		return s, errors.New("-leases and -fill-mb: want at least 1; -large-mb, -large-etcd-mb and -snapshot-mb: want at least 10")
 	}
 	if s.plane.nodes < 1 || s.plane.duration <= 0 {

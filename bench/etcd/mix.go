@@ -46,7 +46,7 @@ func (o objects) kubernetesMix(ctx context.Context, c *clientv3.Client) (task, e
 		m.revisions = append(m.revisions, kv.ModRevision)
 	}
 	for i := range m.watches {
-		ch, err := watch(ctx, c, o.prefix, clientv3.WithPrefix(), clientv3.WithPrevKV())
+		ch, err := watch(ctx, c, o.prefix, clientv3.WithPrefix())
 		if err != nil {
 			return task{}, err
 		}
@@ -135,8 +135,8 @@ func (m *mix) receive(i int, ch clientv3.WatchChan) error {
 			return err
 		}
 		for _, e := range resp.Events {
-			if e.PrevKv == nil || len(e.PrevKv.Value) < m.valueBytes || len(e.Kv.Value) < m.valueBytes {
-				return fmt.Errorf("the event of revision %d lacks its value or the previous value", e.Kv.ModRevision)
+			if len(e.Kv.Value) < m.valueBytes {
+				return fmt.Errorf("the event of revision %d lacks its value", e.Kv.ModRevision)
 			}
 			m.watches[i].revision.Store(e.Kv.ModRevision)
 			m.watches[i].events.Add(1)

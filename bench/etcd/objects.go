@@ -22,11 +22,12 @@ const (
 	manyVersions    = 2000   // of each key, in listWithHistory
 )
 
-// objects is a set of keys with a common prefix and values of one size.
+// objects is a set of keys with a common prefix. All values of one key have the same size.
 type objects struct {
 	prefix     string
 	keys       int
 	valueBytes int
+	extraBytes int // a value is up to this much larger than valueBytes
 }
 
 // pods returns a set of keys with small values, named as Kubernetes names them.
@@ -41,7 +42,18 @@ func (o objects) key(i int) string {
 
 // value returns a version of the value of key number i. The first version is 0.
 func (o objects) value(i, version int) string {
-	return objectValue(o.valueBytes, uint64(version*o.keys+i))
+	return string(o.rawValue(i, version))
+}
+
+// rawValue is like value, without a copy.
+func (o objects) rawValue(i, version int) []byte {
+	return kubeobjects.Value(uint64(version*o.keys+i), o.size(i))
+}
+
+// size returns the size of each value of key number i.
+func (o objects) size(i int) int {
+	const prime = 6151 // spreads the sizes of neighbouring keys over the range
+	return o.valueBytes + i*prime%(o.extraBytes+1)
 }
 
 // end returns a range end that lies after all keys of o. It differs for each n, so that a server can't reuse its
@@ -59,7 +71,7 @@ func (o objects) order(version int) []int {
 // write returns a workload that puts the given number of distinct keys, with as many puts per transaction as fit.
 // version selects the values.
 func (o objects) write(c *clientv3.Client, version, keys int) measure.Work {
-	order, batch := o.order(version), min(fillBatch, largeValue/o.valueBytes)
+	order, batch := o.order(version), min(fillBatch, largeValue/(o.valueBytes+o.extraBytes))
 	// The first transaction runs alone, so that firstCreated knows which keys are the oldest.
 	firstDone := make(chan struct{})
 	return measure.Work{Workers: writers, Ops: (keys + batch - 1) / batch, Do: func(ctx context.Context, _, n int) error {

@@ -7,10 +7,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/bench/internal/measure"
@@ -91,6 +94,40 @@ func (s *servers) wipe(ctx context.Context, m *testproc.Member, leader, follower
 	// Make the follower catch up: a joining etcd exits if it contacts a member with an outdated membership.
 	_, err := revision(ctx, follower)
 	return err
+}
+
+// startAndRead starts a member, and waits until it serves a linearizable read of key. It tries at the given interval.
+func (s *servers) startAndRead(ctx context.Context, m *testproc.Member, key string, interval time.Duration) error {
+	if err := m.Start(); err != nil {
+		return err
+	}
+	return s.awaitRead(ctx, m, key, interval)
+}
+
+// awaitRead waits until a member serves a linearizable read of key. It tries at the given interval.
+func (s *servers) awaitRead(ctx context.Context, m *testproc.Member, key string, interval time.Duration) error {
+	read := func(ctx context.Context) error {
+		conn, err := dialWithoutRetries(m) // an old connection would wait before it reconnects
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		resp, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(key)})
+		return expect(err, 1, (*clientv3.GetResponse)(resp))
+	}
+	return testproc.AwaitEvery(ctx, interval, func() error { return withTimeout(ctx, read) }, s.Processes()...)
+}
+
+// command runs a muster command against the member m, and returns its standard output and CPU time.
+func command(ctx context.Context, m *testproc.Member, args ...string) ([]byte, time.Duration, error) {
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, m.Program, args...)
+	cmd.Env, cmd.Stderr = append(testproc.CleanEnv(os.Environ()), "MUSTER_ENDPOINT="+m.Client), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return out, 0, fmt.Errorf("%s: %w: %s", cmd, err, &stderr)
+	}
+	return out, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
 }
 
 // kill kills all members, waits until they have ended, and releases their ports.

@@ -75,14 +75,15 @@ func (s settings) measure(ctx context.Context, dir string, u suite, ps []point) 
 				if round%2 == 1 {
 					i = len(s.systems) - 1 - i
 				}
-				s.measureGroup(ctx, dir, s.systems[i], round+1, group)
+				s.measureGroup(ctx, dir, s.systems[i], round+1, group, u.independent)
 			}
 		}
 	}
 }
 
-// measureGroup starts one system, and measures all benchmark cases of the group on it.
-func (s settings) measureGroup(ctx context.Context, dir, system string, round int, group []point) {
+// measureGroup starts one system, and measures all benchmark cases of the group on it. Unless the cases are
+// independent, it stops at the first failure.
+func (s settings) measureGroup(ctx context.Context, dir, system string, round int, group []point, independent bool) {
 	group = slices.DeleteFunc(slices.Clone(group), func(p point) bool { return p.only != "" && p.only != system })
 	if len(group) == 0 {
 		return
@@ -93,11 +94,16 @@ func (s settings) measureGroup(ctx context.Context, dir, system string, round in
 		err = s.withServers(ctx, dir, system, group[0].cluster, func(srv *servers, probes []*clientv3.Client) error {
 			for _, p := range group {
 				sample := measure.Sample{System: system, Clients: p.clients, Target: p.target, Round: round}
-				if err := s.window(ctx, srv, probes, p.load, &sample); err != nil {
+				switch err := s.window(ctx, srv, probes, p.load, &sample); {
+				case err != nil && !independent:
 					return err
+				case err != nil:
+					p.report.Failed = append(p.report.Failed, fmt.Sprintf("%s: %v", p.what(system, round), err))
+					fmt.Fprintf(os.Stderr, "%s: FAILED: %v\n", p.what(system, round), err)
+				case !independent: // independent loads print their own results
+					fmt.Fprintf(os.Stderr, "%s: %.0f/s, p50 %.2f ms, %.0f CPU µs/op, %d errors\n",
+						p.what(system, round), sample.PerSecond, sample.P50, sample.CPUPerOp, sample.Errors)
 				}
-				fmt.Fprintf(os.Stderr, "%s: %.0f/s, p50 %.2f ms, %.0f CPU µs/op, %d errors\n",
-					p.what(system, round), sample.PerSecond, sample.P50, sample.CPUPerOp, sample.Errors)
 				p.report.Samples = append(p.report.Samples, sample)
 				done++
 			}
@@ -124,9 +130,9 @@ func (p point) what(system string, round int) string {
 // estimate returns how long the measurements will take.
 func (s settings) estimate(u suite, ps []point) time.Duration {
 	const start = 4 * time.Second
-	round := time.Duration(len(u.groups(ps))) * start
+	round := time.Duration(len(u.groups(ps))*len(s.systems)) * start
 	for _, p := range ps {
-		round += cmp.Or(p.takes, s.warmUp+s.duration+time.Second)
+		round += cmp.Or(p.takes, s.warmUp+s.duration+time.Second) * time.Duration(len(p.report.Systems))
 	}
-	return time.Duration(s.roundsOf(u)*len(s.systems)) * round
+	return time.Duration(s.roundsOf(u)) * round
 }

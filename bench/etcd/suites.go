@@ -21,9 +21,11 @@ type suite struct {
 	// the same cluster configuration.
 	fresh bool
 	once  bool // one round, whatever -rounds says
-	loads []load
-	about string // the settings, for the heading
-	write func(io.Writer, []*measure.Report) error
+	// independent lets the remaining loads run on the same servers after one has failed.
+	independent bool
+	loads       []load
+	about       string // the settings, for the heading
+	write       func(io.Writer, []*measure.Report) error
 	// prepare, if not nil, is called before any suite runs. dir is the run's temporary directory.
 	prepare func(ctx context.Context, s settings, dir string) error
 }
@@ -131,10 +133,12 @@ func suitesOf(all []suite, names string) ([]suite, error) {
 	return chosen, nil
 }
 
-// filterLoads returns the suites with only those loads whose names contain text.
-func filterLoads(all []suite, text string) (left []suite) {
+// filterLoads returns the suites with only those loads whose names contain one of the texts, which "|" separates.
+func filterLoads(all []suite, texts string) (left []suite) {
 	for _, s := range all {
-		s.loads = slices.DeleteFunc(s.loads, func(l load) bool { return !strings.Contains(l.name, text) })
+		s.loads = slices.DeleteFunc(s.loads, func(l load) bool {
+			return !slices.ContainsFunc(strings.Split(texts, "|"), func(text string) bool { return strings.Contains(l.name, text) })
+		})
 		if len(s.loads) > 0 {
 			left = append(left, s)
 		}

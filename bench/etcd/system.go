@@ -15,13 +15,15 @@ import (
 
 // system describes how to run one of the compared servers, etcd or muster.
 type system struct {
-	name      string
-	module    string // directory of the module to build it in, relative to bench/
-	build     buildFunc
-	config    testproc.Config // without the program
-	joinFlag  string          // for a member that has lost its disk
-	restorer  string          // name of the program that restores a snapshot
-	largeDisk float64         // disk space that the suite large needs for each byte of values
+	name       string
+	module     string // directory of the module to build it in, relative to bench/
+	build      buildFunc
+	config     testproc.Config // without the program
+	joinFlag   string          // for a member that has lost its disk
+	restorer   string          // name of the program that restores a snapshot
+	notStore   []string        // directories in a data directory whose size doesn't depend on the store
+	largeBatch int             // puts in each transaction that fills a large store
+	largeDisk  float64         // disk space that the suite large needs for each byte of values
 }
 
 // Both systems get these election settings, which are also their defaults.
@@ -42,9 +44,11 @@ func systemOf(name string) (system, error) {
 				fmt.Sprintf("--heartbeat-interval=%d", heartbeat.Milliseconds()),
 				fmt.Sprintf("--election-timeout=%d", election.Milliseconds()),
 			}},
-			joinFlag:  "--initial-cluster-state=existing",
-			restorer:  "etcdutl",
-			largeDisk: 5.5, // three databases and the snapshot
+			joinFlag:   "--initial-cluster-state=existing",
+			restorer:   "etcdutl",
+			notStore:   []string{"member/wal"},
+			largeBatch: 2, // see bulkBatch
+			largeDisk:  3, // two databases, and their logs
 		}, nil
 	case "muster":
 		return system{
@@ -54,9 +58,11 @@ func systemOf(name string) (system, error) {
 			config: testproc.Config{Flags: []string{
 				"--heartbeat-interval=" + heartbeat.String(), "--election-timeout=" + election.String(),
 			}},
-			joinFlag:  "--join-only",
-			restorer:  name,
-			largeDisk: 3.8, // three compressed stores, and the snapshot both on the member and saved
+			joinFlag:   "--join-only",
+			restorer:   name,
+			notStore:   []string{"log", "reserve"},
+			largeBatch: 16,
+			largeDisk:  1.6, // two compressed stores, with the updates
 		}, nil
 	}
 	return system{}, fmt.Errorf("unknown system %q: choose from etcd, muster", name)

@@ -19,7 +19,7 @@ import (
 )
 
 // updater updates random objects with compare-and-swap transactions, as kube-apiserver does. It also watches the
-// objects, and verifies each event and its previous value.
+// objects without previous values, as Kubernetes 1.38 does, and verifies each event.
 type updater struct {
 	objects
 	conns []*clientv3.Client // used in turn
@@ -30,6 +30,7 @@ type updater struct {
 	acked    map[int64]uint32  // checksums of the updates that succeeded, by revision
 	events   map[int64]uint32  // checksums of the events, by revision
 	previous map[string]uint32 // checksum of each key's last event
+	versions map[string]int64  // version of each key's last event
 	watched  int64             // revision of the last event
 	wrong    error             // the first wrong response or event
 }
@@ -51,6 +52,7 @@ func newUpdater(ctx context.Context, o objects, conns []*clientv3.Client, watche
 		acked:    map[int64]uint32{},
 		events:   map[int64]uint32{},
 		previous: map[string]uint32{},
+		versions: map[string]int64{},
 	}
 	for from := 0; from < o.keys; from += namespaceKeys {
 		to := min(from+namespaceKeys, o.keys)
@@ -63,7 +65,7 @@ func newUpdater(ctx context.Context, o objects, conns []*clientv3.Client, watche
 		}
 		u.watched = page.Header.Revision
 	}
-	ch, err := watch(ctx, watcher, o.prefix, clientv3.WithPrefix(), clientv3.WithPrevKV())
+	ch, err := watch(ctx, watcher, o.prefix, clientv3.WithPrefix())
 	if err == nil {
 		go u.receive(ch)
 	}
@@ -181,19 +183,20 @@ func (u *updater) receive(ch clientv3.WatchChan) {
 	u.fail(errors.New("the watch ended"))
 }
 
-// noteEvent checks the order and the previous value of an event, and keeps its checksum for verify.
+// noteEvent checks that an event directly follows the last one of its key, and keeps its checksum for verify.
 func (u *updater) noteEvent(kv, prev *mvccpb.KeyValue) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	last, seen := u.previous[string(kv.Key)]
+	last, seen := u.versions[string(kv.Key)]
 	switch {
 	case kv.ModRevision <= u.watched:
 		return fmt.Errorf("came after revision %d", u.watched)
-	case prev == nil:
-		return errors.New("has no previous value")
-	case prev.Version != kv.Version-1, len(prev.Value) != u.valueBytes, seen && checksum(prev.Key, prev.Value) != last:
-		return errors.New("has a wrong previous value")
+	case prev != nil:
+		return errors.New("has a previous value, which was not requested")
+	case seen && kv.Version != last+1:
+		return fmt.Errorf("has version %d of its key, want %d", kv.Version, last+1)
 	}
+	u.versions[string(kv.Key)] = kv.Version
 	sum := checksum(kv.Key, kv.Value)
 	u.watched, u.events[kv.ModRevision], u.previous[string(kv.Key)] = kv.ModRevision, sum, sum
 	return nil

@@ -14,14 +14,13 @@ func TestUpdaterRejectsWrongEvents(t *testing.T) {
 	}
 	a, b, c := version(1, "a"), version(2, "b"), version(3, "c")
 	for fault, events := range map[string][]struct{ kv, prev *mvccpb.KeyValue }{
-		"none":                 {{b, a}, {c, b}},
-		"first event missing":  {{c, b}},
-		"last event missing":   {{b, a}},
-		"repeated event":       {{b, a}, {b, a}, {c, b}},
-		"wrong value":          {{b, a}, {version(3, "x"), b}},
-		"no previous key":      {{b, nil}, {c, b}},
-		"empty previous value": {{b, version(1, "")}, {c, b}},
-		"wrong previous value": {{b, a}, {c, version(2, "x")}},
+		"none":                             {{b, nil}, {c, nil}},
+		"first event missing":              {{c, nil}},
+		"last event missing":               {{b, nil}},
+		"repeated event":                   {{b, nil}, {b, nil}, {c, nil}},
+		"wrong value":                      {{b, nil}, {version(3, "x"), nil}},
+		"event of a failed update missing": {{b, nil}, {c, nil}, {version(5, "e"), nil}},
+		"unrequested previous value":       {{b, a}, {c, b}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			u := &updater{
@@ -29,6 +28,7 @@ func TestUpdaterRejectsWrongEvents(t *testing.T) {
 				acked:    map[int64]uint32{2: checksum(b.Key, b.Value), 3: checksum(c.Key, c.Value)},
 				events:   map[int64]uint32{},
 				previous: map[string]uint32{},
+				versions: map[string]int64{},
 			}
 			for _, e := range events {
 				u.fail(u.noteEvent(e.kv, e.prev))

@@ -3,8 +3,8 @@ package main
 import (
 	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/musterhq/muster/bench/internal/largestore"
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
@@ -21,7 +21,7 @@ func (r results) columnTables() map[string]string {
 		"controlplane": columnTable(r.controlPlane, withRatio,
 			measure.CPUSeconds, measure.Memory, measure.MemberDisk, measure.Device, measure.P50, measure.P99, measure.Failed),
 		"floods":           floodTable(r.floods),
-		"large":            largeTable(r.large),
+		"large":            largestore.Tables(r.large),
 		"save and restore": saveTable(r.snapshots),
 	}
 }
@@ -42,7 +42,7 @@ func columnTable(reports []*measure.Report, cell cellFunc, columns ...measure.Co
 		}
 		lines = append(lines, line)
 	}
-	return table(lines)
+	return measure.Markdown(lines)
 }
 
 // medians formats the medians of muster and etcd.
@@ -51,7 +51,7 @@ func medians(r *measure.Report, c measure.Column) string {
 	if muster == 0 && etcd == 0 {
 		return "none"
 	}
-	return number(muster) + " / " + number(etcd)
+	return measure.Number(muster) + " / " + measure.Number(etcd)
 }
 
 // withRatio formats the medians and their ratio, for a metric where lower is better.
@@ -73,23 +73,10 @@ func floodTable(reports []*measure.Report) string {
 func saveTable(reports []*measure.Report) string {
 	cell := func(r *measure.Report, c measure.Column) string {
 		if len(r.Systems) == 1 {
-			return number(r.Median("muster", c.Of))
+			return measure.Number(r.Median("muster", c.Of))
 		}
 		return withRatio(r, c)
 	}
 	return fmt.Sprintf("Both hold %.0f MB of values.\n\n", reports[0].Median("muster", measure.Stored.Of)) +
 		columnTable(reports, cell, measure.Seconds, measure.CPUSeconds, measure.MemberPeak)
-}
-
-// largeTable returns the table of operations on a large store, except for snapshots (see saveTable). It shows no ratios
-// of times, because the stores of etcd and muster differ in size.
-func largeTable(reports []*measure.Report) string {
-	reports = slices.DeleteFunc(slices.Clone(reports), func(r *measure.Report) bool { return strings.Contains(r.Title, "snapshot") })
-	steady := slices.IndexFunc(reports, func(r *measure.Report) bool { return strings.Contains(r.Title, "steady") })
-	r := reports[steady]
-	disk := measure.Column{Of: func(w measure.Window) float64 { return float64(w.MemberDisk) / float64(w.StoredBytes) }}
-	return fmt.Sprintf("muster holds %.0f MB of values, and etcd %.0f MB.\n"+
-		"For each byte of values, a member has %s bytes on disk.\n\n",
-		r.Median("muster", measure.Stored.Of), r.Median("etcd", measure.Stored.Of), withRatio(r, disk)) +
-		columnTable(reports, medians, measure.Seconds, measure.P99, measure.Failed, measure.MemberPeak, measure.MemberDisk)
 }

@@ -23,11 +23,3 @@ func TestFailuresAreShownIfOnlyOneSystemHasThem(t *testing.T) {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }
-
-func TestDisksOfLargeStoresAreComparedPerByte(t *testing.T) {
-	muster, etcd := measure.Window{StoredBytes: 10e9, MemberDisk: 3e9}, measure.Window{StoredBytes: 4e9, MemberDisk: 6e9}
-	got := largeTable([]*measure.Report{report("large store: steady updates", muster, etcd)})
-	if want := "0.30 / 1.50 (0.20)"; !strings.Contains(got, want) {
-		t.Errorf("got\n%swant %s", got, want)
-	}
-}

@@ -1,7 +1,8 @@
 // Figures writes the pictures in docs, and the tables of bench/README.md, from the samples in bench/results.
 // It must run in the directory bench.
 //
-// With result files of the soak test as arguments, it only prints their picture, even if the test has failed.
+// With result files of the soak test as arguments, it only prints their picture, even if the test has failed. With
+// -large and result files of the suite large, it only prints their tables.
 package main
 
 import (
@@ -9,12 +10,22 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"path/filepath"
 	"strings"
 
+	"github.com/musterhq/muster/bench/internal/largestore"
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
 func main() {
+	if len(os.Args) > 1 && os.Args[1] == "-large" {
+		reports, err := readLarge(os.Args[2:])
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Print(largestore.Tables(reports))
+		return
+	}
 	if len(os.Args) > 1 {
 		runs, err := readSoak(os.Args[1:]...)
 		if err != nil {
@@ -74,7 +85,7 @@ func readResults() (results, error) {
 	for name, reports := range map[string]*[]*measure.Report{
 		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
 		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
-		"large": &r.large, "controlplane": &r.controlPlane, "floods": &r.floods, "snapshots": &r.snapshots,
+		"controlplane": &r.controlPlane, "floods": &r.floods, "snapshots": &r.snapshots,
 		"highrate": &highRate, "puts": &r.puts,
 	} {
 		text, err := os.ReadFile("results/" + name + ".json")
@@ -98,5 +109,25 @@ func readResults() (results, error) {
 		return r, fmt.Errorf("the results are not from one commit and one CPU: %v", origins)
 	}
 	r.rates = append(r.rates, highRate...)
-	return r, nil
+	files, err := filepath.Glob("results/large*.json")
+	if err == nil {
+		r.large, err = readLarge(files)
+	}
+	return r, err
+}
+
+// readLarge reads results of the suite large. Their tables name their own commit, and show failed steps.
+func readLarge(files []string) (all []*measure.Report, _ error) {
+	for _, name := range files {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			return nil, err
+		}
+		var reports []*measure.Report
+		if err := json.Unmarshal(text, &reports); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		all = append(all, reports...)
+	}
+	return all, nil
 }

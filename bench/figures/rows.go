@@ -35,7 +35,7 @@ func compare(reports []*measure.Report, prefix string, m metric) (rows []row) {
 
 // shorten makes the titles of loads fit a row.
 var shorten = strings.NewReplacer(
-	"large store: ", "", "store: ", "", "values: ", "", "queue: lock", "lock", "memory: ", "",
+	"store: ", "", "values: ", "", "queue: lock", "lock", "memory: ", "",
 	"a mix: half read-only, a third compare-and-put, a sixth of several operations", "a mix of transactions",
 	"transactions of four puts, a read and a delete", "transactions of six operations",
 	" for; an operation lasts until the last has seen it", "",

@@ -17,7 +17,7 @@ func (r results) tables() map[string]string {
 	about := r.requests[0].About
 	memory := append(compare(r.limits, "memory", measure.Memory.Of), compare(r.puts, "", measure.Memory.Of)...)
 	tables := map[string]string{
-		"machine": fmt.Sprintf("All figures on this page are from commit %s, on %d cores of an\n%s. A sync takes %v.\n",
+		"machine": fmt.Sprintf("Unless a section names another, the figures are from commit %s, on %d cores of an\n%s. A sync takes %v.\n",
 			about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond)),
 		"requests":   requestTable(slices.Concat(r.puts, r.requests)),
 		"costs":      costTable("CPU time per operation, in ms", compare(r.costs, "", cpuMillis)),
@@ -36,18 +36,18 @@ func requestTable(reports []*measure.Report) string {
 	latencies, times := compare(reports, "", medianLatency), compare(reports, "", cpuMillis)
 	for i, rate := range compare(reports, "", perSecond) {
 		lines = append(lines, []string{
-			rate.label, number(rate.System), rateRatio(rate.Ratio), costRatio(latencies[i].Ratio), costRatio(times[i].Ratio),
+			rate.label, measure.Number(rate.System), rateRatio(rate.Ratio), costRatio(latencies[i].Ratio), costRatio(times[i].Ratio),
 		})
 	}
-	return table(lines)
+	return measure.Markdown(lines)
 }
 
 func costTable(title string, rows []row) string {
 	lines := [][]string{{title, "muster", "etcd", "ratio"}}
 	for _, r := range rows {
-		lines = append(lines, []string{r.label, number(r.System), number(r.Peer), costRatio(r.Ratio)})
+		lines = append(lines, []string{r.label, measure.Number(r.System), measure.Number(r.Peer), costRatio(r.Ratio)})
 	}
-	return table(lines)
+	return measure.Markdown(lines)
 }
 
 // listTable returns the table for large range requests. For each system it shows the run with the median peak memory.
@@ -64,7 +64,7 @@ func listTable(reports []*measure.Report) string {
 		}
 		lines = append(lines, []string{s.System, strconv.Itoa(s.Ops), peak})
 	}
-	return table(lines)
+	return measure.Markdown(lines)
 }
 
 // throughputTable returns a table of each library's throughput, with muster's ratio to the fastest other library.
@@ -82,7 +82,7 @@ func throughputTable(r *measure.Report) string {
 					fastest = c
 				}
 			}
-			cell := number(fastest.System)
+			cell := measure.Number(fastest.System)
 			if !slices.Contains(r.Peers, system) {
 				cell += " (" + rateRatio(fastest.Ratio) + ")"
 			}
@@ -90,35 +90,16 @@ func throughputTable(r *measure.Report) string {
 		}
 		lines = append(lines, line)
 	}
-	return table(lines)
+	return measure.Markdown(lines)
 }
 
 func snapshotTable(r *measure.Report) string {
 	lines := [][]string{{"system", "worst latency, in ms"}}
 	for _, system := range r.Systems {
 		c, _ := r.Compare(system, system, r.Clients()[0], worstLatency)
-		lines = append(lines, []string{"`" + system + "`", number(c.System)})
+		lines = append(lines, []string{"`" + system + "`", measure.Number(c.System)})
 	}
-	return table(lines)
-}
-
-// table returns a Markdown table whose heading is the first line.
-func table(lines [][]string) string {
-	var b strings.Builder
-	for i, line := range lines {
-		b.WriteString("| " + strings.Join(line, " | ") + " |\n")
-		if i == 0 {
-			b.WriteString(strings.Repeat("|---", len(line)) + "|\n")
-		}
-	}
-	return b.String()
-}
-
-func number(v float64) string {
-	if v < 10 {
-		return fmt.Sprintf("%.2f", v)
-	}
-	return fmt.Sprintf("%.0f", v)
+	return measure.Markdown(lines)
 }
 
 // costRatio and rateRatio format a ratio, in bold if the rounded value shows that muster does worse.

@@ -3,6 +3,7 @@ package measure
 import (
 	"fmt"
 	"io"
+	"strings"
 	"text/tabwriter"
 )
 
@@ -90,4 +91,24 @@ func (r *Report) writeColumns(w io.Writer, columns []Column) error {
 		}
 	}
 	return flush(t, w, []*Report{r})
+}
+
+// Markdown returns a table in Markdown, whose heading is the first line.
+func Markdown(lines [][]string) string {
+	var b strings.Builder
+	for i, line := range lines {
+		b.WriteString("| " + strings.Join(line, " | ") + " |\n")
+		if i == 0 {
+			b.WriteString(strings.Repeat("|---", len(line)) + "|\n")
+		}
+	}
+	return b.String()
+}
+
+// Number formats a value for a table, with two decimals if it is below 10.
+func Number(v float64) string {
+	if v < 10 {
+		return fmt.Sprintf("%.2f", v)
+	}
+	return fmt.Sprintf("%.0f", v)
 }

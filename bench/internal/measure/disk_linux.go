@@ -71,6 +71,23 @@ func DiskBytes(dir string) (bytes int64, err error) {
 	return bytes, err
 }
 
+// EmptyPageCache syncs the files below dir, and removes their pages from the page cache. Pages that a process has mapped
+// stay.
+func EmptyPageCache(dir string) error {
+	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() {
+			var f *os.File
+			if f, err = os.Open(path); err == nil {
+				err = errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
+			}
+		}
+		if errors.Is(err, fs.ErrNotExist) { // the server has just removed the file
+			return nil
+		}
+		return err
+	})
+}
+
 // FreeBytes returns the space that is available in the file system of dir.
 func FreeBytes(dir string) (int64, error) {
 	var st unix.Statfs_t

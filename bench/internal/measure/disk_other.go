@@ -13,5 +13,8 @@ func DirtiedBytes(int) (int64, error) { return 0, nil }
 // DiskBytes returns 0 on systems other than Linux.
 func DiskBytes(string) (int64, error) { return 0, nil }
 
+// EmptyPageCache does nothing on systems other than Linux.
+func EmptyPageCache(string) error { return nil }
+
 // FreeBytes reports unlimited space on systems other than Linux.
 func FreeBytes(string) (int64, error) { return math.MaxInt64, nil }

@@ -31,6 +31,13 @@ type Window struct {
 	MemberPeak  int64   `json:"member_peak_bytes,omitempty"` // the highest RSS of one serving process
 	MemberDisk  int64   `json:"member_disk_bytes,omitempty"` // the largest data directory, when the window closed
 
+	// The member that joins a large store. The fields above include it.
+	JoinerCPUSeconds float64 `json:"joiner_cpu_seconds,omitempty"`
+	JoinerPeak       int64   `json:"joiner_peak_bytes,omitempty"`
+	FirstPeak        int64   `json:"first_peak_bytes,omitempty"` // of the member that was there before
+
+	Space *Space `json:"space,omitempty"` // after the compaction of a large store
+
 	// Flood is the request rate, per second, of a second client that sends as fast as it can.
 	Flood      float64 `json:"flood_per_second,omitempty"`
 	FloodAlone float64 `json:"flood_alone_per_second,omitempty"` // without the measured client
@@ -38,6 +45,20 @@ type Window struct {
 	// The work of a Kubernetes control plane.
 	Rollouts int   `json:"rollouts,omitempty"`
 	Writes   int64 `json:"writes,omitempty"` // new revisions of the store
+}
+
+// Space says how much space a member has freed after a compaction. Times count from the request for the compaction.
+type Space struct {
+	Left  int64     `json:"left_bytes"` // the expected size of the data that was not compacted, at the end
+	InUse Shrinking `json:"in_use"`     // the size in use that the member reports
+	Disk  Shrinking `json:"disk"`       // the data directory, without the Raft log and muster's reserve
+}
+
+// Shrinking describes a size that a compaction should reduce.
+type Shrinking struct {
+	Before  int64   `json:"before_bytes"`
+	After   int64   `json:"after_bytes"`
+	Seconds float64 `json:"seconds"` // until the size was close to Space.Left; 0 if it never was
 }
 
 // Latencies computes the statistics of a measurement window from its length and its operations' latencies.
