@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/bench/internal/largestore"
 	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -46,7 +47,7 @@ func (l *largeStore) fill(ctx context.Context, sample *measure.Sample) (err erro
 	if err != nil {
 		return err
 	}
-	err = l.observe(ctx, sample, "fill", func() (measure.Window, error) {
+	err = l.observe(ctx, sample, largestore.Prefix+largestore.Fill, func() (measure.Window, error) {
 		w, err := during(ctx, largeRate, u.update, func() error { return l.writeVersions(ctx) })
 		l.settle(ctx, 2*time.Minute)
 		return w, err

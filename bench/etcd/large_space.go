@@ -40,7 +40,9 @@ func (l *largeStore) compact(ctx context.Context, sample *measure.Sample) error 
 		return err
 	}
 	beside := func(sample *measure.Sample, name string, f func() error) error {
-		return l.observe(ctx, sample, name, func() (measure.Window, error) { return during(ctx, largeRate, u.update, f) })
+		return l.observe(ctx, sample, largestore.Prefix+name, func() (measure.Window, error) {
+			return during(ctx, largeRate, u.update, f)
+		})
 	}
 	var begin time.Time
 	err = beside(sample, largestore.Compaction, func() error {

@@ -62,7 +62,7 @@ func systemOf(name string) (system, error) {
 			restorer:   name,
 			notStore:   []string{"log", "reserve"},
 			largeBatch: 16,
-			largeDisk:  1.6, // two compressed stores, with the updates
+			largeDisk:  1.3, // two stores of about 0.4, with room for updates and merges
 		}, nil
 	}
 	return system{}, fmt.Errorf("unknown system %q: choose from etcd, muster", name)
