@@ -125,6 +125,10 @@ func followRunbook(t *testing.T, client *clientv3.Client, hosts []*servertest.Ho
 	}
 	_, err = client.AlarmDisarm(ctx, &clientv3.AlarmMember{})
 	check("alarm disarm", err)
+	if !defrag { // a put that is refused before the space is free must not raise the alarm for good
+		_ = putRandom(ctx, client, "early", 10_000)
+		time.Sleep(5 * time.Second)
+	}
 	for range 6 {
 		check("put", putRandom(ctx, client, "after", 10_000))
 	}
