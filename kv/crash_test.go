@@ -112,9 +112,7 @@ func collectCrashes(t *testing.T, log *script, seed uint64) (found []crashState)
 		defer mu.Unlock()
 		if armed.Load() && strings.HasPrefix(strings.TrimPrefix(op.Name, "/"), "kv") && rnd.IntN(15) == 0 {
 			at := durable.Load()
-			// Don't reorder renames: the engine requires a file system that keeps
-			// their order within a directory, as journaling file systems do.
-			mode := pick(rnd, crashfs.None, crashfs.All, crashfs.Prefix, crashfs.Prefix)
+			mode := crashfs.Mode(rnd.IntN(crashfs.Modes))
 			found = append(found, crashState{crashfs.Image{FS: disk.Crash(mode, rnd.Uint64()), Name: mode.String()}, op, at})
 		}
 		return nil

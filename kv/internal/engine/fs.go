@@ -52,6 +52,9 @@ func (fs engineFS) retry(name string, change func() error) error {
 
 // Create implements vfs.FS.
 func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if err := fs.syncBeforeMarker(name); err != nil {
+		return nil, err
+	}
 	flush, rewrite := c == "pebble-memtable-flush", c == "pebble-blob-file-rewrite"
 	compaction := c == "pebble-compaction" || rewrite
 	if flush || compaction {
@@ -99,10 +102,25 @@ func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 
 // Remove implements vfs.FS. It ignores errors after a blobWriter has stopped the store; see blobWriter.remove.
 func (fs engineFS) Remove(name string) error {
+	if err := fs.syncBeforeMarker(name); err != nil {
+		return err
+	}
 	if err := fs.FS.Remove(name); fs.d.blobs.hidden.Load() == nil {
 		return err
 	}
 	return nil
+}
+
+// syncBeforeMarker syncs the database's directory if name is one of its marker files.
+//
+// Pebble 2.1 creates a manifest, creates a marker file that names it, removes the old marker, and only then syncs the
+// directory. A power loss may keep any subset of these changes, such as a marker without its manifest, or no marker.
+// A checkpoint needs no such order, because it is discarded unless it was completed and synced.
+func (fs engineFS) syncBeforeMarker(name string) error {
+	if !strings.HasPrefix(name, fs.PathJoin(fs.dir, "marker.")) {
+		return nil
+	}
+	return SyncDir(fs, fs.dir)
 }
 
 // OpenDir implements vfs.FS.
