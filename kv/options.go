@@ -15,7 +15,7 @@ type Options struct {
 	FS            vfs.FS       // nil: the file system of the operating system
 	CacheBytes    int64        // size of the block cache, including the memtables; 0: 128 MiB
 	MemTableBytes int64        // size of a memtable, of which there are up to eight; 0: 8 MiB
-	Logger        *slog.Logger // nil: don't log
+	Logger        *slog.Logger // nil: log only the warning about an untested Pebble, to slog.Default
 	Tokens        Tokens       // stores the tokens of users; nil: don't store them
 
 	// TempDir is the directory for temporary copies of the store, such as those of

@@ -98,6 +98,9 @@ func (s *Store) Interrupt() { engineOf(s).Room.Close() }
 // Open implements [statemachine.Machine]. The directory may be empty. Open does not
 // load any keys, so the time that it takes hardly depends on their number. After a
 // [statemachine.ErrDamaged], Open may be called again.
+//
+// The store relies on internals of Pebble. If the program was built with a version of Pebble that muster was not tested
+// with, Open logs a warning. For another minor version it returns an error, unless a replace directive selects it.
 func (s *Store) Open(dir string) (applied uint64, err error) {
 	if err := engineOf(s).Open(dir, applierOf(s).attach); err != nil {
 		return 0, err

@@ -86,6 +86,9 @@ func (e *Engine) Open(dir string, attach func(*Database) error) (err error) {
 	if e.Dir != "" {
 		return errors.New("kv: a store can be opened only once: create another with kv.New")
 	}
+	if err := checkPebble(linkedPebble(), e.Logger); err != nil {
+		return err
+	}
 	e.Dir = dir
 	defer func() {
 		if IsDamage(err) {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -20,8 +19,8 @@ import (
 
 // writeRandomly changes a database with blob files in rounds, and calls check after each round. The last round
 // leaves virtual tables. Long keys make the manifest grow quickly.
-func writeRandomly(t testing.TB, rounds, keyLen int, check func(*Engine, *Database)) {
-	e := New(Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: slog.New(slog.DiscardHandler)})
+func writeRandomly(t testing.TB, fs vfs.FS, rounds, keyLen int, check func(*Engine, *Database)) {
+	e := smallEngine(fs)
 	e.Separate.Store(true)
 	rnd := rand.New(rand.NewPCG(1, 2))
 	key := func(i int) []byte { return mvcc.AppendPrefix(nil, fmt.Appendf(nil, "%0*d", keyLen, i)) }
@@ -58,7 +57,7 @@ func writeRandomly(t testing.TB, rounds, keyLen int, check func(*Engine, *Databa
 func TestManifestAgreesWithPebble(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		manifests, virtual, rewritten := map[string]bool{}, false, false
-		writeRandomly(t, 40, 4000, func(e *Engine, d *Database) {
+		writeRandomly(t, vfs.NewMem(), 40, 4000, func(e *Engine, d *Database) {
 			synctest.Wait()
 			m, err := e.ReadManifest(e.Path(d.name))
 			must(t, errors.Join(err, e.checkBlobSizes(e.Path(d.name), m)))
@@ -132,7 +131,7 @@ func TestDamageCostsOneRecordOfAManifest(t *testing.T) {
 // FuzzParseManifest checks that no manifest and no record causes a panic, and that a list of files is the same after
 // it is written and read again.
 func FuzzParseManifest(f *testing.F) {
-	writeRandomly(f, 5, 2, func(e *Engine, d *Database) {
+	writeRandomly(f, vfs.NewMem(), 5, 2, func(e *Engine, d *Database) {
 		desc, err := pebble.Peek(e.Path(d.name), e.FS)
 		if err != nil {
 			f.Fatal(err)

@@ -112,6 +112,9 @@ func (e *Engine) WithSnapshot(dir string, use func(*Database) error) error {
 
 // WithDatabase is like WithSnapshot for the database with the given name in dir.
 func (e *Engine) WithDatabase(dir, name string, use func(*Database) error) error {
+	if err := refusePebble(linkedPebble()); err != nil {
+		return err
+	}
 	e.Dir = dir
 	e.cache = pebble.NewCache(e.CacheBytes)
 	defer e.cache.Unref()
