@@ -116,8 +116,9 @@ type Config struct {
 	// CacheBytes is the size of the store's cache in memory. Default: that of package kv.
 	CacheBytes int64
 	// StoreFormat is 2 to switch the cluster to the format that writes large values fewer times, as soon as all members
-	// support it; see [kv.Store.EnableFormat2]. After that, it can't be downgraded to 0.4.0. With 1, this member never
-	// starts the switch. Default: a new cluster switches at its first large value, and an older one keeps its format.
+	// support it; see [kv.Store.EnableFormat2]. After that, it can't be downgraded to 0.4.0. With 1 on any member that
+	// stores data, the cluster doesn't switch by itself, even after a restart without the setting.
+	// Default: a new cluster switches at its first large value, and an older one keeps its format.
 	StoreFormat int
 	// SnapshotTempDir is the directory in which snapshots for clients are prepared.
 	// Default: inside the data directory.

@@ -38,6 +38,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/service/lessor"
+	"github.com/musterhq/muster/server/internal/service/maintenance"
 	"github.com/musterhq/muster/server/internal/service/migration"
 	"github.com/musterhq/muster/server/internal/service/outage"
 	"github.com/musterhq/muster/server/internal/service/space"
@@ -152,6 +153,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 
 	m := telemetry.NewMetrics(cfg.Metrics == "extensive")
 	cb := &callbacks{metrics: m, guard: compare.NewGuard(), rangeWrites: etcdapi.NewRangeWrites(cfg.Node.Logger)}
+	cb.requests.Handle(service.FormatRequest, maintenance.AnswerFormat(cfg.fs(), cfg.Node.DataDir, cfg.StoreFormat))
 	store := kv.New(kv.Options{
 		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,

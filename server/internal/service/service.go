@@ -33,6 +33,7 @@ const (
 	BackupRequest       = 'b'
 	CompactionRequest   = 'C' // fails unless the cluster was founded with an initial retention
 	CredentialsRequest  = 'c'
+	FormatRequest       = 'f' // whether the operator has asked for store format 1
 	HashRequest         = 'h'
 	ComparisonRequest   = 'H'
 	HeavyClientsRequest = 'w' // which clients make requests wait

@@ -76,6 +76,9 @@ func TestOlderClusterSwitchesFormatOnlyOnRequest(t *testing.T) {
 	depth.NoRace(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := c.Found(3, func(h *servertest.Host) { h.Config.StoreFormat = 1 }) // like 0.4.0, they write no mark
+		for _, h := range hosts {
+			check(t, h.Disk().Remove(servertest.DataDir+"/keeps-format-1"))
+		}
 		restartWithFormat(t, c, 0, hosts...)
 		hosts = append(hosts, c.Add())
 		start(t, hosts[3])
@@ -83,6 +86,27 @@ func TestOlderClusterSwitchesFormatOnlyOnRequest(t *testing.T) {
 		expectFormat(t, 1, hosts...)
 		restartWithFormat(t, c, 2, hosts[1])
 		expectFormat(t, 2, hosts...)
+	})
+}
+
+// The switch can't be undone, so it must not follow from one member's configuration that lacks the setting.
+func TestOneMemberKeepsTheClusterOnFormat1(t *testing.T) {
+	depth.NoRace(t)
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, nil)
+		restartWithFormat(t, c, 1, hosts[2])
+		restartWithFormat(t, c, 0, hosts[2])
+		hosts[2].Kill()
+		putMany(t, hosts[0], "large", 1, 2000)
+		expectFormat(t, 1, hosts[:2]...)
+		start(t, hosts[2])
+		expectFormat(t, 1, hosts...)
+
+		check(t, hosts[0].Server().Node().RemoveBelowFloor(t.Context(), hosts[2].Server().Status().Self.ID))
+		restartWithFormat(t, c, 0, hosts[:2]...)
+		expectFormat(t, 1, hosts[:2]...)
+		restartWithFormat(t, c, 2, hosts[0])
+		expectFormat(t, 2, hosts[:2]...)
 	})
 }
 
