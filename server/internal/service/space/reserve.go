@@ -78,12 +78,15 @@ type state struct {
 	roomy     cluster.NodeID // another voter that has room, or 0
 	refuses   bool           // puts are refused
 	alarmed   bool           // this member has raised the alarm because of its disk
+	disarmed  bool           // an operator has cleared that alarm before the space was free
 	heldAt    time.Time      // when backups last held much compacted history
 	lowest    amount         // the least headroom since that alarm was raised
 }
 
 // lacksRoom reports whether disk space is short, or has not recovered since this member raised the alarm NOSPACE.
-func (st *state) lacksRoom() bool { return st.short() || st.alarmed && !st.recoveredFrom(st.lowest) }
+func (st *state) lacksRoom() bool {
+	return st.short() || st.alarmed && !st.disarmed && !st.recoveredFrom(st.lowest)
+}
 
 // mustReclaim reports whether the member should free disk space now, by delaying puts and using its reserve to rewrite
 // the store without compacted history.
@@ -294,6 +297,7 @@ func (r *Reserve) measure() space {
 func (r *Reserve) check(ctx context.Context) {
 	last := r.state.Load()
 	st := &state{written: r.m.Store.Written(), alarmed: last.alarmed, heldAt: last.heldAt}
+	st.disarmed = last.disarmed && last.alarmed
 	st.space = r.measure()
 	if r.backupsHold(st.margin().Bytes) {
 		st.heldAt = time.Now()
@@ -373,8 +377,9 @@ func (r *Reserve) setAlarm(ctx context.Context, st *state) {
 	switch {
 	case g.Leader == 0:
 	case st.refuses:
-		st.alarmed = true
-		if !maintenance.IsAlarmRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs()) && time.Since(r.failedAt) >= checkInterval {
+		raised := maintenance.IsAlarmRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs())
+		st.alarmed, st.disarmed = true, st.disarmed || st.alarmed && !raised
+		if !raised && time.Since(r.failedAt) >= checkInterval {
 			r.state.Store(new(*st)) // the alarm itself may need the ballast
 			if maintenance.RaiseAlarm(ctx, r.m, pb.AlarmType_NOSPACE, g.KnownAs()); !maintenance.IsAlarmRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs()) {
 				r.failedAt = time.Now()
