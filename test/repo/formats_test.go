@@ -28,6 +28,7 @@ var formats = []format{
 	{"`state-hashes`", "2", "0.5.0", "e1105812", "internal/node/statehash", "", "0.4.0 finds no hash in it"},
 	{"`lag`", "1", "0.5.0", "3b2e1aa2", "internal/node/member", "", "earlier releases ignore it"},
 	{"`founded-ID`", "1", "0.5.0", "e813f86c", "server/internal/service/maintenance", "", "earlier releases ignore it"},
+	{"`keeps-format-1`", "1", "0.6.0", "70f684fa", "server/internal/service/maintenance", "", "earlier releases ignore it"},
 	{"`program`", "1", "0.6.0", "08ad45ed", "internal/storage/filekind", "", "earlier releases ignore it"},
 	{"`keyring`, trust record, cluster token", "1", "0.3.0", "26c7091", "internal/network/trust", "TokenPrefix",
 		"the trust record is part of the membership"},
