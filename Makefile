@@ -52,13 +52,13 @@ LINT_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/golangci-lint/checkout$(sub
 # The memory limit bounds the linter's heap if GOGC is high, as in CI.
 LINT := GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run --config $(CURDIR)/.golangci.yml
 # The linter analyzes all that a module imports. In one workspace, it analyzes the common imports only once. The
-# modules' go.sum files cover all code that it reads. The tests of Kubernetes are linted only at full depth.
+# modules' go.sum files cover all code that it reads. The tests of Kubernetes are checked only at full depth.
 LINTED := . ./bench ./hashicorp ./test/containers ./test/etcd ./tools/release
 WORKSPACE := GOWORK=$(CURDIR)/bin/lint.work GOSUMDB=off
 lint: $(LINTER) ## run the linters of .golangci.yml
 	mkdir -p bin && rm -f bin/lint.work && $(WORKSPACE) go work init $(LINTED)
 	$(WORKSPACE) $(LINT) $(LINTED:%=%/...)
-	$(call depth,,cd test/etcd/kubernetes && $(LINT) ./...)
+	$(call depth,,$(MAKE) vet-kubernetes)
 # The linter is pinned in a module of its own, so that its dependencies stay out of ours.
 bin/golangci-lint: tools/go.mod tools/go.sum
 	go -C tools build -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
@@ -108,14 +108,22 @@ compat-releases: bin/etcd-v3.5.36 bin/etcd-v3.6.17 ## snapshots, data directorie
 bin/etcd-v%:
 	test/etcd/build-release $* $@
 
+# Kubernetes needs a later Go than muster, which the go command downloads. muster itself is built with the installed Go.
+KUBERNETES_TOOLCHAIN := go1.27.3
 # The quick run compiles Kubernetes without optimization, because compiling takes much longer than the tests.
-KUBERNETES_TEST := $(call quick_flags,'-gcflags=k8s.io/...=-N -l -dwarf=false') go -C test/etcd/kubernetes $(TEST)
+# All targets use the same flags, so that each package is compiled once.
+KUBERNETES_FLAGS := -trimpath $(call depth,'-gcflags=k8s.io/...=-N -l -dwarf=false',)
+KUBERNETES_GO := GOFLAGS="$$(go env GOFLAGS) $(KUBERNETES_FLAGS)" GOTOOLCHAIN=$(KUBERNETES_TOOLCHAIN) COMPAT_MUSTER=$(CURDIR)/bin/muster go
 KUBERNETES ?= $(call depth,-short,)
-compat-kubernetes: ## the tests of Kubernetes' storage layer (deep: and of its watch cache), and envtest, on muster
-	$(KUBERNETES_TEST) . $(KUBERNETES)
-	$(KUBERNETES_TEST) ./envtest
-compat-apiserver: ## a whole kube-apiserver on three members, some of them killed (APISERVER='-objects 10000')
-	cd test/etcd/apiserver && go vet -trimpath . && go $(TEST) -trimpath -timeout 1h -v . $(APISERVER)
+compat-kubernetes: build ## the tests of Kubernetes' storage layer (deep: and of its watch cache), and envtest, on muster
+	$(KUBERNETES_GO) -C test/etcd/kubernetes $(TEST) . $(KUBERNETES)
+	$(KUBERNETES_GO) -C test/etcd/kubernetes $(TEST) ./envtest
+compat-apiserver: build ## a whole kube-apiserver on three members, some of them killed (APISERVER='-objects 10000')
+	$(KUBERNETES_GO) -C test/etcd/apiserver $(TEST) -timeout 1h -v . $(APISERVER)
+# The linter can't read code for a later Go than the one that built it.
+vet-kubernetes: ## run go vet on the tests of Kubernetes, in place of the linter
+	$(KUBERNETES_GO) -C test/etcd/kubernetes vet ./...
+	$(KUBERNETES_GO) -C test/etcd/apiserver vet ./...
 
 DEPLOY_TEST := go $(TEST) -tags deploy
 kubeadm-test: bin/etcd-v3.5.21 ## follow docs/from-etcd/kubernetes.md with kubeadm, the kubelet and containerd

@@ -83,7 +83,9 @@ func (p *picker) addFile(file string) {
 		p.add(cause+", which no package or rule covers", fullCheck)
 	}
 	if dir := p.tree.owner(file); dir != "" {
-		p.linted.add(cause, dir)
+		if !matchAny(kubernetesModules, dir) {
+			p.linted.add(cause, dir)
+		}
 		if suiteOf(dir) == nil {
 			p.tested.add(cause, dir)
 		}

@@ -47,6 +47,8 @@ func TestFilesSelectTheirChecks(t *testing.T) {
 		"server/internal/clientport/console/page/a.js": {`go test.*clientport/console `, `test/process`, `^make console-test$`},
 		"test/process/testdata/released/a":             {`go test.* ./server/cli `, `^make older-programs$`},
 		"test/deploy/chart/a_test.go":                  {`^make chart-test$`, `run ./test/deploy/chart$`, `!go test.*deploy`},
+		"test/etcd/kubernetes/a.go":                    {`^make compat-kubernetes$`, `^make vet-kubernetes$`, `!cd test/etcd|lint`},
+		"test/etcd/apiserver/a_test.go":                {`^make compat-apiserver$`, `^make vet-kubernetes$`, `!cd test/etcd|lint`},
 		"bench/lib/a.go":                               {`cd bench .* go test.* ./lib`, `bench && ../bin/golangci-lint run ./lib`},
 		"kv/a.go kv/b.go":                              {`^make compat$`, `!(?s)make compat$.*make compat$`, `!cd test/etcd .*go test`},
 		"server/internal/clientport/etcdapi/a.go":      {`^make compat-kubernetes$`, `^make comparison$`},

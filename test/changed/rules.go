@@ -24,7 +24,9 @@ const (
 	// These packages check the whole tree.
 	alwaysTested = "test/repo " + ownPackage
 	// `make lint` leaves out these modules, so they are vetted instead.
-	notLinted = "test/etcd/apiserver test/released/apidiff"
+	notLinted = "test/released/apidiff"
+	// These modules need a later Go than the linter and the installed go command. `make vet-kubernetes` checks them.
+	kubernetesModules = "test/etcd/apiserver test/etcd/kubernetes"
 	// `make older-programs` runs all tests of these packages.
 	olderProgramTests = "test/process test/released"
 )
@@ -200,6 +202,7 @@ var rules = []rule{
 		run:   []check{secondTier("compat-kubernetes")},
 	},
 	{suite: "test/etcd/apiserver", run: []check{secondTier("compat-apiserver")}},
+	{files: kubernetesModules, run: []check{command("make vet-kubernetes")}},
 	{code: "statemachine", files: "hashicorp", run: []check{moduleTargets["hashicorp"]}},
 	{code: "typed", files: "test/containers", run: []check{moduleTargets["test/containers"]}},
 	{files: "go.* bench/go.* bench/Makefile bench/etcdserver", run: []check{moduleTargets["bench"]}},

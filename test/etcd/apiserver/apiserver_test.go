@@ -64,7 +64,8 @@ func testFeatures(t *testing.T, _ *members, s *server) {
 		metric string
 		labels []string
 	}{
-		{"lists are answered from the watch cache, by requests for progress", "apiserver_watch_cache_consistent_read_total", []string{`success="true"`, `fallback="false"`}},
+		{"gets and lists are answered from the watch cache, by requests for progress", "apiserver_watch_cache_consistent_read_total", []string{`success="true"`, `fallback="false"`}},
+		{"watches ask for no previous values", "kubernetes_feature_enabled", []string{`name="WatchFromStorageWithoutPrevKV"`}},
 		{"lists are streamed", "etcd_requests_total", []string{`operation="listStream"`}},
 	} {
 		n := s.metric(want.metric, want.labels...)

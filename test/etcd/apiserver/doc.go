@@ -8,5 +8,6 @@
 // With -etcd, the tests run against etcd.
 //
 // The package is a separate module, so that it has exactly the dependencies of the
-// Kubernetes release. muster is built separately.
+// Kubernetes release. It needs a later Go than muster, which the Makefile names. muster is
+// built separately.
 package apiserver

@@ -19,6 +19,9 @@ const sigterm, sigkill = syscall.SIGTERM, syscall.SIGKILL
 
 // testFaults writes continuously while members and the API server are killed or stopped.
 // Every acknowledged write must be stored and delivered to watchers.
+//
+// The API server watches without previous values, and serves gets and lists from its cache. If a
+// member left out an event, the API server would not notice, and would serve the old object.
 func testFaults(t *testing.T, ms *members, s *server) {
 	namespace(t, s, "faults")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -36,6 +39,16 @@ func testFaults(t *testing.T, ms *members, s *server) {
 	}{
 		{"the leader is killed", func() { ms.restart(sigkill, ms.leader()) }},
 		{"a follower is killed", func() { ms.restart(sigkill, ms.follower()) }},
+		{"a follower misses a compaction", func() {
+			m, leader := ms.follower(), ms.leader()
+			m.end(sigkill)
+			missed := leader.number("etcd_debugging_mvcc_current_revision")
+			await(t, "the server compacts", 6*compaction+time.Minute, func() bool {
+				return leader.number("etcd_debugging_mvcc_compact_revision") > missed
+			})
+			m.start()
+			m.ready()
+		}},
 		{"each member is ended in turn", func() {
 			for _, m := range ms.all {
 				ms.restart(sigterm, m)
@@ -61,9 +74,12 @@ func testFaults(t *testing.T, ms *members, s *server) {
 				t.Fatal(err)
 			}
 			holds(t, "the list", list.Items, w.acked)
+			for _, text := range w.stale {
+				t.Error(text)
+			}
 			await(t, "the informer has been told of all of it", 2*time.Minute, func() bool {
 				for name, value := range w.acked {
-					if m, err := told.Get(name); err != nil || m.Data["k0"] != value {
+					if m, err := told.Get(name); valueOf(m, err) != value {
 						return false
 					}
 				}
@@ -89,6 +105,20 @@ func (s *server) restart(how syscall.Signal) {
 	s.ready()
 }
 
+// deleted stands for the value of an object that doesn't exist.
+const deleted = ""
+
+// valueOf returns the value in the result of a get.
+func valueOf(m *core.ConfigMap, err error) string {
+	switch {
+	case apierrors.IsNotFound(err):
+		return deleted
+	case err != nil:
+		return err.Error()
+	}
+	return m.Data["k0"]
+}
+
 func holds(t *testing.T, what string, items []core.ConfigMap, want map[string]string) {
 	t.Helper()
 	have := map[string]string{}
@@ -110,7 +140,7 @@ func holds(t *testing.T, what string, items []core.ConfigMap, want map[string]st
 }
 
 // writes records the acknowledged writes and the errors of concurrent writers. Each writer
-// keeps creating and updating objects, and retries each write until it is acknowledged.
+// keeps creating, updating and deleting objects, and retries each write until it is acknowledged.
 type writes struct {
 	stop chan struct{}
 	done sync.WaitGroup
@@ -118,6 +148,7 @@ type writes struct {
 	mu     sync.Mutex
 	acked  map[string]string // by object, what it holds
 	errors map[string]int    // by text
+	stale  []string          // describes each get that missed an acknowledged write
 }
 
 func write(ctx context.Context, s *server, by string) *writes {
@@ -131,7 +162,7 @@ func write(ctx context.Context, s *server, by string) *writes {
 				case <-ctx.Done():
 					return
 				default:
-					w.one(ctx, s, fmt.Sprintf("%s-%d-%d", digest(by), writer, i))
+					w.one(ctx, s, fmt.Sprintf("%s-%d-%d", digest(by), writer, i), i%2 == 1)
 				}
 			}
 		})
@@ -139,8 +170,8 @@ func write(ctx context.Context, s *server, by string) *writes {
 	return w
 }
 
-// one creates an object and changes it.
-func (w *writes) one(ctx context.Context, s *server, name string) {
+// one creates an object, changes it, deletes it if remove is set, and reads it back.
+func (w *writes) one(ctx context.Context, s *server, name string, remove bool) {
 	maps := s.client.CoreV1().ConfigMaps("faults")
 	w.until(ctx, name, "made", func(ctx context.Context) error {
 		_, err := maps.Create(ctx, configMap(name, "made"), meta.CreateOptions{})
@@ -152,6 +183,28 @@ func (w *writes) one(ctx context.Context, s *server, name string) {
 	w.until(ctx, name, "changed", func(ctx context.Context) error {
 		_, err := maps.Update(ctx, configMap(name, "changed"), meta.UpdateOptions{})
 		return err
+	})
+	want := "changed"
+	if remove {
+		want = deleted
+		w.until(ctx, name, want, func(ctx context.Context) error {
+			if err := maps.Delete(ctx, name, meta.DeleteOptions{}); !apierrors.IsNotFound(err) {
+				return err
+			}
+			return nil // by an attempt that nobody acknowledged
+		})
+	}
+	w.until(ctx, name, want, func(ctx context.Context) error {
+		m, err := maps.Get(ctx, name, meta.GetOptions{})
+		if err != nil && !apierrors.IsNotFound(err) {
+			return err
+		}
+		if got := valueOf(m, err); got != want {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.stale = append(w.stale, fmt.Sprintf("a get of %s returns %q after %q was acknowledged", name, got, want))
+		}
+		return nil
 	})
 }
 

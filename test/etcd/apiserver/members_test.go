@@ -2,8 +2,10 @@ package apiserver
 
 import (
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -42,7 +44,7 @@ func startProgram(t *testing.T, ca *authority, program ...string) *members {
 	}
 	for _, m := range ms.all {
 		own, peer := ms.ca.issue(t, m.name), ms.ca.issue(t, m.name+"-peer")
-		m.process = newProcess(t, m.name, append(program, // as in getEtcdCommand of kubeadm 1.37
+		m.process = newProcess(t, m.name, append(program, // as in getEtcdCommand of kubeadm 1.38
 			"--advertise-client-urls=https://"+m.client, "--cert-file="+own.cert, "--client-cert-auth=true",
 			"--data-dir="+filepath.Join(t.TempDir(), "etcd"), "--feature-gates=InitialCorruptCheck=true",
 			"--initial-advertise-peer-urls=https://"+m.peer, "--initial-cluster="+strings.Join(list, ","),
@@ -58,7 +60,13 @@ func startProgram(t *testing.T, ca *authority, program ...string) *members {
 	return ms
 }
 
-func buildMuster(t *testing.T) string { return build(t, "../../..", "./cmd/muster") }
+// buildMuster returns the path of the muster that the Makefile has built, or else builds one.
+func buildMuster(t *testing.T) string {
+	if path := os.Getenv("COMPAT_MUSTER"); path != "" {
+		return path
+	}
+	return build(t, "../../..", "./cmd/muster")
+}
 
 // build builds a package of the module in dir, and returns the path of the program.
 func build(t *testing.T, dir, pkg string) string {
@@ -90,6 +98,12 @@ func (m *member) metric(name string) string {
 		}
 	}
 	return ""
+}
+
+// number returns the value of the member's named metric, or 0.
+func (m *member) number(name string) float64 {
+	n, _ := strconv.ParseFloat(m.metric(name), 64)
+	return n
 }
 
 // leader waits until the cluster has a leader, and returns the leader.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -15,48 +16,58 @@ var (
 	only    = flag.String("only", "", "which of Kubernetes' tests to run, as go test's -run")
 )
 
-// packages lists the Kubernetes packages to test: the etcd storage layer and the watch
-// cache. With -short, only the first is tested.
-var packages = []string{"k8s.io/apiserver/pkg/storage/etcd3", "k8s.io/apiserver/pkg/storage/cacher"}
+const (
+	storage    = "k8s.io/apiserver/pkg/storage"
+	etcd3      = storage + "/etcd3"
+	testServer = etcd3 + "/testserver"
+)
 
-// elsewhere matches the tests to skip. They don't test the server, and either are slow or
-// need an in-process etcd.
-const elsewhere = "^(TestPrepareKey|TestCompactorAndLeaseManagerMetrics)$"
-
-// TestStorage runs the tests of Kubernetes' storage layer.
+// TestStorage runs the tests of Kubernetes' storage layer. With -short, it runs only those of the package etcd3.
 func TestStorage(t *testing.T) {
-	args := []string{"test", "-trimpath", "-vet=off", "-count=1", "-timeout=20m", "-skip=" + elsewhere, "-run=" + *only}
-	served := filepath.Join(t.TempDir(), "served")
-	env := append(os.Environ(), "COMPAT_MUSTER="+build(t), "COMPAT_SERVED="+served)
+	args := []string{"test", "-trimpath", "-vet=off", "-count=1", "-timeout=20m", "-run=" + *only}
+	muster := build(t)
 	if *against == "muster" {
 		args = append(args, "-modfile="+patched(t))
 	}
-	tested := packages
-	if testing.Short() {
-		tested = packages[:1]
+	tested := []string{etcd3}
+	if !testing.Short() {
+		tested = packagesWithEtcd(t)
 	}
 	for _, pkg := range tested {
-		cmd := exec.Command("go", append(args, pkg)...)
-		cmd.Env = env
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			t.Errorf("%v\n%s", err, out)
-			continue
-		}
-		t.Logf("%s", out)
-		if *against == "muster" {
-			servedByMuster(t, pkg, served)
-		}
+		t.Run(strings.TrimPrefix(pkg, storage+"/"), func(t *testing.T) {
+			served := filepath.Join(t.TempDir(), "served")
+			cmd := exec.Command("go", append(args, pkg)...)
+			cmd.Env = append(os.Environ(), "COMPAT_MUSTER="+muster, "COMPAT_SERVED="+served)
+			out, err := cmd.CombinedOutput()
+			if t.Logf("%s", out); err != nil {
+				t.Error(err)
+			}
+			// All packages use the same test server, but some start it seldom or never.
+			if *against == "muster" && pkg == etcd3 {
+				servedByMuster(t, served)
+			}
+		})
 	}
 }
 
-// servedByMuster fails the test unless muster served the requests of pkg's tests. It reads
-// and then deletes the file notes, which recordServed wrote.
-func servedByMuster(t *testing.T, pkg, notes string) {
+// packagesWithEtcd returns the packages of the storage layer whose tests can start etcd. A fixed list would miss
+// the tests that a release of Kubernetes moves to a new package.
+func packagesWithEtcd(t *testing.T) []string {
+	const format = `{{range .Deps}}{{if eq . "` + testServer + `"}}{{$.ForTest}}{{end}}{{end}}`
+	out, err := exec.Command("go", "list", "-e", "-test", "-f", format, storage+"/...").Output()
+	packages := slices.Compact(slices.Sorted(strings.FieldsSeq(string(out))))
+	if err != nil || !slices.Contains(packages, etcd3) {
+		t.Fatalf("the packages whose tests can start etcd are %q: %v", packages, err)
+	}
+	return packages
+}
+
+// servedByMuster fails the test unless muster served the requests of the tests. It reads
+// the file notes, which recordServed wrote.
+func servedByMuster(t *testing.T, notes string) {
 	text, err := os.ReadFile(notes)
 	if err != nil {
-		t.Errorf("no test of %s ended a muster: %v", pkg, err)
-		return
+		t.Fatalf("no test ended a muster: %v", err)
 	}
 	musters, calls := 0, 0
 	for line := range strings.Lines(string(text)) {
@@ -67,16 +78,17 @@ func servedByMuster(t *testing.T, pkg, notes string) {
 		}
 		musters, calls = musters+1, calls+n
 	}
-	t.Logf("%s: %d musters answered %d calls", pkg, musters, calls)
+	t.Logf("%d musters answered %d calls", musters, calls)
 	if *only == "" && (musters < 50 || calls < 1000) {
-		t.Errorf("%s: %d musters answered %d calls: too few to have served these tests", pkg, musters, calls)
-	}
-	if err := os.Remove(notes); err != nil {
-		t.Fatal(err)
+		t.Error("these are too few to have served the tests")
 	}
 }
 
+// build returns the path of the muster that the Makefile has built, or else builds one.
 func build(t *testing.T) string {
+	if path := os.Getenv("COMPAT_MUSTER"); path != "" {
+		return path
+	}
 	out := filepath.Join(t.TempDir(), "muster")
 	cmd := exec.Command("go", "build", "-ldflags=-w", "-o", out, "./cmd/muster")
 	cmd.Dir = "../../.."

@@ -35,9 +35,13 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// buildEtcd builds muster under the name etcd, and returns its path.
+// buildEtcd returns the path of muster under the name etcd. It builds muster unless the Makefile has done so.
 func buildEtcd(t *testing.T) string {
 	path := filepath.Join(t.TempDir(), "etcd")
+	if built := os.Getenv("COMPAT_MUSTER"); built != "" {
+		must(t, os.Symlink(built, path))
+		return path
+	}
 	build := exec.Command("go", "-C", "../../../..", "build", "-ldflags=-w", "-o", path, "./cmd/muster")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build muster: %v\n%s", err, out)

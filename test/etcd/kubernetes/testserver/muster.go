@@ -5,6 +5,7 @@ package testserver
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net/http"
@@ -18,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/kubernetes"
 	"go.etcd.io/etcd/server/v3/embed"
@@ -25,20 +27,33 @@ import (
 	storagetesting "k8s.io/apiserver/pkg/storage/testing"
 )
 
-// NewTestConfig returns the default configuration. Tests change the fields that they
-// need.
-func NewTestConfig(testing.TB) *embed.Config { return embed.NewConfig() }
+// T is the type through which Kubernetes' tests pass themselves.
+type T = testing.TB
 
 // RunEtcd starts a single-member muster cluster and returns a client for it. The member is
-// stopped when the test ends. All settings in cfg are ignored except the progress
-// notification interval.
-func RunEtcd(t testing.TB, cfg *embed.Config) *kubernetes.Client {
+// stopped when the test ends. Of the settings that the tweaks change, only the progress
+// notification interval and the certificates for clients are used.
+func RunEtcd(t T, tweaks ...func(*embed.Config)) *kubernetes.Client {
 	t.Helper()
+	cfg := embed.NewConfig()
+	for _, tweak := range tweaks {
+		tweak(cfg)
+	}
 	dir := t.TempDir()
 	args := []string{"serve", "--single", "--name=n1", "--data-dir=" + filepath.Join(dir, "data"),
 		"--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0"}
-	if cfg != nil && cfg.WatchProgressNotifyInterval != 0 {
+	if cfg.WatchProgressNotifyInterval != 0 {
 		args = append(args, "--watch-progress-notify-interval="+cfg.WatchProgressNotifyInterval.String())
+	}
+	var tlsConfig *tls.Config
+	if !cfg.ClientTLSInfo.Empty() {
+		files := copyCertificates(t, cfg.ClientTLSInfo, dir)
+		var err error
+		if tlsConfig, err = files.ClientConfig(); err != nil {
+			t.Fatal(err)
+		}
+		args = append(args, "--tls-cert="+files.CertFile, "--tls-key="+files.KeyFile, "--tls-ca="+files.TrustedCAFile,
+			"--tls-client-auth")
 	}
 	logName := filepath.Join(dir, "log")
 	log, err := os.Create(logName)
@@ -52,15 +67,19 @@ func RunEtcd(t testing.TB, cfg *embed.Config) *kubernetes.Client {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		recordServed(t, logName)
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 		if text, err := os.ReadFile(logName); err == nil && t.Failed() {
 			t.Logf("muster said:\n%s", text)
 		}
 	})
+	url := clientAddr(t, logName)
+	if tlsConfig == nil { // with TLS, the log has the scheme
+		url = "http://" + url
+	}
+	t.Cleanup(func() { recordServed(t, url, tlsConfig) })
 	client, err := kubernetes.New(clientv3.Config{
-		Endpoints: []string{"http://" + clientAddr(t, logName)}, DialTimeout: 10 * time.Second, Logger: zap.NewNop(),
+		Endpoints: []string{url}, TLS: tlsConfig, DialTimeout: 10 * time.Second, Logger: zap.NewNop(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -79,13 +98,26 @@ func RunEtcd(t testing.TB, cfg *embed.Config) *kubernetes.Client {
 	return client
 }
 
+// copyCertificates copies the files to dir, and returns the copies. A test may delete its own
+// files before recordServed connects.
+func copyCertificates(t T, files transport.TLSInfo, dir string) transport.TLSInfo {
+	if err := os.CopyFS(dir, os.DirFS(filepath.Dir(files.CertFile))); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []*string{&files.CertFile, &files.KeyFile, &files.TrustedCAFile} {
+		*name = filepath.Join(dir, filepath.Base(*name))
+	}
+	return files
+}
+
 // served matches the lines of muster's metrics that count handled gRPC calls.
 var served = regexp.MustCompile(`(?m)^grpc_server_handled_total\{.*\} ([0-9]+)$`)
 
 // recordServed appends the test's name and the number of gRPC calls that muster has handled
-// to the file named by $COMPAT_SERVED. logName is the path of muster's log.
-func recordServed(t testing.TB, logName string) {
-	resp, err := http.Get("http://" + clientAddr(t, logName) + "/metrics")
+// to the file named by $COMPAT_SERVED. url is muster's client URL.
+func recordServed(t testing.TB, url string, tlsConfig *tls.Config) {
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: tlsConfig, DisableKeepAlives: true}}
+	resp, err := client.Get(url + "/metrics")
 	if err != nil {
 		t.Errorf("ask muster what it served: %v", err)
 		return
