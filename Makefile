@@ -52,13 +52,12 @@ LINT_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/golangci-lint/checkout$(sub
 # The memory limit bounds the linter's heap if GOGC is high, as in CI.
 LINT := GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run --config $(CURDIR)/.golangci.yml
 # The linter analyzes all that a module imports. In one workspace, it analyzes the common imports only once. The
-# modules' go.sum files cover all code that it reads. The tests of Kubernetes are checked only at full depth.
+# modules' go.sum files cover all code that it reads. For the tests of Kubernetes, see vet-kubernetes.
 LINTED := . ./bench ./hashicorp ./test/containers ./test/etcd ./tools/release
 WORKSPACE := GOWORK=$(CURDIR)/bin/lint.work GOSUMDB=off
 lint: $(LINTER) ## run the linters of .golangci.yml
 	mkdir -p bin && rm -f bin/lint.work && $(WORKSPACE) go work init $(LINTED)
 	$(WORKSPACE) $(LINT) $(LINTED:%=%/...)
-	$(call depth,,$(MAKE) vet-kubernetes)
 # The linter is pinned in a module of its own, so that its dependencies stay out of ours.
 bin/golangci-lint: tools/go.mod tools/go.sum
 	go -C tools build -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint

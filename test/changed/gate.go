@@ -38,6 +38,7 @@ var gate = []check{
 	command("make bench-test"),
 	command("make compat-releases"),
 	{args: []string{"make", "comparison"}, programs: "kube-apiserver", optional: true},
+	command("make vet-kubernetes"),
 	installed("make compat-kubernetes", "kube-apiserver"),
 	command("make compat-apiserver"),
 	asRoot("make kubeadm-test", "kubeadm containerd"),

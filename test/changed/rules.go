@@ -202,7 +202,7 @@ var rules = []rule{
 		run:   []check{secondTier("compat-kubernetes")},
 	},
 	{suite: "test/etcd/apiserver", run: []check{secondTier("compat-apiserver")}},
-	{files: kubernetesModules, run: []check{command("make vet-kubernetes")}},
+	{files: kubernetesModules, run: []check{secondTier("vet-kubernetes")}},
 	{code: "statemachine", files: "hashicorp", run: []check{moduleTargets["hashicorp"]}},
 	{code: "typed", files: "test/containers", run: []check{moduleTargets["test/containers"]}},
 	{files: "go.* bench/go.* bench/Makefile bench/etcdserver", run: []check{moduleTargets["bench"]}},
