@@ -16,9 +16,20 @@ type HashFunc func(ctx context.Context, member cluster.NodeID) (hash uint64, ok 
 // AskAll requests every other member's hash concurrently, and compares the results with this member's own. Members that
 // don't respond within the timeout count as silent.
 func AskAll(ctx context.Context, st *cluster.Status, own uint64, timeout time.Duration, hashOf HashFunc) Verdict {
-	s := newSurvey(ctx, st, hashOf)
+	s := StartAll(ctx, st, hashOf)
 	defer s.Close()
+	return s.AwaitAll(own, timeout)
+}
+
+// StartAll is the first half of [AskAll], so that the caller can compute its own hash meanwhile. The caller must call Close.
+func StartAll(ctx context.Context, st *cluster.Status, hashOf HashFunc) *Survey {
+	s := newSurvey(ctx, st, hashOf)
 	s.ask(len(s.unasked))
+	return s
+}
+
+// AwaitAll is the second half of [AskAll].
+func (s *Survey) AwaitAll(own uint64, timeout time.Duration) Verdict {
 	return s.await(own, timeout, func(Verdict) bool { return false })
 }
 

@@ -35,6 +35,8 @@ type response struct {
 type HashStore interface {
 	// HashKV returns the hash of the keys as of a revision; 0 stands for the current one.
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
+	// Revision returns the current revision and the compacted one, which is 0 if there was no compaction.
+	Revision() (current, compacted int64)
 	// HashState returns the applied index and a hash of the store's unversioned (non-MVCC) state.
 	HashState(ctx context.Context) (sum uint32, index uint64, err error)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -24,11 +25,13 @@ const (
 	// member in the list starts it after this delay, the second after twice this delay, and so on.
 	stagger = 2 * time.Second
 	// The pause between two comparisons is pauseFactor times as long as hashing the keys takes, within these limits.
-	// Beyond longPause, it grows five times as fast; see pauseAfter.
+	// Beyond longPause, it grows five times as fast, up to an hour; see pauseAfter.
 	pauseFactor = 200
 	minPause    = 10 * time.Second
 	longPause   = 30 * time.Second
-	maxPause    = time.Hour
+	maxPause    = 24 * time.Hour
+	// maxThrottle is the longest total time for which a hash sleeps. Compacted history is not deleted during a hash.
+	maxThrottle = 2 * time.Minute
 	// hashSpeed is an upper bound on the bytes of the store that a member hashes per second.
 	hashSpeed = 500 << 20
 	// askTimeout is the timeout for requests that read no keys.
@@ -45,8 +48,7 @@ type patience struct {
 var (
 	forCaller = patience{timeout: askTimeout, retry: shortRetry}
 	// inBackground is for periodic comparisons. It throttles the other members' scans, which all run at the same time
-	// and would otherwise delay commits. This member's own scan comes first, and is not throttled: the longer it takes,
-	// the more likely a compaction makes the hashes incomparable.
+	// and would otherwise delay commits. This member's own scan is not throttled, because it measures the cost of a hash.
 	inBackground = patience{timeout: askTimeout, retry: shortRetry, throttle: 10}
 )
 
@@ -128,14 +130,21 @@ func (m *HashMonitor) isDue() bool {
 	if time.Now().Before(next) || m.responding.Load() > 0 {
 		return false
 	}
-	return time.Since(compared) >= pauseAfter(time.Duration(1000*m.Size()/hashSpeed)*time.Millisecond)
+	return time.Since(compared) >= pauseAfter(m.leastHashTime())
+}
+
+// leastHashTime returns a lower bound on the time that hashing the keys takes.
+func (m *HashMonitor) leastHashTime() time.Duration {
+	return time.Duration(1000*m.Size()/hashSpeed) * time.Millisecond
 }
 
 // pauseAfter returns the time until the next comparison, if hashing the keys takes the given time. A small store is
-// compared often. For a large one, hashing takes little more than 0.1 % of a core.
+// compared often. For a large one, hashing takes little more than 0.1 % of the time. The pause exceeds an hour only to
+// keep that share below 1 %.
 func pauseAfter(hashing time.Duration) time.Duration {
 	pause := pauseFactor * hashing
-	return min(pause+4*max(0, pause-longPause), maxPause)
+	pause = min(pause+4*max(0, pause-longPause), time.Hour)
+	return min(max(pause, 100*hashing), maxPause)
 }
 
 // CompareNow compares the data hashes of all responding members, and returns an error if any are known to differ.
@@ -192,19 +201,37 @@ func (m *HashMonitor) compareKeys(ctx context.Context, p patience) (compare.Verd
 		if _, err := m.Node.ReadIndex(ctx); err != nil {
 			return compare.Verdict{}, err
 		}
+		var at kv.KeysHash // what the other members were asked for
+		var survey *compare.Survey
+		var mayPause time.Duration
+		askOthers := func(expected time.Duration) {
+			mayPause = min(time.Duration(p.throttle)*expected, maxThrottle)
+			survey = compare.StartAll(ctx, m.Node.Status(), keysAt(m.Node, at, p.retry, mayPause))
+		}
+		// A compaction before the others begin makes the hashes incomparable, and a member that is not asked soon starts
+		// its own comparison. So the others wait for this member's hash only if the store is small.
+		if least := m.leastHashTime(); least > stagger/2 {
+			current, compacted := m.Store.Revision()
+			at = kv.KeysHash{Revision: current, Compacted: cmp.Or(compacted, -1)}
+			askOthers(max(least, time.Duration(m.hashTime.Load())))
+			defer survey.Close()
+		}
 		start := time.Now()
-		own, err := m.Store.HashKV(ctx, 0)
+		own, err := m.Store.HashKV(ctx, at.Revision)
 		if err != nil {
 			return compare.Verdict{}, err
 		}
 		took := time.Since(start)
 		m.hashTime.Store(int64(took))
-		mayPause := time.Duration(p.throttle) * took
+		if survey == nil || own.Compacted != at.Compacted {
+			at = own
+			askOthers(took)
+			defer survey.Close()
+		}
 		// If the hashes differ, this function runs a second time to confirm that. Don't throttle that second
 		// comparison, because a member with wrong data may remain the leader until it ends.
 		p.throttle = 0
-		hashOf := keysAt(m.Node, own, p.retry, mayPause)
-		return compare.AskAll(ctx, m.Node.Status(), uint64(own.Sum), 20*took+mayPause+p.timeout, hashOf), nil
+		return survey.AwaitAll(uint64(own.Sum), 20*took+mayPause+p.timeout), nil
 	})
 }
 

@@ -95,6 +95,8 @@ func (m *monitored) HashKV(ctx context.Context, rev int64) (kv.KeysHash, error) 
 	return kv.KeysHash{Sum: c.keys, Revision: 100, Compacted: c.compacted}, nil
 }
 
+func (m *monitored) Revision() (current, compacted int64) { return 100, max(m.get().compacted, 0) }
+
 func (m *monitored) HashState(context.Context) (uint32, uint64, error) {
 	c := m.get()
 	return c.state, uint64(200 - c.lag + c.compacted), nil
@@ -214,6 +216,28 @@ func TestMembersThatPauseAreComparedOnce(t *testing.T) {
 		for _, m := range all {
 			m.lock.Lock()
 			if took := m.Compared().Sub(began); took < 10*time.Second || m.hashing != time.Second {
+				t.Errorf("member %d was compared after %v, and has hashed for %v", m.id, took, m.hashing)
+			}
+			m.lock.Unlock()
+		}
+	})
+}
+
+// Kubernetes compacts every five minutes, and a hash of a large store on a slow disk takes longer than that.
+func TestLargeStoreIsComparedOnceDespiteCompactions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := condition{bytes: 30 << 30, hashTime: 6 * time.Minute, compacted: -1, busy: true}
+		all := startMonitors(t, c, c, c)
+		began := time.Now()
+		for c.compacted = 1; time.Since(began) < 3*time.Hour; c.compacted++ {
+			time.Sleep(5 * time.Minute)
+			for _, m := range all {
+				m.set(c)
+			}
+		}
+		for _, m := range all {
+			m.lock.Lock()
+			if took := m.Compared().Sub(began); took != stagger+c.hashTime+maxThrottle || m.hashing != c.hashTime {
 				t.Errorf("member %d was compared after %v, and has hashed for %v", m.id, took, m.hashing)
 			}
 			m.lock.Unlock()

@@ -57,7 +57,7 @@ func HashService(m *service.Member, monitor bool, check HashSchedule) service.Se
 // monitored is true, it raises none for learners outside the voter zones: they stop serving clients on their own,
 // whereas an alarm would stop all writes.
 func checkForAlarm(ctx context.Context, m *service.Member, x *HashMonitor, monitored bool) {
-	const timeout = 10 * time.Minute // each member reads its whole store
+	timeout := 10*time.Minute + 40*x.leastHashTime() // each member reads its whole store, perhaps from a slow disk
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	verdict, err := x.compareKeys(ctx, patience{timeout: timeout, retry: longRetry})

@@ -73,7 +73,7 @@ func TestCheck(t *testing.T) {
 			}
 			return RespondWithHash(ctx, n, req[1:])
 		}
-		m := HashMonitor{Node: n, Store: n}
+		m := HashMonitor{Node: n, Store: n, Size: func() int64 { return 0 }}
 		if got, err := m.compareKeys(t.Context(), patience{timeout: time.Hour, retry: time.Microsecond}); err != nil || !slices.Equal(got.Wrong, c.want) {
 			t.Errorf("%s: %v, %v, want %v", c.name, got, err, c.want)
 		}
