@@ -9,6 +9,8 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -188,6 +190,37 @@ func TestListsAreComplete(t *testing.T) {
 			if synctest.Wait(); r.api.cfg.Budget.Stats().Used != 0 {
 				t.Errorf("limit %d: memory stays reserved", limit)
 			}
+		}
+	})
+}
+
+// scanCounter counts the reads of ranges, including those that only measure a response.
+type scanCounter struct {
+	Store
+	scans atomic.Int64
+}
+
+func (s *scanCounter) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
+	s.scans.Add(1)
+	return s.Store.RangeWithin(ctx, r, maxBytes)
+}
+
+func TestListThatExceedsTheGuessIsReadTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var store scanCounter
+		r := newRig(t, func(c *Config) {
+			store.Store, c.Store, c.Budget = c.Store, &store, budget.New(4<<20, slog.New(slog.DiscardHandler))
+		})
+		c := r.client(t)
+		const keys = 10
+		for i := range keys {
+			if _, err := c.Put(t.Context(), fmt.Sprint("p", i, strings.Repeat("k", 100_000)), ""); err != nil {
+				t.Fatal(err)
+			}
+		}
+		resp, err := c.Get(t.Context(), "p", clientv3.WithPrefix(), clientv3.WithKeysOnly())
+		if err != nil || len(resp.Kvs) != keys || store.scans.Load() != 2 {
+			t.Errorf("%d scans, want 2; error: %v", store.scans.Load(), err)
 		}
 	})
 }

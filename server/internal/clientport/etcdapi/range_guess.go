@@ -20,11 +20,16 @@ const (
 // time of a paginated read, and doubles that of a keys-only read. For these two kinds, readRange first guesses the
 // size, and tries a single pass if the budget has that much memory to spare.
 func (s *Server) readRange(ctx context.Context, r *pb.RangeRequest) (resp *pb.RangeResponse, err error) {
+	var needed int64 // known if the guess was too small
 	if guess := s.guessBytes(r); guess > budget.Small {
 		resp, err = s.readInSpareMemory(ctx, r, guess)
+		needed, err = neededBy(err)
 	}
 	if resp == nil && err == nil {
 		err = s.fit(ctx, r.GetKey(), r.GetRangeEnd(), func(allowed int64) (_ int64, err error) {
+			if needed > allowed {
+				return needed, nil
+			}
 			resp, err = s.rangeWithin(ctx, r, allowed)
 			return neededBy(err)
 		})
@@ -57,7 +62,7 @@ func (s *Server) guessBytes(r *pb.RangeRequest) int64 {
 }
 
 // readInSpareMemory reads a range using at most n bytes of memory. It returns nil, nil if the memory budget can't spare
-// n bytes, or if the response needs more.
+// n bytes, and a kv.SizeError if the response needs more.
 func (s *Server) readInSpareMemory(ctx context.Context, r *pb.RangeRequest, n int64) (*pb.RangeResponse, error) {
 	held := s.Account(ctx, budget.Unary, r.GetKey(), r.GetRangeEnd()).TryReserve(n)
 	if held == nil {
@@ -70,7 +75,6 @@ func (s *Server) readInSpareMemory(ctx context.Context, r *pb.RangeRequest, n in
 	} else {
 		held.Release()
 	}
-	_, err = neededBy(err)
 	return resp, err
 }
 
