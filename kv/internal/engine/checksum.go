@@ -56,6 +56,11 @@ type checkedFile struct {
 }
 
 func (f *checkedFile) open(disk vfs.FS, opts []vfs.OpenOption) (err error) {
+	if isBlobFile(f.name) {
+		// Pebble turns the kernel's read-ahead off, and its own starts again whenever a scan or a merge returns to a
+		// file. The kernel reads ahead only after consecutive blocks, so it adds little to single gets.
+		opts = nil
+	}
 	f.File, err = disk.Open(f.name, opts...)
 	switch {
 	case !isBlobFile(f.name):
@@ -88,6 +93,15 @@ func (f checkedFile) ReadAt(b []byte, off int64) (n int, err error) {
 		return err
 	})
 	return n, err
+}
+
+// prefetchBytes is the size of the aligned pieces in which a file is read ahead.
+const prefetchBytes = 128 << 10
+
+// Prefetch implements vfs.File. It extends the range to the end of a piece. Otherwise each page of a list would read
+// only the few blocks by which its range exceeds that of the previous page.
+func (f checkedFile) Prefetch(off, n int64) error {
+	return f.File.Prefetch(off, n+prefetchBytes-1-(off+n-1)%prefetchBytes)
 }
 
 // readChecked reads from the file, and stops the engine if it meets damage.
