@@ -282,12 +282,12 @@ func TestHashOfALargeStoreReadsACheckpoint(t *testing.T) {
 		t.Errorf("hash of the snapshot: %v, %v; want %v", info.Hash, err, want)
 	}
 
-	h := newHash()
+	h := new(checksum)
 	must(t, readToHash(t.Context(), d.Store, func(db *engine.Database, r pebble.Reader, st *engine.State) error {
 		return errors.Join(d.Restore("snapshot", d.index), hashVersions(t.Context(), h, db, r, st.Current, st.Compacted))
 	}))
-	if h.Sum32() != want.Sum {
-		t.Errorf("hash during Restore: %d, want %d", h.Sum32(), want.Sum)
+	if h.sum != want.Sum {
+		t.Errorf("hash during Restore: %d, want %d", h.sum, want.Sum)
 	}
 	must(t, d.Close())
 	for dir, want := range map[string]int{"kv": 2, "snapshot": 1} {

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"hash"
 	"hash/crc32"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -41,9 +40,9 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 		case rev > st.Current:
 			return ErrFutureRev
 		}
-		h := newHash()
+		h := new(checksum)
 		err := hashVersions(ctx, h, d, sn, out.Revision, out.Compacted)
-		out.Sum = h.Sum32()
+		out.Sum = h.sum
 		return err
 	})
 	return out, err
@@ -56,14 +55,14 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 	err = readToHash(ctx, s, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		rev = st.Current
-		h := newHash()
+		h := new(checksum)
 		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
 			return err
 		}
 		if err := hashUnversioned(ctx, h, sn, mvcc.UnversionedSpaces()); err != nil {
 			return fmt.Errorf("hash of revision %d: %w", rev, err)
 		}
-		sum = h.Sum32()
+		sum = h.sum
 		return nil
 	})
 	return sum, rev, err
@@ -74,7 +73,7 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err error) {
 	err = readToHash(ctx, s, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		rev = st.Current
-		h := newHash()
+		h := new(checksum)
 		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
 			return err
 		}
@@ -84,7 +83,7 @@ func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err err
 		if err := hashUnversioned(ctx, h, sn, mvcc.AuthSpace()); err != nil {
 			return fmt.Errorf("hash of revision %d: %w", rev, err)
 		}
-		sum = h.Sum32()
+		sum = h.sum
 		return nil
 	})
 	return sum, rev, err
@@ -100,10 +99,10 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 		if st.Unfinished {
 			return nil
 		}
-		h := newHash()
+		h := new(checksum)
 		hashInts(h, st.Current, st.Compacted)
 		err := hashUnversioned(ctx, h, sn, mvcc.ComparedSpaces())
-		sum, index = h.Sum32(), st.Applied
+		sum, index = h.sum, st.Applied
 		return err
 	})
 	return sum, index, err
@@ -180,125 +179,16 @@ func withSnapshot(s *Store, f func(*engine.Database, pebble.Reader, *engine.Stat
 	return f(h.Database, sn, st)
 }
 
-// history selects which key versions a scan includes at the compacted revision.
-type history bool
-
-const (
-	readable   history = false // the versions that a range can return
-	withEvents history = true  // also the deletes and overwritten puts that a watch receives
-)
-
-// eachVersion visits the key versions up to revision rev, until visit fails. It skips compacted versions that are still
-// on disk, so the result is the same on all members. db must be a Pebble snapshot, or the caller must hold an
-// engine.Handle, so that no version is deleted during the scan.
-func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h history, visit func(mvcc.Change) error) error {
-	return scanVersions(ctx, db, rev, compacted, func(c mvcc.Change, isReadable bool) error {
-		if isReadable || h == withEvents {
-			return visit(c)
-		}
-		return nil
-	})
-}
-
-// scanVersions is like eachVersion, and includes the key versions that only watches can still read. It also tells visit
-// whether a range request can return each version.
-func scanVersions(ctx context.Context, db pebble.Reader, rev, compacted int64, visit func(c mvcc.Change, isReadable bool) error) error {
-	lower, upper := mvcc.VersionBounds()
-	return scanVersionsBetween(ctx, db, lower, upper, rev, compacted, visit)
-}
-
-// scanVersionsBetween is like scanVersions, for the key versions or index entries between two Pebble keys.
-func scanVersionsBetween(
-	ctx context.Context, db pebble.Reader, lower, upper []byte, rev, compacted int64, visit func(mvcc.Change, bool) error,
-) error {
-	var r mvcc.Reader // used to decode versions
-	var seen []byte   // the last key that has a version at the compacted revision
-	var left int      // bytes until the iterator is replaced
-	next := lower
-	step := func(it *pebble.Iterator) (bool, error) {
-		if left <= 0 {
-			next = bytes.Clone(it.Key())
-			return false, nil
-		}
-		c, err := r.Decode(it)
-		if err = cmp.Or(err, ctx.Err()); err != nil {
-			return false, err
-		}
-		left -= mvcc.BatchBytes(c.Key, c.Value)
-		isReadable := c.Main > compacted || !c.Deleted() && !bytes.Equal(c.Key, seen)
-		if c.Main == compacted {
-			seen = append(seen[:0], c.Key...)
-		}
-		if (isReadable || c.Main == compacted) && c.Main <= rev {
-			err = visit(c, isReadable)
-		}
-		if c.Main < compacted { // older versions of this key can't be read any more
-			it.NextPrefix()
-		} else {
-			it.Next()
-		}
-		return true, err
-	}
-	for next != nil {
-		lower, next, left = next, nil, iteratorBytes
-		if err := mvcc.VisitEntries(db, lower, upper, step); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// iteratorBytes is how much scanVersions reads before it reopens its iterator. An open iterator pins old SSTables, so
-// without this limit a slow reader could double the store's size on disk.
-const iteratorBytes = 8 << 20
-
-// hashVersions writes to h the key versions that can be read at revision rev or before. r is a view of d. The scan is
-// throttled only if ctx comes from [wait.AllowPauses].
-func hashVersions(ctx context.Context, h hash.Hash32, d *engine.Database, r pebble.Reader, rev, compacted int64) error {
-	pace := d.PaceScan(wait.PausesAllowed(ctx))
-	versions := newVersionHash(h, rev, compacted)
-	err := eachVersion(ctx, r, rev, compacted, readable, func(c mvcc.Change) error {
-		versions.add(&c)
-		pace(len(c.Key) + len(c.Value))
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("hash of revision %d: %w", rev, err)
-	}
-	return nil
-}
-
-// versionHash computes the checksum of [Store.HashKV].
-type versionHash struct {
-	hash.Hash32
-	head []byte // reused buffer
-}
-
-func newVersionHash(h hash.Hash32, rev, compacted int64) *versionHash {
-	hashInts(h, rev, compacted)
-	return &versionHash{Hash32: h}
-}
-
-func (h *versionHash) add(c *mvcc.Change) {
-	h.head = h.head[:0]
-	for _, i := range [...]int64{int64(len(c.Key)), c.Main, int64(c.Sub), c.Create, c.Version, c.Lease, int64(len(c.Value))} {
-		h.head = binary.LittleEndian.AppendUint64(h.head, uint64(i))
-	}
-	h.head = append(h.head, c.Key...)
-	h.Write(h.head)
-	h.Write(c.Value)
-}
-
 // hashUnversioned writes to h the records that have no revisions, such as leases and
 // users. The event log is omitted because it can be derived from the keys. The state
 // record is omitted because even no-op entries change its applied index.
-func hashUnversioned(ctx context.Context, h hash.Hash32, r pebble.Reader, spaces []byte) error {
+func hashUnversioned(ctx context.Context, h *checksum, r pebble.Reader, spaces []byte) error {
 	for _, space := range spaces {
 		err := engine.Scan(r, []byte{space}, []byte{space + 1}, func(key, value []byte) error {
 			if !bytes.Equal(key, engine.StateKey) {
 				hashInts(h, int64(len(key)), int64(len(value)))
-				h.Write(key)
-				h.Write(value)
+				h.add(key)
+				h.add(value)
 			}
 			return ctx.Err()
 		})
@@ -309,12 +199,17 @@ func hashUnversioned(ctx context.Context, h hash.Hash32, r pebble.Reader, spaces
 	return nil
 }
 
-func newHash() hash.Hash32 { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }
+// checksum is the CRC-32C of the bytes that were added to it.
+type checksum struct{ sum uint32 }
 
-func hashInts(h hash.Hash32, ints ...int64) {
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func (h *checksum) add(b []byte) { h.sum = crc32.Update(h.sum, castagnoli, b) }
+
+func hashInts(h *checksum, ints ...int64) {
 	var b [8]byte
 	for _, i := range ints {
 		binary.LittleEndian.PutUint64(b[:], uint64(i))
-		h.Write(b[:])
+		h.add(b[:])
 	}
 }

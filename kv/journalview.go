@@ -64,12 +64,12 @@ const progressBytes = 4 << 20
 // Versions implements [journal.View].
 func (v *journalView) Versions(ctx context.Context, visit func(etcdsnap.Change) error, progress func(percent int)) (uint32, error) {
 	st := v.state
-	h := newVersionHash(newHash(), st.Current, st.Compacted)
+	h := newVersionHash(new(checksum), st.Current, st.Compacted)
 	kv := &mvccpb.KeyValue{}
 	var unreported, percent int
 	err := scanVersions(ctx, v.snapshot, st.Current, st.Compacted, func(c mvcc.Change, isReadable bool) error {
 		if isReadable { // as in hashVersions
-			h.add(&c)
+			h.addVersion(h.checksum, &c)
 		}
 		if unreported += mvcc.BatchBytes(c.Key, c.Value); unreported >= progressBytes && progress != nil {
 			unreported, percent = 0, max(percent, v.percentBefore(c.Key))
@@ -83,7 +83,7 @@ func (v *journalView) Versions(ctx context.Context, visit func(etcdsnap.Change) 
 	if progress != nil {
 		progress(100)
 	}
-	return h.Sum32(), nil
+	return h.sum, nil
 }
 
 // percentBefore estimates the percentage of the stored key versions that sort before key, from 0 to 99.

@@ -336,7 +336,7 @@ func (c *copier) filter(t *copiedTable) (err error) {
 	}
 	out := tableCopy{c: c, table: t}
 	var buf []byte
-	var reader mvcc.Reader
+	var reader mvcc.ScanValues
 	err = c.scan(t, func(key pebble.InternalKey, lazy pebble.LazyValue) error {
 		keep := !mvcc.IsBefore(key.UserKey, c.compacted)
 		if isSet(key) && (!keep || t.covered) {
@@ -363,7 +363,7 @@ func (c *copier) filter(t *copiedTable) (err error) {
 		}
 		return out.add(key, value)
 	})
-	return cmp.Or(err, view.Close(), values.Close(), out.finish())
+	return cmp.Or(err, view.Close(), reader.Close(), values.Close(), out.finish())
 }
 
 // writeOthers copies leases, users and the other records that are neither key versions nor index entries to new

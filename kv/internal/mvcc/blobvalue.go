@@ -1,45 +1,73 @@
 package mvcc
 
 import (
+	"cmp"
+	"context"
+	"sync/atomic"
+
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable/blob"
+
+	"github.com/musterhq/muster/internal/descriptors"
 )
 
-// Value returns the stored value at the iterator's position. The value is valid until the iterator moves.
+// ScanValues reads the values of one iterator that moves forward. The zero value is ready to use. The caller must close
+// it before the iterator, and must not fetch values from the iterator in another way.
 //
 // Neighbouring keys often have their values in different blob files, so a scan returns to each block several times. In
-// Pebble 2.1, an iterator holds the blocks of only five files, and a full cache evicts a new block at the next insertion
-// unless the block has had a hit. The scan would then read and decompress each block twice. To prevent that, Value causes a
-// cache hit: if the scan has moved to another blob file and missed the cache, Value fetches the value again.
-// As a side effect, a scan that is larger than the cache evicts frequently used blocks.
-func (r *Reader) Value(it *pebble.Iterator) ([]byte, error) {
-	lazy := it.LazyValue().Fetcher
-	if lazy == nil {
-		return it.ValueAndErr()
-	}
-	fetcher, isBlob := lazy.Fetcher.(*blob.ValueFetcher)
-	previous := r.blobFile
-	if r.blobFile = uint64(lazy.BlobFileID); !isBlob || r.uncached || previous == 0 || previous == r.blobFile {
-		return it.ValueAndErr()
-	}
-	// Allow a third fetch: the value's block and the blob file's index block can evict each other from the cache.
-	for range 3 {
-		before := missedBytes(it)
-		if value, err := it.ValueAndErr(); err != nil || missedBytes(it) == before {
-			return value, err
-		}
-		// Close releases the blocks that the fetcher holds. Pebble documents a closed fetcher as unusable, but in 2.1,
-		// Close only resets it.
-		if err := fetcher.Close(); err != nil {
-			return nil, err
-		}
-	}
-	r.uncached = true // the memtables leave no room for the block, so repeated fetches would only add reads
-	return it.ValueAndErr()
+// Pebble 2.1, an iterator holds the current blocks of only five files, and a full cache evicts a new block at once. The
+// scan would read and decompress each block twice, and the second read would evict blocks that other clients use. So
+// ScanValues gives each blob file a fetcher of its own, which holds that file's current block.
+type ScanValues struct {
+	unused   *blob.ValueFetcher            // a copy of the iterator's fetcher from before its first use
+	fetchers map[uint64]*blob.ValueFetcher // by the ID of the blob file
 }
 
-// missedBytes returns the size of the blocks that an iterator has not found in the cache.
-func missedBytes(it *pebble.Iterator) uint64 {
-	stats := it.Stats().InternalStats
-	return stats.BlockBytes - stats.BlockBytesInCache
+// maxSharedValue is the size in bytes above which a value is the last of its block, so that holding the block is useless.
+const maxSharedValue = 32 << 10
+
+// openFetchers is the number of fetchers of all scans in the process. It is limited, because each holds an open file.
+var openFetchers atomic.Int64
+
+// Value returns the stored value at the iterator's position. The value is valid until the iterator moves.
+func (s *ScanValues) Value(it *pebble.Iterator) ([]byte, error) {
+	lazy := it.LazyValue()
+	fetcher := s.fetcherFor(it, lazy.Fetcher)
+	if fetcher == nil {
+		return it.ValueAndErr()
+	}
+	value, _, err := fetcher.FetchHandle(context.Background(), lazy.ValueOrHandle, lazy.Fetcher.BlobFileID, uint32(lazy.Len()), nil)
+	return value, err
+}
+
+// fetcherFor returns the fetcher for the blob file of a value, or nil if the iterator must fetch the value itself.
+func (s *ScanValues) fetcherFor(it *pebble.Iterator, value *pebble.LazyFetcher) *blob.ValueFetcher {
+	if value == nil {
+		return nil
+	}
+	// Pebble doesn't export what is needed to initialize a fetcher, but a copy of an unused one is equivalent. A copy of
+	// a used one would release the same blocks twice.
+	own, isBlob := value.Fetcher.(*blob.ValueFetcher)
+	if isBlob && s.unused == nil && it.Stats().InternalStats.SeparatedPointValue.ValueBytesFetched == 0 {
+		s.unused, s.fetchers = new(*own), map[uint64]*blob.ValueFetcher{}
+	}
+	if !isBlob || s.unused == nil || value.Attribute.ValueLen > maxSharedValue {
+		return nil
+	}
+	file := uint64(value.BlobFileID)
+	if s.fetchers[file] == nil && openFetchers.Load() < int64(descriptors.Process.Tables()) {
+		openFetchers.Add(1)
+		s.fetchers[file] = new(*s.unused)
+	}
+	return s.fetchers[file]
+}
+
+// Close releases the files and blocks that s holds. Afterwards s can be used with another iterator.
+func (s *ScanValues) Close() (err error) {
+	for _, f := range s.fetchers {
+		err = cmp.Or(f.Close(), err)
+		openFetchers.Add(-1)
+	}
+	*s = ScanValues{}
+	return err
 }

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -11,22 +12,22 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
-// interleavedBlobs describes a database in which neighbouring keys have their values in different blob files.
-type interleavedBlobs struct {
-	files, keys, valueBytes int
-	cacheBytes              int64
-	memTableBytes           int // the part of the cache that is not available for blocks
-}
+const (
+	interleavedFiles = 20
+	interleavedKeys  = 8000
+)
 
-// scan creates the database, reads all its values with read, and returns the bytes that were not found in the cache.
-func (b interleavedBlobs) scan(t *testing.T, read func(*pebble.Iterator) ([]byte, error)) (missed uint64) {
+func interleavedValue(key []byte) []byte { return bytes.Repeat(key, 250) }
+
+// openInterleaved returns a database in which neighbouring keys have their values in different blob files.
+func openInterleaved(t *testing.T, cacheBytes int64) *pebble.DB {
+	depth.NoRace(t)
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	valueOf := func(key []byte) []byte { return bytes.Repeat(key, b.valueBytes/len(key)) }
 	o := &pebble.Options{
 		FS:                          vfs.NewMem(),
 		FormatMajorVersion:          pebble.FormatValueSeparation,
@@ -38,51 +39,71 @@ func (b interleavedBlobs) scan(t *testing.T, read func(*pebble.Iterator) ([]byte
 	}
 	db, err := pebble.Open("db", o)
 	check(err)
-	for file := range b.files {
-		for i := file; i < b.keys; i += b.files {
+	for file := range interleavedFiles {
+		for i := file; i < interleavedKeys; i += interleavedFiles {
 			key := fmt.Appendf(nil, "%04d", i)
-			check(db.Set(key, valueOf(key), pebble.NoSync))
+			check(db.Set(key, interleavedValue(key), pebble.NoSync))
 		}
 		check(db.Flush())
 	}
 	check(db.Close())
 
-	o.Cache, o.ReadOnly = pebble.NewCache(b.cacheBytes), true
+	o.Cache, o.ReadOnly = pebble.NewCache(cacheBytes), true
 	defer o.Cache.Unref()
-	defer o.Cache.Reserve(b.memTableBytes)()
 	db, err = pebble.Open("db", o)
 	check(err)
-	check(VisitEntries(db, nil, nil, func(it *pebble.Iterator) (bool, error) {
-		value, err := read(it)
-		if !bytes.Equal(value, valueOf(it.Key())) {
-			t.Fatalf("key %s has a wrong value (%v)", it.Key(), err)
-		}
-		missed = missedBytes(it)
-		return it.Next(), err
-	}))
-	check(db.Close())
-	return missed
+	t.Cleanup(func() { check(db.Close()) }) // fails if a fetcher is still open
+	return db
 }
 
-// Reader.Value reuses a closed blob.ValueFetcher. This test fails if a new version of Pebble breaks that.
+// scanInterleaved checks the values of the keys below upper. It returns the bytes of the blocks that it has requested
+// from the cache, and of those that it has missed there.
+func scanInterleaved(t *testing.T, db *pebble.DB, upper []byte, first func(*pebble.Iterator)) (requested, missed uint64) {
+	it, err := db.NewIter(&pebble.IterOptions{UpperBound: upper})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var values ScanValues
+	if it.First(); first != nil {
+		first(it)
+	}
+	for ; it.Valid(); it.Next() {
+		if value, err := values.Value(it); !bytes.Equal(value, interleavedValue(it.Key())) {
+			t.Errorf("key %s has a wrong value (%v)", it.Key(), err)
+			break
+		}
+	}
+	stats := it.Stats().InternalStats
+	if err := errors.Join(values.Close(), it.Close()); err != nil || openFetchers.Load() != 0 {
+		t.Fatalf("%d fetchers are open; error: %v", openFetchers.Load(), err)
+	}
+	return stats.BlockBytes, stats.BlockBytes - stats.BlockBytesInCache
+}
+
+// ScanValues copies Pebble's blob.ValueFetcher. This test fails if a new version of Pebble breaks that.
 func TestAScanOfManyBlobFilesReadsEachBlockOnce(t *testing.T) {
-	depth.NoRace(t)
-	scan := func(cacheBytes int64) uint64 {
-		return interleavedBlobs{files: 10, keys: 8000, valueBytes: 1000, cacheBytes: cacheBytes}.scan(t, new(Reader).Value)
-	}
-	if all, got := scan(64<<20), scan(2<<20); all == 0 || got > all*11/10 {
-		t.Errorf("with a small cache, the scan has read %d bytes of %d", got, all)
+	_, all := scanInterleaved(t, openInterleaved(t, 64<<20), nil, nil)
+	if requested, _ := scanInterleaved(t, openInterleaved(t, 1), nil, nil); all == 0 || requested > all*11/10 {
+		t.Errorf("without a cache, the scan has read %d bytes of %d", requested, all)
 	}
 }
 
-func TestAScanDoesNotRepeatReadsIfTheCacheRefusesBlocks(t *testing.T) {
-	depth.NoRace(t)
-	for name, b := range map[string]interleavedBlobs{
-		"memtables take the cache":  {files: 3, keys: 3000, valueBytes: 1000, cacheBytes: 16 << 20, memTableBytes: 16 << 20},
-		"values larger than shards": {files: 3, keys: 24, valueBytes: 1 << 20, cacheBytes: 19 << 20, memTableBytes: 16 << 20},
-	} {
-		if plain, got := b.scan(t, (*pebble.Iterator).ValueAndErr), b.scan(t, new(Reader).Value); got > plain*5/4 {
-			t.Errorf("%s: Value has read %d bytes, and Pebble alone %d", name, got, plain)
-		}
+func TestAScanLeavesFrequentlyUsedBlocksInTheCache(t *testing.T) {
+	db, hotEnd := openInterleaved(t, 4<<20), []byte("0400")
+	_, all := scanInterleaved(t, db, hotEnd, nil)
+	scanInterleaved(t, db, hotEnd, nil)
+	scanInterleaved(t, db, nil, nil)
+	if _, missed := scanInterleaved(t, db, hotEnd, nil); missed > all/10 {
+		t.Errorf("the scan has evicted %d bytes of %d", missed, all)
 	}
+}
+
+// The copy of a used fetcher would release its blocks twice. This test fails if Pebble's statistics hide the use.
+func TestScanValuesDoesNotCopyAUsedFetcher(t *testing.T) {
+	scanInterleaved(t, openInterleaved(t, 1), []byte("0400"), func(it *pebble.Iterator) {
+		var values ScanValues
+		if it.Value(); values.fetcherFor(it, it.LazyValue().Fetcher) != nil {
+			t.Fatal("the fetcher was copied")
+		}
+	})
 }

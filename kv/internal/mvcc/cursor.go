@@ -58,7 +58,7 @@ func (c *Cursor) Next() bool {
 			return false
 		}
 	}
-	c.Change, c.Err = c.r.Decode(c.it)
+	c.Change, c.Err = c.r.DecodeWith(c.it, c.r.values.Value)
 	return c.Err == nil
 }
 

@@ -83,10 +83,8 @@ type Reader struct {
 
 	point  *pebble.Iterator // used by Get; opened on first use
 	cursor Cursor
-	work   int // of all scans since the last yield; see WorkPerYield
-
-	blobFile uint64 // ID of the blob file that held the last large value; 0 if there was none
-	uncached bool   // the cache has not kept a block of a blob file; see Value
+	values ScanValues // of the cursor's iterator
+	work   int        // of all scans since the last yield; see WorkPerYield
 }
 
 // Buffers holds scratch space for keys, which a [Reader] reuses between calls.
@@ -109,13 +107,14 @@ func (b *Buffers) Trim() {
 
 // Close closes the reader's iterators, and ends its scan. The reader can be used again
 // afterwards, and then sees what was written in the meantime.
-func (r *Reader) Close() (err error) {
+func (r *Reader) Close() error {
+	err := r.values.Close()
 	for _, it := range [...]*pebble.Iterator{r.point, r.cursor.it} {
 		if it != nil {
 			err = cmp.Or(it.Close(), err)
 		}
 	}
-	r.point, r.cursor, r.blobFile, r.uncached = nil, Cursor{}, 0, false
+	r.point, r.cursor = nil, Cursor{}
 	return err
 }
 
@@ -181,12 +180,8 @@ func (r *Reader) Previous(c *Change) (_ *mvccpb.KeyValue, err error) {
 	}
 	defer func() { err = cmp.Or(closer.Close(), err) }() // only Close reports a failure to read a blob file
 	prev := Change{Key: c.Key, Revision: c.Replaced}
-	var ok bool
-	if prev.Meta, prev.Value, ok = SplitValue(stored, prev.Main); !ok {
-		return nil, errInvalidValue(prev.Key, prev.Main)
-	}
-	if prev.Deleted() {
-		return nil, nil
+	if err := prev.SetStored(stored); err != nil || prev.Deleted() {
+		return nil, err
 	}
 	return prev.KeyValue(), nil
 }
@@ -208,25 +203,48 @@ func (r *Reader) LoadValue(c *Change) error {
 }
 
 // Decode decodes the key version or the index entry at the iterator's position.
-func (r *Reader) Decode(it *pebble.Iterator) (c Change, err error) {
-	var ok bool
-	key := it.Key()
-	if c.Key, r.user, c.Revision, ok = SplitVersion(key, r.user); !ok {
-		return Change{}, errNoVersion(key)
+func (r *Reader) Decode(it *pebble.Iterator) (Change, error) {
+	return r.DecodeWith(it, (*pebble.Iterator).ValueAndErr)
+}
+
+// DecodeWith is like [Reader.Decode], but gets the stored value from fetch, which usually is [ScanValues.Value].
+func (r *Reader) DecodeWith(it *pebble.Iterator, fetch func(*pebble.Iterator) ([]byte, error)) (c Change, err error) {
+	if c.Key, c.Revision, err = r.DecodeKey(it); err != nil {
+		return Change{}, err
 	}
-	stored, err := r.Value(it)
+	stored, err := fetch(it)
+	if err == nil {
+		err = c.SetStored(stored)
+	}
 	if err != nil {
 		return Change{}, err
 	}
-	c.Meta, c.Value, ok = SplitValue(stored, c.Main)
-	if ok && key[0] == indexSpace && !c.Deleted() {
+	if it.Key()[0] == indexSpace && !c.Deleted() {
 		length, n := binary.Uvarint(c.Value)
-		c.Value, c.omitted, ok = nil, int(length), n > 0 && length <= math.MaxInt32
-	}
-	if !ok {
-		return Change{}, errInvalidValue(c.Key, c.Main)
+		if n <= 0 || length > math.MaxInt32 {
+			return Change{}, errInvalidValue(c.Key, c.Main)
+		}
+		c.Value, c.omitted = nil, int(length)
 	}
 	return c, nil
+}
+
+// DecodeKey returns the user key and the revision at the iterator's position.
+func (r *Reader) DecodeKey(it *pebble.Iterator) (key []byte, at Revision, err error) {
+	var ok bool
+	if key, r.user, at, ok = SplitVersion(it.Key(), r.user); !ok {
+		return nil, Revision{}, errNoVersion(it.Key())
+	}
+	return key, at, nil
+}
+
+// SetStored sets c.Meta and c.Value from the stored value of the key version c. c.Value aliases the input.
+func (c *Change) SetStored(stored []byte) error {
+	var ok bool
+	if c.Meta, c.Value, ok = SplitValue(stored, c.Main); !ok {
+		return errInvalidValue(c.Key, c.Main)
+	}
+	return nil
 }
 
 func errInvalidValue(key []byte, main int64) error {
