@@ -20,7 +20,7 @@ import (
 // ScanValues gives each blob file a fetcher of its own, which holds that file's current block.
 type ScanValues struct {
 	unused   *blob.ValueFetcher            // a copy of the iterator's fetcher from before its first use
-	fetchers map[uint64]*blob.ValueFetcher // by the ID of the blob file
+	fetchers map[uint64]*blob.ValueFetcher // by the ID of the blob file; nil until the iterator is known to be unused
 }
 
 // maxSharedValue is the size in bytes above which a value is the last of its block, so that holding the block is useless.
@@ -46,12 +46,19 @@ func (s *ScanValues) fetcherFor(it *pebble.Iterator, value *pebble.LazyFetcher) 
 		return nil
 	}
 	// Pebble doesn't export what is needed to initialize a fetcher, but a copy of an unused one is equivalent. A copy of
-	// a used one would release the same blocks twice.
-	own, isBlob := value.Fetcher.(*blob.ValueFetcher)
-	if isBlob && s.unused == nil && it.Stats().InternalStats.SeparatedPointValue.ValueBytesFetched == 0 {
-		s.unused, s.fetchers = new(*own), map[uint64]*blob.ValueFetcher{}
+	// a used one would release the same blocks twice. The statistics also count the older versions that a table
+	// stores apart from their keys, so check them before the first such value too.
+	if s.fetchers == nil && it.Stats().InternalStats.SeparatedPointValue.ValueBytesFetched == 0 {
+		s.fetchers = map[uint64]*blob.ValueFetcher{}
 	}
-	if !isBlob || s.unused == nil || value.Attribute.ValueLen > maxSharedValue {
+	own, isBlob := value.Fetcher.(*blob.ValueFetcher)
+	if !isBlob || s.fetchers == nil {
+		return nil
+	}
+	if s.unused == nil {
+		s.unused = new(*own)
+	}
+	if value.Attribute.ValueLen > maxSharedValue {
 		return nil
 	}
 	file := uint64(value.BlobFileID)

@@ -17,7 +17,17 @@ const (
 	interleavedKeys  = 8000
 )
 
-func interleavedValue(key []byte) []byte { return bytes.Repeat(key, 250) }
+func interleavedKey(i int, main int64) []byte {
+	return AppendSuffix(AppendPrefix(nil, fmt.Appendf(nil, "%04d", i)), Revision{Main: main})
+}
+
+// interleavedValue returns a value that goes to a blob file only at revision 1.
+func interleavedValue(key []byte) []byte {
+	if at, _ := revisionOf(key); at.Main > 1 {
+		return key
+	}
+	return bytes.Repeat(key, 1000/len(key))
+}
 
 // openInterleaved returns a database in which neighbouring keys have their values in different blob files.
 func openInterleaved(t *testing.T, cacheBytes int64) *pebble.DB {
@@ -30,6 +40,7 @@ func openInterleaved(t *testing.T, cacheBytes int64) *pebble.DB {
 	}
 	o := &pebble.Options{
 		FS:                          vfs.NewMem(),
+		Comparer:                    NewComparer(),
 		FormatMajorVersion:          pebble.FormatValueSeparation,
 		DisableAutomaticCompactions: true,
 		L0StopWritesThreshold:       100,
@@ -39,9 +50,13 @@ func openInterleaved(t *testing.T, cacheBytes int64) *pebble.DB {
 	}
 	db, err := pebble.Open("db", o)
 	check(err)
+	for main := range int64(2) { // the table stores the older version apart from its key
+		key := interleavedKey(0, main+2)
+		check(db.Set(key, interleavedValue(key), pebble.NoSync))
+	}
 	for file := range interleavedFiles {
 		for i := file; i < interleavedKeys; i += interleavedFiles {
-			key := fmt.Appendf(nil, "%04d", i)
+			key := interleavedKey(i, 1)
 			check(db.Set(key, interleavedValue(key), pebble.NoSync))
 		}
 		check(db.Flush())
@@ -89,7 +104,7 @@ func TestAScanOfManyBlobFilesReadsEachBlockOnce(t *testing.T) {
 }
 
 func TestAScanLeavesFrequentlyUsedBlocksInTheCache(t *testing.T) {
-	db, hotEnd := openInterleaved(t, 4<<20), []byte("0400")
+	db, hotEnd := openInterleaved(t, 4<<20), interleavedKey(400, 1)
 	_, all := scanInterleaved(t, db, hotEnd, nil)
 	scanInterleaved(t, db, hotEnd, nil)
 	scanInterleaved(t, db, nil, nil)
@@ -100,9 +115,9 @@ func TestAScanLeavesFrequentlyUsedBlocksInTheCache(t *testing.T) {
 
 // The copy of a used fetcher would release its blocks twice. This test fails if Pebble's statistics hide the use.
 func TestScanValuesDoesNotCopyAUsedFetcher(t *testing.T) {
-	scanInterleaved(t, openInterleaved(t, 1), []byte("0400"), func(it *pebble.Iterator) {
+	scanInterleaved(t, openInterleaved(t, 1), interleavedKey(400, 1), func(it *pebble.Iterator) {
 		var values ScanValues
-		if it.Value(); values.fetcherFor(it, it.LazyValue().Fetcher) != nil {
+		if it.SeekGE(interleavedKey(1, 1)); it.Value() == nil || values.fetcherFor(it, it.LazyValue().Fetcher) != nil {
 			t.Fatal("the fetcher was copied")
 		}
 	})
