@@ -20,8 +20,7 @@ func TestListOfAssumptionsAboutPebbleIsComplete(t *testing.T) {
 	for _, p := range parseTree(t) {
 		for _, f := range p.files {
 			name := filepath.ToSlash(p.fset.File(f.Pos()).Name())
-			if strings.HasSuffix(name, "_test.go") || strings.Contains(name, "/testkit/") ||
-				name == "kv/internal/mvcc/blobvalue.go" {
+			if strings.HasSuffix(name, "_test.go") || strings.Contains(name, "/testkit/") {
 				continue
 			}
 			source, err := os.ReadFile(name)
