@@ -122,10 +122,13 @@ func (s *Store) sizes() (total, used, held int64) {
 	measure(s, func(d *engine.Database, m *pebble.Metrics) {
 		total, used, held = int64(m.DiskSpaceUsage())+d.Unflushed.Load(), usedBytes(d, m), 0
 		if content := d.ContentBound(m); content < used {
-			if st := d.State.Load(); st.Journal.Holds(st.Compacted) {
+			st := d.State.Load()
+			if st.Journal.Holds(st.Compacted) {
 				held = used - content
 			}
-			total, used = content, content
+			if used = content; st.Journal.Version > 0 { // backups were on at some time
+				total = content
+			}
 		}
 	})
 	return total, used, held

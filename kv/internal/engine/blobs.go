@@ -39,7 +39,8 @@ type blobState struct {
 	reclaiming atomic.Int32 // number of running calls of Engine.RewriteBlobs
 	rewrite    rewriteState
 
-	afterPurge atomic.Pointer[float64] // if not nil, replaces maxGarbage; see Engine.startBlobRewrites
+	intoLastLevel atomic.Bool             // the latest merge that has begun writes to the last level
+	afterPurge    atomic.Pointer[float64] // if not nil, replaces maxGarbage; see Engine.startBlobRewrites
 
 	hidden  atomic.Pointer[error] // see blobWriter
 	objects objstorage.Provider   // Pebble's list of files; set before the first merge, which may precede Database.DB
@@ -61,7 +62,9 @@ func (e *Engine) separation(d *Database) pebble.ValueSeparationPolicy {
 		TargetGarbageRatio:    maxGarbage,
 		RewriteMinimumAge:     math.MinInt64, // the age is negative if the clock of the file's writer was ahead
 	}
-	if e.compactionLacksSpace() || d.load.hurried.Load() > 0 { // writing the values again needs time and space
+	// Writing the values again needs time and space. Database.mergeAll would do it once for each level.
+	passingThrough := d.scheduler.held.Load() > 0 && !d.blobs.intoLastLevel.Load()
+	if e.compactionLacksSpace() || d.load.hurried.Load() > 0 || passingThrough {
 		p.MaxBlobReferenceDepth = math.MaxInt32
 	}
 	if d.blobs.reclaiming.Load() > 0 {

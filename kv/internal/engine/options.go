@@ -76,6 +76,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	// values in blob files.
 	copy(o.TargetFileSizes[:], []int64{16 << 20, 8 << 20, 16 << 20, 16 << 20})
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return e.separation(d) }
+	o.EventListener.CompactionBegin = func(i pebble.CompactionInfo) { d.blobs.intoLastLevel.Store(i.Output.Level == lastLevel) }
 	o.EventListener.BlobFileRewriteBegin = func(i pebble.BlobFileRewriteInfo) {
 		d.blobs.rewrite.name.Store(new(fileName(uint64(i.Input.DiskFileNum), blobSuffix)))
 	}

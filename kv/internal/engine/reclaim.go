@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -25,6 +26,8 @@ const (
 	// reclaimStep is about how many bytes are merged at once. It bounds the extra disk space, because old tables are
 	// deleted only after their replacements are written. It also lets Pebble's own merges run between two steps.
 	reclaimStep = 128 << 20
+	// lastLevel is the number of Pebble's last level.
+	lastLevel = 6
 	// reclaimPause is the shortest time between two checks for deleted versions.
 	reclaimPause = time.Second
 	// reclaimRetry is the time after a failure until the next check.
@@ -33,9 +36,9 @@ const (
 
 // unmerged describes the deleted versions that are still in the tables of a database.
 type unmerged struct {
-	purgedTo int64  // the purge up to this compacted revision is included
-	bytes    int64  // their size before compression
-	newest   uint64 // no tombstone has a higher sequence number
+	purgedTo int64         // the purge up to this compacted revision is included
+	bytes    int64         // their size before compression
+	newest   pebble.SeqNum // no tombstone has a higher sequence number
 }
 
 // reclaimLoop frees space after each purge, until the purger stops.
@@ -72,7 +75,7 @@ func (p *purger) reclaim(purgedTo int64) error {
 	}
 	if m := d.Metrics(); u.bytes > (LiveBytes(m)-Garbage(m))/deletedShare {
 		// A merge must keep the versions that an open Pebble snapshot can read, and no later merge would return to them.
-		for s := d.Metrics().Snapshots; s.Count > 0 && uint64(s.EarliestSeqNum) <= u.newest; s = d.Metrics().Snapshots {
+		for s := d.Metrics().Snapshots; s.Count > 0 && s.EarliestSeqNum <= u.newest; s = d.Metrics().Snapshots {
 			if err := wait.Sleep(p.ctx, reclaimPause); err != nil {
 				return err
 			}
@@ -106,11 +109,11 @@ func (p *purger) measureUnmerged(purgedTo int64) (*unmerged, error) {
 			if hasVersions {
 				entries += props.NumEntries - props.NumDeletions
 			}
-			if level == len(levels)-1 || props.NumDeletions == 0 { // a merge doesn't rewrite the last level alone
+			if level == lastLevel || props.NumDeletions == 0 { // a merge doesn't rewrite the last level alone
 				continue
 			}
 			u.bytes += int64(props.RawPointTombstoneKeySize + props.RawPointTombstoneValueSize)
-			u.newest = max(u.newest, uint64(t.LargestSeqNum))
+			u.newest = max(u.newest, t.LargestSeqNum)
 			if hasVersions {
 				unsized += props.NumDeletions - props.NumRangeDeletions - props.NumSizedDeletions
 			}
@@ -153,29 +156,47 @@ func (e *Engine) Reclaim(ctx context.Context, d *Database) error {
 	return err
 }
 
-// mergeAll merges all tables into the last level, one range of keys at a time.
+// mergeAll merges all flushed data into the last level, one range of keys at a time.
 func (d *Database) mergeAll(ctx context.Context) error {
 	levels, err := d.DB.SSTables()
 	if err != nil {
 		return err
 	}
-	defer d.scheduler.holdRound()()
-	m := d.Metrics()
-	weight := 1 + m.BlobFiles.LiveSize/(m.Table.Local.LiveSize+1) // a merge may also write the values in blob files again
-	bounds, size := [][]byte{{0}}, uint64(0)
-	for _, table := range levels[len(levels)-1] { // the last level has most of the data, in the order of keys
-		if size >= reclaimStep {
-			bounds, size = append(bounds, bytes.Clone(table.Smallest.UserKey)), 0
-		}
-		size += table.Size * weight
+	var newest pebble.SeqNum
+	for _, t := range slices.Concat(levels...) {
+		newest = max(newest, t.LargestSeqNum)
 	}
-	bounds = append(bounds, []byte{0xff})
-	for i := 1; i < len(bounds); i++ {
-		if err := d.DB.Compact(ctx, bounds[i-1], bounds[i], true); err != nil {
-			return fmt.Errorf("merge the tables of database %s: %w", d.name, err)
+	defer d.scheduler.holdRound()()
+	bounds := stepBounds(levels[lastLevel], d.Metrics())
+	for i := 1; i < len(bounds) && err == nil; i++ {
+		// A step merges whole tables, and so may also do the work of the next steps. Skip those. They would rewrite the
+		// same part of the last level again, only for the few keys that were written meanwhile.
+		if levels, err = d.DB.SSTables(pebble.WithKeyRangeFilter(bounds[i-1], bounds[i])); err != nil {
+			break
 		}
+		isOld := func(t pebble.SSTableInfo) bool { return t.SmallestSeqNum <= newest }
+		if slices.ContainsFunc(slices.Concat(levels[:lastLevel]...), isOld) {
+			err = d.DB.Compact(ctx, bounds[i-1], bounds[i], true)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("merge the tables of database %s: %w", d.name, err)
 	}
 	return nil
+}
+
+// stepBounds returns ascending keys that divide a database into ranges of about reclaimStep bytes. tables are those of
+// the last level, which has most of the data.
+func stepBounds(tables []pebble.SSTableInfo, m *pebble.Metrics) [][]byte {
+	weight := 1 + m.BlobFiles.LiveSize/(m.Table.Local.LiveSize+1) // a merge may also write the values in blob files again
+	bounds, size := [][]byte{{0}}, uint64(0)
+	for _, t := range tables {
+		if size >= reclaimStep {
+			bounds, size = append(bounds, bytes.Clone(t.Smallest.UserKey)), 0
+		}
+		size += t.Size * weight
+	}
+	return append(bounds, []byte{0xff})
 }
 
 // LiveBytes returns the size of the tables and blob files in use.
