@@ -377,8 +377,8 @@ func (s *Snapshots) send(x *raftpb.Message) {
 // new snapshot is taken if the current one exceeds the machine's size by a sixteenth plus snapshotSlack.
 const (
 	sizeCheckInterval = 10 * time.Second
-	snapshotSlack     = 64 << 20 // bytes
-	steadyBytes       = 8 << 20  // the state machine may shrink by that much between two checks
+	snapshotSlack     = 4 << 20   // bytes
+	steadyBytes       = 512 << 10 // the state machine may shrink by that much between two checks
 )
 
 // checkSize periodically measures the state machine. If it has shrunk to well below the size of the current snapshot,
