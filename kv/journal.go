@@ -46,11 +46,7 @@ func (j storeJournal) MeasureContent(ctx context.Context) (bytes int64, err erro
 
 // MinContent implements [journal.Space].
 func (j storeJournal) MinContent() (bytes int64) {
-	measure(j.s, func(d *engine.Database, m *pebble.Metrics) {
-		if history, ok := d.HistoryBound(m); ok && !j.WasEverOn() {
-			bytes = max(0, usedBytes(d, m)-history)
-		}
-	})
+	measure(j.s, func(d *engine.Database, m *pebble.Metrics) { bytes = minContent(d, m) })
 	return bytes
 }
 

@@ -42,7 +42,7 @@ func (d *driver) expectImage(fs vfs.FS, dir string, opt FoundingOptions, limit i
 	index, err := PrepareFounding(disk, "image", opt)
 	must(d, err)
 	must(d, ReadSnapshot(disk, "image", func(s *Store) error {
-		if size := s.Files().Bytes; size > limit {
+		if size := max(s.Files().Bytes, s.Used()); size > limit {
 			d.Errorf("the restored store has %d bytes, want at most %d", size, limit)
 		}
 		return nil

@@ -147,6 +147,53 @@ func TestSpaceOfAFewLargeValuesComesBack(t *testing.T) {
 	}
 }
 
+// A merge during a long read must keep the deleted versions, and moves them to the last level with their tombstones.
+func TestSpaceComesBackAfterAMergeDuringARead(t *testing.T) {
+	for _, format2 := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			d := openDriver(t, Options{FS: vfs.NewMem()})
+			d.engine().Separate.Store(format2)
+			d.putNumbered(0, 200, 600)
+			time.Sleep(time.Second)
+			must(t, d.Reclaim(t.Context()))
+			want := d.Used()
+			d.putNumbered(200, 203, 500_000)
+			must(t, d.Reclaim(t.Context()))
+			snapshot := d.engine().Live().DB.NewSnapshot()
+			d.discardNumbered(200, 203)
+			must(t, d.Purged(t.Context()))
+			must(t, d.mergeAll())
+			must(t, snapshot.Close())
+			d.expectSize(want)
+			if missing := d.checkNumbered(200, 600); len(missing) > 0 {
+				t.Errorf("the keys %q are missing", missing)
+			}
+		})
+	}
+}
+
+// Similar versions of a key compress well in a measurement, but not in different blob files. The quota must still
+// count their real size.
+func TestMeasurementDoesNotHideReadableVersions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := openDriver(t, Options{FS: vfs.NewMem()})
+		d.engine().Separate.Store(true)
+		for i := range 8 {
+			if d.putNumbered(0, 100, 2000); i == 0 {
+				d.compactAllBut(0)
+			}
+			time.Sleep(time.Second)
+			must(t, d.Reclaim(t.Context()))
+		}
+		wantTotal, wantUsed := d.Size()
+		_, err := d.JournalSpace().MeasureContent(t.Context())
+		must(t, err)
+		if total, used := d.Size(); total < wantTotal*9/10 || used < wantUsed*9/10 {
+			t.Errorf("%d of %d bytes are in use, and before the measurement %d of %d", used, total, wantUsed, wantTotal)
+		}
+	})
+}
+
 // The tombstones of earlier releases don't record a size.
 func TestSpaceComesBackAfterThePurgeOfAnEarlierRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -121,17 +121,29 @@ func (s *Store) Size() (total, used int64) {
 func (s *Store) sizes() (total, used, held int64) {
 	measure(s, func(d *engine.Database, m *pebble.Metrics) {
 		total, used, held = int64(m.DiskSpaceUsage())+d.Unflushed.Load(), usedBytes(d, m), 0
-		if content := d.ContentBound(m); content < used {
-			st := d.State.Load()
-			if st.Journal.Holds(st.Compacted) {
-				held = used - content
-			}
-			if used = content; st.Journal.Version > 0 { // backups were on at some time
-				total = content
-			}
+		// A measurement compresses the versions of a key together, so it can be far below their size in blob files.
+		content, st := max(d.ContentBound(m), minContent(d, m)), d.State.Load()
+		if content >= used {
+			return
+		}
+		if st.Journal.Holds(st.Compacted) {
+			held = used - content
+		}
+		if used = content; st.Journal.Version > 0 {
+			total = content
 		}
 	})
 	return total, used, held
+}
+
+// minContent estimates a lower bound on the size of d without compacted history. It returns 0 during a purge, and if
+// backups were ever on, because the size of the history is then unknown.
+func minContent(d *engine.Database, m *pebble.Metrics) int64 {
+	history, ok := d.HistoryBound(m)
+	if !ok || d.State.Load().Journal.Version > 0 {
+		return 0
+	}
+	return max(0, usedBytes(d, m)-history)
 }
 
 // measure calls f with the current database and its metrics, unless the store is not open. If a flush finishes

@@ -122,7 +122,7 @@ type Space interface {
 	// MeasureContent returns the store's size in bytes without compacted history and the backup journal. Afterwards,
 	// kv.Store.Size excludes the history that was compacted before the call. MeasureContent may read the whole store.
 	MeasureContent(ctx context.Context) (int64, error)
-	// MinContent estimates a lower bound on the result of MeasureContent, and reads nothing.
+	// MinContent estimates a lower bound on the store's size without compacted history. It reads no files.
 	MinContent() int64
 	// Held estimates the bytes of compacted history that stay on disk only for backups, as of the last call of
 	// MeasureContent.

@@ -47,7 +47,7 @@ func (e *Engine) rewriteEnded(d *Database, result pebble.BlobFileRewriteInfo) {
 	d.blobs.rewrite.input.Store(nil)
 	err := result.Err
 	if err == nil && result.Output.Size > result.Input.Size-result.Input.Size/minRewriteGain {
-		d.blobs.afterPurge.Store(nil)
+		d.blobs.afterPurge.Store(nil) // this file had the most garbage, so rewriting the others would free even less
 	}
 	if err == nil || errors.Is(err, pebble.ErrCancelledCompaction) {
 		return

@@ -40,7 +40,7 @@ type blobState struct {
 	rewrite    rewriteState
 
 	intoLastLevel atomic.Bool             // the latest merge that has begun writes to the last level
-	afterPurge    atomic.Pointer[float64] // if not nil, replaces maxGarbage; see Engine.startBlobRewrites
+	afterPurge    atomic.Pointer[float64] // if not nil, the share of garbage to use instead of maxGarbage; see Engine.startBlobRewrites
 
 	hidden  atomic.Pointer[error] // see blobWriter
 	objects objstorage.Provider   // Pebble's list of files; set before the first merge, which may precede Database.DB
@@ -62,7 +62,7 @@ func (e *Engine) separation(d *Database) pebble.ValueSeparationPolicy {
 		TargetGarbageRatio:    maxGarbage,
 		RewriteMinimumAge:     math.MinInt64, // the age is negative if the clock of the file's writer was ahead
 	}
-	// Writing the values again needs time and space. Database.mergeAll would do it once for each level.
+	// Writing the values again needs time and space. Engine.mergeAll would do it once for each level.
 	passingThrough := d.scheduler.held.Load() > 0 && !d.blobs.intoLastLevel.Load()
 	if e.compactionLacksSpace() || d.load.hurried.Load() > 0 || passingThrough {
 		p.MaxBlobReferenceDepth = math.MaxInt32

@@ -36,7 +36,7 @@ type load struct {
 
 func (l *load) now() int64 { return int64(time.Since(l.opened)) }
 
-// age returns a number that grows by one with each flush, and every five seconds.
+// age returns the number of flushes plus the number of five-second periods since the database was opened. See paceMerge.
 func (l *load) age() int64 { return l.flushes.Load() + l.now()/int64(5*time.Second) }
 
 // comesFirst reports whether the write load currently takes priority over background work.

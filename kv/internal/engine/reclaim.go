@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -16,11 +17,11 @@ import (
 // This file frees the space of purged history. A purge only writes tombstones. The deleted versions stay on disk until
 // a merge brings the two together, and without further writes Pebble would run no merge.
 //
-// Each tombstone records the size of what it deletes, and each table the sum for its tombstones. So the database itself
-// says how much a merge would free, also after a restart, or when it was received as a snapshot.
+// Each tombstone records the size of the version that it deletes, and each table records the sum of these sizes. So the
+// space that a merge would free is also known after a restart, and in a database that was received as a snapshot.
 
 const (
-	// deletedShare decides when all tables are merged: once the deleted versions may take 1/deletedShare of the store.
+	// deletedShare says when all tables are merged: once the deleted versions may take 1/deletedShare of the store.
 	// Such a merge writes at most deletedShare times as many bytes as were deleted.
 	deletedShare = 8
 	// reclaimStep is about how many bytes are merged at once. It bounds the extra disk space, because old tables are
@@ -36,7 +37,7 @@ const (
 
 // unmerged describes the deleted versions that are still in the tables of a database.
 type unmerged struct {
-	purgedTo int64         // the purge up to this compacted revision is included
+	purgedTo int64         // the compacted revision of the last purge that was counted
 	bytes    int64         // their size before compression
 	newest   pebble.SeqNum // no tombstone has a higher sequence number
 }
@@ -74,13 +75,13 @@ func (p *purger) reclaim(purgedTo int64) error {
 		return err
 	}
 	if m := d.Metrics(); u.bytes > (LiveBytes(m)-Garbage(m))/deletedShare {
-		// A merge must keep the versions that an open Pebble snapshot can read, and no later merge would return to them.
+		// A merge must keep the versions that an open Pebble snapshot can read, so wait until that snapshot is closed.
 		for s := d.Metrics().Snapshots; s.Count > 0 && s.EarliestSeqNum <= u.newest; s = d.Metrics().Snapshots {
 			if err := wait.Sleep(p.ctx, reclaimPause); err != nil {
 				return err
 			}
 		}
-		if err := d.mergeAll(p.ctx); err != nil {
+		if err := e.mergeAll(p.ctx, d); err != nil {
 			return err
 		}
 		if _, err := p.measureUnmerged(purgedTo); err != nil {
@@ -90,7 +91,8 @@ func (p *purger) reclaim(purgedTo int64) error {
 	return e.startBlobRewrites(d)
 }
 
-// measureUnmerged flushes the tombstones of a purge, adds up those of all tables, and stores the result in p.unmerged.
+// measureUnmerged flushes the tombstones of a purge, and adds up the sizes that the tombstones of all tables record.
+// It also stores the result in p.unmerged.
 func (p *purger) measureUnmerged(purgedTo int64) (*unmerged, error) {
 	if err := p.e.FlushPaced(p.database); err != nil {
 		return nil, err
@@ -109,7 +111,7 @@ func (p *purger) measureUnmerged(purgedTo int64) (*unmerged, error) {
 			if hasVersions {
 				entries += props.NumEntries - props.NumDeletions
 			}
-			if level == lastLevel || props.NumDeletions == 0 { // a merge doesn't rewrite the last level alone
+			if props.NumDeletions == 0 || level == lastLevel && keyToForceMerge(t) == nil {
 				continue
 			}
 			u.bytes += int64(props.RawPointTombstoneKeySize + props.RawPointTombstoneValueSize)
@@ -132,6 +134,9 @@ func (d *Database) HistoryBound(m *pebble.Metrics) (n int64, ok bool) {
 	if compacted <= 0 {
 		return 0, true
 	}
+	if d.purger == nil { // the database is that of a snapshot
+		return 0, false
+	}
 	u := d.purger.unmerged.Load()
 	if u == nil || u.purgedTo < compacted {
 		return 0, false
@@ -149,7 +154,7 @@ func (e *Engine) Reclaim(ctx context.Context, d *Database) error {
 		e.retryOften(ctx, d) // otherwise the merge could wait a long time behind one that has failed on a full disk
 		cancel()
 	}()
-	err := d.mergeAll(ctx)
+	err := e.mergeAll(ctx, d)
 	if err == nil {
 		err = e.RewriteBlobs(ctx, d)
 	}
@@ -157,7 +162,10 @@ func (e *Engine) Reclaim(ctx context.Context, d *Database) error {
 }
 
 // mergeAll merges all flushed data into the last level, one range of keys at a time.
-func (d *Database) mergeAll(ctx context.Context) error {
+func (e *Engine) mergeAll(ctx context.Context, d *Database) error {
+	if err := e.forceMerges(d); err != nil {
+		return err
+	}
 	levels, err := d.DB.SSTables()
 	if err != nil {
 		return err
@@ -197,6 +205,40 @@ func stepBounds(tables []pebble.SSTableInfo, m *pebble.Metrics) [][]byte {
 		size += t.Size * weight
 	}
 	return append(bounds, []byte{0xff})
+}
+
+// forceMerges makes the next merge rewrite the tables of the last level that have tombstones.
+//
+// If a Pebble snapshot is open during a merge, deleted versions can reach the last level together with their tombstones.
+// Pebble rewrites such a table by itself only if a tenth of its entries are tombstones, however large the versions are.
+func (e *Engine) forceMerges(d *Database) error {
+	levels, err := d.DB.SSTables(pebble.WithProperties())
+	if err != nil {
+		return err
+	}
+	batch := d.DB.NewBatch()
+	defer closeQuietly(batch)
+	for _, t := range levels[lastLevel] {
+		if key := keyToForceMerge(t); key != nil {
+			err = cmp.Or(err, batch.Delete(key, nil))
+		}
+	}
+	if err != nil || batch.Empty() {
+		return err
+	}
+	return cmp.Or(d.apply(batch), e.FlushPaced(d))
+}
+
+// keyToForceMerge returns a key that lies within the table t, and that no version has. Deleting the key makes a merge
+// rewrite t. The result is nil if t has no tombstones of a purge, or there is no such key.
+func keyToForceMerge(t pebble.SSTableInfo) []byte {
+	user, _, _, isVersion := mvcc.SplitVersion(t.Smallest.UserKey, nil)
+	key := mvcc.AppendSuffix(mvcc.AppendPrefix(nil, user), mvcc.Revision{})
+	inTable := bytes.Compare(t.Smallest.UserKey, key) <= 0 && bytes.Compare(key, t.Largest.UserKey) <= 0
+	if t.Properties.NumSizedDeletions == 0 || !isVersion || !inTable {
+		return nil
+	}
+	return key
 }
 
 // LiveBytes returns the size of the tables and blob files in use.

@@ -46,8 +46,8 @@ func (s *ScanValues) fetcherFor(it *pebble.Iterator, value *pebble.LazyFetcher) 
 		return nil
 	}
 	// Pebble doesn't export what is needed to initialize a fetcher, but a copy of an unused one is equivalent. A copy of
-	// a used one would release the same blocks twice. The statistics also count the older versions that a table
-	// stores apart from their keys, so check them before the first such value too.
+	// a used one would release the same blocks twice. The fetcher is unused while the iterator's count of fetched bytes
+	// is 0. That count includes the values in a table's value blocks, so read it before any separated value is fetched.
 	if s.fetchers == nil && it.Stats().InternalStats.SeparatedPointValue.ValueBytesFetched == 0 {
 		s.fetchers = map[uint64]*blob.ValueFetcher{}
 	}

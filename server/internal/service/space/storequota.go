@@ -24,8 +24,8 @@ type Store interface {
 	Alarms() []*pb.AlarmMember
 }
 
-// StoreQuota decides whether the store has room for a request. It estimates the store's size as the last measurement, which is
-// repeated every second, plus the bytes written since then. It implements etcdapi.Quota.
+// StoreQuota decides whether the store has room for a request. It reads the store's size every second, and adds
+// the bytes written since then. It implements etcdapi.Quota.
 //
 // Compacted history doesn't count, whether it is kept for backups or its space is not freed yet. So if such history may
 // make the difference, the store is measured without it before a request is refused or the alarm is raised.
