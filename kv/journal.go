@@ -44,7 +44,9 @@ func (j storeJournal) MeasureContent(ctx context.Context) (bytes int64, err erro
 	return bytes, err
 }
 
-// MinContent implements [journal.Space].
+var _ journal.BoundedSpace = storeJournal{}
+
+// MinContent implements [journal.BoundedSpace].
 func (j storeJournal) MinContent() (bytes int64) {
 	measure(j.s, func(d *engine.Database, m *pebble.Metrics) { bytes = minContent(d, m) })
 	return bytes

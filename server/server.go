@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
@@ -273,7 +274,7 @@ func newServer(
 	}
 	var storeQuota *space.StoreQuota
 	if cfg.Limits.QuotaBytes > 0 {
-		storeQuota = space.NewStoreQuota(cfg.Limits.QuotaBytes, store, store.JournalSpace())
+		storeQuota = space.NewStoreQuota(cfg.Limits.QuotaBytes, store, store.JournalSpace().(journal.BoundedSpace))
 		api.Quota = storeQuota
 	}
 	if s.reserve != nil {

@@ -25,7 +25,7 @@ var harmless = []string{
 // change nothing, because users may run them without reading their help.
 var etcdctlCommands = map[string]string{
 	"check":       "etcdctl's command works with muster",
-	"defrag":      "the space comes back by itself after a compaction, so muster needs no defrag",
+	"defrag":      "muster frees the space after a compaction by itself, and needs no defrag",
 	"downgrade":   "to go back to etcd, run `muster snapshot save`, and restore the file with etcdutl",
 	"elect":       "etcdctl's command works with muster",
 	"endpoint":    "`muster status` shows all members, and `muster healthcheck` checks the local one",

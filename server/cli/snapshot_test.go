@@ -217,7 +217,7 @@ func TestUnderTheNameEtcdutl(t *testing.T) {
 			{"-w json snapshot status " + file, `"revision":2`, cmdline.ExitOK},
 			{"--data-dir " + dir + " snapshot restore " + file, "revision", cmdline.ExitOK},
 			{"version", "etcdutl version: " + server.EtcdVersion, cmdline.ExitOK},
-			{"defrag --data-dir " + dir, "the space comes back by itself", cmdline.ExitUsage},
+			{"defrag --data-dir " + dir, "muster frees the space", cmdline.ExitUsage},
 			{"migrate --data-dir " + dir, `unknown command "migrate" for "etcdutl"`, cmdline.ExitUsage},
 		} {
 			var out strings.Builder
