@@ -297,7 +297,12 @@ func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
 				depth.Slow(t)
 			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-				hosts := c.Found(1, func(h *servertest.Host) { h.SetCapacity(80<<20, 400) })
+				hosts := c.Found(1, func(h *servertest.Host) {
+					// The puts that fill the disk create about 90 files, which could also use up the inodes.
+					if h.SetCapacity(80<<20, 0); tc.inodes {
+						h.SetCapacity(80<<20, 400)
+					}
+				})
 				client := etcdClientOf(t, c, hosts...)
 				for range 100 {
 					if err := putRandom(t.Context(), client, "key/0", 100_000); err != nil {
