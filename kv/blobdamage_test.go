@@ -140,6 +140,7 @@ func TestEveryReaderReportsADamagedBlobFile(t *testing.T) {
 		dir, s := d.copyToDisk(t), New(Options{CacheBytes: 1})
 		defer s.Close()
 		s.engine().BlobDepth = 1
+		s.engine().Purge.KeepGarbage = true // otherwise the store may replace the file before the test damages it
 		path := filesIn(t, vfs.Default, dir, "*.blob")[0]
 		if when == "before Open" {
 			fileDamage[how](t, path)
