@@ -255,7 +255,7 @@ func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 					} else {
 						checkOutOfSpace(t, client, hosts)
 					}
-					followRunbook(t, client, hosts, round == 1)
+					followRunbook(t, client, hosts, round == 1 || tc.inodes > 0) // with so few inodes, the steps must not overlap
 				}
 			})
 		})
