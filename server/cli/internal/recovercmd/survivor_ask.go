@@ -204,8 +204,12 @@ func (q *survey) forward(ctx context.Context, via Asked, id cluster.NodeID) (Ask
 	if err == nil && a.ID != id {
 		return a, errors.New("its release can't forward the request")
 	}
-	// A connection stays open for a few seconds after the network has failed, so check it again.
-	if err != nil && slices.Contains(via.Connected, id) {
+	// A connection stays open for a few seconds after the network has failed, so check it again. The request may fail
+	// a moment before the survivor lists the connection as closed.
+	for _, pause := range []time.Duration{0, 300 * time.Millisecond} {
+		if err == nil || !slices.Contains(via.Connected, id) || wait.Sleep(ctx, pause) != nil {
+			break
+		}
 		if now, again := askSurvivor(ctx, q.client, via); again == nil && !slices.Contains(now.Connected, id) {
 			return a, errDisconnected
 		}
