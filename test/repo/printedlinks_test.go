@@ -49,6 +49,20 @@ func TestLinksOfReleasesLeadToTheirTopics(t *testing.T) {
 	}
 }
 
+// A page that only links to its new place is in a reader's way, so it needs a release that prints its address.
+func TestMovedPagesAreNamedByReleases(t *testing.T) {
+	list, err := os.ReadFile("testdata/released-links.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(root)
+	for name, text := range pages(t) {
+		if moved.MatchString(text) && !strings.Contains(string(list), "\n"+filepath.ToSlash(name)+" ") {
+			t.Errorf("no release names %s: delete it", name)
+		}
+	}
+}
+
 // Help texts, comments, alerts, the dashboard, the packages and the chart name pages by their paths.
 func TestPagesThatTheSourceNamesExist(t *testing.T) {
 	t.Chdir(root)
