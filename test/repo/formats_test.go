@@ -27,9 +27,12 @@ var formats = []format{
 	{"`state-hashes`", "1", "0.4.0", "2010a73d", "internal/node/statehash", "", "earlier releases ignore it"},
 	{"`state-hashes`", "2", "0.5.0", "e1105812", "internal/node/statehash", "", "0.4.0 finds no hash in it"},
 	{"`lag`", "1", "0.5.0", "3b2e1aa2", "internal/node/member", "", "earlier releases ignore it"},
-	{"`founded-ID`", "1", "0.5.0", "e813f86c", "server/internal/service/maintenance", "", "earlier releases ignore it"},
-	{"`keeps-format-1`", "1", "0.6.0", "70f684fa", "server/internal/service/maintenance", "", "earlier releases ignore it"},
-	{"`program`", "1", "0.6.0", "08ad45ed", "internal/storage/filekind", "", "earlier releases ignore it"},
+	{"`founded-ID`", "1", "0.5.0", "e813f86c", "server/internal/service/maintenance", "",
+		"this member starts the switch to store format 2; earlier releases ignore it"},
+	{"`keeps-format-1`", "1", "0.6.0", "70f684fa", "server/internal/service/maintenance", "",
+		"records `--store-format=1`; earlier releases ignore it"},
+	{"`program`", "1", "0.6.0", "08ad45ed", "internal/storage/filekind", "",
+		"names the directory's program; earlier releases ignore it"},
 	{"`keyring`, trust record, cluster token", "1", "0.3.0", "26c7091", "internal/network/trust", "TokenPrefix",
 		"the trust record is part of the membership"},
 	{"witness token", "1", "0.5.0", "0cf13d1d", "internal/network/trust", "", ""},
@@ -123,7 +126,7 @@ var (
 func TestListOfFormatsIsGenerated(t *testing.T) {
 	t.Chdir(root)
 	all := constants(t)
-	table := generated.Header("format", "version", "release", "commit", "source", "note")
+	table := generated.Header("format", "version", "release", "source", "note")
 	var names []string
 	commits := map[string][]string{}
 	for _, f := range formats {
@@ -132,7 +135,7 @@ func TestListOfFormatsIsGenerated(t *testing.T) {
 			t.Errorf("%s is %q, but formats has version %s for it; a new version needs a new row", source, value, f.version)
 		}
 		delete(all, source)
-		table += generated.Row(f.name, f.version, f.release, f.commit, "[`"+source+"`](../../"+f.pkg+")", f.note)
+		table += generated.Row(f.name, f.version, f.release, "[`"+source+"`](../../"+f.pkg+")", f.note)
 		names, commits[f.name] = append(names, f.name), append(commits[f.name], f.version+": "+f.commit)
 	}
 	for name, c := range all {
