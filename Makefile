@@ -13,6 +13,11 @@ quick_flags = $(call depth,GOFLAGS="$$(go env GOFLAGS) $(1)",)
 # Go's test cache doesn't see changes to the programs that tests run. The linter includes go vet.
 TEST := test -count 1 -vet=off -timeout $(call depth,40m,4h)
 
+# The workflows check and build muster with the release of Go that .go-version names. NEXT_GO is the release after it,
+# which the go command downloads when a target needs it.
+PINNED_GO := go$(shell cat .go-version)
+NEXT_GO := go1.27.3
+
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' Makefile bench/Makefile
 build: ## build bin/muster
@@ -49,14 +54,16 @@ LINTER ?= bin/golangci-lint
 # The linter's cache holds the paths of the checkout that filled it. With those of a deleted
 # checkout, the linter reports findings that a comment or a rule excludes.
 LINT_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/golangci-lint/checkout$(subst /,-,$(CURDIR))
+# The linter can't read the standard library of a later Go than the one that built it.
+LINT_GO = $(if $(filter $(PINNED_GO).%,$(shell go env GOVERSION)),,GOTOOLCHAIN=$(PINNED_GO).0)
 # The memory limit bounds the linter's heap if GOGC is high, as in CI.
-LINT := GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run --config $(CURDIR)/.golangci.yml
+LINT = $(LINT_GO) GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run --config $(CURDIR)/.golangci.yml
 # The linter analyzes all that a module imports. In one workspace, it analyzes the common imports only once. The
 # modules' go.sum files cover all code that it reads. For the tests of Kubernetes, see vet-kubernetes.
 LINTED := . ./bench ./hashicorp ./test/containers ./test/etcd ./tools/release
 WORKSPACE := GOWORK=$(CURDIR)/bin/lint.work GOSUMDB=off
 lint: $(LINTER) ## run the linters of .golangci.yml
-	mkdir -p bin && rm -f bin/lint.work && $(WORKSPACE) go work init $(LINTED)
+	mkdir -p bin && rm -f bin/lint.work && $(WORKSPACE) $(LINT_GO) go work init $(LINTED)
 	$(WORKSPACE) $(LINT) $(LINTED:%=%/...)
 # The linter is pinned in a module of its own, so that its dependencies stay out of ours.
 bin/golangci-lint: tools/go.mod tools/go.sum
@@ -79,6 +86,8 @@ containers-test: ## test package typed with the trees, lists and maps of other l
 
 # The second tier. test/changed/gate.go says which targets need root, or the programs of .ci/install.
 
+next-go: ## the quick tests with the next release of Go
+	TEST_DEEP= GOTOOLCHAIN=$(NEXT_GO) go test ./...
 older-programs: ## the tests of processes, including those that run releases before the last
 	TEST_SLOW=1 TEST_OLDER=1 go $(TEST) ./test/process ./test/released
 	TEST_OLDER=1 go -C test/etcd $(TEST) ./procedures
@@ -107,12 +116,11 @@ compat-releases: bin/etcd-v3.5.36 bin/etcd-v3.6.17 ## snapshots, data directorie
 bin/etcd-v%:
 	test/etcd/build-release $* $@
 
-# Kubernetes needs a later Go than muster, which the go command downloads. muster itself is built with the installed Go.
-KUBERNETES_TOOLCHAIN := go1.27.3
+# Kubernetes needs NEXT_GO. muster itself is built with the installed Go.
 # The quick run compiles Kubernetes without optimization, because compiling takes much longer than the tests.
 # All targets use the same flags, so that each package is compiled once.
 KUBERNETES_FLAGS := -trimpath $(call depth,'-gcflags=k8s.io/...=-N -l -dwarf=false',)
-KUBERNETES_GO := GOFLAGS="$$(go env GOFLAGS) $(KUBERNETES_FLAGS)" GOTOOLCHAIN=$(KUBERNETES_TOOLCHAIN) COMPAT_MUSTER=$(CURDIR)/bin/muster go
+KUBERNETES_GO := GOFLAGS="$$(go env GOFLAGS) $(KUBERNETES_FLAGS)" GOTOOLCHAIN=$(NEXT_GO) COMPAT_MUSTER=$(CURDIR)/bin/muster go
 KUBERNETES ?= $(call depth,-short,)
 compat-kubernetes: build ## the tests of Kubernetes' storage layer (deep: and of its watch cache), and envtest, on muster
 	$(KUBERNETES_GO) -C test/etcd/kubernetes $(TEST) . $(KUBERNETES)

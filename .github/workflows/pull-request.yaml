@@ -39,7 +39,8 @@ jobs:
       - run: chown -R root:root . # git refuses a repository of another user
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version-file: .go-version
+          check-latest: true
           cache: false # it would be saved only when go.sum changes
       - id: cache
         uses: actions/cache/restore@v4

@@ -10,6 +10,9 @@ on:
 permissions:
   contents: read
 
+env:
+  MAINTAINER: ${{ vars.MAINTAINER }} # a variable of the repository: "Name <address>"
+
 defaults:
   run:
     shell: bash -el {0} # a login shell has micromamba's programs in PATH
@@ -23,7 +26,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version-file: .go-version
+          check-latest: true
+      # A wrong tag or a missing variable must not wait for the gate, which takes hours.
+      - if: github.event_name == 'push'
+        run: tools/release/publish -check
       - id: list
         run: |
           set -o pipefail
@@ -54,7 +61,8 @@ jobs:
       - run: chown -R root:root . # git refuses a repository of another user
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version-file: .go-version
+          check-latest: true
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -75,13 +83,12 @@ jobs:
       contents: write
       packages: write
     runs-on: ubuntu-latest
-    env:
-      MAINTAINER: ${{ vars.MAINTAINER }} # a variable of the repository: "Name <address>"
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version-file: .go-version
+          check-latest: true
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-name: release

@@ -28,6 +28,7 @@ var gate = []check{
 	command("make containers-test"),
 
 	// The second tier.
+	asRoot("make next-go", faultPrograms),
 	command("make older-programs"),
 	command("make module"),
 	command("make crash"),

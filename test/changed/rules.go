@@ -228,8 +228,9 @@ var rules = []rule{
 			"internal/storage/raftlog server/internal/clientport/etcdapi",
 		remind: "if you changed a fast path, run `make bench-etcd` or `make bench-lib` before and after",
 	},
-	{files: ".golangci.yml tools/go.*", run: []check{partOfFull("make lint")}},
+	{files: ".go-version .golangci.yml tools/go.*", run: []check{partOfFull("make lint")}},
 	{files: "go.* Makefile .ci", run: []check{fullCheck}},
+	{files: "go.*", run: []check{secondTier("next-go")}},
 	{files: "Makefile", remind: "if you changed a target of the second tier, run it"},
 	{ // the checks that use its programs
 		files: ".ci/install",
