@@ -23,30 +23,30 @@ bench-soak: ## the soak test: an hour of faults under Kubernetes, beside etcd
 	go run $(measure-soak)
 bench-others: ## print the figures of bench/README.md that are not generated
 	go run ./groups -groups 50,100
-	go run ./scale -fast
 	go -C .. test ./test/process -run '^$$' -bench Against -benchtime 12x
-	go -C .. test ./test/process -run '^$$' -bench BackupBySize -benchtime 1x
-	go -C .. test ./server/internal/clientport/audit -run '^$$' -bench Put
+	go -C ../test/etcd test ./startup -run '^$$' -bench . -benchtime 20x -count 3
+	TEST_DEEP=1 go -C .. test -v ./server/internal/service/backups -run MonthlyCost
 
 # The command for each file of bench/results.
 measure-large = ./etcd -only large -duration 1m -timeout 4h -logs $(BIN)/large-logs $(BENCH)
 measure-snapshots = ./etcd -only snapshots -timeout 4h $(BENCH)
 measure-controlplane = ./etcd -only controlplane -rounds 1 $(BENCH)
-measure-rates = ./etcd -only rates -rates 200 -duration 10m $(BENCH)
-measure-highrate = ./etcd -only rates -rates 500 -duration 1m $(BENCH)
-measure-delays = ./etcd -only delays -rates 200 -duration 15s $(BENCH)
+measure-rates = ./etcd -only rates -rates 200 -duration 10m -rounds 1 $(BENCH)
+measure-delays = ./etcd -only delays -load 'syncs of 10|round trips' -rates 200 -duration 15s $(BENCH)
 measure-idle = ./etcd -only idle -warmup 5s -duration 30s $(BENCH)
 measure-fill = ./etcd -only fill $(BENCH)
 measure-expiry = ./etcd -only expiry $(BENCH)
-measure-floods = ./etcd -only floods -rounds 1 $(BENCH)
+measure-floods = ./etcd -only floods -load '256 bytes|64 puts|32 lists|old events' $(BENCH)
 measure-puts = ./etcd -only puts -to all -clients 1,100 -duration 45s $(BENCH)
-measure-requests = ./etcd -only reads,txn,watch,lease -to all -clients 1,100 -warmup 300ms -duration 1s $(BENCH)
-measure-costs = ./etcd -only costs -sizes 200000 $(BENCH)
-measure-limits = ./etcd -only memory,lists,failover -warmup 500ms $(BENCH)
-measure-library = ./lib -duration 1500ms
+measure-requests = ./etcd -only reads,watch,lease -load 'linearizable reads of one|to the event|alive' \
+	-to all -clients 100 -duration 10s $(BENCH)
+measure-costs = ./etcd -only costs -sizes 200000 \
+	-load '100 puts|in pages|store: count|store: keys|random gets|Kubernetes|1 MB|unlock' $(BENCH)
+measure-limits = ./etcd -only memory,lists,failover -load 'all keys|concurrent lists|kill -9' $(BENCH)
+measure-library = ./lib
 measure-soak = ./etcd -soak 1h -nodes 20 -data-dir $(BIN) $(BENCH)
 # The first three are the likeliest to fail: they need a large disk, and the programs of .ci/install.
-RESULTS = large snapshots controlplane rates highrate delays idle fill expiry floods puts requests costs limits library soak
+RESULTS = large snapshots controlplane rates delays idle fill expiry floods puts requests costs limits library soak
 # New results wait here until all are complete, so that all runs see an unchanged tree.
 MEASURED = $(BIN)/bench-results/$(shell git rev-parse --short=8 HEAD)
 
@@ -63,12 +63,7 @@ bench-result-%:
 	$(if $(measure-$*),,$(error $* is none of $(RESULTS)))
 	@$(call measure,$*)
 
-# This target changes the tree, so it is the last of RESULTS.
-bench-result-soak: ## run the soak test, and write results/soak.json
-	@$(call measure,soak)
-	cp $(MEASURED)/soak.json results
-
-bench-results: ## measure the published figures again (about five hours on an idle machine; repeat it to resume)
+bench-results: ## measure and publish the figures (about three hours on an idle machine; repeat it to resume)
 	$(MAKE) -j1 $(RESULTS:%=bench-result-%)
 	cp $(MEASURED)/*.json results
 	go run ./figures

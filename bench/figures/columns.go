@@ -10,18 +10,17 @@ import (
 
 // columnTables returns the tables that have several metrics for each load, by name.
 func (r results) columnTables() map[string]string {
-	rates := slices.Concat(r.rates, r.delays)
 	return map[string]string{
-		"rates":      columnTable(rates, withRatio, measure.P50, measure.P99, measure.P999, measure.Failed),
-		"rate costs": columnTable(rates, withRatio, measure.CPUPerOp, measure.Memory, measure.Device, measure.WriteBytes),
-		"idle":       columnTable(r.idle, withRatio, measure.CPUShare, measure.Memory),
+		"rates": columnTable(slices.Concat(r.rates, r.delays), withRatio,
+			measure.P50, measure.P99, measure.Failed, measure.CPUPerOp, measure.Memory, measure.Device),
+		"idle": columnTable(r.idle, withRatio, measure.CPUShare, measure.Memory),
 		"fill": columnTable(r.fill, withRatio,
 			measure.Seconds, measure.CPUSeconds, measure.Device, measure.P99, measure.Failed),
 		"expiry": columnTable(r.expiry, withRatio, measure.Seconds, measure.P50, measure.P99, measure.Failed),
 		"controlplane": columnTable(r.controlPlane, withRatio,
 			measure.CPUSeconds, measure.Memory, measure.MemberDisk, measure.Device, measure.P50, measure.P99, measure.Failed),
 		"floods":           floodTable(r.floods),
-		"large":            largestore.Tables(r.large),
+		"large":            largestore.Steps(r.large),
 		"save and restore": saveTable(r.snapshots),
 	}
 }
@@ -54,19 +53,18 @@ func medians(r *measure.Report, c measure.Column) string {
 	return measure.Number(muster) + " / " + measure.Number(etcd)
 }
 
-// withRatio formats the medians and their ratio, for a metric where lower is better.
+// withRatio formats the values of the round with the median ratio, and that ratio, for a metric where lower is better.
 func withRatio(r *measure.Report, c measure.Column) string {
 	compared, ok := r.Compare("muster", "etcd", r.Clients()[0], c.Of)
 	if !ok || compared.System == 0 || compared.Peer == 0 {
 		return boldIf(r.Median("muster", c.Of) > 0, medians(r, c))
 	}
-	return medians(r, c) + " (" + costRatio(compared.Ratio) + ")"
+	return fmt.Sprintf("%s / %s (%s)", measure.Number(compared.System), measure.Number(compared.Peer), costRatio(compared.Ratio))
 }
 
 // floodTable returns a table with the throughput of a flooding client and the latencies of a light client beside it.
 func floodTable(reports []*measure.Report) string {
-	kept := measure.Column{Heading: "% of alone", Of: func(w measure.Window) float64 { return 100 * w.Flood / max(w.FloodAlone, 0.1) }}
-	return columnTable(reports, medians, measure.P50, measure.P99, measure.Failed, measure.Flood, kept, measure.MemberPeak)
+	return columnTable(reports, medians, measure.P50, measure.P99, measure.Failed, measure.Flood, measure.MemberPeak)
 }
 
 // saveTable returns a table of the times to save and restore a snapshot. Some rows exist only for muster.

@@ -23,3 +23,16 @@ func TestFailuresAreShownIfOnlyOneSystemHasThem(t *testing.T) {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }
+
+// The medians of these rounds are 56 and 57, but the median ratio is 1.06.
+func TestRatioIsTheQuotientOfTheValuesBesideIt(t *testing.T) {
+	r := &measure.Report{}
+	for round, seconds := range [][2]float64{{53, 50}, {56, 57}, {66, 60}} {
+		for i, system := range []string{"muster", "etcd"} {
+			r.Samples = append(r.Samples, measure.Sample{System: system, Round: round, Window: measure.Window{Seconds: seconds[i]}})
+		}
+	}
+	if got, want := withRatio(r, measure.Seconds), "53 / 50 (**1.06**)"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -80,13 +80,11 @@ func generate() (map[string]string, error) {
 // readResults reads the results, and returns an error unless they are complete and from one commit and one CPU.
 func readResults() (results, error) {
 	var r results
-	var highRate []*measure.Report
 	origins := map[string]string{}
 	for name, reports := range map[string]*[]*measure.Report{
 		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
 		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
-		"controlplane": &r.controlPlane, "floods": &r.floods, "snapshots": &r.snapshots,
-		"highrate": &highRate, "puts": &r.puts,
+		"controlplane": &r.controlPlane, "floods": &r.floods, "snapshots": &r.snapshots, "puts": &r.puts,
 	} {
 		text, err := os.ReadFile("results/" + name + ".json")
 		if err != nil {
@@ -108,7 +106,6 @@ func readResults() (results, error) {
 	if len(origins) != 1 {
 		return r, fmt.Errorf("the results are not from one commit and one CPU: %v", origins)
 	}
-	r.rates = append(r.rates, highRate...)
 	files, err := filepath.Glob("results/large*.json")
 	if err == nil {
 		r.large, err = readLarge(files)

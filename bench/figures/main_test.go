@@ -49,21 +49,18 @@ func TestPictureLeavesOutShortRunsOfWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, report := range slices.Concat(r.requests, r.limits) {
+	for _, report := range r.requests {
 		for i, s := range report.Samples {
 			if s.System == "muster" {
 				report.Samples[i].CPUPerOp *= 100
-				report.Samples[i].RSS *= 100
 			}
 		}
 	}
 	svg := picture(r.groups(), r.requests[0].About)
 	for label, want := range map[string]bool{
-		"serializable reads of ten keys": true,
-		"compare-and-put":                false,
-		"grant a lease":                  false,
-		"under puts":                     false,
-		"puts, 1 client":                 false,
+		"linearizable reads of one key": true,
+		"puts of watched keys":          false,
+		"puts, 1 client":                false,
 	} {
 		if got := strings.Contains(svg, label); got != want {
 			t.Errorf("the picture shows %q: %t, want %t", label, got, want)

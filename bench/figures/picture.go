@@ -19,7 +19,7 @@ type group struct {
 // typical lists the workloads that the README's bar chart always shows. Others appear if muster does worse than etcd.
 var typical = []string{
 	"puts, 100 clients",
-	"linearizable reads of one key, 100 clients",
+	"linearizable reads of one key",
 	"Kubernetes mix, 200000 keys",
 	"list in pages of 500, 200000 keys",
 	"lock and unlock, 100000 deletes",
@@ -50,7 +50,6 @@ func (r results) groups() []group {
 			compare(slices.Concat(steady, r.idle), "", measure.CPUSeconds.Of),
 			shown(slices.Concat(
 				compare(r.requests, "linearizable reads", cpuMillis),
-				compare(r.requests, "serializable reads", cpuMillis),
 				compare(slices.Concat(r.puts, r.costs, others), "", cpuMillis))))},
 		{"Memory", slices.Concat(
 			compare(slices.Concat(steady, r.idle), "", measure.Memory.Of),

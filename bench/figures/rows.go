@@ -35,16 +35,11 @@ func compare(reports []*measure.Report, prefix string, m metric) (rows []row) {
 
 // shorten makes the titles of loads fit a row.
 var shorten = strings.NewReplacer(
-	"store: ", "", "values: ", "", "queue: lock", "lock", "memory: ", "",
-	"a mix: half read-only, a third compare-and-put, a sixth of several operations", "a mix of transactions",
-	"transactions of four puts, a read and a delete", "transactions of six operations",
-	" for; an operation lasts until the last has seen it", "",
+	"store: ", "", "queue: lock", "lock", "memory: ", "",
 	"each client watches a key of its own and puts it; an operation lasts from the put to the event", "puts of watched keys",
 	"the same; latency from the put's response to the event", "puts of watched keys, timed from the response",
 	", one stream per client", "",
-	", each with puts of its key", " with puts",
 	"all keys of -keys stored, under random reads", "a million keys",
-	", 100,000 in all", ", ending after 100,000",
 	"a second to ", "a second in a store of ",
 )
 

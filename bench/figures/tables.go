@@ -15,7 +15,7 @@ import (
 // tables returns the generated parts of bench/README.md, by name.
 func (r results) tables() map[string]string {
 	about := r.requests[0].About
-	memory := append(compare(r.limits, "memory", measure.Memory.Of), compare(r.puts, "", measure.Memory.Of)...)
+	memory := append(compare(r.puts, "", measure.Memory.Of), compare(r.limits, "memory", measure.Memory.Of)...)
 	tables := map[string]string{
 		"machine": fmt.Sprintf("Unless a section names another, the figures are from commit %s, on %d cores of an\n%s. A sync takes %v.\n",
 			about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond)),
@@ -67,7 +67,7 @@ func listTable(reports []*measure.Report) string {
 	return measure.Markdown(lines)
 }
 
-// throughputTable returns a table of each library's throughput, with muster's ratio to the fastest other library.
+// throughputTable returns a table of each library's median throughput, with muster's ratio to the fastest other library.
 func throughputTable(r *measure.Report) string {
 	lines := [][]string{{"commands per second, by proposers"}}
 	for _, clients := range r.Clients() {
@@ -76,15 +76,19 @@ func throughputTable(r *measure.Report) string {
 	for _, system := range r.Systems {
 		line := []string{"`" + system + "`"}
 		for _, clients := range r.Clients() {
-			var fastest measure.Comparison
-			for _, peer := range r.Peers {
-				if c, _ := r.Compare(system, peer, clients, perSecond); c.Peer > fastest.Peer {
-					fastest = c
-				}
+			rate := func(system string) float64 {
+				at := measure.Report{Samples: slices.DeleteFunc(slices.Clone(r.Samples), func(s measure.Sample) bool {
+					return s.Clients != clients
+				})}
+				return at.Median(system, perSecond)
 			}
-			cell := measure.Number(fastest.System)
+			var fastest float64
+			for _, peer := range r.Peers {
+				fastest = max(fastest, rate(peer))
+			}
+			cell := measure.Number(rate(system))
 			if !slices.Contains(r.Peers, system) {
-				cell += " (" + rateRatio(fastest.Ratio) + ")"
+				cell += " (" + rateRatio(rate(system)/fastest) + ")"
 			}
 			line = append(line, cell)
 		}
@@ -96,8 +100,7 @@ func throughputTable(r *measure.Report) string {
 func snapshotTable(r *measure.Report) string {
 	lines := [][]string{{"system", "worst latency, in ms"}}
 	for _, system := range r.Systems {
-		c, _ := r.Compare(system, system, r.Clients()[0], worstLatency)
-		lines = append(lines, []string{"`" + system + "`", measure.Number(c.System)})
+		lines = append(lines, []string{"`" + system + "`", measure.Number(r.Median(system, worstLatency))})
 	}
 	return measure.Markdown(lines)
 }

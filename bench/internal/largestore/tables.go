@@ -75,8 +75,17 @@ func storesOf(reports []*measure.Report) (stores []store) {
 	return stores
 }
 
-// Tables returns the results in Markdown. The reports may come from several runs, and may lack steps.
+// Tables returns [Steps], followed by a table that compares muster's largest store with the aims.
 func Tables(reports []*measure.Report) string {
+	muster := slices.DeleteFunc(storesOf(reports), func(s store) bool { return s.system != "muster" })
+	if len(muster) == 0 {
+		return Steps(reports)
+	}
+	return Steps(reports) + "\n" + aimTable(muster[0], muster[len(muster)-1])
+}
+
+// Steps returns the result of each step in Markdown. The reports may come from several runs, and may lack steps.
+func Steps(reports []*measure.Report) string {
 	if len(reports) == 0 {
 		return "There are no results yet.\n"
 	}
@@ -88,12 +97,7 @@ func Tables(reports []*measure.Report) string {
 		}
 	}
 	stores := storesOf(reports)
-	parts := []string{"Measured at " + strings.Join(origins, ", and at ") + ".\n"}
-	muster := slices.DeleteFunc(slices.Clone(stores), func(s store) bool { return s.system != "muster" })
-	if len(muster) > 0 {
-		parts = append(parts, aimTable(muster[0], muster[len(muster)-1]))
-	}
-	return strings.Join(append(parts, stepTable(stores), spaceTable(stores)), "\n")
+	return "Measured at " + strings.Join(origins, ", and at ") + ".\n\n" + stepTable(stores) + "\n" + spaceTable(stores)
 }
 
 // aimTable compares the large store with the aims. It leaves out the growth of CPU time if small has the same size.

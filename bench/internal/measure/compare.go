@@ -1,11 +1,15 @@
 package measure
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
-// Comparison holds one metric of one workload for two competing systems.
+// Comparison holds one metric of one workload for two competing systems. The values are from the round with the median
+// ratio, so the ratio is their quotient.
 type Comparison struct {
-	System, Peer float64 // medians of the rounds
-	Ratio        float64 // median of the rounds' ratios of the system to the peer
+	System, Peer float64
+	Ratio        float64
 }
 
 // Clients returns the client counts at which the load was measured.
@@ -16,16 +20,26 @@ func (r *Report) Clients() (numbers []int) {
 	return slices.Compact(numbers)
 }
 
-// Compare compares two systems at the given client count. It returns false if no round measured both.
+// Compare compares two systems at the given client count. Of an even number of rounds, it returns the middle one with
+// the higher ratio. It returns false if no round measured both.
 func (r *Report) Compare(system, peer string, clients int, metric func(Window) float64) (Comparison, bool) {
 	for _, c := range r.cells() {
-		if ratios := r.ratiosOf(c, system, peer, metric); c.clients == clients && len(ratios) > 0 {
-			return Comparison{
-				System: median(each(r.of(c, system), metric)),
-				Peer:   median(each(r.of(c, peer), metric)),
-				Ratio:  median(ratios),
-			}, true
+		if rounds := r.compareRounds(c, system, peer, metric); c.clients == clients && len(rounds) > 0 {
+			slices.SortStableFunc(rounds, func(a, b Comparison) int { return cmp.Compare(a.Ratio, b.Ratio) })
+			return rounds[len(rounds)/2], true
 		}
 	}
 	return Comparison{}, false
+}
+
+// compareRounds returns a comparison for each round of c. It skips rounds in which either value is missing.
+func (r *Report) compareRounds(c cell, system, peer string, metric func(Window) float64) (rounds []Comparison) {
+	for _, a := range r.of(c, system) {
+		for _, b := range r.of(c, peer) {
+			if x, y := metric(a.Window), metric(b.Window); a.Round == b.Round && y != 0 {
+				rounds = append(rounds, Comparison{System: x, Peer: y, Ratio: x / y})
+			}
+		}
+	}
+	return rounds
 }

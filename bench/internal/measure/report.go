@@ -149,12 +149,8 @@ func (r *Report) ratios(c cell, peer string, f func(Window) float64) []float64 {
 // ratiosOf is like ratios, for any system.
 func (r *Report) ratiosOf(c cell, system, peer string, f func(Window) float64) []float64 {
 	var qs []float64
-	for _, a := range r.of(c, system) {
-		for _, b := range r.of(c, peer) {
-			if a.Round == b.Round && f(b.Window) != 0 {
-				qs = append(qs, f(a.Window)/f(b.Window))
-			}
-		}
+	for _, round := range r.compareRounds(c, system, peer, f) {
+		qs = append(qs, round.Ratio)
 	}
 	return qs
 }
