@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -47,6 +49,30 @@ var sections = map[string]string{
 	"table_stopped.go":     "The node has stopped",
 }
 
+// usualCases names the messages that the page shows for a code. Without an entry, it shows the code's first message.
+// A code needs an entry if its first message is not the usual case, or if following that message's way out in another
+// case could lose data.
+var usualCases = map[string][]string{
+	event.CodeAlarmCorrupt:        {"AlarmCorrupt", "AlarmCorruptNeeded", "AlarmCorruptLast"},
+	event.CodeBackupFailing:       {"BackupFailing"},
+	event.CodeBackupOverdue:       {"BackupFullOverdue", "BackupChangesOverdue"},
+	event.CodeConflictTwoClusters: {"ConflictTwoClusters", "ConflictTwoClustersMember"},
+	event.CodeDiskFull:            {"DiskFull", "DiskFullStopped"},
+	event.CodeNoLeader:            {"NoLeaderStuck"},
+	event.CodeNoQuorumReachable:   {"NoQuorumReachable", "NoQuorumReachableStandby"},
+	event.CodeRolledBack:          {"RolledBack", "RolledBackStopped"},
+	event.CodeStoreFilled:         {"StoreFilled", "StoreFilledByHistory"},
+	event.CodeVoterStalled:        {"VoterStalledSlow"},
+	event.CodeWouldLoseQuorum:     {"WouldLoseQuorum", "WouldLoseQuorumRemove"},
+}
+
+// usualFixes names the advice that the page shows for a message whose way out depends on the cause of a refusal.
+var usualFixes = map[string]wire.RefusalCode{
+	"OldGeneration":     wire.RefusedOldGeneration,
+	"RemovedKnocks":     wire.RefusedRemoved,
+	"RolledBackStopped": wire.RefusedRolledBack,
+}
+
 func readMessages(t *testing.T) []messages.Message {
 	t.Helper()
 	all, err := messages.Read("../..", wording.Serve)
@@ -56,7 +82,7 @@ func readMessages(t *testing.T) []messages.Message {
 	return all
 }
 
-// TestDocs: docs/reference/why.md lists the reasons of this package.
+// TestDocs: docs/reference/why.md lists every code of this package, with its usual cases.
 func TestDocs(t *testing.T) {
 	have, err := os.ReadFile(page)
 	if err != nil {
@@ -64,10 +90,8 @@ func TestDocs(t *testing.T) {
 	}
 	want := string(have)
 	byFile := map[string][]messages.Message{}
-	for _, m := range readMessages(t) {
-		if m.Code != "" {
-			byFile[m.File] = append(byFile[m.File], m)
-		}
+	for _, m := range shownMessages(t) {
+		byFile[m.File] = append(byFile[m.File], m)
 	}
 	for file, section := range byFile {
 		begin := strings.Index(want, "\n## "+sections[file]+"\n")
@@ -90,24 +114,53 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// markdown returns a list with one item for each code, and its texts and ways out below it.
-func markdown(section []messages.Message) string {
-	var codes []string
-	items := map[string]string{}
-	for _, m := range section {
-		if items[m.Code] == "" {
-			codes = append(codes, m.Code)
-		}
-		if m.Text != "" {
-			items[m.Code] += wrapItem(m.Text)
-		}
-		if m.WayOut != "" {
-			items[m.Code] += wrapItem("**Way out:** " + m.WayOut)
+// shownMessages returns the messages that the page shows, at least one for each code.
+func shownMessages(t *testing.T) []messages.Message {
+	t.Helper()
+	var shown []messages.Message
+	count := map[string]int{}
+	for _, m := range readMessages(t) {
+		names, chosen := usualCases[m.Code]
+		if slices.Contains(names, m.Name) || !chosen && m.Code != "" && count[m.Code] == 0 {
+			shown = append(shown, m)
+			count[m.Code]++
 		}
 	}
+	for code, names := range usualCases {
+		if count[code] != len(names) {
+			t.Fatalf("%v are not all messages with the code %s", names, code)
+		}
+	}
+	return shown
+}
+
+// reformLink replaces the steps for re-forming a cluster, which several ways out have in common.
+const reformLink = "[re-form the cluster](../operate/failures/recovery.md) " +
+	"with `muster recover quorum`, which may lose writes"
+
+// markdown returns a list with one item for each code, and its texts and ways out below it.
+func markdown(section []messages.Message) string {
 	var b strings.Builder
-	for _, code := range codes {
-		fmt.Fprintf(&b, "- `%s`\n%s", code, items[code])
+	codeOf := map[string]string{} // the first code in this section with each way out
+	for i, m := range section {
+		if i == 0 || m.Code != section[i-1].Code {
+			fmt.Fprintf(&b, "- `%s`\n", m.Code)
+		}
+		if m.Text != "" && m.Text != noTLS && m.Text != stopped { // the section's introduction has these two
+			b.WriteString(wrapItem(m.Text))
+		}
+		wayOut := strings.ReplaceAll(m.WayOut, reform, reformLink)
+		if refusal, ok := usualFixes[m.Name]; ok {
+			wayOut = strings.ReplaceAll(wayOut, "{fix the cause}", wording.Serve.Expand(fixes[refusal]))
+		}
+		if code, ok := codeOf[wayOut]; !ok {
+			codeOf[wayOut] = m.Code
+		} else if len(wayOut) > 80 { // a short way out is easier to read than a reference
+			wayOut = "as for `" + code + "` above"
+		}
+		if wayOut != "" {
+			b.WriteString(wrapItem("**Way out:** " + wayOut))
+		}
 	}
 	return b.String()
 }

@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,7 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/testkit/generated"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/config"
 )
 
 func TestFlagsPageIsGenerated(t *testing.T) {
@@ -26,10 +28,15 @@ func TestFlagsPageIsGenerated(t *testing.T) {
 	p := new(cmdline.Process)
 	common := client.Command(p, &cobra.Command{}, nil).Flags()
 	table := generated.Header("flag", "variables", "meaning")
+	var ignored []string
 	common.VisitAll(func(f *pflag.Flag) {
+		if f.Usage == noEffect {
+			ignored = append(ignored, "--"+f.Name)
+			return
+		}
 		table += generated.Row(flagSyntax(f), generated.Code(client.Variables(f.Name)...), flagMeaning(f))
 	})
-	generated.Block(t, page, "client", table)
+	generated.Block(t, page, "client", table+"\n"+flagNames("These flags of etcdctl have no effect:", ignored))
 
 	root := rootCommand(p)
 	root.InitDefaultCompletionCmd()
@@ -42,46 +49,102 @@ func TestFlagsPageIsGenerated(t *testing.T) {
 			}
 		}
 	}
-	for _, cmd := range commandTree(root)[1:] {
-		if !cmd.DisableFlagParsing { // the page links to the list of etcd's flags
-			sections += commandSection(cmd, common)
-		}
+	// The page links to the list of etcd's flags, which cobra doesn't parse.
+	commands := slices.DeleteFunc(commandTree(root)[1:], func(cmd *cobra.Command) bool { return cmd.DisableFlagParsing })
+	shared := sharedFlags(t, commands, common)
+	for _, cmd := range commands {
+		sections += commandSection(cmd, common, shared)
+	}
+	var sharedItems string
+	for _, name := range slices.Sorted(maps.Keys(shared)) {
+		sharedItems += shared[name]
 	}
 	generated.Block(t, page, "index", index)
+	generated.Block(t, page, "shared", sharedItems)
 	generated.Block(t, page, "commands", sections)
 }
 
-// commandSection describes a command, and those of its flags that are not among the common flags of clients.
-func commandSection(cmd *cobra.Command, common *pflag.FlagSet) string {
+// noEffect is the help of a flag that exists only so that command lines for etcd's tools work.
+const noEffect = "has no effect"
+
+// sharedFlags returns the list items of the flags that are the same in several commands, by name.
+func sharedFlags(t *testing.T, commands []*cobra.Command, common *pflag.FlagSet) map[string]string {
+	t.Helper()
+	shared, uses := map[string]string{}, map[string]int{}
+	for _, cmd := range commands {
+		for _, f := range ownFlags(cmd, common) {
+			item := flagItem(f)
+			if uses[item]++; uses[item] != 2 || f.Usage == noEffect {
+				continue
+			}
+			if shared[f.Name] != "" {
+				t.Errorf("the shared flag --%s has two meanings:\n%s%s", f.Name, shared[f.Name], item)
+			}
+			shared[f.Name] = item
+		}
+	}
+	return shared
+}
+
+// isCommon reports whether the table of the clients' common flags describes f.
+func isCommon(f *pflag.Flag, common *pflag.FlagSet) bool {
+	c := common.Lookup(f.Name)
+	return c != nil && flagMeaning(c) == flagMeaning(f)
+}
+
+// ownFlags returns the flags of a command that are not among the common flags of clients.
+func ownFlags(cmd *cobra.Command, common *pflag.FlagSet) (own []*pflag.Flag) {
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if !isCommon(f, common) {
+			own = append(own, f)
+		}
+	})
+	return own
+}
+
+// clientFlagsNote returns a sentence that says which common flags of clients the command takes, or "" if it takes all.
+func clientFlagsNote(cmd *cobra.Command, common *pflag.FlagSet) string {
+	var names []string
+	all := true
+	common.VisitAll(func(c *pflag.Flag) {
+		if f := cmd.Flag(c.Name); f == nil {
+			all = false
+		} else if isCommon(f, common) {
+			names = append(names, "--"+f.Name)
+		}
+	})
+	if all || cmd.HasSubCommands() {
+		return ""
+	}
+	return cmp.Or(flagNames("Client flags: only", names), "Client flags: none.\n")
+}
+
+// commandSection describes a command and its own flags. It only names the shared flags.
+func commandSection(cmd *cobra.Command, common *pflag.FlagSet, shared map[string]string) string {
+	usage := cmd.Parent().CommandPath() + " " + cmd.Use
 	text := fmt.Sprintf("\n### %s\n\n%s.\n", cmd.CommandPath(), cmd.Short)
-	if strings.Contains(cmd.Use, " ") {
-		text += fmt.Sprintf("Usage: `%s %s`.\n", cmd.Parent().CommandPath(), cmd.Use)
+	if cmd.Parent().HasParent() {
+		text = fmt.Sprintf("\n#### `%s`\n\n%s.\n", usage, cmd.Short)
+	} else if usage != cmd.CommandPath() {
+		text += "Usage: `" + usage + "`.\n"
 	}
 	if len(cmd.Aliases) > 0 {
 		text += "Also named " + generated.Code(cmd.Aliases...) + ".\n"
 	}
-	isClient := true
-	common.VisitAll(func(f *pflag.Flag) { isClient = isClient && cmd.Flag(f.Name) != nil })
-	if isClient {
-		text += "Takes the [client flags](#client-flags).\n"
-	}
+	text += clientFlagsNote(cmd, common)
 	var items string
-	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		switch shared := common.Lookup(f.Name); {
-		case isClient && shared != nil && flagMeaning(shared) == flagMeaning(f):
-		case cmd.Name() == "serve":
-			variable, key := config.Variable(f.Name), f.Name
-			switch f.Name {
-			case "help-all", "etcd-flags":
-				variable, key = "", ""
-			case "config":
-				key = ""
-			}
-			items += flagItem(f, generated.Code(variable, key))
+	var named, ignored []string
+	for _, f := range ownFlags(cmd, common) {
+		switch item := flagItem(f); {
+		case f.Usage == noEffect:
+			ignored = append(ignored, "--"+f.Name)
+		case item == shared[f.Name] && cmd.Name() != "serve": // the Helm chart takes the flags of serve from its list
+			named = append(named, "--"+f.Name)
 		default:
-			items += flagItem(f, "")
+			items += item
 		}
-	})
+	}
+	text += flagNames("[Shared flags](#shared-flags):", named) + flagNames("Ignored flags:", ignored)
 	if items == "" {
 		return text
 	}
@@ -90,13 +153,17 @@ func commandSection(cmd *cobra.Command, common *pflag.FlagSet) string {
 
 var wrappedLine = regexp.MustCompile(`(.{1,96})[ \n]`)
 
-// flagItem describes a flag as an item of a list. Many descriptions are too long for a table.
-func flagItem(f *pflag.Flag, otherNames string) string {
-	head := strings.TrimSpace(flagSyntax(f))
-	if otherNames != "" {
-		head += " (" + otherNames + ")"
+// flagNames returns a sentence that lists the names after the label, or "" if there are none.
+func flagNames(label string, names []string) string {
+	if len(names) == 0 {
+		return ""
 	}
-	words := strings.Join(strings.Fields(head+": "+flagMeaning(f)), " ")
+	return wrappedLine.ReplaceAllString(label+" "+generated.Code(names...)+".\n", "$1\n")
+}
+
+// flagItem describes a flag as an item of a list. Many descriptions are too long for a table.
+func flagItem(f *pflag.Flag) string {
+	words := strings.Join(strings.Fields(strings.TrimSpace(flagSyntax(f))+": "+flagMeaning(f)), " ")
 	lines := strings.TrimSpace(wrappedLine.ReplaceAllString(words+"\n", "$1\n  "))
 	return "- " + strings.ReplaceAll(lines, "\n  - ", "\n  \\- ") + "\n"
 }
@@ -107,8 +174,12 @@ func flagSyntax(f *pflag.Flag) string {
 	return generated.Code(short, "--"+f.Name) + " " + value
 }
 
+// downgradeLimit matches the release and the page that a help text names after "prevents a downgrade".
+var downgradeLimit = regexp.MustCompile(`prevents a downgrade (below|to) [0-9.]*[0-9]( \(docs/operate/upgrading.md\))?`)
+
 func flagMeaning(f *pflag.Flag) string {
 	text := strings.NewReplacer("*", `\*`, "<", `\<`, "\n", "<br>").Replace(f.Usage)
+	text = downgradeLimit.ReplaceAllString(text, "[limits downgrades](../operate/upgrading.md#what-prevents-a-downgrade)")
 	if def := strings.Trim(f.DefValue, "[]"); def != "" && def != "0" && def != "false" {
 		text += " (default " + generated.Code(def) + ")"
 	}

@@ -10,11 +10,9 @@ import (
 )
 
 func TestListOfSettingsIsGenerated(t *testing.T) {
-	table := generated.Header("setting", "meaning", "default")
-	withDefault := regexp.MustCompile(`^(.*?)(?: \((?:at first|default:) (.*)\))?$`)
-	newSettingsFlags(new(pflag.FlagSet)).flags.VisitAll(func(f *pflag.Flag) {
-		m := withDefault.FindStringSubmatch(f.Usage)
-		table += generated.Row(generated.Code(f.Name), m[1], m[2])
-	})
-	generated.Block(t, "docs/reference/settings.md", "backups", table)
+	var names []string
+	newSettingsFlags(new(pflag.FlagSet)).flags.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+	list := "The settings are " + generated.Code(names...) + ".\n"
+	list = regexp.MustCompile(`(.{1,100})[ \n]`).ReplaceAllString(list, "$1\n")
+	generated.Block(t, "docs/reference/settings.md", "backups", list)
 }

@@ -45,15 +45,11 @@ func markdown(s Section) string {
 		Root: "root", Certificate: "own certificate", Anyone: "anyone", Login: "login", Public: "public", AsRPC: "as in gRPC",
 		User: "user",
 	}
-	needs := map[State]string{
-		Latest: "quorum", LatestOrRefusing: "quorum", SinceStart: "caught up", SinceJoin: "member", LocalOrNoCluster: "member or new",
-		SinceJoinOrCertificate: "member",
-	}
 	audit := map[Audit]string{Change: "always", Access: "always", Read: "read", Routine: "refusals", Forwarded: "as in gRPC"}
 	var b strings.Builder
-	b.WriteString("\n| route | body, response or effect | command | who | needs | audit |\n|---|---|---|---|---|---|\n")
+	b.WriteString("\n| route | body, response or effect | command | who | audit |\n|---|---|---|---|---|\n")
 	for _, r := range s.Routes {
-		row := fmt.Sprintf("| `%s` | %s | %s | %s | %s | %s |\n", r.Pattern, r.Doc, r.Command, who[r.Permission], needs[r.State], audit[r.Audit])
+		row := fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", r.Pattern, r.Doc, r.Command, who[r.Permission], audit[r.Audit])
 		b.WriteString(strings.ReplaceAll(row, "|  |", "| |"))
 	}
 	return b.String() + "\n"

@@ -10,7 +10,7 @@ import (
 )
 
 func TestListOfFlagsIsGenerated(t *testing.T) {
-	var changed, unchanged, without, always []string
+	var changed, unchanged, without, always, discovery []string
 	for _, name := range Names() {
 		quoted := "`--" + name + "`"
 		switch text := effect(name); text {
@@ -18,6 +18,8 @@ func TestListOfFlagsIsGenerated(t *testing.T) {
 			without = append(without, quoted)
 		case "always on":
 			always = append(always, quoted)
+		case "for `--discovery-endpoints`, as in etcd":
+			discovery = append(discovery, quoted)
 		case quoted:
 			unchanged = append(unchanged, quoted)
 		default:
@@ -25,6 +27,7 @@ func TestListOfFlagsIsGenerated(t *testing.T) {
 		}
 	}
 	lists := "\nThese flags have the same name and meaning in muster: " + strings.Join(unchanged, ", ") +
+		".\n\nThese flags configure `--discovery-endpoints`, as in etcd: " + strings.Join(discovery, ", ") +
 		".\n\nThese flags are always on, and muster warns if they are false: " + strings.Join(always, ", ") +
 		".\n\nThese flags are accepted and have no effect: " + strings.Join(without, ", ") + ".\n"
 	wrapped := regexp.MustCompile(`(.{1,100})[ \n]`).ReplaceAllString(lists, "$1\n")
