@@ -15,7 +15,8 @@ import (
 
 const (
 	// maxNameWait limits how long a node waits for its own host name to resolve. In many single-node setups, it never
-	// resolves.
+	// resolves. A name in the node's own /etc/hosts, as in a Kubernetes pod, resolves at once, even if the other
+	// members can't resolve it yet.
 	maxNameWait = 15 * time.Second
 	// lateNameWait is how much longer a node waits to be dialled if its host name did not resolve at first. The other
 	// members may have cached the failed lookup: Go caches the hosts file for five seconds.

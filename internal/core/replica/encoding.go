@@ -30,6 +30,9 @@ import (
 //	a witness's MsgPreVoteResp  RejectHint       the checksum of the voters that the witness knows
 //	a witness's MsgPreVoteResp  Entries          entries that the candidate may append
 //
+// Release 0.5.0 added the applied index and the witness's entries, and 0.4.0 all other fields. Earlier releases ignore
+// them.
+//
 // TestRaftIgnoresBorrowedFields fails if an upgrade of raft begins to use one of them. Further down are the payloads
 // that raft leaves to its user, and the messages that muster builds in raft's place. Package wire defines the Data of
 // normal entries.
@@ -186,7 +189,7 @@ func validHeartbeatContext(m *raftpb.Message) bool {
 // probe. Leaders of all releases echo the context unchanged.
 const (
 	readRequestLen = 16 // the request's number and the sender's term; release 0.1.0 sends only the number
-	lagProbeLen    = 24 // the sender's ID, its Config.FirstSeq, and the time of the request in nanoseconds
+	lagProbeLen    = 24 // the sender's ID, its Config.FirstSeq, and the time of the request in nanoseconds; since 0.5.0
 )
 
 func encodeNumbers(numbers ...uint64) []byte {

@@ -92,7 +92,8 @@ func (s *Scrubber) Start() {
 }
 
 // scrub verifies the files of the data directory again and again, and replaces damaged ones, until
-// the node ends.
+// the node ends. It reads through the page cache, so it finds a bad block only after the system has
+// dropped its cached copy.
 func (s *Scrubber) scrub() {
 	if !s.finishStartRepair() {
 		return

@@ -81,6 +81,8 @@ func (s *leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiv
 // These are the sizes in memory of a slice header, and of one lease in a list of leases.
 const sliceBytes, listedLeaseBytes = 24, 64
 
+// timeToLive returns a lease's remaining time, and its keys if r asks for them. Unlike in etcd, the keys come from this
+// member, not from the leader.
 func (s *leaseService) timeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
