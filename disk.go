@@ -25,6 +25,8 @@ func (n *Node) TakeSnapshot(ctx context.Context) error { return n.node().TakeSna
 // WithReserve returns a context that lets commands use the disk space that the members keep in reserve. Other commands
 // get [ErrDiskFull] when only that space is left. Use the context for commands that delete data or correct a state that
 // can't be saved, and for rare, small commands that must not wait. A command still fails if the disk is completely full.
+//
+// Deleting data frees no space in a file that never shrinks, such as bbolt's.
 func WithReserve(ctx context.Context) context.Context { return node.WithReserve(ctx) }
 
 // maxSegmentBytes is the size of a segment of the log on a large disk.

@@ -11,7 +11,8 @@ import (
 //
 // Only the leader emits the event, once for each silence. A new leader emits it again for the members that are still
 // silent, including its predecessor. A leader that is cut off may emit it for all members before it steps down, so act
-// on it with the context of Node.Lead. [cluster.MemberStatus.Inactive] has the same information as a state.
+// on it with the context of Node.Lead. [cluster.MemberStatus.Inactive] has the same information as a state. A new leader
+// counts a member's silence from its own election.
 type MemberSilent struct {
 	ID   cluster.NodeID `json:"id"`
 	Name string         `json:"name"`

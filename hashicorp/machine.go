@@ -40,6 +40,8 @@ type Options struct {
 // A command has the same raft.Log on all members and after each restart. Its Index is one more than that of the previous
 // command. That is not an index of muster's log, in which commands share entries. Term and AppendedAt never go back.
 //
+// If the FSM's Snapshot or Persist fails, the node keeps its log and tries again. If Restore fails, the node stops.
+//
 // Submit commands with [Raft.Apply] or [Apply]. Node.Propose works too: it returns the FSM's response, and its command
 // gets the time of the previous command.
 type Machine struct {

@@ -48,7 +48,8 @@ type Saver interface {
 //
 // Hashes also detect changes in Apply's behavior. A member saves its latest hashes, including one taken on close, and
 // checks them when it replays its log. A new application version may hash differently, so after an upgrade a mismatch
-// is only logged, unless the machine is a [Summarizer].
+// is only logged, unless the machine is a [Summarizer]. After a rollback, the hashes of the higher version are ignored.
+// After a crash, the commands since the last saved hash are not checked.
 type Hasher interface {
 	// Hash returns a hash of the state as of the last Apply. Equal states must have equal hashes, whether they were
 	// built by Apply or restored from a snapshot.

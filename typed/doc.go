@@ -52,6 +52,10 @@
 //	func (x *T) Equal(*T) bool
 //	func (x *T) Hash() (uint64, error)
 //
+// With such a method, exported fields are still compared. Records that a container shares with other fields must still
+// be shared after decoding, unless the container holds them through an unsafe.Pointer. If a type encodes itself, tags on
+// its fields change only what is compared, not what is written.
+//
 // These methods are optional:
 //
 //	func (s *State) Clone() *State

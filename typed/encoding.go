@@ -15,6 +15,9 @@ import (
 // Codec encodes states, commands and results. Its methods get a pointer to the value, and may be
 // called concurrently. Unmarshal must restore everything that the apply function depends on.
 // It should return an error for data that it doesn't understand completely.
+//
+// When a snapshot from a Codec is verified, a nil slice counts as equal to an empty one, and capacities are not compared.
+// [Replica.Submit] refuses a command if encoding and decoding it loses an exported field.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error

@@ -7,6 +7,9 @@
 //	for i in 1 2 3; do bbolt -dir d$i -http 127.0.0.1:808$i -peer 127.0.0.1:700$i -seeds $seeds & done
 //	curl -X PUT -d blue 127.0.0.1:8081/colour
 //	curl 127.0.0.1:8082/colour
+//
+// The example reads its whole file at each start, doesn't notice corruption while it serves a read, and runs only on
+// Unix.
 package main
 
 import (

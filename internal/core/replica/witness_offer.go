@@ -14,7 +14,7 @@ import (
 
 // Each election appends an empty entry, so a witness's log can be ahead of a candidate's even if the candidate has
 // every write. The witness then sends the missing empty entries with its pre-vote rejection, so that the candidate can
-// append them and win. docs/internals/witness.md explains why this is safe.
+// append them and win. docs/internals/raft-extensions.md explains why this is safe.
 
 // maxOffer is the maximum number of entries that a witness sends to a candidate whose log is behind its own.
 const maxOffer = 256
