@@ -18,20 +18,16 @@ var gate = []check{
 	asRoot("make check", faultPrograms),
 
 	// The first tier again.
-	command("make lint"),
 	asRoot("make test", faultPrograms),
 	asRoot("make race", faultPrograms),
 	command("make sim"),
-	command("make virtual-drill"),
 	command("make compat"),
 	command("make hashicorp-test"),
 	command("make containers-test"),
 
 	// The second tier.
 	asRoot("make next-go", faultPrograms),
-	command("make older-programs"),
 	command("make module"),
-	command("make crash"),
 	command("make explore"),
 	command("make advice"),
 	command("make fuzz"),
@@ -53,6 +49,15 @@ var gate = []check{
 	installed("make bench-soak", "kube-apiserver"),
 }
 
+// includedInGate lists the targets that are not steps of the gate, because its steps check, test and compat already
+// run all their tests.
+var includedInGate = []check{
+	command("make lint"),
+	command("make virtual-drill"),
+	command("make older-programs"),
+	command("make crash"),
+}
+
 // target returns the make target of a step of the gate.
 func (c check) target() string { return c.args[1] }
 
@@ -60,9 +65,12 @@ func findTarget(checks []check, target string) int {
 	return slices.IndexFunc(checks, func(c check) bool { return c.target() == target })
 }
 
-// secondTier returns a check that runs a step of the gate at the quick depth, with the given arguments for make.
+// gateTargets are all make targets whose tests the gate runs.
+var gateTargets = slices.Concat(gate, includedInGate)
+
+// secondTier returns a check that runs one of gateTargets at the quick depth, with the given arguments for make.
 func secondTier(target string, args ...string) check {
-	c := gate[findTarget(gate, target)]
+	c := gateTargets[findTarget(gateTargets, target)]
 	c.args = slices.Concat(c.args, args)
 	return c
 }

@@ -9,7 +9,7 @@ import (
 func TestGateHasEveryTargetOfTheRules(t *testing.T) {
 	for _, r := range rules {
 		for _, c := range r.run {
-			if c.args[0] == "make" && findTarget(gate, strings.TrimSuffix(c.target(), "-fast")) < 0 {
+			if c.args[0] == "make" && findTarget(gateTargets, strings.TrimSuffix(c.target(), "-fast")) < 0 {
 				t.Errorf("the gate has no step for %s", c)
 			}
 		}

@@ -122,7 +122,7 @@ func TestEveryPatternMatchesATrackedFile(t *testing.T) {
 func TestRulesNameExistingTargetsAndTests(t *testing.T) {
 	packages, _ := checkout(t)
 	makefile := string(must(os.ReadFile(repository+"/Makefile"))) + string(must(os.ReadFile(repository+"/bench/Makefile")))
-	for _, r := range append([]rule{{tests: alwaysTested, run: gate}}, rules...) {
+	for _, r := range append([]rule{{tests: alwaysTested, run: gateTargets}}, rules...) {
 		for _, m := range regexp.MustCompile(`make ([a-z-]+)`).FindAllStringSubmatch(fmt.Sprint(r.run, r.remind), -1) {
 			if !strings.Contains(makefile, "\n"+m[1]+":") {
 				t.Errorf("the Makefile has no target %s", m[1])

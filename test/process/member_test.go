@@ -43,17 +43,20 @@ const longTimeout = "--timeout=1m"
 
 func TestMain(m *testing.M) {
 	// Under the race detector, the members have it too. Only the tests that do many things at once run, slow or not.
-	depth.RaceOnly(append([]any{
+	tests := []any{
 		TestGrowUnderLoad, TestGrowAndKillUnderLoad, TestOneTokenUnderLoad, TestSnapshotUnderLoadThenRestore,
 		TestRequestsAreLinearizable, TestWatchesOutliveMembers,
-	}, depth.Pick(nil, []any{
-		TestUsersOverRestarts, TestRolledBackOrClonedDisk, TestAllDisksWipedButAPin, TestDiskThatKeepsFailing,
-		TestDiskFull, TestDiskFullDuringSnapshotInstall, TestLeaderOnAFullDisk, TestSaveAndRestoreOnAFullDisk,
-		TestOneFullDiskFailsNoPut, TestSlowDiskCarriesABurstOfLargePuts, TestLeaderWhoseDiskStalls,
-		TestStopWhileStartingOnAStalledDisk, TestLogCompactedNeedsSnapshot, TestSnapshotStreamCutOrReportLost,
-		TestInterruptedSnapshotCommandsLeaveNoFiles, TestSnapshotsPassBetweenReleases, TestReleasedSnapshotFile,
-		TestReleasedNativeSnapshotFile, TestReleasedSnapshotFileWithQuotas,
-	})...)...)
+	}
+	if depth.Full() {
+		tests = append(tests,
+			TestUsersOverRestarts, TestRolledBackOrClonedDisk, TestAllDisksWipedButAPin, TestDiskThatKeepsFailing,
+			TestDiskFull, TestDiskFullDuringSnapshotInstall, TestLeaderOnAFullDisk, TestSaveAndRestoreOnAFullDisk,
+			TestOneFullDiskFailsNoPut, TestSlowDiskCarriesABurstOfLargePuts, TestLeaderWhoseDiskStalls,
+			TestStopWhileStartingOnAStalledDisk, TestLogCompactedNeedsSnapshot, TestSnapshotStreamCutOrReportLost,
+			TestInterruptedSnapshotCommandsLeaveNoFiles, TestSnapshotsPassBetweenReleases, TestReleasedSnapshotFile,
+			TestReleasedNativeSnapshotFile, TestReleasedSnapshotFileWithQuotas)
+	}
+	depth.RaceOnly(tests...)
 	if race.Enabled {
 		os.Setenv("TEST_SLOW", "1")
 	}

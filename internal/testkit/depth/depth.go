@@ -25,12 +25,12 @@ const Variable = "TEST_DEEP"
 // not notice a variable that is read earlier.
 func Full() bool { return os.Getenv(Variable) != "" }
 
-// Pick returns full if TEST_DEEP is set, and otherwise quick.
+// Pick returns quick if [Reduced] is true, and full otherwise.
 func Pick[T any](quick, full T) T {
-	if Full() {
-		return full
+	if Reduced() {
+		return quick
 	}
-	return quick
+	return full
 }
 
 // Reduced reports whether tests should do less work. It is true in quick mode and under the race detector, which is

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/internal/testkit/race"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -40,9 +39,7 @@ const heapPerRun = 768 << 20
 
 func TestDrill(t *testing.T) {
 	want := *runs
-	if want == 0 && race.Enabled {
-		want = 1
-	} else if want == 0 {
+	if want == 0 {
 		want = depth.Pick(1, fullRuns)
 	}
 	// Collect garbage only at a fixed limit. Otherwise the heap shrinks after each run, and page faults slow the next.

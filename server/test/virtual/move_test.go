@@ -134,7 +134,7 @@ func TestClientsSeeOnlyOneShortPauseInAMove(t *testing.T) {
 		{150 * time.Millisecond, []string{"n3", "n6"}},
 	} {
 		t.Run(fmt.Sprintf("%v,witnesses=%d", c.roundTrip, len(c.witnesses)), func(t *testing.T) {
-			if i >= depth.Pick(2, 4) {
+			if i >= 2 && !depth.Full() {
 				t.Skip("TEST_DEEP=1 runs it")
 			}
 			run(t, c.roundTrip, c.witnesses, func(r *regions) {
