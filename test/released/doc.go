@@ -29,7 +29,7 @@
 //
 //   - harness.txt, if the cause is the test itself, such as a mock or a timeout.
 //   - wording.txt, if only a text for people has changed.
-//   - behaviour.txt, for a deliberate change. Describe it in docs/operate/upgrading.md too.
+//   - behaviour.txt, for a deliberate change. Describe it in docs/operate/upgrading.md or CHANGELOG.md too.
 //
 // An edit looks like this. Several lines with the same sign form one text.
 //
