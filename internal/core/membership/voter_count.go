@@ -61,7 +61,9 @@ func (v *view) hasSurplus() bool {
 		return false
 	}
 	requested := slices.ContainsFunc(v.voters, func(m MemberState) bool { return m.Member.Wanted == cluster.Voter })
-	asFounded := v.Size == 0 && len(v.Removed) == 0 && !requested
+	// A learner that could vote is a founder that lost its vote, for example because it is dead.
+	allVote := countMembers(where(v.Members, v.policy.counts)) == len(v.voters)
+	asFounded := v.Size == 0 && len(v.Removed) == 0 && !requested && allVote
 	return asFounded || len(v.voters) > Target(v.policy.TargetVoters, v.policy)
 }
 
