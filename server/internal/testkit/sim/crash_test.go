@@ -15,7 +15,7 @@ type blow struct {
 	n      int
 	others int                    // none, atOnce or inTurn
 	fell   bool                   // there were as many operations
-	last   map[*node]cluster.Role // nil, or gets what each of the others was when its power went
+	last   map[*node]cluster.Role // nil, or gets the role of each other node that loses power between two writes
 }
 
 const (
@@ -38,7 +38,9 @@ func (s *scene) deal(b *blow, n *node) {
 				d += instant(b.n%7+1) * 40 * millisecond
 			}
 			s.after(d, "power", func() {
-				if b.last != nil && o.up() {
+				// A member may apply a change while it still syncs the change's commit. It has then told no other member,
+				// and may forget the change.
+				if b.last != nil && o.up() && !o.proc.writing {
 					b.last[o] = o.proc.view.Status.Self.Role
 				}
 				o.crash(crashfs.Mode((b.n+i)%crashfs.Modes), uint64(b.n+i))
@@ -70,7 +72,7 @@ func atEachOperation(t *testing.T, enough int, story func(s *scene, b *blow)) {
 				break
 			}
 		}
-		if n < enough {
+		if n < enough && !t.Failed() {
 			t.Errorf("the disk had only %d operations: where is the story?", n)
 		}
 	}
