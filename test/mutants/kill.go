@@ -95,13 +95,19 @@ func (k killer) run(ctx context.Context, dir, overlay string, verbose bool) (by 
 	if k.layer == "sim" {
 		return k.simulate(ctx, dir, overlay, verbose)
 	}
-	args := []string{"test", "-json", "-count=1", "-failfast", "-vet=off", "-timeout=4m", "-overlay=" + overlay}
+	// Pass the overlay in GOFLAGS, so that it also applies to the programs that a test builds.
+	flags, err := exec.CommandContext(ctx, "go", "env", "GOFLAGS").Output()
+	if err != nil {
+		return "", fmt.Errorf("go env: %w", err)
+	}
+	env := []string{fmt.Sprintf("GOFLAGS=%s '-overlay=%s'", bytes.TrimSpace(flags), overlay)}
+	args := []string{"test", "-json", "-count=1", "-failfast", "-vet=off", "-timeout=4m"}
 	if _, err := os.Stat(filepath.Join(k.args[0], "go.mod")); err == nil { // the package is the root of a module
 		args = slices.Concat([]string{"-C", k.args[0]}, args, k.args[1:])
 	} else {
 		args = append(args, k.args...)
 	}
-	out, _ := execute(ctx, verbose, "go", args...)
+	out, _ := execute(ctx, verbose, env, "go", args...)
 	r := readTests(out)
 	switch {
 	case r.build != "":
@@ -167,10 +173,10 @@ var simFailed = regexp.MustCompile(`(?m)\bFAIL seed (\d+): (.*)$`)
 // reproducible.
 func (k killer) simulate(ctx context.Context, dir, overlay string, verbose bool) (by string, err error) {
 	sim := filepath.Join(dir, "mustersim")
-	if out, err := execute(ctx, verbose, "go", "build", "-overlay="+overlay, "-o", sim, "./cmd/mustersim"); err != nil {
+	if out, err := execute(ctx, verbose, nil, "go", "build", "-overlay="+overlay, "-o", sim, "./cmd/mustersim"); err != nil {
 		return "", fmt.Errorf("does not compile: %s", strings.Join(strings.Fields(string(out)), " "))
 	}
-	out, err := execute(ctx, verbose, sim, append([]string{"-procs", "1", "-shrink", "0", "-seeds"}, k.args...)...)
+	out, err := execute(ctx, verbose, nil, sim, append([]string{"-procs", "1", "-shrink", "0", "-seeds"}, k.args...)...)
 	if err == nil {
 		return "", fmt.Errorf("%w %s seeds", errSurvived, k.args[0])
 	}
@@ -186,10 +192,10 @@ const width = 56
 
 func clip(s string) string { return s[:min(len(s), width)] }
 
-// execute runs a command and returns everything that it prints.
-func execute(ctx context.Context, verbose bool, name string, args ...string) ([]byte, error) {
+// execute runs a command with the additional variables env, and returns everything that it prints.
+func execute(ctx context.Context, verbose bool, env []string, name string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Env = append(os.Environ(), depth.Variable+"=1") // many mutants show only at full depth
+	cmd.Env = slices.Concat(os.Environ(), env, []string{depth.Variable + "=1"}) // many mutants show only at full depth
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	if verbose {
