@@ -88,6 +88,7 @@ func TestSpaceComesBackAfterACompaction(t *testing.T) {
 				d.do(&pb.CompactionRequest{Revision: current - keep})
 				time.Sleep(2 * time.Second)
 			}
+			time.Sleep(20 * time.Second) // small compactions share a merge
 			return d
 		},
 		"imported": func(t *testing.T, d *driver) *driver {
@@ -233,4 +234,28 @@ func TestSmallCompactionRewritesNothing(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A merge replaces the cached blocks of a small store, so that commands wait for the disk.
+func TestFrequentSmallCompactionsShareAMerge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := openDriver(t, Options{FS: vfs.NewMem()})
+		flushesInAMinute := func(valueBytes int) int64 {
+			before := d.engine().Live().DB.Metrics().Flush.Count
+			for range 30 {
+				d.putNumbered(0, 10, valueBytes)
+				d.compactAllBut(0)
+				time.Sleep(2 * time.Second)
+			}
+			return d.engine().Live().DB.Metrics().Flush.Count - before
+		}
+		if n := flushesInAMinute(1000); n > 8 {
+			t.Errorf("small compactions cause %d flushes in a minute", n)
+		}
+		time.Sleep(30 * time.Second)
+		d.expectSize(15_000)
+		if n := flushesInAMinute(200_000); n < 29 {
+			t.Errorf("large compactions cause only %d flushes in a minute", n)
+		}
+	})
 }

@@ -81,7 +81,8 @@ func (c *opCounters) addTxn(b branch) {
 // is not flushed yet. Quotas are based on it. Unlike the disk space, it does not include files that wait for deletion.
 // Used returns 0 while the store is not open.
 //
-// Soon after a compaction, at most an eighth of that size is compacted history. [Store.Reclaim] frees the rest.
+// Soon after a compaction, at most an eighth of that size is compacted history. [Store.Reclaim] frees the rest. While
+// frequent compactions remove less than 1 MiB, the store frees their space twice a minute.
 //
 // Compacted history that is kept only for backups is not included either, once the server has measured it.
 func (s *Store) Used() int64 {

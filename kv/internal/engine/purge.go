@@ -36,6 +36,7 @@ type purger struct {
 	lastApplied uint64 // applied index at the last pause
 
 	unmerged    atomic.Pointer[unmerged] // nil before the first purge
+	deleted     atomic.Int64             // bytes of the versions that were deleted since purger.reclaim last began
 	reclaimedTo atomic.Int64             // purger.reclaim has finished for this compacted revision
 
 	mu         sync.Mutex

@@ -172,6 +172,7 @@ func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeK
 	}
 	for _, v := range slices.Backward(obsolete) {
 		w.key = mvcc.AppendSuffix(w.key[:len(prefix)], v.rev)
+		w.p.deleted.Add(int64(len(w.key) + v.versionLen))
 		if err := w.p.database.deleteVersion(w.batch, w.key, v); err != nil {
 			return err
 		}

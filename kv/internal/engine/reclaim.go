@@ -31,8 +31,9 @@ const (
 	lastLevel = 6
 	// reclaimPause is the shortest time between two checks for deleted versions.
 	reclaimPause = time.Second
-	// reclaimRetry is the time after a failure until the next check.
-	reclaimRetry = 30 * time.Second
+	// longPause is the time until the next check after a failure, and while purges delete less than smallPurge bytes.
+	longPause  = 30 * time.Second
+	smallPurge = 1 << 20
 )
 
 // unmerged describes the deleted versions that are still in the tables of a database.
@@ -54,15 +55,22 @@ func (p *purger) reclaimLoop() {
 				return
 			}
 		}
-		pause := reclaimPause
-		if err := p.reclaim(purgedTo); err != nil { // backgroundError has handled a failed flush or merge
-			pause = reclaimRetry
-		} else {
+		atStart := done < 0
+		p.deleted.Store(0)
+		err := p.reclaim(purgedTo) // backgroundError has handled a failed flush or merge
+		if err == nil {
 			done = purgedTo
 			p.reclaimedTo.Store(done)
 		}
-		if wait.Sleep(p.ctx, pause) != nil {
-			return
+		// A check flushes the memtable and may replace all tables, so the next commands read from the disk. Don't let
+		// frequent small compactions keep the cache cold.
+		for range longPause / reclaimPause {
+			if wait.Sleep(p.ctx, reclaimPause) != nil {
+				return
+			}
+			if err == nil && (atStart || p.deleted.Load() >= smallPurge) {
+				break
+			}
 		}
 	}
 }
