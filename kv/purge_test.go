@@ -322,7 +322,7 @@ func TestCrashDuringPurge(t *testing.T) {
 	disk := errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
-		if armed.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && len(after) < 150 {
+		if armed.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 			after = append(after, mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: pick(rnd, 0, 50, 100), RNG: rnd}))
 		}
 		return nil
