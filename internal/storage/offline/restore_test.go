@@ -85,40 +85,47 @@ func TestRestore(t *testing.T) {
 // which no node starts, or the whole; and doing it again makes it whole.
 func TestRestoreCrashAtEveryStep(t *testing.T) {
 	depth.NoRace(t)
-	finished := false
 	halves := 0
-	for at := 1; !finished; at++ {
-		for _, mode := range crashModes(at) {
-			fs := crashfs.New()
-			check(t, fs.MkdirAll(path, 0o700))
-			n := 0
-			var img *crashfs.FS
-			fs.SetHook(func(crashfs.Op) error {
-				if n++; n == at {
-					img = fs.Crash(mode, uint64(at))
-				}
-				if n >= at {
-					return errPower
-				}
-				return nil
-			})
-			opt := restoreOpt
-			opt.FS = fs
-			_, err := Restore(path, opt, imageOf(fs, "content"))
-			if img == nil {
-				check(t, err)
-				finished = true
-				continue
+	for at := 1; ; at++ {
+		fs := crashfs.New()
+		check(t, fs.MkdirAll(path, 0o700))
+		n := 0
+		var killed *crashfs.FS
+		fs.SetHook(func(crashfs.Op) error {
+			if n++; n == at {
+				killed = fs.Kill()
 			}
-			whole := startable(t, img.Kill(), at)
-			if !whole {
+			if n >= at {
+				return errPower
+			}
+			return nil
+		})
+		opt := restoreOpt
+		opt.FS = fs
+		_, err := Restore(path, opt, imageOf(fs, "content"))
+		if killed == nil {
+			check(t, err)
+			break
+		}
+		var images []crashfs.Image
+		if startable(t, killed.Kill(), at) {
+			// The identity file is in place. A missing sync shows only in the few crashes that keep this file and
+			// lose another, so try many.
+			images = killed.Images(uint64(at), 8)
+		} else {
+			for _, mode := range crashModes(at) {
+				images = append(images, crashfs.Image{FS: killed.Crash(mode, uint64(at)), Name: mode.String()})
+			}
+		}
+		for _, img := range images {
+			if !startable(t, img.FS.Kill(), at) {
 				halves++
-				opt.FS = img
-				if _, err := Restore(path, opt, imageOf(img, "content")); err != nil {
-					t.Fatalf("power lost at operation %d, %v, and done again: %v", at, mode, err)
+				opt.FS = img.FS
+				if _, err := Restore(path, opt, imageOf(img.FS, "content")); err != nil {
+					t.Fatalf("power lost at operation %d, %s, and done again: %v", at, img.Name, err)
 				}
 			}
-			restored(t, img)
+			restored(t, img.FS)
 		}
 	}
 	if halves < 10 {
