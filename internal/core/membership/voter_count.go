@@ -62,8 +62,8 @@ func (v *view) hasSurplus() bool {
 	}
 	requested := slices.ContainsFunc(v.voters, func(m MemberState) bool { return m.Member.Wanted == cluster.Voter })
 	// A learner that could vote is a founder that lost its vote, for example because it is dead.
-	allVote := countMembers(where(v.Members, v.policy.counts)) == len(v.voters)
-	asFounded := v.Size == 0 && len(v.Removed) == 0 && !requested && allVote
+	noneDemoted := countMembers(where(v.Members, v.policy.counts)) == len(v.voters)
+	asFounded := v.Size == 0 && len(v.Removed) == 0 && !requested && noneDemoted
 	return asFounded || len(v.voters) > Target(v.policy.TargetVoters, v.policy)
 }
 
