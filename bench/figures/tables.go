@@ -76,19 +76,15 @@ func throughputTable(r *measure.Report) string {
 	for _, system := range r.Systems {
 		line := []string{"`" + system + "`"}
 		for _, clients := range r.Clients() {
-			rate := func(system string) float64 {
-				at := measure.Report{Samples: slices.DeleteFunc(slices.Clone(r.Samples), func(s measure.Sample) bool {
-					return s.Clients != clients
-				})}
-				return at.Median(system, perSecond)
-			}
-			var fastest float64
+			otherClients := func(s measure.Sample) bool { return s.Clients != clients }
+			column := measure.Report{Samples: slices.DeleteFunc(slices.Clone(r.Samples), otherClients)}
+			rate, fastest := column.Median(system, perSecond), 0.0
 			for _, peer := range r.Peers {
-				fastest = max(fastest, rate(peer))
+				fastest = max(fastest, column.Median(peer, perSecond))
 			}
-			cell := measure.Number(rate(system))
+			cell := measure.Number(rate)
 			if !slices.Contains(r.Peers, system) {
-				cell += " (" + rateRatio(rate(system)/fastest) + ")"
+				cell += " (" + rateRatio(rate/fastest) + ")"
 			}
 			line = append(line, cell)
 		}
