@@ -236,7 +236,8 @@ func TestSmallCompactionRewritesNothing(t *testing.T) {
 	}
 }
 
-// A merge replaces the cached blocks of a small store, so that commands wait for the disk.
+// A merge rewrites all tables of a small store. The new tables are not in the block cache, so the next commands must
+// read from the disk. That must not happen after every small compaction.
 func TestFrequentSmallCompactionsShareAMerge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := openDriver(t, Options{FS: vfs.NewMem()})

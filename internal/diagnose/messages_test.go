@@ -49,9 +49,9 @@ var sections = map[string]string{
 	"table_stopped.go":     "The node has stopped",
 }
 
-// usualCases names the messages that the page shows for a code. Without an entry, it shows the code's first message.
-// A code needs an entry if its first message is not the usual case, or if following that message's way out in another
-// case could lose data.
+// usualCases selects, for a reason code, the messages that docs/reference/why.md shows. By default, the page shows only
+// the code's first message. List a code here if that message describes a rare situation, or if its advice could lose
+// data in the code's other situations.
 var usualCases = map[string][]string{
 	event.CodeAlarmCorrupt:        {"AlarmCorrupt", "AlarmCorruptNeeded", "AlarmCorruptLast"},
 	event.CodeBackupFailing:       {"BackupFailing"},

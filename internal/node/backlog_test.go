@@ -114,8 +114,8 @@ func (m *model) checkTimeInLog(t *testing.T, want time.Duration) {
 	}
 }
 
-// Writes may spend 0.5 s in the log under a normal load, 30 ms in a flood, and 8 ms while a modest client is active
-// too. The times below add the syncs that each target allows.
+// Writes may spend 0.5 s in the log under a normal load, 30 ms in a flood, and 8 ms if a client with few
+// requests is active during the flood. The expected times below also include the syncs of the log.
 func TestTimeInTheLogFollowsTheLoad(t *testing.T) {
 	const ms = time.Millisecond
 	for name, tt := range map[string]struct {

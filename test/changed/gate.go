@@ -49,8 +49,8 @@ var gate = []check{
 	installed("make bench-soak", "kube-apiserver"),
 }
 
-// includedInGate lists the targets that are not steps of the gate, because its steps check, test and compat already
-// run all their tests.
+// includedInGate lists the make targets that the gate doesn't run separately, because `make check`, `make test` and
+// `make compat` already run the same tests.
 var includedInGate = []check{
 	command("make lint"),
 	command("make virtual-drill"),

@@ -49,7 +49,7 @@ func TestLinksOfReleasesLeadToTheirTopics(t *testing.T) {
 	}
 }
 
-// A page that only links to its new place is in a reader's way, so it needs a release that prints its address.
+// Pages that only say "moved" clutter docs. Keep such a page only if a released program prints its path.
 func TestMovedPagesAreNamedByReleases(t *testing.T) {
 	list, err := os.ReadFile("testdata/released-links.txt")
 	if err != nil {

@@ -75,7 +75,8 @@ func storesOf(reports []*measure.Report) (stores []store) {
 	return stores
 }
 
-// Tables returns [Steps], followed by a table that compares muster's largest store with the aims.
+// Tables returns the tables of [Steps], and one more that compares the results of muster's largest store with their
+// targets, such as aimP99.
 func Tables(reports []*measure.Report) string {
 	muster := slices.DeleteFunc(storesOf(reports), func(s store) bool { return s.system != "muster" })
 	if len(muster) == 0 {

@@ -20,8 +20,8 @@ func (r *Report) Clients() (numbers []int) {
 	return slices.Compact(numbers)
 }
 
-// Compare compares two systems at the given client count. Of an even number of rounds, it returns the middle one with
-// the higher ratio. It returns false if no round measured both.
+// Compare compares two systems at the given client count, and returns the round with the median ratio. If two rounds
+// are in the middle, it returns the one with the higher ratio. It returns false if no round measured both systems.
 func (r *Report) Compare(system, peer string, clients int, metric func(Window) float64) (Comparison, bool) {
 	for _, c := range r.cells() {
 		if rounds := r.compareRounds(c, system, peer, metric); c.clients == clients && len(rounds) > 0 {

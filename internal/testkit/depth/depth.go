@@ -25,7 +25,7 @@ const Variable = "TEST_DEEP"
 // not notice a variable that is read earlier.
 func Full() bool { return os.Getenv(Variable) != "" }
 
-// Pick returns quick if [Reduced] is true, and full otherwise.
+// Pick returns full if TEST_DEEP is set and the race detector is off. Otherwise it returns quick.
 func Pick[T any](quick, full T) T {
 	if Reduced() {
 		return quick
