@@ -8,8 +8,13 @@ import (
 	"time"
 )
 
-// window is the time over which the rates of an alert are taken.
-const window = 2 * time.Second
+const (
+	// window is the time over which the rates of an alert are taken.
+	window = 2 * time.Second
+	// pendingWindows is in how many consecutive windows a condition must hold, like the clause "for" of an alert.
+	// A member that has just started has a cold cache, and may be slow for one window.
+	pendingWindows = 3
+)
 
 // An observation holds one member's metrics over a window.
 type observation struct {
@@ -57,8 +62,20 @@ var alerts = map[string]func(observation) bool{
 	},
 }
 
-// countAlerts observes the running members for a window, and counts each alert whose condition holds on any of them.
+// countAlerts counts each alert whose condition holds for pendingWindows windows.
 func (r *trial) countAlerts(when string) {
+	pending := r.observeAlerts()
+	for n := 1; n < pendingWindows && len(pending) > 0; n++ {
+		holding := r.observeAlerts()
+		maps.DeleteFunc(pending, func(name string, _ bool) bool { return !holding[name] })
+	}
+	for name := range pending {
+		r.add("alerts "+when+": "+name, 1)
+	}
+}
+
+// observeAlerts observes the running members for a window, and returns the alerts whose condition holds on any of them.
+func (r *trial) observeAlerts() map[string]bool {
 	r.scrape()
 	before, begin := map[*target]samples{}, time.Now()
 	for m, t := range r.monitor {
@@ -68,24 +85,22 @@ func (r *trial) countAlerts(when string) {
 	}
 	r.pause(window)
 	r.scrape()
-	firing := map[string]bool{}
+	holding := map[string]bool{}
 	for t, earlier := range before {
 		o := observation{last: t.last, increase: samples{}, total: t.increase, seconds: time.Since(begin).Seconds()}
 		for id, value := range t.increase {
 			o.increase[id] = value - earlier[id]
 		}
 		for name, holds := range alerts {
-			firing[name] = firing[name] || holds(o)
+			if holds(o) {
+				holding[name] = true
+			}
 		}
 	}
 	if len(before) < len(r.monitor) {
-		delete(firing, "etcdMembersDown") // it should fire; test/deploy/monitoring checks that it does
+		delete(holding, "etcdMembersDown") // it should fire; test/deploy/monitoring checks that it does
 	}
-	for name, fires := range firing {
-		if fires {
-			r.add("alerts "+when+": "+name, 1)
-		}
-	}
+	return holding
 }
 
 // failureCodes are the codes of gRPC that etcd's alerts take for a failure of the server.

@@ -20,10 +20,18 @@ var differences = []difference{
 	},
 	{
 		scenario: `replacement-slow-(reads|syncs)`,
-		measure:  `^(metrics: failed calls: (Put|Range|Txn)|server: calls beyond the clients' requests)$`,
+		measure:  `^(metrics: failed calls: \w+|server: calls beyond the clients' requests)$`,
 		than:     etcd,
 		reason: "A new member that is slow to catch up sends its clients to other members, and the clients repeat their " +
 			"calls there. On etcd, the calls wait. The failed requests of the clients are still compared.",
+	},
+	{
+		scenario: `replacement-slow-reads`,
+		measure:  `^(metrics: failed calls: \w+|server: calls beyond the clients' requests)$`,
+		than:     release,
+		reason: "These counts grow with the time that a new member needs to open its snapshot, and so with the number " +
+			"of tables. 0.5.0 keeps this small store in one table, because it frees no space after a compaction. " +
+			"The failed requests of the clients are still compared.",
 	},
 	{
 		scenario: `^(revoked-role|auth-enable)-`,
