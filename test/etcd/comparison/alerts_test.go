@@ -62,20 +62,30 @@ var alerts = map[string]func(observation) bool{
 	},
 }
 
-// countAlerts counts each alert whose condition holds for pendingWindows windows.
+// A memberAlert is an alert whose condition holds on one member.
+type memberAlert struct {
+	member *target
+	name   string
+}
+
+// countAlerts counts each alert whose condition holds on the same member for pendingWindows windows.
 func (r *trial) countAlerts(when string) {
 	pending := r.observeAlerts()
 	for n := 1; n < pendingWindows && len(pending) > 0; n++ {
 		holding := r.observeAlerts()
-		maps.DeleteFunc(pending, func(name string, _ bool) bool { return !holding[name] })
+		maps.DeleteFunc(pending, func(a memberAlert, _ bool) bool { return !holding[a] })
 	}
-	for name := range pending {
+	firing := map[string]bool{}
+	for a := range pending {
+		firing[a.name] = true
+	}
+	for name := range firing {
 		r.add("alerts "+when+": "+name, 1)
 	}
 }
 
-// observeAlerts observes the running members for a window, and returns the alerts whose condition holds on any of them.
-func (r *trial) observeAlerts() map[string]bool {
+// observeAlerts observes the running members for a window, and returns the alerts whose condition holds.
+func (r *trial) observeAlerts() map[memberAlert]bool {
 	r.scrape()
 	before, begin := map[*target]samples{}, time.Now()
 	for m, t := range r.monitor {
@@ -85,7 +95,7 @@ func (r *trial) observeAlerts() map[string]bool {
 	}
 	r.pause(window)
 	r.scrape()
-	holding := map[string]bool{}
+	holding := map[memberAlert]bool{}
 	for t, earlier := range before {
 		o := observation{last: t.last, increase: samples{}, total: t.increase, seconds: time.Since(begin).Seconds()}
 		for id, value := range t.increase {
@@ -93,12 +103,12 @@ func (r *trial) observeAlerts() map[string]bool {
 		}
 		for name, holds := range alerts {
 			if holds(o) {
-				holding[name] = true
+				holding[memberAlert{t, name}] = true
 			}
 		}
-	}
-	if len(before) < len(r.monitor) {
-		delete(holding, "etcdMembersDown") // it should fire; test/deploy/monitoring checks that it does
+		if len(before) < len(r.monitor) {
+			delete(holding, memberAlert{t, "etcdMembersDown"}) // it should fire; test/deploy/monitoring checks that it does
+		}
 	}
 	return holding
 }
