@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -133,6 +134,21 @@ func TestStalledMemberRefusesRemovedCredentials(t *testing.T) {
 			lt.t.Error("the token of root's old password has disabled authentication")
 		}
 		time.Sleep(time.Second)
+	})
+}
+
+func TestStalledMemberWaitsForAGrantedPermission(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		h, leader := lt.Followers()[0], lt.Leader().Conn()
+		bob, _ := lt.login(leader, "bob")
+		time.Sleep(renewalInterval) // so that the follower applies the login
+		resume := lt.stall(h)
+		lt.must(pb.NewAuthClient(leader).RoleGrantPermission(lt.root,
+			&pb.AuthRoleGrantPermissionRequest{Name: "bob", Perm: &authpb.Permission{Key: []byte("b")}}))
+		time.Sleep(10 * time.Millisecond)
+		time.AfterFunc(100*time.Millisecond, resume)
+		lt.must(pb.NewKVClient(h.Conn()).Range(bob, &pb.RangeRequest{Key: []byte("b"), Serializable: true}))
 	})
 }
 
