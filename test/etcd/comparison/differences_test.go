@@ -19,14 +19,14 @@ var differences = []difference{
 			"the connection. The code is Unavailable in both cases, and the totals of ended streams are compared.",
 	},
 	{
-		scenario: `replacement-slow-(reads|syncs)`,
+		scenario: `(replacement|^joiner-.*)-slow-(reads|syncs)`,
 		measure:  `^(metrics: failed calls: \w+|server: calls beyond the clients' requests)$`,
 		than:     etcd,
 		reason: "A new member that is slow to catch up sends its clients to other members, and the clients repeat their " +
 			"calls there. On etcd, the calls wait. The failed requests of the clients are still compared.",
 	},
 	{
-		scenario: `replacement-slow-reads`,
+		scenario: `(replacement|^joiner-.*)-slow-reads`,
 		measure:  `^(metrics: failed calls: \w+|server: calls beyond the clients' requests)$`,
 		than:     release,
 		reason: "These counts grow with the time that a new member needs to open its snapshot, and so with the number " +
