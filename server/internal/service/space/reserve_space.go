@@ -21,6 +21,10 @@ type space struct {
 // other than tables.
 const marginInodes = 24
 
+// minTables is the number of files for which the ballast is sized at least. A few flushes and a merge can give a store
+// that many files, however small it is.
+const minTables = 24
+
 // margin returns the disk space that is kept free for the log, for flushes, and for the puts in flight.
 func (s space) margin() amount {
 	return amount{Bytes: ballast.Margin(s.total.Bytes), Inodes: marginInodes}
@@ -31,7 +35,7 @@ func (s space) margin() amount {
 func (s space) ballastTarget() amount {
 	return amount{
 		Bytes:  min(2<<20+min(2*s.storeBytes, 80<<20)+s.storeBytes/16, s.total.Bytes/8, 512<<20),
-		Inodes: min(marginInodes+2*s.tables, s.total.Inodes/4, 512),
+		Inodes: min(marginInodes+2*max(s.tables, minTables), s.total.Inodes/4, 512),
 	}
 }
 
