@@ -67,16 +67,27 @@ func fillDiskOfOneMember(e *episode, d dice) bool {
 // and a snapshot and a compaction must still succeed.
 func takeAllInodes(e *episode, d dice) bool {
 	for _, m := range e.all() {
-		m.SetCapacity(0, 1000)
 		defer m.SetCapacity(0, 0)
 	}
-	e.sleep(5 * time.Second) // the members create their reserve files
-	e.say("no disk has a free inode")
-	for _, m := range e.all() {
-		_, inodesUsed := m.Disk().Used()
-		m.SetCapacity(0, inodesUsed)
+	// A member that merges many small tables frees enough inodes to accept puts. The program then takes those too.
+	for attempt := 1; ; attempt++ {
+		for _, m := range e.all() {
+			m.SetCapacity(0, 1000)
+		}
+		e.sleep(5 * time.Second) // the members create their reserve files
+		e.say("no disk has a free inode")
+		for _, m := range e.all() {
+			_, inodesUsed := m.Disk().Used()
+			m.SetCapacity(0, inodesUsed)
+		}
+		if e.putUntilRefused(30) {
+			break
+		} else if attempt == 3 {
+			e.fail("puts don't get NOSPACE although no inode is free")
+			return true
+		}
 	}
-	e.putUntilRefused(d, 30)
+	e.saveOnFullDisk(d)
 	err := within(e.ctx, 20*time.Second, e.reclaimSpace)
 	for n := 0; status.Code(err) == codes.Unavailable && n < 5 && sleep(e.ctx, time.Second); n++ { // the leader may have changed
 		err = within(e.ctx, 20*time.Second, e.reclaimSpace)
@@ -94,19 +105,25 @@ func (e *episode) putHistory(ctx context.Context) error {
 	return e.root.put(ctx, e.leader(), largePrefix+"history", historyBytes)
 }
 
-// putUntilRefused overwrites one key until a put gets NOSPACE, which must happen within the given number of puts.
-// Then it checks that a snapshot can be saved.
-func (e *episode) putUntilRefused(d dice, most int) {
-	for n := 0; e.ctx.Err() == nil; n++ {
-		err := within(e.ctx, 5*time.Second, e.putHistory)
-		if errors.Is(err, rpctypes.ErrGRPCNoSpace) {
-			break
-		} else if n > most {
-			e.fail("puts don't get NOSPACE although the disks are full; the last error: %v", err)
+// putUntilRefused overwrites one key, and reports whether a put gets NOSPACE before the given number have succeeded.
+// Other errors may last for some seconds: a leader whose disk fills up sends its clients away, and lets another lead.
+func (e *episode) putUntilRefused(most int) bool {
+	for lastPut := time.Now(); most >= 0 && e.ctx.Err() == nil; e.sleep(50 * time.Millisecond) {
+		switch err := within(e.ctx, 5*time.Second, e.putHistory); {
+		case errors.Is(err, rpctypes.ErrGRPCNoSpace):
+			e.say("puts are refused")
+			return true
+		case err == nil:
+			most, lastPut = most-1, time.Now()
+		case time.Since(lastPut) > 20*time.Second:
+			e.fail("puts on full disks fail, but not with NOSPACE: %v", err)
 		}
-		e.sleep(50 * time.Millisecond)
 	}
-	e.say("puts are refused")
+	return false
+}
+
+// saveOnFullDisk checks that a snapshot can be saved.
+func (e *episode) saveOnFullDisk(d dice) {
 	if !saveSnapshot(e, d) && !e.saveAs(pick(d, e.all()...), snapshot.Etcd) { // the native format needs free space
 		e.fail("no snapshot can be saved on a full disk")
 	}
@@ -122,7 +139,10 @@ func fillDiskWithHistory(e *episode, d dice) bool {
 		defer m.SetCapacity(0, 0)
 	}
 	e.say("all disks have %d free bytes, and history fills them", room)
-	e.putUntilRefused(d, 2*room/historyBytes)
+	if !e.putUntilRefused(2 * room / historyBytes) {
+		e.fail("puts don't get NOSPACE although the disks are full")
+	}
+	e.saveOnFullDisk(d)
 	err := eventually.Within(time.Minute, func() error {
 		return within(e.ctx, 20*time.Second, func(ctx context.Context) error {
 			if err := e.reclaimSpace(ctx); err != nil {
