@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/raftlog"
@@ -154,13 +157,17 @@ func recordOffsets(segment []byte) (offsets []int) {
 // its log. The cluster can't resolve that by itself while another voter is gone or has another configuration.
 //
 // A real operator would force a new cluster, and accept a possible loss. The simulator knows which logs have lost no
-// acknowledged entry, and marks only those logs as complete.
+// acknowledged entry, and marks only those logs as complete. The exception is a damaged log of one of two voters; see
+// twoVotersAwaitChange.
 func (w *World) resolveDoubts() {
 	if w.leader() != nil {
 		return
 	}
 	for _, p := range w.running() {
-		if !p.alive() || p.log.Doubt() == (raftlog.Doubt{}) || p.node.lacksEntries() || w.allVotersAgree() {
+		if !p.alive() || p.log.Doubt() == (raftlog.Doubt{}) {
+			continue
+		}
+		if (p.node.lacksEntries() || w.allVotersAgree()) && !w.twoVotersAwaitChange() {
 			continue
 		}
 		w.logf("operator: %s continues with the log that it has", p.node.host)
@@ -170,6 +177,30 @@ func (w *World) resolveDoubts() {
 		}
 		p.node.kill() // a member checks whether its log is complete when it starts
 	}
+}
+
+// twoVotersAwaitChange reports whether all members know only two voters, and an undamaged one of these has every committed
+// entry and an unapplied membership change. No leader can be elected without that voter, so nothing can be lost. The
+// voter can't know that: the other one might have applied the change, and committed later entries with a third voter.
+func (w *World) twoVotersAwaitChange() bool {
+	found := false
+	for _, n := range w.nodes {
+		p := n.member()
+		if p == nil {
+			continue
+		}
+		voters, applied, last := p.view.Membership.Voters(), p.view.Status.Applied, p.log.LastIndex()
+		if len(voters) != 2 {
+			return false
+		}
+		if slices.Contains(voters, n.inc.NodeID()) && !n.lacksEntries() && last >= w.checker.committed() && last > applied {
+			unapplied, _ := p.log.Entries(applied+1, last+1, math.MaxUint64)
+			found = found || slices.ContainsFunc(unapplied, func(e *raftpb.Entry) bool {
+				return e.GetType() == raftpb.EntryConfChangeV2
+			})
+		}
+	}
+	return found
 }
 
 // allVotersAgree reports whether all voters are running on their original disks, and agree on the set of voters.

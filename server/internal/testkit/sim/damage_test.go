@@ -165,3 +165,25 @@ func TestDoubtEndsUnderTheSameLeader(t *testing.T) {
 	s.until("another member leads", func() bool { return s.leader() != nil })
 	s.end()
 }
+
+// The undamaged voter has the promotion of a third in its log, and can't know what the other two have committed since.
+func TestDamagedOneOfTwoVotersWaitsDuringAPromotion(t *testing.T) {
+	s := newScene(t, 1, 2).formed()
+	leader := s.leader().node
+	s.join()
+	for end := s.now + sceneTime; len(s.checker.latest.Voters()) < 3 && s.now < end; {
+		s.pass(millisecond / 100) // stop before the follower learns of the commit
+	}
+	for _, n := range s.nodes {
+		n.crash(crashfs.None, 1)
+	}
+	s.damage(leader, func(segment []byte, records []int, n uint64) []byte {
+		return flipBit(flipBit(segment, records, n), records, n+16) // with two wrong bytes, the lost entry is unknown
+	}, 600)
+	s.startAll()
+	s.pass(10 * second)
+	if _, says := reason(leader, event.CodeLogInDoubt); !says || s.leader() != nil {
+		s.stop("the voters don't wait for an operator")
+	}
+	s.end()
+}
