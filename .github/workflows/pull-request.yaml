@@ -19,10 +19,11 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     # .ci/install needs root on Debian. The tests of deployments create namespaces and containers,
-    # whose files can't be on the container's own overlay file system.
+    # whose files can't be on the container's own overlay file system. The kubelet needs cgroup
+    # controllers, which a private cgroup namespace doesn't pass on.
     container:
       image: buildpack-deps:bookworm
-      options: --privileged --init --shm-size 4g
+      options: --privileged --cgroupns=host --init --shm-size 4g
       volumes: [/tmp, /var/lib/containers]
     env:
       GOCACHE: /cache/build

@@ -48,7 +48,7 @@ jobs:
     # pull-request.yaml explains these settings.
     container:
       image: buildpack-deps:bookworm
-      options: --privileged --init --shm-size 8g
+      options: --privileged --cgroupns=host --init --shm-size 8g
       volumes: [/tmp, /var/lib/containers]
     defaults:
       run:
@@ -92,7 +92,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-name: release
-          create-args: -c conda-forge goreleaser=2.11.2 syft=1.44.0 kubernetes-helm=4.2.0 crane
+          create-args: -c conda-forge goreleaser=2.11.2 syft=1.44.0 kubernetes-helm=4.2.0 crane=0.21.6
       - run: make release
       - if: github.event_name == 'push'
         env:
