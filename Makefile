@@ -61,7 +61,7 @@ LINT = $(LINT_GO) GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath 
 # The linter analyzes all that a module imports. In one workspace, it analyzes the common imports only once. The
 # modules' go.sum files cover all code that it reads. For the tests of Kubernetes, see vet-kubernetes.
 LINTED := . ./bench ./hashicorp ./test/containers ./test/etcd ./tools/release
-WORKSPACE := GOWORK=$(CURDIR)/bin/lint.work GOSUMDB=off
+WORKSPACE := GOWORK=$(CURDIR)/bin/lint.work GONOSUMDB='*'
 lint: $(LINTER) ## run the linters of .golangci.yml
 	mkdir -p bin && rm -f bin/lint.work && $(WORKSPACE) $(LINT_GO) go work init $(LINTED)
 	$(WORKSPACE) $(LINT) $(LINTED:%=%/...)
