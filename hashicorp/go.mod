@@ -11,7 +11,7 @@ require (
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.0
 	github.com/hashicorp/raft-wal v0.4.0
-	github.com/musterhq/muster v0.0.0-20270101094419-e5eeac7ebe7b
+	github.com/musterhq/muster v0.0.0-20270104194244-b7bad6ae7962
 )
 
 require (
