@@ -54,6 +54,11 @@ func TestQuota(t *testing.T) {
 		s.play(Step{Method: "KV/Compact", Req: &pb.CompactionRequest{Revision: deleted.Messages[0].(*pb.DeleteRangeResponse).Header.Revision, Physical: true}})
 	}
 	p.compare(sessions, Step{Method: "Maintenance/Defragment", Req: &pb.DefragmentRequest{}}, disarm, large, list)
+	p.compare(sessions, // below the quota, an invalid request gets its own error in spite of an alarm
+		Step{Method: "Maintenance/Alarm", Req: &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE}},
+		Step{Method: "KV/Put", Req: &pb.PutRequest{}},
+		Step{Method: "KV/Txn", Req: &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{}}}}}},
+		large)
 }
 
 // fill puts values until a put is refused. It returns the number of accepted puts and the

@@ -1,6 +1,7 @@
 package etcdapi
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -47,7 +48,13 @@ func (s *Server) admitGrowth(ctx context.Context, req any) (reserved int64, err 
 	// after it has taken space in every member's log. Check twice, with a read index in between, in case the alarm was
 	// just disarmed through another member.
 	if s.isOutOfSpace() && s.readIndex(ctx) == nil && s.isOutOfSpace() {
-		return 0, rpctypes.ErrGRPCNoSpace
+		switch r := req.(type) { // etcd validates a request before it looks at the alarms
+		case *pb.PutRequest:
+			err = kv.Check(r)
+		case *pb.TxnRequest:
+			err = kv.CheckTxn(r, s.cfg.MaxTxnOps)
+		}
+		return 0, s.toGRPC(cmp.Or(err, kv.ErrNoSpace))
 	}
 	switch ok, err := s.cfg.Reserve.Admit(ctx, cost); {
 	case err != nil:
