@@ -35,6 +35,7 @@ archives:
       - {src: LICENSE, info: *info}
       - {src: "./*.md", info: *info}
       - {src: docs, info: *info}
+      - {src: bench/README.md, info: *info}
       - {src: contrib/etcd, info: *info}
       - {src: contrib/monitoring, info: *info}
       - {src: contrib/systemd, info: *info}
