@@ -277,7 +277,8 @@ func (c *cluster) verify(image string, nodes ...*node) {
 		// The API server has one connection to the store for each resource. kubeadm doesn't wait for these
 		// connections to be reestablished, so read each resource that kubeadm uses.
 		n.await(n.kubectl() + "get --raw /readyz; " + n.kubectl() + "get --all-namespaces --output=name " +
-			"configmaps,nodes,pods,leases,csr,roles,rolebindings,clusterroles,clusterrolebindings")
+			"configmaps,nodes,pods,leases,csr,roles,rolebindings,clusterroles,clusterrolebindings," +
+			"deployments,daemonsets,jobs,services,serviceaccounts")
 		n.await(n.kubectl()+"get secrets", c.secrets...)
 		// The API server has a cache, so ask the store too.
 		n.await(etcdctl+"get --prefix --keys-only /registry/secrets/default/", c.secrets...)
