@@ -3,6 +3,7 @@ package advice
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -407,8 +408,12 @@ func (w *world) why(at string) []event.Reason {
 
 // call calls f with a connection to the etcd API of a host.
 func (w *world) call(at string, f func(context.Context, *grpc.ClientConn) error) error {
+	return w.callWith(at, w.clientTLS(at), f)
+}
+
+// callWith is like call, with the given TLS configuration. It may run beside the test's goroutine.
+func (w *world) callWith(at string, config *tls.Config, f func(context.Context, *grpc.ClientConn) error) error {
 	var options []grpc.DialOption
-	config := w.clientTLS(at)
 	if config != nil {
 		options = append(options, grpc.WithAuthority(config.ServerName))
 	}
