@@ -65,12 +65,11 @@ func outrunsJoiner(w *world, fault diskFault) {
 	w.check(w.put("n1", "large", 64<<10))
 	w.breakDisk("n1", "", fault)
 	w.start("n4")
-	config := w.clientTLS("n1") // read now, because a step changes the flags of n1
 	var writing sync.WaitGroup
 	w.t.Cleanup(writing.Wait)
 	writing.Go(func() {
 		for i := 0; i < 100 && w.t.Context().Err() == nil; i++ {
-			_ = w.callWith("n1", config, deleteLargeKey) // fails while n1 restarts
+			_ = w.call("n1", deleteLargeKey) // fails while n1 restarts
 			time.Sleep(200 * time.Millisecond)
 		}
 	})

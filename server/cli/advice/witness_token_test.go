@@ -100,6 +100,8 @@ var witnessTokenAdvice = []adviceCase{
 
 // token returns the cluster token or witness token of a host, or "".
 func (w *world) token(name string) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if h := w.hosts[name]; h != nil {
 		return strings.TrimPrefix(h.flags["--token"], "--token=")
 	}

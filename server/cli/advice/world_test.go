@@ -3,7 +3,6 @@ package advice
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -52,6 +52,7 @@ type world struct {
 	net      *transport.Memory
 	firewall *firewall
 	hosts    map[string]*host
+	mu       sync.Mutex // held to change hosts or their flags, and to read them beside the test's goroutine
 	ca       *testcert.Authority
 	policy   cluster.Policy // of new clusters
 	lister   lister
@@ -104,7 +105,9 @@ func (w *world) file(name, content string) string {
 
 func (w *world) host(name string) *host {
 	if w.hosts[name] == nil {
+		w.mu.Lock()
 		w.hosts[name] = &host{flags: map[string]string{}, disk: &faultyDisk{FS: fsys.OS}}
+		w.mu.Unlock()
 		w.set(name, "--name="+name, "--data-dir="+w.path(name), "--listen="+name+":2379", "--cache-bytes=1048576",
 			"--peer-listen="+mustertest.Addr(name), "--heartbeat-interval=200ms", seeds("n1 n2 n3"))
 		if !slices.Contains([]string{"n1", "n2", "n3"}, name) {
@@ -125,13 +128,16 @@ func seeds(hosts string) string {
 // set changes flags for all later starts. "--flag=" removes a flag.
 func (w *world) set(hosts string, flags ...string) {
 	for name := range strings.FieldsSeq(hosts) {
+		h := w.host(name)
+		w.mu.Lock()
 		for _, flag := range flags {
 			key, _, _ := strings.Cut(flag, "=")
-			w.host(name).flags[key] = flag
+			h.flags[key] = flag
 			if flag == key+"=" {
-				delete(w.host(name).flags, key)
+				delete(h.flags, key)
 			}
 		}
+		w.mu.Unlock()
 	}
 }
 
@@ -408,12 +414,8 @@ func (w *world) why(at string) []event.Reason {
 
 // call calls f with a connection to the etcd API of a host.
 func (w *world) call(at string, f func(context.Context, *grpc.ClientConn) error) error {
-	return w.callWith(at, w.clientTLS(at), f)
-}
-
-// callWith is like call, with the given TLS configuration. It may run beside the test's goroutine.
-func (w *world) callWith(at string, config *tls.Config, f func(context.Context, *grpc.ClientConn) error) error {
 	var options []grpc.DialOption
+	config := w.clientTLS(at)
 	if config != nil {
 		options = append(options, grpc.WithAuthority(config.ServerName))
 	}
