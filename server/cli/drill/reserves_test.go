@@ -69,23 +69,15 @@ func takeAllInodes(e *episode, d dice) bool {
 	for _, m := range e.all() {
 		defer m.SetCapacity(0, 0)
 	}
-	// A member that merges many small tables frees enough inodes to accept puts. The program then takes those too.
-	for attempt := 1; ; attempt++ {
-		for _, m := range e.all() {
-			m.SetCapacity(0, 1000)
-		}
-		e.sleep(5 * time.Second) // the members create their reserve files
-		e.say("no disk has a free inode")
-		for _, m := range e.all() {
-			_, inodesUsed := m.Disk().Used()
-			m.SetCapacity(0, inodesUsed)
-		}
-		if e.putUntilRefused(30) {
-			break
-		} else if attempt == 3 {
-			e.fail("puts don't get NOSPACE although no inode is free")
-			return true
-		}
+	// A member can free inodes by merging small tables, and then rightly accepts puts. So try up to three times.
+	refused := false
+	for attempt := 0; attempt < 3 && !refused; attempt++ {
+		e.useUpInodes()
+		refused = e.putUntilRefused(30)
+	}
+	if !refused {
+		e.fail("puts don't get NOSPACE although no inode is free")
+		return true
 	}
 	e.saveOnFullDisk(d)
 	err := within(e.ctx, 20*time.Second, e.reclaimSpace)
@@ -96,6 +88,19 @@ func takeAllInodes(e *episode, d dice) bool {
 		e.fail("etcd's runbook has failed without inodes: %v", err)
 	}
 	return true
+}
+
+// useUpInodes lets the members create their reserve files, and then leaves no free inode on any disk.
+func (e *episode) useUpInodes() {
+	for _, m := range e.all() {
+		m.SetCapacity(0, 1000)
+	}
+	e.sleep(5 * time.Second)
+	e.say("no disk has a free inode")
+	for _, m := range e.all() {
+		_, inodesUsed := m.Disk().Used()
+		m.SetCapacity(0, inodesUsed)
+	}
 }
 
 // historyBytes is the size of the values that fill a disk.
