@@ -19,11 +19,17 @@ var differences = []difference{
 			"the connection. The code is Unavailable in both cases, and the totals of ended streams are compared.",
 	},
 	{
-		scenario: `(replacement|^joiner-.*)-slow-(reads|syncs)`,
-		measure:  `^(metrics: failed calls: \w+|server: calls beyond the clients' requests)$`,
+		scenario: `replacement-slow-syncs`,
+		measure:  `^(metrics: failed calls: (Put|Range|Txn)|server: calls beyond the clients' requests)$`,
 		than:     etcd,
 		reason: "A new member that is slow to catch up sends its clients to other members, and the clients repeat their " +
 			"calls there. On etcd, the calls wait. The failed requests of the clients are still compared.",
+	},
+	{
+		scenario: `(replacement|^joiner-.*)-slow-reads`,
+		measure:  `^(metrics: failed calls: \w+|server: calls beyond the clients' requests)$`,
+		than:     etcd,
+		reason:   "As with slow syncs, but the new member needs seconds, and so also rejects watches and lease renewals.",
 	},
 	{
 		scenario: `(replacement|^joiner-.*)-slow-reads`,
