@@ -109,8 +109,8 @@ func TestRestoreCrashAtEveryStep(t *testing.T) {
 		}
 		var images []crashfs.Image
 		if startable(t, killed.Kill(), at) {
-			// The identity file is in place. A missing sync shows only in the few crashes that keep this file and
-			// lose another, so try many.
+			// The restore has moved the identity file to its final path. A missing sync is detected only by a crash that
+			// keeps this file and loses another. Few crashes do that, so simulate many.
 			images = killed.Images(uint64(at), 8)
 		} else {
 			for _, mode := range crashModes(at) {

@@ -62,8 +62,8 @@ func (p *purger) reclaimLoop() {
 			done = purgedTo
 			p.reclaimedTo.Store(done)
 		}
-		// A check flushes the memtable and may replace all tables, so the next commands read from the disk. Don't let
-		// frequent small compactions keep the cache cold.
+		// p.reclaim flushes the memtable and may rewrite all tables, which leaves the block cache cold. So wait for
+		// longPause before the next call, unless purges delete at least smallPurge bytes meanwhile.
 		for range longPause / reclaimPause {
 			if wait.Sleep(p.ctx, reclaimPause) != nil {
 				return

@@ -52,7 +52,7 @@ type world struct {
 	net      *transport.Memory
 	firewall *firewall
 	hosts    map[string]*host
-	mu       sync.Mutex // held to change hosts or their flags, and to read them beside the test's goroutine
+	mu       sync.Mutex // guards hosts and their flags; the test's own goroutine may read them without it
 	ca       *testcert.Authority
 	policy   cluster.Policy // of new clusters
 	lister   lister

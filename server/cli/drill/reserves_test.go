@@ -110,8 +110,9 @@ func (e *episode) putHistory(ctx context.Context) error {
 	return e.root.put(ctx, e.leader(), largePrefix+"history", historyBytes)
 }
 
-// putUntilRefused overwrites one key, and reports whether a put gets NOSPACE before the given number have succeeded.
-// Other errors may last for some seconds: a leader whose disk fills up sends its clients away, and lets another lead.
+// putUntilRefused overwrites one key until a put gets NOSPACE. It returns false if more than the given number of puts
+// succeed first. It retries other errors for 20 seconds, because a leader with a nearly full disk returns Unavailable
+// while it transfers its leadership.
 func (e *episode) putUntilRefused(most int) bool {
 	for lastPut := time.Now(); most >= 0 && e.ctx.Err() == nil; e.sleep(50 * time.Millisecond) {
 		switch err := within(e.ctx, 5*time.Second, e.putHistory); {

@@ -11,8 +11,8 @@ import (
 const (
 	// window is the time over which the rates of an alert are taken.
 	window = 2 * time.Second
-	// pendingWindows is in how many consecutive windows a condition must hold, like the clause "for" of an alert.
-	// A member that has just started has a cold cache, and may be slow for one window.
+	// pendingWindows is the number of consecutive windows in which an alert's condition must hold, like "for" in
+	// Prometheus. One window is too short, because a restarted member is slow until its cache is warm.
 	pendingWindows = 3
 )
 

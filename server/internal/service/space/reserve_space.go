@@ -21,8 +21,8 @@ type space struct {
 // other than tables.
 const marginInodes = 24
 
-// minTables is the number of files for which the ballast is sized at least. A few flushes and a merge can give a store
-// that many files, however small it is.
+// minTables is the lowest number of SSTables that ballastTarget assumes. Even a small store can have that many after a
+// few flushes and a merge.
 const minTables = 24
 
 // margin returns the disk space that is kept free for the log, for flushes, and for the puts in flight.

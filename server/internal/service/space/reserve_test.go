@@ -47,7 +47,8 @@ func (*voterOfThree) Glance() cluster.Glance             { return cluster.Glance
 func (*voterOfThree) TakeSnapshot(context.Context) error { return nil }
 func (*voterOfThree) Why() []event.Reason                { return nil }
 
-// The check can take seconds. Puts that the previous measurement allows would use up the reserve files meanwhile.
+// A check of the disk space can take seconds. If puts were admitted meanwhile, based on the previous measurement, they
+// would use up the reserved space.
 func TestPutsWaitWhileAShortageIsChecked(t *testing.T) {
 	for response, want := range map[string]bool{hasRoom: true, isShort: false} {
 		synctest.Test(t, func(t *testing.T) {

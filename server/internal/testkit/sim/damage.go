@@ -179,9 +179,11 @@ func (w *World) resolveDoubts() {
 	}
 }
 
-// twoVotersAwaitChange reports whether all members know only two voters, and an undamaged one of these has every committed
-// entry and an unapplied membership change. No leader can be elected without that voter, so nothing can be lost. The
-// voter can't know that: the other one might have applied the change, and committed later entries with a third voter.
+// twoVotersAwaitChange reports whether every member's configuration has two voters, and an undamaged voter's log has
+// all committed entries and an unapplied membership change. An election needs that voter, so it can lose no entry.
+//
+// The members still wait for an operator. For all they know, the damaged voter has applied the change, and has
+// committed later entries with a third voter.
 func (w *World) twoVotersAwaitChange() bool {
 	found := false
 	for _, n := range w.nodes {

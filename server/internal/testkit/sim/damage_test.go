@@ -166,7 +166,8 @@ func TestDoubtEndsUnderTheSameLeader(t *testing.T) {
 	s.end()
 }
 
-// The undamaged voter has the promotion of a third in its log, and can't know what the other two have committed since.
+// The log of the undamaged voter ends with the promotion of a third member. The damaged voter and that member may have
+// committed further entries, so the undamaged voter must not be elected.
 func TestDamagedOneOfTwoVotersWaitsDuringAPromotion(t *testing.T) {
 	s := newScene(t, 1, 2).formed()
 	leader := s.leader().node
