@@ -36,3 +36,10 @@ func TestRatioIsTheQuotientOfTheValuesBesideIt(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestSmallValuesThatDifferDoNotLookEqual(t *testing.T) {
+	r := report("", measure.Window{Seconds: 0.064}, measure.Window{Seconds: 0.056})
+	if got, want := withRatio(r, measure.Seconds), "0.064 / 0.056 (**1.14**)"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -105,9 +105,12 @@ func Markdown(lines [][]string) string {
 	return b.String()
 }
 
-// Number formats a value for a table, with two decimals if it is below 10.
+// Number formats a value for a table, with two decimals if it is below 10, and three if it is below 0.1.
 func Number(v float64) string {
-	if v < 10 {
+	switch {
+	case 0 < v && v < 0.1:
+		return fmt.Sprintf("%.3f", v)
+	case v < 10:
 		return fmt.Sprintf("%.2f", v)
 	}
 	return fmt.Sprintf("%.0f", v)
