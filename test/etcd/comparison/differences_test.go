@@ -40,6 +40,19 @@ var differences = []difference{
 			"The failed requests of the clients are still compared.",
 	},
 	{
+		scenario: `^write-burst-slow-reads$`,
+		measure:  `^alerts after the recovery: etcdGRPCRequestsSlow$`,
+		than:     release,
+		reason: "Freeing the space of the burst's history rewrites the tables, and requests are slow until the new " +
+			"tables are cached. That ends within seconds of the last such compaction. 0.5.0 keeps the space.",
+	},
+	{
+		scenario: `^write-burst-slow-reads$`,
+		measure:  `^alerts after the recovery: etcdGRPCRequestsSlow$`,
+		than:     etcd,
+		reason:   "etcd keeps the space too, and the slow reads don't affect its mapped file.",
+	},
+	{
 		scenario: `^(revoked-role|auth-enable)-`,
 		measure:  `^server: calls beyond the clients' requests$`,
 		than:     etcd,
