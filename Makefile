@@ -45,8 +45,9 @@ slow: ## the quick and the slow tests
 RACE_ARITHMETIC := golang.org/x/crypto/blowfish $(patsubst %,crypto/internal/fips140/%/...,nistec edwards25519 bigmod mlkem)
 RACE_FLAGS := '-gcflags=all=-dwarf=false -d=checkptr=0' $(foreach p,$(RACE_ARITHMETIC),'-gcflags=$(p)=-dwarf=false -race=false')
 # By default, each program with the race detector sleeps for a second before it exits.
-# The race detector of Go 1.26 can crash in a long run of testing/synctest (golang/go#78156), so the deep run uses NEXT_GO.
-RACE := $(if $(TEST_DEEP),GOTOOLCHAIN=$(NEXT_GO)) $(call quick_flags,$(RACE_FLAGS)) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go $(TEST) -race
+# The race detector of Go 1.26 can crash when two timers of a synctest bubble fire at once (golang/go#78156).
+# Go 1.27 has the fix.
+RACE := GOTOOLCHAIN=$(NEXT_GO) $(call quick_flags,$(RACE_FLAGS)) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go $(TEST) -race
 race: ## the tests under the race detector
 	$(RACE) ./...
 	cd hashicorp && $(RACE) ./...
