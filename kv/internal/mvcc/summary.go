@@ -296,6 +296,9 @@ func (s *Summary) record(t *tally, end []byte, rev int64) {
 		}
 	}
 	rest := segment{since: old.since, count: uncounted, deleted: max(0, old.deleted-t.deleted)}
+	if hasLeft && hasRight {
+		rest.deleted /= 2 // the two sides share the deleted keys, and a merge adds their estimates
+	}
 	if old.count != uncounted && (hasLeft != hasRight || old.count == t.count) {
 		rest.count = old.count - t.count
 	}

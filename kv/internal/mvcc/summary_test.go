@@ -161,3 +161,19 @@ func TestSummaryOfDeletedKeysStaysSmall(t *testing.T) {
 		}
 	}
 }
+
+// Splitting and merging segments must not multiply the estimate of deleted keys. If it overflowed, tidyIfNeeded would
+// never return.
+func TestSummaryCountsDeletedKeysOnce(t *testing.T) {
+	limits := DefaultSummaryLimits()
+	limits.Bytes = 2 * entryBytes // so that the segments are merged after each scan
+	s := NewSummary(1, limits)
+	const deleted = 1000
+	s.record(&tally{count: 1000, deleted: deleted}, nil, 1)
+	for scan := range 100 {
+		s.record(&tally{from: []byte("b"), count: 100}, []byte("c"), 1)
+		if len(s.segments) != 1 || s.segments[0].deleted != deleted {
+			t.Fatalf("after scan %d: segments %+v, want one with %d deleted keys", scan, s.segments, deleted)
+		}
+	}
+}
