@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -239,6 +240,8 @@ func TestDamagedManifestCostsOnlyTheValuesOfOneRecord(t *testing.T) {
 	d.discardNumbered(30, 40)
 	must(t, d.Reclaim(t.Context()))
 	d.reopen(nil)
+	// A compacted store flushes once in the background after it opens. That flush must not separate two puts below.
+	eventually.True(t, "the store has finished its purge", d.engine().Live().IsPurged)
 	for i := 30; i < 36; i += 2 {
 		d.putNumbered(i, i+2, size)
 		must(t, d.Prepare())
