@@ -40,10 +40,9 @@ test: ## the quick tests
 slow: ## the quick and the slow tests
 	TEST_SLOW=1 go $(TEST) ./...
 
-# The quick run leaves out debug information and the checks of unsafe pointers, and doesn't instrument the
-# arithmetic of TLS and bcrypt. checkptr must be the same in all packages, or inlined code fails its checks.
-RACE_ARITHMETIC := golang.org/x/crypto/blowfish $(patsubst %,crypto/internal/fips140/%/...,nistec edwards25519 bigmod mlkem)
-RACE_FLAGS := '-gcflags=all=-dwarf=false -d=checkptr=0' $(foreach p,$(RACE_ARITHMETIC),'-gcflags=$(p)=-dwarf=false -race=false')
+# The quick run leaves out debug information and the checks of unsafe pointers. All packages must be instrumented:
+# Go 1.27 hides the allocations of other packages from the race detector, which then reports false races.
+RACE_FLAGS := '-gcflags=all=-dwarf=false -d=checkptr=0'
 # By default, each program with the race detector sleeps for a second before it exits.
 # The race detector of Go 1.26 can crash when two timers of a synctest bubble fire at once (golang/go#78156).
 # Go 1.27 has the fix.
