@@ -40,8 +40,8 @@ test: ## the quick tests
 slow: ## the quick and the slow tests
 	TEST_SLOW=1 go $(TEST) ./...
 
-# The quick run leaves out debug information and the checks of unsafe pointers. All packages must be instrumented:
-# Go 1.27 hides the allocations of other packages from the race detector, which then reports false races.
+# The quick run leaves out debug information and the checks of unsafe pointers. Don't compile any package with
+# -race=false: Go 1.27 doesn't report that package's allocations to the race detector, which then finds false races.
 RACE_FLAGS := '-gcflags=all=-dwarf=false -d=checkptr=0'
 # By default, each program with the race detector sleeps for a second before it exits.
 # The race detector of Go 1.26 can crash when two timers of a synctest bubble fire at once (golang/go#78156).

@@ -162,8 +162,8 @@ func TestSummaryOfDeletedKeysStaysSmall(t *testing.T) {
 	}
 }
 
-// Splitting and merging segments must not multiply the estimate of deleted keys. If it overflowed, tidyIfNeeded would
-// never return.
+// Splitting a segment and merging its parts again must not increase the estimated number of deleted keys. If that
+// estimate comes close to math.MaxInt64, the loop in tidyIfNeeded never ends.
 func TestSummaryCountsDeletedKeysOnce(t *testing.T) {
 	limits := DefaultSummaryLimits()
 	limits.Bytes = 2 * entryBytes // so that the segments are merged after each scan
