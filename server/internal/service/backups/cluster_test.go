@@ -175,6 +175,9 @@ func (c *cluster) set(s backups.Settings) backups.Status {
 // change sets backups.
 func (c *cluster) change(s backups.Settings) {
 	c.t.Helper()
+	// A full backup is named after its time and revision. Advance the virtual clock, so that the backup that follows
+	// the change doesn't replace the previous one.
+	time.Sleep(time.Millisecond)
 	eventually.NoError(c.t, "backups are set", func() error {
 		_, err := c.client().Set(c.context(), s)
 		return err
