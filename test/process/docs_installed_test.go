@@ -220,6 +220,7 @@ func recoverBesideWipedDisks(t *testing.T) {
 	_, ms := withDefaults(t, 3)
 	each(ms[1:], "systemctl kill muster; rm -r "+dataDir)
 	each(ms[1:], "systemctl start muster")
+	ms[1].expect("muster recover quorum", "Run this command on a member that still has its data")
 	ms[0].expect(ms[0].followWhy(), `(?s)Could not ask m2: a node without its data runs at 192.0.2.2:2380.*re-formed from m1`)
 	serving(5, ms...)
 }

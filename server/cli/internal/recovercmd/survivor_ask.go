@@ -54,7 +54,8 @@ func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []strin
 		for _, e := range endpoints {
 			errs = append(errs, q.errs[e])
 		}
-		return nil, cmdline.WithHint(errors.Join(errs...), earlierRelease)
+		return nil, cmdline.WithHint(errors.Join(errs...),
+			"Run this command on a member that still has its data, or name that member with --endpoint.\n"+earlierRelease)
 	}
 	best := *s.Best()
 	if i := slices.IndexFunc(s.Survivors, func(a Asked) bool { return a.ClusterID != best.ClusterID }); i >= 0 {
