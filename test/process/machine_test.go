@@ -110,9 +110,8 @@ func (s *site) add() *machine {
 	run(s.t, "ip", "link", "add", name, "netns", s.network.pid, "type", "veth", "peer", "name", "eth0", "netns", m.pid)
 	s.network.run("ip link set " + name + " master lan up")
 	m.moveTo(fmt.Sprint("192.0.2.", n))
-	_, steps, _ := strings.Cut(section(s.t, "docs/operate/install.md", "Install"), "&& cd muster_")
-	_, steps, _ = strings.Cut(steps, "\n")
-	m.run("cd /var/archive\n" + steps)
+	// Leave out the package, and the unpacking of the archive.
+	m.run(section(s.t, "docs/operate/install.md", "Install", "dpkg -i", "# dpkg -i", "tar -xf", "cd /var/archive # tar -xf"))
 	s.t.Cleanup(func() {
 		if s.t.Failed() {
 			out, _ := m.try("cat /var/log/earlier /var/log/journal | tail -n 25; muster why")

@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	installDeb = "dpkg -i /dist/muster_" + version + "_" + runtime.GOARCH + ".deb"
-	// installArchive has the commands of docs/operate/install.md.
+	// These are the commands of docs/operate/install.md.
+	createUser     = "useradd --system --uid 900 --user-group --home-dir /var/lib/muster --shell /usr/sbin/nologin muster\n"
+	installDeb     = "dpkg -i /dist/muster_" + version + "_" + runtime.GOARCH + ".deb"
 	installArchive = `tar -xf /dist/` + archiveName + `.tar.gz && cd ` + archiveName + `
 		install muster /usr/local/bin/
-		useradd --system --user-group --home-dir /var/lib/muster --shell /usr/sbin/nologin muster
 		install -D -m 644 contrib/systemd/muster.yaml /etc/muster/muster.yaml
 		install -m 644 contrib/systemd/muster.service /etc/systemd/system/`
 	upgradeArchive = "cd " + archiveName + `
@@ -81,9 +81,9 @@ func (m machine) awaitRestart(script string) {
 	m.await("active", `[ "$(`+invocation+`)" != `+before+` ]; systemctl is-active muster`)
 }
 
-func TestClusterFromDebianPackage(t *testing.T) { testCluster(t, installDeb, installDeb) }
+func TestClusterFromDebianPackage(t *testing.T) { testCluster(t, createUser+installDeb, installDeb) }
 
-func TestClusterFromArchive(t *testing.T) { testCluster(t, installArchive, upgradeArchive) }
+func TestClusterFromArchive(t *testing.T) { testCluster(t, createUser+installArchive, upgradeArchive) }
 
 // testCluster installs three members with a script, configures them as the comments of the
 // configuration file say, and monitors them. It then upgrades one member and removes it.
