@@ -33,6 +33,9 @@ func TestRestartForgetsItIsVoter(t *testing.T) {
 				c.Join(ctx, "n3")
 				c.Until(ctx, "three vote", func() bool { return len(voters(c.Member("n3"))) == 3 })
 				proposeMany(t, c.Leader(ctx), "a", 50, 500)
+				if config != nil {
+					waitCompacted(t, c) // only the snapshot says who votes then
+				}
 				c.Agree(ctx)
 				c.Crash()
 				c.Start("n1") // it founded the cluster alone, but is one of three members now
