@@ -176,7 +176,7 @@ func TestSandboxAllowsBackups(t *testing.T) {
 		return
 	}
 	m := boot(t, "m1")
-	m.run(installArchive)
+	m.run(createUser + installArchive)
 	m.run(`install -d -o muster -g muster -m 700 /var/backups/muster
 		sed -i '/backup-to: \/\|backup-every:\|backup-keep:\|backup-max-/s/^# //' /etc/muster/muster.yaml
 		install -m 600 /dev/null /etc/muster/environment; echo AWS_ACCESS_KEY_ID=example >/etc/muster/environment
