@@ -240,7 +240,8 @@ func TestDamagedManifestCostsOnlyTheValuesOfOneRecord(t *testing.T) {
 	d.discardNumbered(30, 40)
 	must(t, d.Reclaim(t.Context()))
 	d.reopen(nil)
-	// A compacted store flushes once in the background after it opens. That flush must not separate two puts below.
+	// After it opens, a compacted store deletes old versions in the background, and then flushes. Wait for that flush,
+	// because each pair of puts below must be flushed together.
 	eventually.True(t, "the store has finished its purge", d.engine().Live().IsPurged)
 	for i := 30; i < 36; i += 2 {
 		d.putNumbered(i, i+2, size)

@@ -110,7 +110,7 @@ func (s *site) add() *machine {
 	run(s.t, "ip", "link", "add", name, "netns", s.network.pid, "type", "veth", "peer", "name", "eth0", "netns", m.pid)
 	s.network.run("ip link set " + name + " master lan up")
 	m.moveTo(fmt.Sprint("192.0.2.", n))
-	// Leave out the package, and the unpacking of the archive.
+	// Run the manual's installation commands, except dpkg and tar: /var/archive already has the unpacked files.
 	m.run(section(s.t, "docs/operate/install.md", "Install", "dpkg -i", "# dpkg -i", "tar -xf", "cd /var/archive # tar -xf"))
 	s.t.Cleanup(func() {
 		if s.t.Failed() {

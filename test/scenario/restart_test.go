@@ -34,7 +34,8 @@ func TestRestartForgetsItIsVoter(t *testing.T) {
 				c.Until(ctx, "three vote", func() bool { return len(voters(c.Member("n3"))) == 3 })
 				proposeMany(t, c.Leader(ctx), "a", 50, 500)
 				if config != nil {
-					waitCompacted(t, c) // only the snapshot says who votes then
+					// Remove the membership changes from the log, so that a restart must read the voters from the snapshot.
+					waitCompacted(t, c)
 				}
 				c.Agree(ctx)
 				c.Crash()
