@@ -35,7 +35,7 @@ import (
 )
 
 // Version is the version of the library and the server.
-const Version = "0.6.0"
+const Version = "0.7.0"
 
 // Start starts a node. The node founds or joins a cluster, or continues in the one that its data
 // directory belongs to. Start returns as soon as the node runs; [Node.Ready] waits for the

@@ -1,7 +1,7 @@
 # Three members and Prometheus on one machine. Load the image, create the cluster's token once
 # in this directory, and start:
 #
-#   (umask 077; set -C; echo "MUSTER_TOKEN=$(docker run --rm ghcr.io/musterhq/muster:0.6.0 token new)" > token.env)
+#   (umask 077; set -C; echo "MUSTER_TOKEN=$(docker run --rm ghcr.io/musterhq/muster:0.7.0 token new)" > token.env)
 #   docker compose up -d
 #   docker compose exec m1 muster status
 #
@@ -12,7 +12,7 @@
 # Clients need a certificate: `export $(cat token.env); muster cert client root`.
 
 x-member: &member
-  image: ghcr.io/musterhq/muster:0.6.0
+  image: ghcr.io/musterhq/muster:0.7.0
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges]

@@ -258,7 +258,7 @@ spec:
               app.kubernetes.io/instance: "muster"
       containers:
         - name: muster
-          image: "ghcr.io/musterhq/muster:0.6.0"
+          image: "ghcr.io/musterhq/muster:0.7.0"
           imagePullPolicy: IfNotPresent
           command: [muster, serve]
           args:
