@@ -170,7 +170,7 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 // name. So, as in etcd, it refuses certificates that have one while authentication is enabled. Certificates from the
 // cluster's built-in CA are the exception: they are accepted, and identify their user.
 func (s *Server) serveGateway(w http.ResponseWriter, r *http.Request) {
-	if s.cfg.TLS.ClientAuth && s.store.Auth().Enabled() && r.TLS != nil {
+	if s.cfg.requiresClientCert() && s.store.Auth().Enabled() && r.TLS != nil {
 		for _, chain := range r.TLS.VerifiedChains {
 			if len(chain) > 0 && chain[0].Subject.CommonName != "" {
 				http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected",

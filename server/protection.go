@@ -40,7 +40,7 @@ func (c Config) clientProtection(endpoints []*endpoint, users bool) admin.PortPr
 	switch {
 	case p.Mode == admin.ModeToken && users:
 		p.Text += ", needs a client certificate or a password"
-	case p.Mode == admin.ModeToken, c.TLS.ClientAuth:
+	case p.Mode == admin.ModeToken, c.requiresClientCert():
 		p.Text += ", needs a client certificate"
 	default:
 		p.Text += ", " + anyone

@@ -119,7 +119,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.TLS.check(); err != nil {
 		return nil, err
 	}
-	auth, err := cfg.Auth.options(cfg.TLS.ClientAuth || cfg.clusterTLS())
+	if err := cfg.settleClientAuth(); err != nil {
+		return nil, err
+	}
+	auth, err := cfg.Auth.options(cfg.requiresClientCert() || cfg.clusterTLS())
 	if err != nil {
 		return nil, err
 	}
@@ -178,6 +181,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if cfg.Tracing.Enabled {
 		nodeDeps.Timeline = new(timeline.Timeline)
 	}
+	cfg.recordClientAuth()
 	node, err := muster.Start(ctx, nc, cfg.machine(store))
 	if err != nil {
 		return nil, errors.Join(err, closePorts())

@@ -52,7 +52,7 @@ func (c *Config) guardSharedAuthority(node *muster.Config, store *kv.Store, cb *
 func (c *Config) sharedPeerCredentials() *certs.Handshake {
 	p := c.Node.PeerTLS
 	restricted := c.Node.JoinToken != "" || len(p.AllowedCNs)+len(p.AllowedHostnames) > 0
-	if restricted || p.Auto || p.SystemRoots || p.CAFile == "" && p.Source == nil || !c.TLS.ClientAuth {
+	if restricted || p.Auto || p.SystemRoots || p.CAFile == "" && p.Source == nil || !c.requiresClientCert() {
 		return nil
 	}
 	files := certs.Files{Cert: p.CertFile, Key: p.KeyFile, ClientCert: p.ClientCertFile, ClientKey: p.ClientKeyFile, CA: p.CAFile}

@@ -40,9 +40,9 @@ func TestAuthorityIsSharedOnlyIfClientsCanReachThePeerPort(t *testing.T) {
 		"both for members":           {func(c *Config) { c.Node.PeerTLS.CAFile = both }, true},
 		"one, and allowed names":     {func(c *Config) { c.TLS.CAFile, c.Node.PeerTLS.AllowedCNs = both, []string{"n1"} }, false},
 		"one, and a join token":      {func(c *Config) { c.TLS.CAFile, c.Node.JoinToken = both, "secret" }, false},
-		"one, but no client has one": {func(c *Config) { c.TLS.CAFile, c.TLS.ClientAuth = both, false }, false},
+		"one, but no client has one": {func(c *Config) { c.TLS.CAFile, c.TLS.NoClientAuth = both, true }, false},
 	} {
-		c := Config{TLS: TLS{CertFile: client.Cert, KeyFile: client.Key, CAFile: clients.File, ClientAuth: true}}
+		c := Config{TLS: TLS{CertFile: client.Cert, KeyFile: client.Key, CAFile: clients.File}}
 		c.Node.PeerTLS = muster.PeerTLS{CertFile: peer.Cert, KeyFile: peer.Key, CAFile: peers.File}
 		tt.change(&c)
 		if got := c.sharedPeerCredentials() != nil; got != tt.shared {

@@ -6,12 +6,15 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
+	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 
 // TLS configures TLS for clients. The zero value is plain text.
@@ -33,10 +36,13 @@ type TLS struct {
 	// the server certificate if Auto generates it or the cluster issues it.
 	Names []string
 
-	// CAFile holds the CA certificates used to verify clients and the client ports of other members.
+	// CAFile holds the CA certificates used to verify clients and the client ports of other members. With it, or with a
+	// Source that has Roots when the server starts, clients must present a certificate that one of these CAs has signed.
 	CAFile string
-	// ClientAuth requires clients to present a certificate signed by a CA from CAFile or Source.
-	ClientAuth bool
+	// ClientAuth confirms that clients need a certificate. NoClientAuth admits clients without one, such as those with
+	// a password. Set at most one of them. A member that has CAs, and has so far served without requiring certificates
+	// or with release 0.6.0 or earlier, needs one of them: otherwise Start returns [muster.ErrConfig].
+	ClientAuth, NoClientAuth bool
 	// CRLFile lists revoked certificates of clients (X.509, PEM or DER).
 	CRLFile string
 	// AllowedHostnames restricts clients to certificates that are valid for at least one of
@@ -53,6 +59,52 @@ type TLS struct {
 // on reports whether a certificate is configured.
 func (f TLS) on() bool { return f.CertFile != "" || f.Auto || f.Source != nil }
 
+// requiresClientCert reports whether the client port refuses TLS connections without a certificate from one of the
+// operator's CAs. It is false if the cluster issues the port's certificate; see [Config.clusterTLS].
+func (c Config) requiresClientCert() bool {
+	switch f := c.TLS; {
+	case f.ClientAuth || f.NoClientAuth:
+		return f.ClientAuth
+	case f.Source != nil:
+		own, err := f.Source(x509.ExtKeyUsageServerAuth)
+		return err != nil || own.Roots != nil
+	default:
+		return f.CAFile != ""
+	}
+}
+
+// clientCertsFile is the name of the file in the data directory that says that the member has required client
+// certificates.
+const clientCertsFile = "requires-client-certs"
+
+// settleClientAuth sets TLS.ClientAuth or TLS.NoClientAuth, so that the choice stays the same while the server runs.
+// It returns an error if the default could lock out clients that the member has admitted so far.
+func (c *Config) settleClientAuth() error {
+	required, dir := c.requiresClientCert(), c.Node.DataDir
+	if required && !c.TLS.ClientAuth {
+		if _, err := c.fs().Stat(filepath.Join(dir, clientCertsFile)); err != nil && takeover.HasServed(dir) {
+			return invalid("with {--tls-ca}, clients need a certificate, but the member in %s may have clients without one: "+
+				"set {--tls-client-auth} to refuse them, or {--tls-client-auth=false} to admit them, as release 0.6.0 did", dir)
+		}
+	}
+	c.TLS.ClientAuth, c.TLS.NoClientAuth = required, !required
+	return nil
+}
+
+// recordClientAuth creates clientCertsFile if clients need a certificate. It must run before the node starts: a first
+// start that fails later leaves a node behind, which would look like that of an earlier release.
+func (c Config) recordClientAuth() {
+	path := filepath.Join(c.Node.DataDir, clientCertsFile)
+	if !c.requiresClientCert() || c.Node.DataDir == "" || c.Etcd.MemberDir {
+		return
+	}
+	if _, err := c.fs().Stat(path); err != nil && c.fs().MkdirAll(c.Node.DataDir, 0o700) == nil {
+		// A member must start on a full disk too. Without the file, the next start asks for the setting.
+		_ = fsys.WriteFile(c.fs(), path, func(fsys.File) error { return nil })
+	}
+}
+
+// port returns the settings of the client port. Mutual is valid after [Config.settleClientAuth].
 func (f TLS) port() certs.Port {
 	return certs.Port{Source: f.Source, Mutual: f.ClientAuth, Hostnames: f.AllowedHostnames, CommonNames: f.AllowedCNs, Files: certs.Files{
 		Cert: f.CertFile, Key: f.KeyFile,
@@ -85,9 +137,10 @@ func (f TLS) validate() error {
 		refuse(f.ClientCertFile != "" && !f.on(), "{--tls-client-cert} is for when members speak TLS to clients: "+turnOn)
 		refuse(f.ClientAuth && f.CAFile == "", "{--tls-client-auth}: name the authority that signs the clients' certificates with {--tls-ca}")
 	}
-	refuse(!f.ClientAuth && checksClients,
+	refuse(f.ClientAuth && f.NoClientAuth, "both {--tls-client-auth} and {--tls-client-auth=false}: choose one")
+	refuse(checksClients && !Config{TLS: f}.requiresClientCert(),
 		"{--client-crl-file}, {--client-cert-allowed-cn} and {--client-cert-allowed-hostname} look at clients' certificates: "+
-			"ask for those with {--tls-client-auth}")
+			"ask for those with {--tls-ca} and {--tls-client-auth}")
 	for _, name := range f.Names {
 		refuse(!isHost(name), "{--tls-names} %q: want a host name or an IP address, without a scheme or a port", name)
 	}

@@ -26,5 +26,5 @@ scrape_configs:
     # scheme: https
     # tls_config:
     #   ca_file: ca.pem # with a token, the output of `muster cert ca`
-    #   cert_file: prometheus.pem # only with --tls-client-auth
+    #   cert_file: prometheus.pem # only with --tls-ca
     #   key_file: prometheus-key.pem

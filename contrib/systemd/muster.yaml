@@ -65,6 +65,7 @@ initial-auto-compaction-retention: 1h
 # backup-s3-ca-file: /etc/muster/s3-ca.crt
 
 # TLS with your own certificates instead of the token. The user muster must be able to read them.
+# Clients need a certificate that tls-ca has signed.
 # tls-cert: /etc/muster/server.crt
 # tls-key: /etc/muster/server.key
 # tls-ca: /etc/muster/ca.crt

@@ -62,6 +62,7 @@ var settings = []names{
 	{"--tls-key", "server.Config.TLS.KeyFile", "--key-file"},
 	{"--tls-ca", "server.Config.TLS.CAFile", "--trusted-ca-file"},
 	{"--tls-client-auth", "server.Config.TLS.ClientAuth", "--client-cert-auth"},
+	{"--tls-client-auth=false", "server.Config.TLS.NoClientAuth", "--client-cert-auth=false"},
 	{"--tls-client-cert", "server.Config.TLS.ClientCertFile", "--client-cert-file"},
 	{"--tls-client-key", "server.Config.TLS.ClientKeyFile", "--client-key-file"},
 	{"--tls-names", "server.Config.TLS.Names", variable},

@@ -206,7 +206,7 @@ func (p healthProbe) check(ctx context.Context, host address.Host, cfg server.Co
 	if secure {
 		url = "https://localhost" + p.path
 	}
-	needsCert := secure && cfg.TLS.ClientAuth
+	needsCert := secure && cfg.TLS.CAFile != "" && !cfg.TLS.NoClientAuth
 	if c := cfg.TLS; needsCert && c.CertFile != "" {
 		files := certs.Files{Cert: c.CertFile, Key: c.KeyFile, ClientCert: c.ClientCertFile, ClientKey: c.ClientKeyFile}
 		own, err := files.LoadWith(certs.ReadKeyPair, x509.ExtKeyUsageClientAuth)

@@ -35,7 +35,7 @@ func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
 				if tt.signer != "" {
 					authorities := map[string]*testcert.Authority{"ca": testcert.New(t, "ca"), "other": testcert.New(t, "other")}
 					own := authorities[tt.signer].Issue("own", -time.Hour, time.Hour)
-					args = append(args, "--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", authorities["ca"].File, "--tls-client-auth")
+					args = append(args, "--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", authorities["ca"].File)
 				}
 				start(t, args[1:]...)
 				cfg, err := memberConfig(containerMember{Args: args[1:], Dir: "."})

@@ -171,8 +171,11 @@ func (f *Flags) registerTLS(set *pflag.FlagSet) {
 	set.StringVar(&c.CertFile, "tls-cert", "", "file with the certificate (PEM) that clients see; turns on TLS for clients")
 	set.StringVar(&c.KeyFile, "tls-key", "", "file with the private key (PEM) of --tls-cert")
 	set.StringVar(&c.CAFile, "tls-ca", "",
-		"file with the certificate (PEM) of the authority that signs the certificates of clients and of the members' client ports")
-	set.BoolVar(&c.ClientAuth, "tls-client-auth", false, "accept only clients with a certificate that --tls-ca has signed")
+		"file with the certificate (PEM) of the authority that signs the certificates of clients and of the members' client ports; "+
+			"clients then need such a certificate")
+	set.BoolVar(&c.ClientAuth, "tls-client-auth", false,
+		"accept only clients with a certificate that --tls-ca has signed; =false admits clients without one, such as those with a password "+
+			"(default: true with --tls-ca)")
 	set.StringVar(&c.ClientCertFile, "tls-client-cert", "",
 		"file with the certificate (PEM) for requests to members of earlier releases (default: --tls-cert)")
 	set.StringVar(&c.ClientKeyFile, "tls-client-key", "", "file with the private key (PEM) of --tls-client-cert")
@@ -297,6 +300,7 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	n := &cfg.Node
 	n.Logger = log
 	cfg.HTTP.NoGateway = !f.gateway
+	cfg.TLS.NoClientAuth = f.set.Changed("tls-client-auth") && !cfg.TLS.ClientAuth
 	cfg.Audit.NoReads = !f.auditReads
 	switch { // package server takes zero for the default
 	case cfg.Limits.TxnOps < 1:
