@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,28 +24,37 @@ import (
 )
 
 // newHandlers returns the handlers for the HTTP requests of the client port and of the port for metrics. The handlers
-// look up each request in package route, and enforce the access rule that they find there.
-func (s *Server) newHandlers(metrics http.Handler) (clients, monitoring http.Handler) {
+// look up each request in package route, and enforce the access rule that they find there. names lists the member's
+// host names.
+func (s *Server) newHandlers(metrics http.Handler, names []string) (clients, monitoring http.Handler) {
 	own, health := s.routes(metrics), s.monitoringRoutes(metrics)
 	checked := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.admit(w, r, own.ServeHTTP) })
-	web, _ := access.NewHTTPGuard(s.cfg.HTTP.CORS, s.cfg.HTTP.HostWhitelist, checked) // validate has checked CORS
-	if s.cfg.Node.Token != "" {
-		web.RefuseOtherPages(s.cfg.TLS.Names)
+	pages := access.Pages{
+		Origins: s.cfg.HTTP.CORS, Hosts: s.cfg.HTTP.HostWhitelist, Names: names,
+		AnyWithCertificate: s.cfg.Etcd.MemberDir && s.cfg.Node.Token == "",
 	}
+	web := pages.Guard(checked)
 	clients = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.custom.routes != nil && !s.custom.isBuiltinPath(r.URL.Path) {
-			s.serveProgram(w, r, web)
+			s.serveProgram(w, r, pages)
 			return
 		}
 		to := route.Find(own, r)
 		if s.gate == nil {
 			to = route.OpenProfiles(to)
 		}
-		s.serveRecorded(w, route.With(r, to), web.ServeHTTP)
+		s.serveRecorded(w, route.With(r, to), web)
 	})
-	withoutPages := web.WithoutOtherPages(health)
+	monitored := pages
+	if !slices.Contains(pages.Hosts, "*") { // as in etcd, the list doesn't restrict Prometheus and probes on this port
+		monitored.Hosts, monitored.Names = nil, slices.Concat(names, pages.Hosts)
+	}
 	monitoring = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		s.api.CountHTTP(w, route.With(r, route.Find(health, r)), withoutPages.ServeHTTP)
+		s.api.CountHTTP(w, route.With(r, route.Find(health, r)), func(w http.ResponseWriter, r *http.Request) {
+			if monitored.Check(w, r) {
+				health.ServeHTTP(w, r)
+			}
+		})
 	})
 	return clients, monitoring
 }
@@ -56,10 +66,10 @@ func (s *Server) serveRecorded(w http.ResponseWriter, r *http.Request, next http
 
 // serveProgram checks a request to the embedding program's handlers, and passes it on. The audit log records the
 // result of the checks, but not what the program's handler does.
-func (s *Server) serveProgram(w http.ResponseWriter, r *http.Request, web *access.HTTPGuard) {
+func (s *Server) serveProgram(w http.ResponseWriter, r *http.Request, pages access.Pages) {
 	admitted := false
 	s.serveRecorded(w, route.With(r, route.Program), func(w http.ResponseWriter, r *http.Request) {
-		if web.Check(w, r) {
+		if pages.Check(w, r) {
 			s.admit(w, r, func(http.ResponseWriter, *http.Request) { admitted = true })
 		}
 	})

@@ -65,7 +65,7 @@ func machineHosts(endpoints []*endpoint) []string {
 	return out
 }
 
-// clusterHosts returns the host names and IP addresses by which clients may reach a member that has a cluster token.
+// clusterHosts returns the host names and IP addresses by which clients may reach the member.
 func (c Config) clusterHosts(endpoints []*endpoint, advertised string) (out []string) {
 	peerHost, _ := address.Parse(c.Node.PeerAdvertise) // an empty host is skipped
 	for _, h := range slices.Concat(hosts(endpoints, advertised), c.TLS.Names, machineHosts(endpoints), []string{peerHost.Host}) {

@@ -72,8 +72,9 @@ type Config struct {
 	// [muster.ErrConfig] if a pattern is invalid or names a built-in path. A catch-all pattern such as "/" is allowed,
 	// but doesn't match built-in paths.
 	//
-	// TLS and HTTP.HostWhitelist apply to these handlers. Users, roles and HTTP.CORS do not, so each handler must do
-	// its own access control. Requests may arrive before Start returns.
+	// TLS and HTTP.HostWhitelist apply to these handlers, and requests from web sites that HTTP.CORS doesn't list are
+	// refused. Users and roles don't apply, so each handler must do its own access control, and set its own CORS
+	// headers. Requests may arrive before Start returns.
 	HTTPHandlers map[string]http.Handler
 
 	// Registerer is an additional registry for the metrics served at /metrics, excluding Go runtime and process
@@ -140,12 +141,12 @@ type HTTP struct {
 	// Profiles serves Go's runtime profiles of this process under /debug/pprof/.
 	Profiles bool
 	// CORS lists the origins whose web pages may read and change keys; "*" allows all origins. It never grants access
-	// to /v1/ or /debug/. Default: none. If Node.Token is set, even reads from disallowed origins are refused, and "*"
-	// doesn't cover requests that use the browser's client certificate.
+	// to /v1/ or /debug/. Default: none. Even reads from other origins are refused, and "*" doesn't cover requests that
+	// use the browser's client certificate.
 	CORS []string
-	// HostWhitelist lists the host names allowed in plain-text HTTP requests. By default any name is allowed. With
-	// Node.Token, the default limits browsers to IP addresses, TLS.Names, and the host names of the member's addresses
-	// and machine.
+	// HostWhitelist lists the host names allowed in plain-text HTTP requests; "*" allows all. By default, browsers may
+	// use only IP addresses, TLS.Names, and the host names of the member's addresses and machine. Other clients may use
+	// any name.
 	HostWhitelist []string
 }
 
@@ -322,7 +323,7 @@ func (c Config) validate() error {
 		return invalid("{--listen} %q is every address of this machine, and none that could be told to others: "+
 			"say with {--advertise} where clients reach it", c.Listen)
 	}
-	if _, err := access.NewHTTPGuard(c.HTTP.CORS, nil, nil); err != nil {
+	if err := access.CheckOrigins(c.HTTP.CORS); err != nil {
 		return invalid("{--cors} %w", err)
 	}
 	switch limits, keep := c.Limits, c.AutoCompaction; {

@@ -179,6 +179,7 @@ func TestOwnHandlersGetAllOtherRequests(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		s, _ := single(t, func(c *Config) {
 			c.Auth.RootPassword, c.HTTP.HostWhitelist = "secret", []string{"127.0.0.1"}
+			c.HTTP.CORS = []string{"https://example.org"}
 			c.HTTPHandlers = map[string]http.Handler{"/": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "own") })}
 		})
 		r := &rig{Server: s, addr: s.ClientAddr()}
@@ -195,6 +196,10 @@ func TestOwnHandlersGetAllOtherRequests(t *testing.T) {
 			req.Header.Set("Origin", "https://example.org")
 			if code, body := r.send(t, req); own != (body == "own") || code == http.StatusNotFound {
 				t.Errorf("%s: %d %.40q", request, code, body)
+			}
+			req.Header.Set("Origin", "https://other.example")
+			if code, _ := r.send(t, req); code != http.StatusForbidden {
+				t.Errorf("%s from a site that is not listed: %d", request, code)
 			}
 			req.Host = "other.example"
 			if code, _ := r.send(t, req); code != http.StatusMisdirectedRequest {

@@ -108,11 +108,11 @@ func TestAccess(t *testing.T) {
 			allowed                    string
 		}{
 			{"GET", "/health", "https://good.example", "", 200, "https://good.example"},
-			{"GET", "/health", "https://evil.example", "", 200, ""},
+			{"GET", "/health", "https://evil.example", "", 403, ""},
 			{"GET", "/health", "", "", 200, ""},
 			{"OPTIONS", "/v3/kv/range", "https://good.example", "", 200, "https://good.example"},
-			{"GET", "/v1/status", "https://good.example", "", 200, ""},
-			{"OPTIONS", "/v1/leave", "https://good.example", "", 405, ""},
+			{"GET", "/v1/status", "https://good.example", "", 403, ""},
+			{"OPTIONS", "/v1/leave", "https://good.example", "", 403, ""},
 			{"GET", "/health", "", "evil.example", 421, ""},
 			{"GET", "/v1/status", "", "evil.example:80", 421, ""},
 			// What a page may change: by a POST that needs no asking first, too.
@@ -128,7 +128,7 @@ func TestAccess(t *testing.T) {
 		}
 		s, _ = single(t, func(c *Config) { c.HTTP.CORS = []string{"*"} })
 		if code, allowed := ask("GET", "/health", "https://evil.example", "evil.example"); code != 200 || allowed != "*" {
-			t.Errorf("by default: %d, allowed: %q", code, allowed)
+			t.Errorf("with *: %d, allowed: %q", code, allowed)
 		}
 		if code, _ := ask("POST", "/v3/kv/range", "https://evil.example", ""); code != 400 {
 			t.Errorf("a key of all sites': %d", code)

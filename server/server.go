@@ -151,8 +151,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	closePorts := func() error { return errors.Join(closeAll(clients), closeAll(monitoring)) }
 	advertised := cfg.advertised(clients)
+	names := cfg.clusterHosts(slices.Concat(clients, monitoring), advertised)
 	if cfg.Node.Token != "" {
-		cfg.TLS.Names = cfg.clusterHosts(slices.Concat(clients, monitoring), advertised)
+		cfg.TLS.Names = names
 	}
 
 	m := telemetry.NewMetrics(cfg.Metrics == "extensive")
@@ -197,7 +198,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 			return nil, errors.Join(err, closePorts(), node.Close())
 		}
 	}
-	s = newServer(cfg, node, store, cb, auth, added, tracer)
+	s = newServer(cfg, node, store, cb, auth, added, tracer, names)
 	s.library = node
 	s.advertise, _, _ = strings.Cut(advertised, ",")
 	if cfg.Registerer != nil {
@@ -211,10 +212,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// newServer returns a server that isn't running yet. tracer is nil if tracing is off.
+// newServer returns a server that isn't running yet. tracer is nil if tracing is off. names lists the member's host names.
 func newServer(
 	cfg Config, node member, store *kv.Store, cb *callbacks,
-	auth etcdapi.Authentication, added *custom, tracer *telemetry.Tracer,
+	auth etcdapi.Authentication, added *custom, tracer *telemetry.Tracer, names []string,
 ) *Server {
 	var reads etcdapi.Store = instrumentedStore{store, cb.metrics}
 	untraced := node
@@ -296,7 +297,7 @@ func newServer(
 		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords, Audit: s.audit,
 		EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})
-	clients, monitoring := s.newHandlers(values)
+	clients, monitoring := s.newHandlers(values, names)
 	s.http, s.monitoring = s.newHTTP(clients), s.newHTTP(monitoring)
 	if tracer != nil {
 		s.http.Handler = telemetry.ForwardHeaders(s.http.Handler)

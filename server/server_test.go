@@ -279,7 +279,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 	deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
 	change(&cfg)
 	cb.addTo(&cfg.Node)
-	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil)
+	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil, nil)
 	s.advertise = addr
 	s.serve([]*endpoint{{Listener: l}}, nil)
 	t.Cleanup(func() {

@@ -31,7 +31,7 @@ var formats = []format{
 		"this member starts the switch to store format 2; earlier releases ignore it"},
 	{"`keeps-format-1`", "1", "0.6.0", "70f684fa", "server/internal/service/maintenance", "",
 		"records `--store-format=1`; earlier releases ignore it"},
-	{"`requires-client-certs`", "1", "0.7.0", "0090a5b0", "server", "",
+	{"`requires-client-certs`", "1", "0.7.0", "0bac62f1", "server", "",
 		"the member starts with `--tls-ca` alone; earlier releases ignore it"},
 	{"`program`", "1", "0.6.0", "08ad45ed", "internal/storage/filekind", "",
 		"names the directory's program; earlier releases ignore it"},

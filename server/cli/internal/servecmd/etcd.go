@@ -50,6 +50,7 @@ func parseServe(args []string, env map[string]string, etcd *containerSettings) (
 	if etcd == nil {
 		err = config.FlagError(set.Parse(args))
 	} else if result, err = etcd.Parse(args, set); err == nil {
+		flags.EtcdFlags = true
 		flags.SetRootPassword(etcd.RootPassword)
 		result.Configure(flags.NodeConfig())
 		// As in etcd, a node may join only after `etcdctl member add`. Bitnami's image runs that command automatically,
@@ -89,7 +90,7 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 				return explainVolume(p, err)
 			}
 			flags, result := start.flags, start.Result
-			flags.EtcdFlags, flags.EtcdWALDir = true, result.WALDir
+			flags.EtcdWALDir = result.WALDir
 			if result.Discover != nil {
 				if err := result.Discover(cmd.Context(), func(text string) { fmt.Fprintln(p.Err, text) }); err != nil {
 					return err

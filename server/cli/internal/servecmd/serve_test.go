@@ -104,7 +104,7 @@ func TestServeFindsItsToken(t *testing.T) {
 			t.Errorf("%s: token %q, %+v, %v", name, cfg.Node.Token, cfg.HTTP, err)
 		}
 	}
-	for _, args := range [][]string{nil, {"--token", token, "--cors=*", "--host-whitelist=*"}} {
+	for _, args := range [][]string{{"--etcd-flags"}, {"--token", token, "--cors=*", "--host-whitelist=*"}} {
 		cfg, err := memberConfig(containerMember{Args: args, Dir: "."})
 		if all := []string{"*"}; err != nil || !slices.Equal(cfg.HTTP.CORS, all) || !slices.Equal(cfg.HTTP.HostWhitelist, all) {
 			t.Errorf("%v: %+v, %v", args, cfg.HTTP, err)

@@ -149,12 +149,11 @@ func (f *Flags) registerClients(set *pflag.FlagSet) {
 	set.StringVar(&c.Metrics, "metrics", "basic", "basic, or extensive for additional histograms of gRPC latencies")
 	set.BoolVar(&f.gateway, "enable-grpc-gateway", true, "serve the etcd v3 API as JSON over HTTP, too, under /v3/")
 	set.BoolVar(&h.Profiles, "enable-pprof", false, "serve Go profiles of this process under /debug/pprof/")
-	set.StringSliceVar(&h.CORS, "cors", []string{"*"},
-		"web sites (origins) whose pages may read and write keys over HTTP; * allows all; no page may use /v1/; "+
-			"with a cluster token, the default is none")
-	set.StringSliceVar(&h.HostWhitelist, "host-whitelist", []string{"*"},
-		"host names that plain HTTP requests may be addressed to, as a protection against DNS rebinding; * allows all; "+
-			"with a cluster token, browsers may by default use only the names of this member")
+	set.StringSliceVar(&h.CORS, "cors", nil,
+		"web sites (origins) whose pages may read and write keys over HTTP; * allows all; no page may use /v1/ (default: none)")
+	set.StringSliceVar(&h.HostWhitelist, "host-whitelist", nil,
+		"host names that plain HTTP requests may be addressed to, as a protection against DNS rebinding; * allows all "+
+			"(default: browsers may use only IP addresses and the names of this member, and other clients any name)")
 	config.DurationVar(set, &g.KeepaliveMinTime, "grpc-keepalive-min-time", 5*time.Second,
 		"shortest interval between a client's pings; clients that ping more often are disconnected")
 	config.DurationVar(set, &g.KeepaliveInterval, "grpc-keepalive-interval", 2*time.Hour,
@@ -323,6 +322,13 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	}
 	if err := f.applyToken(&cfg); err != nil {
 		return cfg, err
+	}
+	if f.EtcdFlags && n.Token == "" { // etcd's defaults allow requests from any web page
+		for name, list := range map[string]*[]string{"cors": &cfg.HTTP.CORS, "host-whitelist": &cfg.HTTP.HostWhitelist} {
+			if !f.set.Changed(name) {
+				*list = []string{"*"}
+			}
+		}
 	}
 	if n.Name, n.DataDir, err = Defaults(n.Name, n.DataDir); err != nil {
 		return cfg, err

@@ -39,7 +39,7 @@ func (f *Flags) StatefulSetTokenFile() string {
 	return f.tokenFile
 }
 
-// applyToken sets the cluster token in cfg, and the defaults that depend on it.
+// applyToken sets the cluster token in cfg.
 func (f *Flags) applyToken(cfg *server.Config) (err error) {
 	var fromFile, direct string
 	if f.podToken { // the pod sets the token when it has read its Secret
@@ -70,14 +70,6 @@ func (f *Flags) applyToken(cfg *server.Config) (err error) {
 	}
 	if w := config.TokenFileWarning(f.tokenFile); w != "" && cfg.Node.Logger != nil {
 		cfg.Node.Logger.Warn(w)
-	}
-	// With a cluster token, don't use etcd's defaults for --cors and --host-whitelist, which allow requests from any
-	// web page.
-	if !f.set.Changed("cors") {
-		cfg.HTTP.CORS = nil
-	}
-	if !f.set.Changed("host-whitelist") {
-		cfg.HTTP.HostWhitelist = nil
 	}
 	return f.applyWitnessToken(&cfg.Node)
 }
