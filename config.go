@@ -35,7 +35,7 @@ import (
 //   - Upgrades and checks: [Config.Features], [Config.HashInterval], [Config.ScrubInterval].
 //   - Limits: [Config.SnapshotLogBytes], [Config.SnapshotSendBytesPerSecond], [Config.MaxCommandBytes],
 //     [Config.MaxPendingBytes], [Config.DiskSpace].
-//   - Security: [Config.CertificateTTL], [Config.PeerTLS], [Config.JoinToken].
+//   - Security: [Config.CertificateTTL], [Config.PeerTLS], [Config.JoinToken], [Config.AllowUnauthenticated].
 //   - Requests from clients and members: [Config.ClientAdvertise], [Config.Answer].
 //   - Monitoring: [Config.OnEvent], [Config.OnLogSync], [Config.OnRoundTrip].
 //   - Tests and shared ports: [Config.Network], [Config.FoundAtOnce].
@@ -55,7 +55,8 @@ type Config struct {
 	// DataDir is the data directory. No other node may use it or a copy of it. Required.
 	DataDir string
 	// PeerListen is the address on which the node listens for other members, as host:port.
-	// Several are separated by commas. Default 127.0.0.1:2380.
+	// Several are separated by commas. Default 127.0.0.1:2380. An address outside loopback needs Token; see
+	// AllowUnauthenticated for the alternatives.
 	//
 	// This address and all others below may begin with http:// or https:// and end with a
 	// slash. Host names are case-insensitive.
@@ -191,6 +192,14 @@ type Config struct {
 	// token and accepts any of them from peers, so that a token can be rotated one member at a
 	// time.
 	JoinToken string
+	// AllowUnauthenticated lets anyone who reaches the node's ports join the cluster and use its data. An address of
+	// PeerListen with http://, or a Network, says the same for the peer port.
+	//
+	// By default, a peer address outside loopback needs Token, JoinToken, or PeerTLS with an authority. Otherwise the
+	// node founds no cluster, and stops with [ErrConfig] when it would; with Single, Start returns that error. Start
+	// also refuses to open a member that had no such address before. A cluster that already has one keeps running, but
+	// new nodes need approval; see [Node.Announce].
+	AllowUnauthenticated bool
 
 	// ClientAdvertise is the address at which clients reach this node, as published in the
 	// member list. It is host:port, https://host:port for TLS, or unix:// or unixs:// and the

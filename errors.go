@@ -70,8 +70,9 @@ var (
 	// ErrStopped means that the node was closed or has failed; see Node.Err.
 	ErrStopped = live.ErrStopped
 
-	// ErrConfig means that the configuration is invalid. Nothing was started or written.
-	ErrConfig = errors.New("configuration")
+	// ErrConfig means that the configuration is invalid, and that nothing was started. A node also stops with ErrConfig
+	// instead of founding a cluster that anyone could join; see [Config.AllowUnauthenticated].
+	ErrConfig = member.ErrConfig
 
 	// ErrNoWay means that the configuration doesn't say how to found or join a cluster, and the
 	// data directory doesn't belong to a member. Such an error is also an ErrConfig.

@@ -336,8 +336,8 @@ func (n *Node) Close() error {
 // Done returns a channel that is closed when the node has stopped.
 func (n *Node) Done() <-chan struct{} { return n.run.done }
 
-// Err returns the error that stopped the node: ErrRemoved, ErrDisk, ErrData, ErrNeedsRepair, ErrRolledBack, or an error
-// from its state machine. It returns nil while the node runs and after Close.
+// Err returns the error that stopped the node: ErrRemoved, ErrDisk, ErrData, ErrNeedsRepair, ErrRolledBack, ErrConfig,
+// or an error from its state machine. It returns nil while the node runs and after Close.
 func (n *Node) Err() error { return classify(n.node().Err()) }
 
 // PeerAddr returns the address at which peers reach this node. If PeerListen had port 0, it

@@ -54,6 +54,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if err := configError(cfg.faults(d.FS)); err != nil {
 		return nil, err
 	}
+	written := cfg
 	cfg = cfg.withDefaults()
 	// A node without a data directory must be configured to found or join a cluster. Check that before creating the
 	// directory, so that a mistyped path doesn't leave a directory with a new node ID behind.
@@ -70,7 +71,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if !cfg.Role.StoresData() {
 		machine = member.WitnessMachine{}
 	}
-	s := &starting{Dependencies: d, cfg: cfg, machine: machine, room: fsys.NewRoom(), peerPort: peerPort}
+	s := &starting{Dependencies: d, cfg: cfg, written: written, machine: machine, room: fsys.NewRoom(), peerPort: peerPort}
 	slow := time.AfterFunc(slowStart, func() {
 		text := fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart)
 		cfg.Logger.Warn(text, "data_dir", cfg.DataDir)
@@ -80,6 +81,11 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if err != nil {
 		s.undo()
 		return nil, classify(fsys.ExplainAccess(cfg.DataDir, err))
+	}
+	slow.Stop()
+	if err := n.node().AwaitRefusal(ctx); err != nil {
+		_ = n.Close() // Start returns the first error
+		return nil, classify(err)
 	}
 	return n, nil
 }
@@ -100,6 +106,7 @@ const listenFor = time.Second
 type starting struct {
 	deps.Dependencies
 	cfg      Config
+	written  Config // as the caller has passed it, without defaults
 	machine  statemachine.Machine
 	room     *fsys.Room
 	disk     *repair.Disk
@@ -185,6 +192,7 @@ func (s *starting) start() (*Node, error) {
 	if nc.Listeners, err = s.listen(listen); err != nil {
 		return nil, err
 	}
+	nc.Open = s.openPorts(&nc)
 	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: cfg.PeerAdvertise, Zone: cfg.Zone, NodeRole: s.cfg.Role}
 	nc.Self.WitnessToken = cfg.witnessToken().ID
 	if cfg.PeerAdvertise == "" {

@@ -52,6 +52,7 @@ const (
 	CodeJoinRefused      = "join_refused"
 	CodeNotApproved      = "not_approved"
 	CodeJoinOpen         = "join_open"
+	CodeOpenPort         = "open_port"
 	CodeLogNotKept       = "log_not_kept"
 	CodeJoinsWait        = "joins_wait"
 	CodeWaitingForLeader = "waiting_for_leader"

@@ -17,8 +17,7 @@ import (
 // clients act as root while authentication is disabled.
 func (s *Server) admitsAnonymous(local string) bool {
 	return slices.ContainsFunc(s.clients, func(e *endpoint) bool {
-		guarded := e.tls && !e.plainToo && (s.cfg.clusterTLS() || s.cfg.requiresClientCert())
-		return !guarded && accepts(e.Addr().String(), local)
+		return !s.cfg.needsCertificate(e) && accepts(e.Addr().String(), local)
 	})
 }
 

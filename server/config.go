@@ -37,6 +37,9 @@ type Config struct {
 	// Node.Token; if it is listed with https:// too, the port speaks both.
 	// An address that begins with unix:// or unixs:// is the file name of a
 	// Unix socket, without or with TLS. Default: 127.0.0.1:2379.
+	//
+	// Outside loopback, an address without http:// needs Node.Token, client certificates or a login; see
+	// [muster.Config.AllowUnauthenticated].
 	Listen string
 	// NoClientPort runs the server without Listen and Advertise. Only clients in this process
 	// reach it; see [Server.DialOptions].

@@ -22,6 +22,7 @@ type endpoint struct {
 	net.Listener        // nil before listen
 	addr         string // host:port, or the file of a Unix socket
 	unix, tls    bool
+	http         bool // the address is listed with http://
 	plainToo     bool // the address is listed with and without TLS
 }
 
@@ -45,7 +46,7 @@ func mergeSchemes(endpoints []*endpoint) (out []*endpoint) {
 			out = append(out, e)
 			continue
 		}
-		out[i].tls, out[i].plainToo = true, true
+		out[i].tls, out[i].plainToo, out[i].http = true, true, true
 	}
 	return out
 }
@@ -60,7 +61,7 @@ func (c Config) parseEndpoints(what wording.Name, list string) (out []*endpoint,
 		if ok {
 			switch strings.ToLower(scheme) {
 			case "http":
-				e.tls = false
+				e.tls, e.http = false, true
 			case "unix":
 				e.unix, e.tls = true, false
 			case "unixs":
@@ -104,6 +105,27 @@ func (c Config) listen(endpoints []*endpoint, purpose string, flag wording.Name)
 		e.Listener = deps.Of(c.Node.Internal).Descriptors.Listen(e.Listener, descriptors.Client)
 	}
 	return nil
+}
+
+// needsCertificate reports whether a client at e must show a certificate, or log in with a password.
+func (c Config) needsCertificate(e *endpoint) bool {
+	return e.tls && !e.plainToo && (c.clusterTLS() || c.requiresClientCert())
+}
+
+// openClientAddrs returns the addresses outside loopback at which clients need no certificate. It leaves out those for
+// which the operator has asked with http://, and reports whether there are any.
+func (c Config) openClientAddrs(clients []*endpoint) (addrs []string, wanted bool) {
+	d := deps.Of(c.Node.Internal)
+	for _, e := range clients {
+		switch {
+		case c.needsCertificate(e), address.IsLocal(e.Addr()):
+		case e.http, d.ClientNetwork != nil && !d.CheckNetwork:
+			wanted = true
+		default:
+			addrs = append(addrs, e.addr)
+		}
+	}
+	return addrs, wanted
 }
 
 func closeAll(endpoints []*endpoint) error { return listener.CloseAll(listeners(endpoints)) }

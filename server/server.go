@@ -179,6 +179,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.markNewCluster(cfg.fs(), &nc)
 	nodeDeps := deps.Edit(&nc.Internal)
 	nodeDeps.Server, nodeDeps.Guard, nodeDeps.Monitor = true, cb.guard, &cb.backlog
+	nodeDeps.OpenClientAddrs, nodeDeps.OpenClientsWanted = cfg.openClientAddrs(clients)
 	if cfg.Tracing.Enabled {
 		nodeDeps.Timeline = new(timeline.Timeline)
 	}

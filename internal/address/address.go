@@ -89,6 +89,18 @@ func (a Address) Lower() Address {
 // Unspecified reports whether host stands for all addresses of a machine, as "" and 0.0.0.0 do.
 func Unspecified(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
 
+// IsLocal reports whether only this machine can reach a listener with the address a: on loopback, or at a Unix socket.
+func IsLocal(a net.Addr) bool {
+	ip, _ := netip.ParseAddrPort(a.String())
+	return a.Network() == "unix" || ip.Addr().IsLoopback()
+}
+
+// IsHTTP reports whether the address s begins with http://.
+func IsHTTP(s string) bool {
+	a, _ := Parse(s)
+	return a.Scheme == "http"
+}
+
 // List splits a list at commas and spaces. It omits empty elements.
 func List(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })

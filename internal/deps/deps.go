@@ -25,11 +25,17 @@ type Dependencies struct {
 	Guard    *compare.Guard     // keeps the node from spreading data that the server has found to be wrong
 	Monitor  *fair.Monitor      // shows the server which requests wait in the node
 	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
+	// OpenClientAddrs lists the addresses outside loopback at which the server accepts clients without a certificate.
+	// Those for which the operator has asked are left out, and set OpenClientsWanted.
+	OpenClientAddrs   []string
+	OpenClientsWanted bool
 
 	// Tests set these fields to replace the operating system, for both the node and the server.
 	FS          fsys.FS
 	Clock       clock.Clock
 	Descriptors *descriptors.Pool
+	// CheckNetwork applies the rules for unauthenticated ports to the networks of the test, as it does to TCP.
+	CheckNetwork bool
 
 	// Tests set these fields, and only the server reads them.
 	ClientNetwork address.Host                                    // the network of the client ports

@@ -11,9 +11,10 @@ const (
 		"or in a cluster without a cluster token with {--witness} and {--join-only}"
 	newSecrets = "a token from `muster token create`, and end the earlier ones with `muster token revoke`. " +
 		"Run `muster cert rotate`, renew all client certificates, and run `muster cert retire`"
-	newWitness = "run `muster token witness` at a member with data, and start the witness with the new token and an empty data directory"
-	stopped    = "this node has stopped: {error}"
-	noTLS      = "no connection with {node}: {cause}"
+	newWitness     = "run `muster token witness` at a member with data, and start the witness with the new token and an empty data directory"
+	trustedNetwork = "; on a network that you trust, set {--allow-unauthenticated} instead"
+	stopped        = "this node has stopped: {error}"
+	noTLS          = "no connection with {node}: {cause}"
 )
 
 // Advice texts for recovery steps that discard data.

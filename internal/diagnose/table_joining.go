@@ -44,6 +44,13 @@ var (
 	JoinOpen = reason[func() Reason](event.CodeJoinOpen,
 		"authentication is enabled, but any node that reaches the peer port can join and read all data, as before the upgrade",
 		"when all members are upgraded, run `muster policy set join=approved` as root; to keep joining open, set join=open")
+	OpenPort = reason[func(ports []string) Reason](event.CodeOpenPort,
+		"this member accepts anyone at its {ports}, so new nodes need approval to join",
+		"restart one member at a time with a cluster token in {--token-file}, which `muster token new` prints"+trustedNetwork)
+	OpenPortJoinOpen = reason[func(ports []string) Reason](event.CodeOpenPort, "this member accepts anyone at its {ports}", "")
+	OpenPortFounder  = reason[func(ports []string) Reason](event.CodeOpenPort,
+		"this node accepts anyone at its {ports}, so it founds no cluster; it can only join one that exists",
+		"for a new cluster, start all nodes with a cluster token in {--token-file}, which `muster token new` prints"+trustedNetwork)
 	JoinsWait = reason[func(count int, nodes []string, limit int) Reason](event.CodeJoinsWait,
 		"{count:new member} are catching up, and no more are added at the same time; waiting to join: {nodes}",
 		"wait: {limit} members catch up at a time; `muster status` shows their progress")

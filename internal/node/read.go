@@ -142,6 +142,16 @@ func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 	return err
 }
 
+// AwaitRefusal returns [member.ErrConfig] if the node refuses to found a cluster alone. That is known only after the
+// node has waited for an existing cluster to dial it. For all other nodes, AwaitRefusal returns nil at once.
+func (n *Node) AwaitRefusal(ctx context.Context) error {
+	err := n.live.Wait(ctx, func(v *member.View) bool { return !v.AboutToRefuse })
+	if errors.Is(err, member.ErrConfig) {
+		return context.Cause(n.live.Context())
+	}
+	return err
+}
+
 // Ready waits until this node is a member, knows the leader, and has applied everything that
 // was committed at that time; see muster.Node.Ready.
 func (n *Node) Ready(ctx context.Context) error {

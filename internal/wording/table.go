@@ -29,6 +29,7 @@ var settings = []names{
 	{"--join-only", "Config.JoinOnly", same},
 	{"--join-token-file", "Config.JoinToken", variable},
 	{"--token-file", "Config.Token", variable},
+	{"--allow-unauthenticated", "Config.AllowUnauthenticated", variable},
 	{"--cert-ttl", "Config.CertificateTTL", variable},
 	{"--heartbeat-interval", "Config.HeartbeatInterval", same},
 	{"--election-timeout", "Config.ElectionTimeout", same},
@@ -99,7 +100,7 @@ var settings = []names{
 	{"--backup-s3-sse", "server.Config.Backup.S3SSE", variable},
 	{"--statefulset", noField, variable},
 	{"--statefulset-token", noField, variable},
-	{"--root-password-file", noField, variable},
+	{"--root-password-file", "server.Config.Auth.RootPassword", variable},
 	{"--zone-label", noField, variable},
 	{"--token (MUSTER_TOKEN)", noField, "MUSTER_TOKEN"},
 
@@ -111,9 +112,15 @@ var settings = []names{
 	{"revoke --unlisted", "the argument unlisted of Authority.RevokeSerial (`muster cert revoke --unlisted`)", same},
 }
 
+// TokenSteps is a part of a template: the commands that create a cluster token and start a node with it.
+const TokenSteps = `    (umask 077; muster token new > token)
+    muster serve --token-file token …
+    export MUSTER_TOKEN_FILE=$PWD/token    # for the other commands`
+
 // calls maps the CLI commands in message templates to the Go calls that an embedding program uses instead. The first
 // match wins. Server-only commands, such as `muster backup`, need no entry: they work with an embedded server too.
 var calls = []struct{ command, call string }{
+	{TokenSteps, "    token := muster.NewToken(0) // once, and keep it secret; `muster token new` does the same\n    cfg.Token = token"},
 	{"run `muster why`", "call Node.Why"},
 	{"`muster why`", "Node.Why"},
 	{"run `muster status`", "call Node.Status"},

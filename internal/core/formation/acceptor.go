@@ -27,6 +27,7 @@ const (
 	codeNotAccepted       = "not_accepted"
 	codePinned            = "pinned"
 	codeRestored          = "restored"
+	codeOpenPort          = "open_port"
 )
 
 // handlePrepare responds to a Prepare request. A new promise is durable before the response
@@ -126,6 +127,8 @@ func (f *Formation) checkMayFound() (code, why string) {
 		return codeRestored, f.explainRestored(*f.awaitedRestored()).Text
 	case f.joinsOnly():
 		return codeJoinOnly, "this node was told that the cluster exists, and too few of its seeds are new"
+	case f.Forbidden():
+		return codeOpenPort, diagnose.OpenPortFounder(f.cfg.OpenPorts).Text
 	case f.genesisUnreadable():
 		return codeMalformed, "this node can't read the genesis that it accepted"
 	}

@@ -59,6 +59,8 @@ type Config struct {
 	// Existing is set if a node in Static mode was configured to join an existing cluster. The node still takes part in
 	// founding if most seeds were configured to found a new cluster. See Formation.joinsOnly.
 	Existing bool
+	// OpenPorts names the ports of this node that accept anyone. Such a node founds no cluster; see forbidden.go.
+	OpenPorts []string
 	// Pin is the ID of this node's former cluster, or zero. It comes from the pin file,
 	// which is kept outside the data directory. See pin.go.
 	Pin     cluster.ClusterID

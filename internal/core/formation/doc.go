@@ -34,6 +34,8 @@
 //     neither.
 //   - A node that a member has refused, or that a cluster expects at its address,
 //     neither founds nor promises (see evidence.go).
+//   - A node with an unauthenticated port outside loopback neither founds nor
+//     promises, unless the operator wants that port (see forbidden.go).
 //   - An accepted genesis is given up only if it can't have been committed (see
 //     blockingFounders and acceptedIsDead), or if an operator confirms that its
 //     missing founders are gone for good (see [Formation.Abandon]).

@@ -18,6 +18,8 @@ type Effects struct {
 	Events  []event.Event
 	// Done means that the node is now a member. Save is always set with it. Later Effects contain only replies.
 	Done bool
+	// Refused means that the node would now found a cluster, but must not because of Config.OpenPorts. It must stop.
+	Refused bool
 	// Joined is the leader's response if the node was added as a learner, and nil
 	// if it is a founder.
 	Joined *wire.JoinReply

@@ -39,6 +39,8 @@ type Formation struct {
 
 	ticks       int    // since New
 	listenUntil int    // tick from which this node may found a cluster; see listen.go
+	refuses     bool   // this node would have founded a cluster, but must not; see forbidden.go
+	refuseAt    int    // tick at which it stops for that reason
 	reported    string // identifies the reasons in the last Forming event
 	out         Effects
 }
@@ -273,6 +275,8 @@ func (f *Formation) proceed() {
 		f.attempt = nil
 	case f.listens():
 		f.idleTicks = 0 // otherwise several founders would begin an attempt at the same tick
+	case f.Forbidden():
+		f.refuseToFound()
 	case f.cfg.Mode == Single:
 		f.foundAlone()
 	case f.cfg.Mode == Static, f.cfg.Mode == Dynamic, f.cfg.Mode == fromBackup:

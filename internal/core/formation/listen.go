@@ -53,9 +53,10 @@ func (f *Formation) listens() bool {
 	return f.ticks < f.listenUntil && f.d.Backup == "" && f.d.Stage != wire.Accepted
 }
 
-// AboutToFound reports whether this node will soon found a cluster alone, unless a member dials it.
+// AboutToFound reports whether this node will soon found a cluster alone, or refuse to, unless a member dials it.
 func (f *Formation) AboutToFound() bool {
-	return !f.done && f.cfg.Mode == Single && f.listens() && !f.hasEvidence() && !f.pinned() && f.awaitedRestored() == nil
+	return !f.done && f.cfg.Mode == Single && (f.listens() || f.refuses) &&
+		!f.hasEvidence() && !f.pinned() && f.awaitedRestored() == nil
 }
 
 // explainListening explains why this node hasn't founded a cluster on its own yet: it is giving an existing cluster

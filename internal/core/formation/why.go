@@ -58,6 +58,13 @@ func (f *Formation) reasons() []event.Reason {
 		return []event.Reason{diagnose.SingleAfterAccept(f.coFounders())}
 	case f.joinsOnly():
 		return f.explainNoCluster()
+	case f.Forbidden():
+		reasons := []event.Reason{diagnose.OpenPortFounder(f.cfg.OpenPorts)}
+		_, problems := f.founders()
+		for _, x := range problems {
+			reasons = append(reasons, f.explain(x))
+		}
+		return reasons
 	}
 	return f.explainNotFounded()
 }

@@ -176,6 +176,9 @@ type Join struct {
 
 	// ListedOnly is [cluster.Policy.ListedOnly] of the node. Earlier releases ignore it.
 	ListedOnly bool `json:"listed_only,omitempty"`
+	// OpenPort is set if the node, or the member that has forwarded the request, has a port that accepts anyone, and its
+	// operator has not asked for that.
+	OpenPort bool `json:"open_port,omitempty"`
 }
 
 // JoinStatus is the state of a node's request to join a cluster.

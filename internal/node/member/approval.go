@@ -52,14 +52,19 @@ func (a *approvals) peersTrusted() bool {
 	return a.cfg.PeersTrusted && (len(a.cfg.Tokens) > 0 || !acceptsPlain) || a.state.Features.Has(wire.FeatureToken)
 }
 
-// admitsAll reports whether every node that can connect may join without approval. It ignores
+// admitsUnapproved reports whether the node that has sent j may join without approval. It ignores
 // [cluster.Policy.ListedOnly]. Unless the operator has set "join", a valid token or certificate replaces approval.
-func (a *approvals) admitsAll(all *cluster.Membership) bool {
-	// An explicit setting comes first. With join=approved, a stolen token or certificate must not be enough to join.
-	if setting := a.joinSetting(all); setting != "" {
+func (a *approvals) admitsUnapproved(all *cluster.Membership, j wire.Join) bool {
+	switch setting := a.joinSetting(all); {
+	case setting != "":
+		// An explicit setting comes first. With join=approved, a stolen token or certificate must not be enough to join.
 		return setting == cluster.JoinOpen
+	case a.peersTrusted() && a.confidential():
+		return true // the node's client port will need a login too
+	case len(a.openPorts()) > 0, j.OpenPort && !a.cfg.Open.Wanted:
+		return false
 	}
-	return a.peersTrusted() || !a.state.ApprovalByDefault || !a.confidential()
+	return !a.state.ApprovalByDefault || !a.confidential()
 }
 
 // mayJoin reports whether the policy admits a node that the leader has reached at its
@@ -77,7 +82,7 @@ func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
 	}
 	// Accept a node that has a member's name, because a member that has lost its disk may come back at a new address.
 	// The node joins once the old member of that name counts as dead.
-	if _, nameListed := all.ByName(node.Name); a.admitsAll(all) && (!listedOnly || nameListed) {
+	if _, nameListed := all.ByName(node.Name); a.admitsUnapproved(all, j) && (!listedOnly || nameListed) {
 		return true
 	}
 	if id, ok := all.At(node.PeerAddr, 0); ok {
@@ -159,16 +164,20 @@ func explainUnapproved(all *cluster.Membership, node wire.Identity) event.Reason
 	return diagnose.About(node.NodeID, node.PeerAddr, diagnose.NotApproved(name, node.PeerAddr))
 }
 
-// why returns a reason for each node that waits for approval, or the warning that
-// any node may join.
+// why returns a reason for each node that waits for approval, and a warning if strangers can get in.
 func (a *approvals) why(all *cluster.Membership) (out []event.Reason) {
-	if a.openSinceUpgrade(all) {
-		return []event.Reason{diagnose.JoinOpen()}
-	}
 	for _, u := range a.waiting {
 		if a.rep.KnowsMembership() && !a.stoppedAsking(u) && !a.mayJoin(all, u.join) {
 			out = append(out, explainUnapproved(all, u.join.Self))
 		}
+	}
+	switch ports := a.openPorts(); {
+	case len(ports) > 0 && a.joinSetting(all) == cluster.JoinOpen:
+		out = append(out, diagnose.OpenPortJoinOpen(ports))
+	case len(ports) > 0:
+		out = append(out, diagnose.OpenPort(ports))
+	case a.openSinceUpgrade(all):
+		out = append(out, diagnose.JoinOpen())
 	}
 	return out
 }
@@ -178,7 +187,7 @@ func (a *approvals) why(all *cluster.Membership) (out []event.Reason) {
 // entries may change the policy.
 func (a *approvals) openSinceUpgrade(all *cluster.Membership) bool {
 	if a.state.ApprovalByDefault || a.peersTrusted() || a.joinSetting(all) != "" || a.cfg.Policy.ListedOnly ||
-		!a.confidential() {
+		!a.confidential() || len(a.cfg.Open.Peer) > 0 {
 		return false
 	}
 	leader, _ := a.rep.Leader()

@@ -15,6 +15,10 @@ func (m *Member) driveFormation() {
 		return
 	}
 	eff := m.formation.Effects()
+	if eff.Refused {
+		m.fail(m.openPortError("the cluster is not founded", m.approvals.openPorts()))
+		return
+	}
 	if eff.Save != nil {
 		next := m.state
 		next.Durable = *eff.Save
@@ -64,7 +68,7 @@ func (m *Member) driveFormation() {
 // node's Formation.
 func (m *Member) callForFormation(c formation.Call) {
 	if j := c.Request.Join; j != nil {
-		j.ListedOnly = m.cfg.Policy.ListedOnly
+		j.ListedOnly, j.OpenPort = m.cfg.Policy.ListedOnly, len(m.approvals.openPorts()) > 0
 	}
 	m.caller.call(c.Addr, 0, c.Request, CallTimeout, func(resp wire.Response, hello wire.Hello, err error) {
 		switch {

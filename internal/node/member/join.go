@@ -52,7 +52,7 @@ func (js *joins) handle(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)
 	case j.Forwarded:
 		pending("leadership_moved", "this node is no longer the leader")
 	default:
-		j.Forwarded = true
+		j.Forwarded, j.OpenPort = true, j.OpenPort || len(js.approvals.openPorts()) > 0
 		js.caller.askLeader(wire.Request{Join: &j}, func(resp wire.Response, err error) {
 			if err != nil || resp.Join == nil {
 				pending("leader_unreachable", fmt.Sprintf("the leader %s did not respond: %v", js.view.Name(leader), err))

@@ -44,6 +44,7 @@ type Config struct {
 	MovesToTLS   bool             // the member also accepts peers without a certificate until it has recorded TLSPeers
 	Discovers    bool             // discovery may find addresses besides the seeds
 	Confidential func() bool      // see muster.Config; may be nil
+	Open         OpenPorts
 
 	Heartbeat     time.Duration // time between two calls of Tick
 	ElectionTicks int
@@ -127,7 +128,7 @@ func assemble(cfg Config, disk Disk, runtime Runtime) *Member {
 
 // New starts a node from its data directory. It sends nothing before the first
 // [Member.Drive]. Errors: [ErrRemoved], [ErrRolledBack], [ErrOldGeneration],
-// [ErrCorrupt], and errors of the disk.
+// [ErrCorrupt], [ErrConfig], and errors of the disk.
 func New(cfg Config, runtime Runtime) (*Member, error) {
 	m := assemble(cfg, cfg.Disk, runtime)
 	if err := m.load(); err != nil {
@@ -142,7 +143,11 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	if err := m.loadBackup(); err != nil {
 		return nil, err
 	}
-	if m.state.isMember() && m.state.NodeRole != cfg.Self.NodeRole { // a read replica has become a data node
+	if err := m.checkOpenPorts(); err != nil {
+		return nil, err
+	}
+	// Record if a read replica has become a data node, or if the ports have been opened or closed.
+	if m.state.isMember() && (m.state.NodeRole != cfg.Self.NodeRole || m.state.Closed != cfg.Open.none()) {
 		if err := m.store(m.state); err != nil {
 			return nil, err
 		}
@@ -157,7 +162,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 			Expect: cfg.Expect, Pin: m.pin.saved.ClusterID, PinPath: m.pin.path(), Nonce: cfg.Nonce,
 			TickMillis: int(cfg.Heartbeat.Milliseconds()), Term: m.state.restoredTerm(cfg.Started),
 			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat),
-			Existing:    cfg.Existing, HasHostName: cfg.HasHostName, Aliases: cfg.Aliases,
+			Existing:    cfg.Existing, HasHostName: cfg.HasHostName, Aliases: cfg.Aliases, OpenPorts: m.approvals.openPorts(),
 			ListedByRestore: m.state.Restored != nil && len(m.state.Restored.Seeds) > 0, Origin: m.state.origin(),
 		}, m.state.Durable)
 	}

@@ -81,6 +81,7 @@ func (s *shared) store(next State) error {
 	if s.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!s.state.Begun || s.state.Restored != nil) {
 		next.Cluster = s.cfg.Cluster
 	}
+	next.Closed = next.isMember() && s.cfg.Open.none()
 	next = next.withRole(s.cfg.Self, s.state.Founded)
 	if err := s.disk.State.SaveState(next); err != nil {
 		return err

@@ -98,6 +98,8 @@ type State struct {
 	// a cluster that restricted access under an earlier release, which admitted every node. Once set, it is never
 	// cleared. It spreads through handshakes rather than the log, so that members can still be downgraded.
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
+	// Closed is set if the member had no open port at its last start; see open_ports.go.
+	Closed bool `json:"closed,omitempty"`
 	// NodeRole is the node's role at the time it joined a cluster or promised to found one; see CheckRole.
 	NodeRole cluster.NodeRole `json:"node_role,omitempty"`
 	// WitnessToken is the ID of the witness token with which the node has joined, or "".

@@ -24,6 +24,7 @@ type View struct {
 	Election      cluster.Election   // set for members only
 	CutOff        bool               // see [replica.Replica.CutOff]
 	Duplicate     *wire.Duplicate    // see [State.Duplicate]
+	AboutToRefuse bool               // AboutToFound, but the node will stop with ErrConfig instead
 	AboutToFound  bool               // see [formation.Formation.AboutToFound]
 	TokenOnly     bool               // see [State.TokenOnly]
 	Unlisted      bool               // see [replica.Replica.Unlisted]; Membership is then from the response to the join
@@ -77,6 +78,7 @@ func (m *Member) newView() *View {
 	if m.formation != nil {
 		v.Stage = m.formation.Stage()
 		v.Why, v.pinned, v.AboutToFound = m.formation.Why(), m.formation.Pinned(), m.formation.AboutToFound()
+		v.AboutToRefuse = v.AboutToFound && m.formation.Forbidden()
 	}
 	if m.rep != nil {
 		v.Status = m.rep.Status()

@@ -23,6 +23,9 @@ func (f *Flags) registerToken(set *pflag.FlagSet) {
 	set.BoolVar(&f.podToken, "statefulset-token", false,
 		"with --statefulset, take the cluster token from the Secret NAME-cluster, where the first pod creates it, "+
 			"and copy it to --token-file; "+cmdline.NoDowngrade("0.3.0"))
+	set.BoolVar(&f.server.Node.AllowUnauthenticated, "allow-unauthenticated", false,
+		"run without a cluster token or certificates outside loopback, so that anyone who reaches a port can join, read and write; "+
+			"http:// in --listen or --peer-listen allows that for one address")
 	set.StringSliceVar(&f.server.TLS.Names, "tls-names", nil,
 		"more host names and IP addresses by which clients reach this member, such as those of a load balancer; "+
 			"for the certificate of --token-file or --auto-tls")

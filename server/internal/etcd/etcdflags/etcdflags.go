@@ -194,6 +194,7 @@ func (t *translator) translate() {
 func (t *translator) configure(c *muster.Config) {
 	c.KeepClusterName, c.AdoptClusterName = true, t.existing
 	c.Policy.AllVote, c.Policy.ListedOnly = true, true
+	c.AllowUnauthenticated = true // each of etcd's URLs has a scheme
 	c.InitialState = muster.StateNew
 	if t.existing {
 		c.InitialState = muster.StateExisting

@@ -1,0 +1,67 @@
+package member
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wording"
+)
+
+// An open port is an address outside loopback at which a node accepts callers without credentials. Unless the operator
+// has asked for open ports, three rules apply:
+//
+//   - A node with an open port founds no cluster; see package formation.
+//   - A member that had no open port at its last start refuses to start with one; see [Member.checkOpenPorts].
+//   - Any other member with an open port keeps running, but new nodes need approval; see [approvals.admitsUnapproved].
+
+// ErrConfig is muster.ErrConfig. This package returns it when the node refuses to serve a cluster at an open port.
+var ErrConfig = errors.New("configuration")
+
+// OpenPorts describes the open ports of a node at its start.
+type OpenPorts struct {
+	Peer, Client []string // the addresses for which the operator has not asked
+	Wanted       bool     // the operator has asked for an open port
+}
+
+func (p OpenPorts) none() bool { return !p.Wanted && len(p.Peer)+len(p.Client) == 0 }
+
+// openPorts returns the open ports for which the operator has not asked, in words such as "peer port HOST:PORT". The
+// peer port closes when the cluster has moved to a token or to TLS, and the client port when it needs a login.
+func (a *approvals) openPorts() []string { return a.describePorts(a.cfg.Open) }
+
+func (a *approvals) describePorts(open OpenPorts) (ports []string) {
+	if len(open.Peer) > 0 && !a.peersTrusted() {
+		ports = append(ports, "peer port "+strings.Join(open.Peer, ","))
+	}
+	if len(open.Client) > 0 && !a.confidential() {
+		ports = append(ports, "client port "+strings.Join(open.Client, ","))
+	}
+	return ports
+}
+
+// checkOpenPorts returns [ErrConfig] if this start would open a member that had no open port at its last start.
+func (m *Member) checkOpenPorts() error {
+	open := m.cfg.Open
+	if m.cfg.Features.Has(wire.FeatureToken) {
+		open.Peer = nil // the member is moving to the token, which closes its peer port
+	}
+	if ports := m.approvals.describePorts(open); m.state.Closed && len(ports) > 0 {
+		return m.openPortError("this member does not start with these new settings", ports)
+	}
+	return nil
+}
+
+// openPortError returns an [ErrConfig] that says how to close the given ports.
+func (m *Member) openPortError(refusal string, ports []string) error {
+	var steps []string
+	if !m.cfg.Features.Has(wire.FeatureToken) {
+		steps = append(steps, "Create a cluster token, copy it to each machine, and start all nodes with it:\n\n"+wording.TokenSteps+"\n")
+	}
+	if len(m.cfg.Open.Client) > 0 {
+		steps = append(steps, "A client port with {--tls-cert} or {--auto-tls} needs {--tls-ca} or {--root-password-file} instead of the token.")
+	}
+	steps = append(steps, "To run without authentication on a network that you trust, set {--allow-unauthenticated}.")
+	return wording.Errorf("%w: %s, because anyone who reaches the %s could read and change all data\n%s",
+		ErrConfig, refusal, wording.List(ports), wording.Expand(strings.Join(steps, "\n")))
+}
