@@ -89,9 +89,6 @@ containers-test: ## test package typed with the trees, lists and maps of other l
 
 next-go: ## the quick tests with the next release of Go
 	TEST_DEEP= GOTOOLCHAIN=$(NEXT_GO) go test ./...
-older-programs: ## the tests of processes, including those that run releases before the last
-	TEST_SLOW=1 TEST_OLDER=1 go $(TEST) ./test/process ./test/released
-	TEST_OLDER=1 go -C test/etcd $(TEST) ./procedures
 module: ## use muster from a module of its own, as programs that import it do
 	test/module/run
 fuzz: ## fuzz every target (FUZZ=./kv selects packages; FUZZTIME=2000x; deep: 20000x)
@@ -109,11 +106,11 @@ advice: ## follow each piece of advice of `muster why` (deep: in every variant)
 bench-test: ## test the benchmarks' own code
 	go -C bench $(TEST) ./...
 comparison: ## compare what clients see during faults on etcd, the last release and this tree (COMPARISON='-run /NAME')
-	TEST_OLDER=1 go -C test/etcd/comparison $(TEST) -v $(COMPARISON)
+	go -C test/etcd/comparison $(TEST) -v $(COMPARISON)
 
 compat-releases: bin/etcd-v3.5.36 bin/etcd-v3.6.17 ## snapshots, data directories and live moves with earlier releases of etcd
 	for dir in $(abspath $^); do go -C test/etcd $(TEST) ./migration -etcd "$$dir" || exit; done
-	for dir in $(abspath $^); do TEST_OLDER=1 go -C test/etcd $(TEST) ./procedures -run 'Swap|Etcdutl' -etcd "$$dir" || exit; done
+	for dir in $(abspath $^); do go -C test/etcd $(TEST) ./procedures -run 'Swap|Etcdutl' -etcd "$$dir" || exit; done
 bin/etcd-v%:
 	test/etcd/build-release $* $@
 

@@ -35,7 +35,7 @@ jobs:
       # This checks out a merge commit, whose first parent is the target branch.
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the compatibility tests build earlier releases
+          fetch-depth: 0 # the compatibility tests build the last release
           persist-credentials: false
       - run: chown -R root:root . # git refuses a repository of another user
       - uses: actions/setup-go@v5

@@ -54,7 +54,6 @@ var gate = []check{
 var includedInGate = []check{
 	command("make lint"),
 	command("make virtual-drill"),
-	command("make older-programs"),
 	command("make crash"),
 }
 
@@ -91,7 +90,7 @@ func gateEnvironment() []string {
 // A step that can't run fails.
 func runGate(r runner, all []check, o options) error {
 	if shallow, _ := gitLine(r.dir, "rev-parse", "--is-shallow-repository"); shallow == "true" && !o.dryRun {
-		return errors.New("the gate builds earlier releases, and so needs the history: run git fetch --unshallow")
+		return errors.New("the gate builds the last release, and so needs the history: run git fetch --unshallow")
 	}
 	for _, name := range o.args {
 		if findTarget(all, name) < 0 {

@@ -156,11 +156,7 @@ func (p *picker) testSteps() []step {
 			return c
 		}
 	}
-	tested := maps.Clone(p.tested)
-	if p.has(olderPrograms) {
-		maps.DeleteFunc(tested, func(dir, _ string) bool { return matchAny(olderProgramTests, dir) })
-	}
-	steps := append(p.perModule(tested, test("TEST_SLOW=1 ")), p.perModule(quick, test(""))...)
+	steps := append(p.perModule(p.tested, test("TEST_SLOW=1 ")), p.perModule(quick, test(""))...)
 	steps = slices.DeleteFunc(steps, func(s step) bool { return p.has(moduleTargets[s.dir]) })
 	return append(steps, p.perModule(vetted, func(string) check { return command("go vet -tags=deploy") })...)
 }
@@ -183,9 +179,6 @@ func (p *picker) lintSteps(linter string) []step {
 		linter = "bin/golangci-lint"
 	}
 	steps := p.perModule(p.linted, func(module string) check {
-		if matchAny(notLinted, module) {
-			return command("go vet")
-		}
 		program := linter
 		if relative, err := filepath.Rel(module, linter); err == nil { // fails for an absolute path
 			program = relative

@@ -45,7 +45,7 @@ func TestFilesSelectTheirChecks(t *testing.T) {
 		"internal/storage/raftlog/a.go":                {`^make crash$`, `^test/fuzz .*/raftlog`, `^make arm-test$`, `bench-lib`},
 		"internal/testkit/eventually/a.go":             {`go vet -tags=deploy .*deploy/`, `cd test/etcd && go test`},
 		"server/internal/clientport/console/page/a.js": {`go test.*clientport/console `, `test/process`, `^make console-test$`},
-		"test/process/testdata/released/a":             {`go test.* ./server/cli `, `^make older-programs$`},
+		"test/process/testdata/released/a":             {`go test.* ./server/cli `, `go test.* ./test/process`},
 		"test/deploy/chart/a_test.go":                  {`^make chart-test$`, `run ./test/deploy/chart$`, `!go test.*deploy`},
 		"test/etcd/kubernetes/a.go":                    {`^make compat-kubernetes$`, `^make vet-kubernetes$`, `!cd test/etcd|lint`},
 		"test/etcd/apiserver/a_test.go":                {`^make compat-apiserver$`, `^make vet-kubernetes$`, `!cd test/etcd|lint`},
@@ -53,8 +53,7 @@ func TestFilesSelectTheirChecks(t *testing.T) {
 		"kv/a.go kv/b.go":                              {`^make compat$`, `!(?s)make compat$.*make compat$`, `!cd test/etcd .*go test`},
 		"server/internal/clientport/etcdapi/a.go":      {`^make compat-kubernetes$`, `^make comparison$`},
 		"server/internal/etcd/etcdflags/a.go":          {`^make kubeadm-test$`},
-		"internal/core/replica/a.go":                   {`^make older-programs$`, `^make mutants-fast$`, `!go test.* ./test/process`},
-		"typed/a_test.go":                              {`ReleasedLibrary`},
+		"internal/core/replica/a.go":                   {`^make mutants-fast$`, `go test.* ./test/process ./test/released`},
 		"go.mod":                                       {`^make check$`, `hashicorp mod tidy -diff`, `^make module$`, `arm-test`},
 		"unknown bench/lib/a.go":                       {`^make check$`, `cd bench .* go test.* ./lib`},
 		"kv/unknown.txt":                               {`^make check$`},
@@ -111,7 +110,6 @@ func TestEveryPatternMatchesATrackedFile(t *testing.T) {
 			}
 		}
 	}
-	find(notLinted, files)
 	for _, r := range rules {
 		find(r.code, code)
 		find(r.files+" "+r.suite, files)

@@ -23,17 +23,12 @@ const (
 	ownPackage = "test/changed"
 	// These packages check the whole tree.
 	alwaysTested = "test/repo " + ownPackage
-	// `make lint` leaves out these modules, so they are vetted instead.
-	notLinted = "test/released/apidiff"
 	// These modules need a later Go than the linter and the installed go command. `make vet-kubernetes` checks them.
 	kubernetesModules = "test/etcd/apiserver test/etcd/kubernetes"
-	// `make older-programs` runs all tests of these packages.
-	olderProgramTests = "test/process test/released"
 )
 
 var (
-	fullCheck     = command("make check")
-	olderPrograms = secondTier("older-programs")
+	fullCheck = command("make check")
 
 	// moduleTargets maps each module to the check that tests all its packages.
 	moduleTargets = map[string]check{
@@ -88,18 +83,11 @@ var rules = []rule{
 		code: "cmd/muster server/cli internal/network internal/socket", files: "contrib/etcd",
 		tests: "test/process",
 	},
-	{ // released names and formats
+	{ // the data of all releases, and the last release's program and examples
 		code: "*.go admin cluster discovery event hashicorp kv metrics mustertest pki server sharedport statemachine " +
 			"typed internal/core internal/kvshared internal/network internal/node internal/repair internal/storage",
-		files: "go.* test/released test/process/*_test.go test/process/testdata internal/testkit/testproc " +
-			"test/etcd/procedures/export_test.go",
-		tests: olderProgramTests,
-		run:   []check{olderPrograms},
-	},
-	{ // the library's tests
-		files: "*_test.go admin/*_test.go cluster/*_test.go discovery examples hashicorp/*_test.go mustertest " +
-			"metrics/*_test.go pki/*_test.go sharedport/*_test.go statemachine/*_test.go typed/*_test.go",
-		run: []check{testsOf("test/released", "ReleasedLibrary")},
+		files: "go.* test/process/testdata internal/testkit/testproc",
+		tests: "test/process test/released",
 	},
 	{ // routes
 		code: "admin server/admin.go server/*http.go server/internal/clientport/route",

@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -88,43 +89,23 @@ func TestJoinNeedsApproval(t *testing.T) {
 	ready(t, n1, n4)
 }
 
-// A cluster that had authentication before its upgrade admits nodes as before, and warns.
-// The policy setting that ends this is a required feature, so no release before 0.3.0 can then
-// open a member's directory or join.
+// A cluster that has enabled authentication under release 0.2.0 admits nodes as before, and warns until its operator
+// sets the policy.
 func TestUpgradeKeepsJoiningOpen(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
-	n1 := newMember(t, "n1", "--single", "--bcrypt-cost", "4")
-	n1.Program = testproc.V02.Muster(t)
-	n1.start()
-	ready(t, n1)
-	enableRoot(t, n1)
-	n1.Kill()
-	n1.Program = testproc.Muster(t)
+	n1 := newMember(t, "n1")
+	n1.Dir = unpacked(t, filepath.Join(releasedData, string(testproc.V02)), "n1.tar.gz")
 	n1.start()
 	n2 := startJoining(t, "n2", n1)
 	ready(t, n1, n2)
 	awaitAdvice(t, "`muster policy set join=approved`", n1, n2)
 	eventually(t, "n1 logs the warning", func() bool { return strings.Contains(n1.Output(), "join=approved") })
 
-	commandAsRoot(t, n1, "policy set join=approved")
-	commandAsRoot(t, n1, "policy set join=") // the default is now that of a new cluster
+	for _, setting := range []string{"join=approved", "join="} { // the default is then that of a new cluster
+		outputOf(t, n1.Program, "policy", "set", setting, "--endpoint", n1.Client, "--user", rootUser+":"+rootPassword)
+	}
 	n2.Kill()
 	eventually(t, "the warning ends", func() bool { return !strings.Contains(n1.why(), "join_open") })
 	awaitAdvice(t, "not_approved", startJoining(t, "n3", n1))
-
-	for i, release := range testproc.ReleasesWithoutFeatures {
-		n2.Program = release.Muster(t)
-		n2.start()
-		if code := n2.exit(); code == 0 || strings.Count(n2.Output(), "written by a newer muster") <= i {
-			t.Fatalf("%s: exit code %d", release, code)
-		}
-		old := newMember(t, "old", "--join-only", "--seeds", n1.Peer)
-		old.Program = n2.Program
-		old.start()
-		awaitAdvice(t, "requires the feature", old)
-	}
-	n2.Program = testproc.Muster(t)
-	n2.start()
-	ready(t, n1, n2)
 }

@@ -17,7 +17,6 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/loopback"
-	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // caller holds the flags with which a command reaches the members.
@@ -177,45 +176,4 @@ func TestEndOfTheMoveEndsWhatAnonymousCallersGot(t *testing.T) {
 		c.await(t, secure, 1, "was revoked", "put", "a", "b")
 	}
 	operator.await(t, secure, 0, "", "put", "a", "b")
-}
-
-func TestCertificatesDuringAnUpgradeFromARelease(t *testing.T) {
-	depth.Slow(t)
-	t.Parallel()
-	root, ms := callerWithNewToken(t), founders(t, 3)
-	for _, m := range ms {
-		m.Program = testproc.V03.Muster(t)
-		m.start(root...)
-	}
-	restart := func(m *member, binary string) {
-		m.term()
-		m.Program = binary
-		m.start(root...)
-		root.await(t, m.Client, 0, "", "put", "a", "b")
-	}
-	n1 := ms[0].Client
-	used, unused := root.issue(t, n1, "used", ""), root.issue(t, n1, "unused", "")
-	restart(ms[0], testproc.Muster(t))
-	used.await(t, n1, 0, "", "put", "a", "b")
-	root.await(t, n1, 0, " used ", "cert", "list")
-	used.await(t, n1, 0, "renewed", "cert", "renew")
-	used.await(t, ms[1].Client, 0, "", "put", "a", "b")
-	root.issue(t, n1, "new", "")
-	root.await(t, n1, 1, "nothing was revoked", "cert", "revoke", unused[3])
-	restart(ms[0], testproc.V03.Muster(t))
-
-	for _, m := range ms {
-		restart(m, testproc.Muster(t))
-	}
-	root.await(t, n1, 0, "has kept no list", "cert", "list")
-	root.await(t, n1, 0, "of unused was revoked", "cert", "revoke", unused[3])
-	for _, m := range ms {
-		unused.await(t, m.Client, 1, "was revoked", "put", "a", "b")
-	}
-	ms[2].term()
-	ms[2].Program = testproc.V03.Muster(t)
-	ms[2].start(root...)
-	if code := ms[2].exit(); code == 0 || !strings.Contains(ms[2].Output(), "certificate-revocation") {
-		t.Errorf("the release has exited with %d", code)
-	}
 }

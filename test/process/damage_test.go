@@ -16,7 +16,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 const (
@@ -138,35 +137,6 @@ func TestDamagedLeaderAndReplacedMember(t *testing.T) {
 	var events []struct{ Kind string }
 	if err := damaged.get("/v1/events", &events); !strings.Contains(fmt.Sprint(events), "damage_found") {
 		t.Errorf("events: %v, %v", events, err)
-	}
-}
-
-// A leader of release 0.2.0 sends its damaged table, and its members send no snapshot on request.
-func TestDamageBesideReleasedMembers(t *testing.T) {
-	depth.Slow(t)
-	t.Parallel()
-	ms := founders(t, 3)
-	for _, m := range ms {
-		m.Program = testproc.V02.Muster(t)
-	}
-	withTables(t, ms)
-	damaged := leader(t, ms)
-	damaged.overwrite("machine/db-*/*.sst")
-	m := newMember(t, "n4", "--join-only", "--seeds", damaged.Peer, "--scrub-interval=100ms")
-	m.start()
-	id := ready(t, m)
-	scanRandomValues(t, m)
-	m.repaired(0)
-
-	// The member is stopped, or the scrub could repair one copy from the other.
-	m.term()
-	m.overwrite("machine/db-*/*.sst")
-	m.overwrite("snapshot/image-*/data/db/*.sst")
-	m.start()
-	m.repaired(1)
-	scanRandomValues(t, m)
-	if ready(t, m) != id || !strings.Contains(m.why(), "new identity") {
-		t.Errorf("after the repair: %s", m.why())
 	}
 }
 

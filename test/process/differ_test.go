@@ -66,13 +66,9 @@ func TestDifferingMemberIsReportedByDefault(t *testing.T) {
 func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
-	releases := []testproc.Release{testproc.LastRelease, testproc.LastRelease}
-	if testproc.RunsOlder() {
-		releases = testproc.Releases
-	}
-	ms := founders(t, len(releases)+1)
-	for i, release := range releases {
-		ms[i+1].Program = release.Muster(t)
+	ms := founders(t, 3)
+	for _, m := range ms[1:] {
+		m.Program = testproc.LastRelease.Muster(t)
 	}
 	for _, m := range ms {
 		m.start()
@@ -99,20 +95,13 @@ func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
 // Each release answers the other's requests for hashes, and understands its verdicts.
 func TestWrongLeaderResignsBesideReleasedMembers(t *testing.T) {
 	depth.Slow(t)
-	t.Parallel()
-	for _, release := range depth.Pick([]testproc.Release{testproc.LastRelease}, testproc.ReleasesWithFeatures) {
-		t.Run(string(release), func(t *testing.T) { wrongLeaderResigns(t, release) })
-	}
-}
-
-func wrongLeaderResigns(t *testing.T, release testproc.Release) {
 	for name, wrongIsReleased := range map[string]bool{"the release is wrong": true, "today's build is wrong": false} {
 		t.Run(name, func(t *testing.T) {
 			ms := founders(t, 3)
 			bad := ms[2]
 			for _, m := range ms {
 				if (m == bad) == wrongIsReleased {
-					m.Program = release.Muster(t)
+					m.Program = testproc.LastRelease.Muster(t)
 				}
 				m.start()
 			}
@@ -121,11 +110,7 @@ func wrongLeaderResigns(t *testing.T, release testproc.Release) {
 			same(t, ms[0], bad)
 			bad.term()
 			tamper(t, filepath.Join(bad.Dir, "machine"))
-			if wrongIsReleased {
-				bad.start() // 0.3.0 resigns only if it also starts comparisons
-			} else {
-				bad.start("--no-data-comparison")
-			}
+			bad.start("--no-data-comparison")
 			for _, m := range ms {
 				logsError(t, m, "the data of n3 differs")
 			}

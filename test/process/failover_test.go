@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
-	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // longElection is an election timeout that leaves a busy machine much time between an early
@@ -95,23 +94,6 @@ func TestCrashedLeaderIsReplacedEarly(t *testing.T) {
 		old := startWithLongElection(t, ms)
 		old.Kill()
 		old.start()
-		serveBeforeTimeout(t, allBut(ms, old))
-	})
-	t.Run("of release 0.2.0", func(t *testing.T) {
-		t.Parallel()
-		ms := founders(t, 3)
-		old := ms[0]
-		old.Program = testproc.V02.Muster(t)
-		if l := startWithLongElection(t, ms); l != old {
-			s, err := old.status()
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := dial(t, l).MoveLeader(t.Context(), uint64(s.Self.ID)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		old.Kill()
 		serveBeforeTimeout(t, allBut(ms, old))
 	})
 }

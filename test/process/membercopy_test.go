@@ -12,10 +12,10 @@ import (
 )
 
 // Runbooks for etcd move a member by copying the subdirectory member, which doesn't have muster's data.
-// Such a copy is refused, also if release 0.3.0 has created it, and that release still opens the original.
+// Such a copy is refused, also if the last release has created it, and that release still opens the original.
 func TestCopyOfMemberSubdirectory(t *testing.T) {
 	depth.Slow(t)
-	today, released := testproc.Muster(t), testproc.V03.Muster(t)
+	today, released := testproc.Muster(t), testproc.LastRelease.Muster(t)
 	t.Parallel()
 	serve := func(m *member, binary string) {
 		m.Program = binary

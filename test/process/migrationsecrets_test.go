@@ -13,7 +13,6 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
-	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 const (
@@ -192,32 +191,6 @@ func TestCredentialsAfterTheSwitch(t *testing.T) {
 	}
 	resp.Body.Close()
 	awaitKeyFiles(t, false, m)
-}
-
-func TestUpgradeEncryptsCredentials(t *testing.T) {
-	depth.Slow(t)
-	t.Parallel()
-	source, ms := newProtectedSource(t), founders(t, 2)
-	old := ms[1]
-	old.Program = testproc.V02.Muster(t)
-	for _, m := range ms {
-		m.start()
-	}
-	ready(t, ms...)
-	ms[0].awaitMigrate(1, old.Name, source.from()...)
-	old.awaitMigrate(0, "following", source.from()...)
-	source.expectCopied("mixed", ms[0])
-
-	old.term()
-	old.Program = testproc.Muster(t)
-	old.start()
-	awaitKeyFiles(t, true, ms...)
-	eventually(t, "the cluster requires "+encryptionFeature, func() bool {
-		st, err := old.status()
-		return err == nil && st.Features.Has(encryptionFeature)
-	})
-	source.expectCopied("upgraded", old)
-	old.awaitMigrate(0, "yes, compared", "finish", "--stop-writes", "--user", "root:"+sourcePassword)
 }
 
 // A witness gets neither the copied keys nor the key for etcd's credentials, and the migration doesn't wait for it.

@@ -155,7 +155,7 @@ func TestReleasedLibraryDirectory(t *testing.T) {
 // returns its output.
 func runWithReleasedLibrary(t *testing.T, program string, args ...string) []byte {
 	t.Helper()
-	source := releasedSource(t, testproc.LastRelease)
+	source := releasedSource(t)
 	if err := os.CopyFS(filepath.Join(source, "program"), os.DirFS(filepath.Join(releasedData, program))); err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func TestMakeReleased(t *testing.T) {
 		} else {
 			ms[i].Flags = append(ms[i].Flags, "--join-only", "--seeds", ms[0].Peer)
 		}
-		ms[i].start(showAll...)
+		ms[i].start()
 		ready(t, ms[i])
 	}
 	voters(t, ms[0], 3)
@@ -207,7 +207,6 @@ func TestMakeReleased(t *testing.T) {
 			t.Fatalf("muster %v: %v: %s", args, err, out)
 		}
 	}
-	interfaces := strings.Join(describeHTTP(t, program, append(slices.Clone(ms), waiting(t, program))), "\n") + "\n"
 	for _, m := range ms[1:] {
 		command("remove", m.Name, "--below-floor")
 		if code := m.exit(); code != exitRemoved {
@@ -219,10 +218,8 @@ func TestMakeReleased(t *testing.T) {
 	if err := errors.Join(os.RemoveAll(out), os.MkdirAll(out, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{"content.txt": content(t, ms[0]), "http.txt": interfaces} {
-		if err := os.WriteFile(filepath.Join(out, name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if err := os.WriteFile(filepath.Join(out, "content.txt"), []byte(content(t, ms[0])), 0o644); err != nil {
+		t.Fatal(err)
 	}
 	ms[0].Kill() // so that the next start applies a part of the log again
 	ms[0].expectBlobFiles(true)

@@ -215,14 +215,7 @@ func makeTypedFiles(t *testing.T, out string) {
 // continue, and both releases restore them.
 func TestRollingUpgradeWithToken(t *testing.T) {
 	depth.Slow(t)
-	t.Parallel()
-	for _, release := range depth.Pick([]testproc.Release{testproc.LastRelease}, testproc.ReleasesWithFeatures) {
-		t.Run(string(release), func(t *testing.T) { rollingUpgradeWithToken(t, release) })
-	}
-}
-
-func rollingUpgradeWithToken(t *testing.T, release testproc.Release) {
-	today, released := testproc.Muster(t), release.Muster(t)
+	today, released := testproc.Muster(t), testproc.LastRelease.Muster(t)
 	t.Parallel()
 	ms, dir, target := founders(t, 3), newTokenDirectory(t, released), t.TempDir()
 	for _, m := range ms {

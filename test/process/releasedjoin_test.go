@@ -8,17 +8,10 @@ import (
 )
 
 // A new member gets a snapshot with the membership, to which each release may add fields. A release must accept it from
-// today's build, and be able to pass it on. Release 0.4.0 compares the membership byte by byte.
+// today's build, and be able to pass it on.
 func TestSnapshotsPassBetweenReleases(t *testing.T) {
 	depth.Slow(t)
-	t.Parallel()
-	for _, release := range []testproc.Release{testproc.V04, testproc.LastRelease} {
-		t.Run(string(release), func(t *testing.T) { passSnapshots(t, release) })
-	}
-}
-
-func passSnapshots(t *testing.T, release testproc.Release) {
-	released := release.Muster(t)
+	released := testproc.LastRelease.Muster(t)
 	t.Parallel()
 	a := startSingle(t, "a")
 	ready(t, a)

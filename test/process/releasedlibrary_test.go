@@ -29,11 +29,11 @@ func buildProgram(t *testing.T, module, name string) string {
 	return program
 }
 
-// releasedSource returns a directory with the source of a release.
-func releasedSource(t *testing.T, release testproc.Release) string {
+// releasedSource returns a directory with the source of the last release.
+func releasedSource(t *testing.T) string {
 	t.Helper()
 	source := t.TempDir()
-	release.Files(t, source)
+	testproc.LastRelease.Files(t, source)
 	return source
 }
 
@@ -124,7 +124,7 @@ func TestReleasedTypedTags(t *testing.T) {
 // makeTypedTags writes what TestReleasedTypedTags reads.
 func makeTypedTags(t *testing.T, out string) {
 	t.Helper()
-	program, dir := buildProgram(t, releasedSource(t, testproc.LastRelease), "typedtags"), filepath.Join(t.TempDir(), "data")
+	program, dir := buildProgram(t, releasedSource(t), "typedtags"), filepath.Join(t.TempDir(), "data")
 	runProgram(t, program, "write", dir)
 	pack(t, dir, filepath.Join(out, "typedtags.tar.gz"))
 	runProgram(t, program, "save", filepath.Join(out, "typedtags.json"))
@@ -133,7 +133,7 @@ func makeTypedTags(t *testing.T, out string) {
 // buildReleasedFSM builds the program hashicorp with the adapter and the library of the last release.
 func buildReleasedFSM(t *testing.T) string {
 	t.Helper()
-	return buildProgram(t, filepath.Join(releasedSource(t, testproc.LastRelease), "hashicorp"), "hashicorp")
+	return buildProgram(t, filepath.Join(releasedSource(t), "hashicorp"), "hashicorp")
 }
 
 // A raft.FSM gets the same commands, with their indexes, terms and times, from the data directory and the backup

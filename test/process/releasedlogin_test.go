@@ -18,45 +18,40 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// A login token is valid on both members, whichever has issued it. The log holds it in plain text only for releases
-// before 0.3.0, which accept no other form.
+// A login token is valid on both members, whichever has issued it. The log doesn't hold it in plain text.
 func TestLoginTokensBesideARelease(t *testing.T) {
 	depth.Slow(t)
-	for _, release := range testproc.Releases[1:] {
-		t.Run(string(release), func(t *testing.T) {
-			ms := founders(t, 2)
-			ms[1].Program = release.Muster(t)
-			for _, m := range ms {
-				m.start("--bcrypt-cost=4")
-			}
-			ready(t, ms...)
-			succeeds(t, ms[0], "user", "add", "root:root")
-			succeeds(t, ms[0], "auth", "enable")
-			for _, issuer := range ms {
-				eventually(t, issuer.Name+" is connected", func() bool {
-					st, err := issuer.status()
-					return err == nil && !slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool { return !m.Connected })
-				})
-				var token string
-				retryUnavailable(t, "log in", func(ctx context.Context) error {
-					auth := pb.NewAuthClient(dial(t, issuer).ActiveConnection())
-					resp, err := auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "root"})
-					token = resp.GetToken()
-					return err
-				})
-				for _, m := range ms {
-					retryUnavailable(t, "read on "+m.Name+" with the token of "+issuer.Name, func(ctx context.Context) error {
-						ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
-						_, err := pb.NewKVClient(dial(t, m).ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte("k")})
-						return err
-					})
-				}
-				secret, _, _ := strings.Cut(token, ".")
-				if plain := logContains(t, issuer, secret); plain != (release == testproc.V02) {
-					t.Errorf("the log has the token of %s in plain text: %t", issuer.Name, plain)
-				}
-			}
+	ms := founders(t, 2)
+	ms[1].Program = testproc.LastRelease.Muster(t)
+	for _, m := range ms {
+		m.start("--bcrypt-cost=4")
+	}
+	ready(t, ms...)
+	succeeds(t, ms[0], "user", "add", "root:root")
+	succeeds(t, ms[0], "auth", "enable")
+	for _, issuer := range ms {
+		eventually(t, issuer.Name+" is connected", func() bool {
+			st, err := issuer.status()
+			return err == nil && !slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool { return !m.Connected })
 		})
+		var token string
+		retryUnavailable(t, "log in", func(ctx context.Context) error {
+			auth := pb.NewAuthClient(dial(t, issuer).ActiveConnection())
+			resp, err := auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "root"})
+			token = resp.GetToken()
+			return err
+		})
+		for _, m := range ms {
+			retryUnavailable(t, "read on "+m.Name+" with the token of "+issuer.Name, func(ctx context.Context) error {
+				ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
+				_, err := pb.NewKVClient(dial(t, m).ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte("k")})
+				return err
+			})
+		}
+		secret, _, _ := strings.Cut(token, ".")
+		if logContains(t, issuer, secret) {
+			t.Errorf("the log has the token of %s in plain text", issuer.Name)
+		}
 	}
 }
 

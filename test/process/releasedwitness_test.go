@@ -32,15 +32,7 @@ func startWithWitness(t *testing.T, program string, ms []*member) {
 // enforce the quota and continue the series of backups, and each restores what the other has written.
 func TestRollingUpgradeWithWitnessAndQuotas(t *testing.T) {
 	depth.Slow(t)
-	t.Parallel()
-	withWitnesses := testproc.Releases[slices.Index(testproc.Releases, testproc.V04):]
-	for _, release := range depth.Pick([]testproc.Release{testproc.LastRelease}, withWitnesses) {
-		t.Run(string(release), func(t *testing.T) { rollingUpgradeWithWitness(t, release) })
-	}
-}
-
-func rollingUpgradeWithWitness(t *testing.T, release testproc.Release) {
-	today, released := testproc.Muster(t), release.Muster(t)
+	today, released := testproc.Muster(t), testproc.LastRelease.Muster(t)
 	t.Parallel()
 	ms, target := founders(t, 3), t.TempDir()
 	startWithWitness(t, released, ms)

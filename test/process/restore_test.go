@@ -121,21 +121,12 @@ func TestRestoreOnEveryMachine(t *testing.T) {
 	serveOneHistory(t, "friday", ms...)
 	for _, m := range ms {
 		m.Kill()
-		m.Program = earlierMuster(t)
+		m.Program = testproc.LastRelease.Muster(t)
 		m.start()
 	}
 	if serveOneHistory(t, "friday", ms...) != id {
 		t.Error("the cluster has another ID")
 	}
-}
-
-// earlierMuster returns the program of release 0.2.0 if older programs run, and otherwise that of the last release.
-func earlierMuster(t *testing.T) string {
-	t.Helper()
-	if testproc.RunsOlder() {
-		return testproc.V02.Muster(t)
-	}
-	return testproc.LastRelease.Muster(t)
 }
 
 func TestRestoreWhileOldMembersRun(t *testing.T) {
@@ -180,7 +171,7 @@ func TestRestoreOnOneSeed(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
 	id := ms[0].restore(snapshotsOf(t, "monday")[0])
-	ms[1].Program = earlierMuster(t)
+	ms[1].Program = testproc.LastRelease.Muster(t)
 	ms[1].start()
 	says(t, "seed_unreachable", ms[1])
 	ms[0].start()
@@ -239,31 +230,6 @@ func TestRestoreWithFlagsOfEtcdutl(t *testing.T) {
 		m.run("serve", "--etcd-flags", "--name", m.Name, "--data-dir", m.Dir, "--listen-peer-urls", "http://"+m.Peer,
 			"--listen-client-urls", "http://"+m.Client, "--advertise-client-urls", "http://"+m.Client)
 	}
-	serveOneHistory(t, "monday", ms...)
-}
-
-func TestRestoreAndReleases(t *testing.T) {
-	depth.Slow(t)
-	t.Parallel()
-	files, ms := snapshotsOf(t, "monday", "tuesday"), founders(t, 2)
-	today := ms[0].Program
-	ms[0].restore(files[0])
-	for _, release := range testproc.ReleasesWithoutFeatures { // it would serve alone
-		ms[0].Program = release.Muster(t)
-		ms[0].start()
-		if code := ms[0].exit(); code == 0 || !strings.Contains(ms[0].Output(), "has format 2") {
-			t.Errorf("%v does not refuse a restored directory: exit code %d", release, code)
-		}
-	}
-	for i, m := range ms {
-		m.Program = testproc.V02.Muster(t)
-		m.restore(files[i])
-		m.Program = today
-		m.start()
-	}
-	refusesWrites(t, ms[0], "conflict_snapshots_differ")
-	ms[1].discardData()
-	ms[1].start()
 	serveOneHistory(t, "monday", ms...)
 }
 

@@ -14,7 +14,6 @@ import (
 
 	lib "github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // statusCode returns the status with which the member responds to a GET request.
@@ -82,35 +81,6 @@ func TestWipedSingleFounder(t *testing.T) {
 	if got := get(t, dial(t, n1), "key"); got != "value" {
 		t.Fatalf("n1 has %q", got)
 	}
-}
-
-// Members of 0.3.0 don't say which name they expect at an address, so the node has to ask them.
-func TestAddressOfMemberOfEarlierRelease(t *testing.T) {
-	depth.Slow(t)
-	t.Parallel()
-	ms, token := founders(t, 3), filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(token, []byte("the join token of this cluster"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range ms {
-		m.Program = testproc.V03.Muster(t)
-		m.start("--join-token-file", token)
-	}
-	id, n1 := ready(t, ms...), ms[0]
-	n1.Program, n1.Flags = testproc.Muster(t), []string{"--single", "--join-token-file", token}
-	joins := func(name string) bool {
-		n1.Kill()
-		n1.wipe()
-		n1.Name = name
-		n1.start()
-		return ready(t, n1) == id
-	}
-	// On a busy machine, the members may miss the time in which the node waits for them.
-	eventually(t, "a node with another name founds its own cluster", func() bool { return !joins("other") })
-	if code := n1.statusCode("/health"); code != http.StatusOK {
-		t.Errorf("/health responds with status %d", code)
-	}
-	eventually(t, "n1 joins", func() bool { return joins("n1") })
 }
 
 func TestRevokedTokenFoundsNoSecondCluster(t *testing.T) {

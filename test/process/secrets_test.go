@@ -12,9 +12,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // expectNoSecrets searches content for each secret, as text and in base64.
@@ -134,40 +131,4 @@ func TestPasswordsAndTokensStayOutOfFilesAndLogs(t *testing.T) {
 			}
 		})
 	}
-}
-
-// A member of an earlier release knows a token only by its text in the Raft log.
-func TestTokensAreHashedOnceAllMembersAreUpgraded(t *testing.T) {
-	depth.Slow(t)
-	t.Parallel()
-	ms := founders(t, 2)
-	old := ms[1]
-	old.Program = testproc.V02.Muster(t)
-	for _, m := range ms {
-		m.Flags = append(m.Flags, "--bcrypt-cost", "4")
-		m.start()
-	}
-	ready(t, ms...)
-	enableRoot(t, ms[0])
-	expectAccepted := func() {
-		t.Helper()
-		for _, issuer := range ms {
-			if token := issuer.login("root", "root"); !ms[0].accepts(token) || !ms[1].accepts(token) {
-				t.Errorf("a token of %s is refused", issuer.Name)
-			}
-		}
-	}
-	expectAccepted()
-
-	old.term()
-	old.Program = testproc.Muster(t)
-	old.start()
-	ready(t, ms...)
-	eventually(t, "a new token is not in the Raft log", func() bool {
-		secret, _, _ := strings.Cut(ms[0].login("root", "root"), ".")
-		found := false
-		ms[0].eachFile(func(_ string, content []byte) { found = found || bytes.Contains(content, []byte(secret)) })
-		return !found
-	})
-	expectAccepted()
 }

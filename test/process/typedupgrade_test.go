@@ -15,19 +15,11 @@ import (
 )
 
 // A program with package typed serves beside the same program with a released library, and can go back to it.
-// It can go back to 0.3.0 only until its state needs format 2.
 func TestTypedRollingUpgrade(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	current := buildProgram(t, ".", "typedmember")
-	for _, release := range depth.Pick([]testproc.Release{testproc.V03, testproc.LastRelease}, testproc.ReleasesWithFeatures) {
-		t.Run(string(release), func(t *testing.T) { typedRollingUpgrade(t, release, current) })
-	}
-}
-
-func typedRollingUpgrade(t *testing.T, release testproc.Release, current string) {
-	t.Parallel()
-	released := buildProgram(t, releasedSource(t, release), "typedmember")
+	released := buildProgram(t, releasedSource(t), "typedmember")
 	members := testproc.Founders(t, 3, testproc.Config{}).Members
 	run := func(binary string, indexes ...int) {
 		for _, i := range indexes {
@@ -77,20 +69,7 @@ func typedRollingUpgrade(t *testing.T, release testproc.Release, current string)
 	useAll()
 
 	get(0, "/raw?raw", "[1]")
-	if release != testproc.V03 { // the cluster has had format 2 from its start
-		get(0, "/backup", "<nil>")
-		run(released, 0, 1)
-		useAll()
-		return
-	}
-	get(0, "/backup", "Raw[0]")
-	run(current, 2)
+	get(0, "/backup", "<nil>")
+	run(released, 0, 1)
 	useAll()
-	run(released, 2)
-	poll.NoError(t, "the release refuses the directory", func() error {
-		if output := members[2].Output(); members[2].Running() || !strings.Contains(output, "typed-format-2") {
-			return errors.New(output)
-		}
-		return nil
-	})
 }

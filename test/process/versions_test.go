@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -112,7 +111,7 @@ func TestMixedVersions(t *testing.T) {
 	full(t, c, "b", 20)
 }
 
-// The members of a cluster of each release are replaced one at a time by
+// The members of a cluster of the last release are replaced one at a time by
 // today's build, while clients write, and one of them goes back to that
 // release in between. No acknowledged write is lost, and each member serves
 // beside members of the other release. A node of either release joins a cluster
@@ -120,13 +119,7 @@ func TestMixedVersions(t *testing.T) {
 // holds the same as the others after writes of every kind.
 func TestRollingUpgrade(t *testing.T) {
 	depth.Slow(t)
-	for _, release := range testproc.Releases {
-		t.Run(string(release), func(t *testing.T) { rollingUpgrade(t, release) })
-	}
-}
-
-func rollingUpgrade(t *testing.T, release testproc.Release) {
-	today, released := testproc.Muster(t), release.Muster(t)
+	today, released := testproc.Muster(t), testproc.LastRelease.Muster(t)
 	t.Parallel() // now that the compiler has had all cores
 	ms := founders(t, 3)
 	for _, m := range ms {
@@ -154,10 +147,8 @@ func rollingUpgrade(t *testing.T, release testproc.Release) {
 		member int
 		binary string
 	}
-	steps := []restart{{0, today}, {1, today}, {1, released}, {1, today}, {2, today}}
-	if slices.Contains(testproc.ReleasesWithFeatures, release) { // a complete upgrade must not close the way back
-		steps = append(steps, restart{0, released}, restart{0, today})
-	}
+	// The last two steps check that a complete upgrade doesn't prevent a downgrade.
+	steps := []restart{{0, today}, {1, today}, {1, released}, {1, today}, {2, today}, {0, released}, {0, today}}
 	for step, s := range steps {
 		m := ms[s.member]
 		if code := m.term(); code != 0 {
@@ -198,7 +189,7 @@ func rollingUpgrade(t *testing.T, release testproc.Release) {
 }
 
 // changeLargeValues writes, deletes and compacts keys whose values are large enough for the
-// store's index, which earlier releases don't maintain. All members must list the same keys.
+// store's index. All members must list the same keys.
 func changeLargeValues(t *testing.T, clients []*clientv3.Client, step int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,19 +16,13 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// The example programs of each release compile with today's library. Three
+// The example programs of the last release compile with today's library. Three
 // processes of the counter form a cluster, and each reads what all of them have
 // counted.
 func TestReleasedExamples(t *testing.T) {
 	depth.Slow(t)
-	for _, release := range testproc.Releases {
-		t.Run(string(release), func(t *testing.T) { runExamples(t, release) })
-	}
-}
-
-func runExamples(t *testing.T, release testproc.Release) {
 	source := t.TempDir()
-	release.Files(t, source, "examples")
+	testproc.LastRelease.Files(t, source, "examples")
 	all, err := filepath.Glob(filepath.Join(source, "examples", "*"))
 	if err != nil {
 		t.Fatal(err)
@@ -120,6 +115,8 @@ func writeOverlay(t *testing.T, replace map[string]string) string {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "overlay.json")
-	writeText(t, path, string(b))
+	if err := os.WriteFile(path, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	return path
 }

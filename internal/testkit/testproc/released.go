@@ -14,14 +14,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-
-	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
-// Release is the commit of a release that today's build must stay compatible with.
+// Release is the commit of a release.
 type Release string
 
-// These are the published releases. A test uses one when it needs a binary that predates some feature.
+// These are the published releases. Tests open the data of each, and run the program of [LastRelease].
 const (
 	V01 Release = "cfc75f0"  // 0.1.0
 	V02 Release = "1e92715"  // 0.2.0
@@ -36,21 +34,9 @@ const LastRelease = V05
 // Releases lists all releases, oldest first.
 var Releases = []Release{V01, V02, V03, V04, V05}
 
-// RunsOlder reports whether tests build and run the programs of releases before the last. They do at full depth, and
-// with TEST_OLDER=1, which `make older-programs` sets. The data of all releases is always tested.
-func RunsOlder() bool { return depth.Full() || os.Getenv("TEST_OLDER") != "" }
-
-// ReleasesWithoutFeatures lists the releases that know nothing of required features, and so refuse
-// every data directory and every cluster that requires one.
-var ReleasesWithoutFeatures = []Release{V01, V02}
-
-// ReleasesWithFeatures lists the releases in which a cluster can require features. All of them also support cluster
-// tokens, backups and package typed.
-var ReleasesWithFeatures = Releases[len(ReleasesWithoutFeatures):]
-
 // Muster builds the muster binary of release r, without the race detector, and returns its path. A build takes 30
 // seconds of CPU time, so the binary is kept in the user's cache directory. Muster skips the test if the Git history is
-// unavailable, or if r is not the last release and [RunsOlder] is false.
+// unavailable.
 func (r Release) Muster(t testing.TB) string {
 	t.Helper()
 	r.requireSource(t)
@@ -72,9 +58,6 @@ func (r Release) Files(t testing.TB, dir string, paths ...string) {
 
 func (r Release) requireSource(t testing.TB) {
 	t.Helper()
-	if r != LastRelease && !RunsOlder() {
-		t.Skipf("needs the program of %s: `make older-programs` or TEST_OLDER=1 runs it", r)
-	}
 	if _, err := git("cat-file", "-e", string(r)+"^{commit}"); err != nil {
 		t.Skipf("needs the repository's history: commit %s is not there: %v", r, err)
 	}

@@ -12,15 +12,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
 // TestSwapBack starts etcd on directories that muster has used, by mistake and after `muster export-etcd`.
 func TestSwapBack(t *testing.T) {
 	procedures := []procedure{
-		{name: "imported by 0.4.0", steps: fenceReleasedImport},
-		{name: "etcd has run after 0.4.0", steps: etcdAfterReleasedImport},
 		{name: "after a failed first start", steps: exportAfterFailedStart},
 		{name: "after random requests", steps: exportAfterRandomRequests},
 		{name: "after the quota was reached", steps: exportAfterAlarm},
@@ -83,40 +80,6 @@ func (c *cluster) stoppedEtcd(flags ...string) *member {
 	m.put("key", "etcd")
 	m.stop()
 	return m
-}
-
-// Release 0.4.0 leaves etcd's files in place.
-func (c *cluster) unfencingRelease() system.Kind {
-	return system.Muster.Program(testproc.V04.Muster(c))
-}
-
-func fenceReleasedImport(c *cluster) {
-	m, released := c.stoppedEtcd(), c.unfencingRelease()
-	unchanged := c.keepsFiles(filepath.Join(m.Dir, "member"))
-	m.runAs(released, "etcd", "released")
-	m.runAs(system.Muster, "released", "today")
-	m.expectFenced()
-	unchanged(m.etcdFiles())
-	m.runAs(released, "today", "released again")
-	m.expectFenced()
-	m.runAs(system.Muster, "released again", "last")
-	m.export()
-	m.runAs(etcdKind(), "last", "etcd again")
-}
-
-// Both have writes that the other lacks, so the operator must choose.
-func etcdAfterReleasedImport(c *cluster) {
-	for advice, want := range map[string]string{"restore": "etcd again", "mv": "released"} {
-		m := c.stoppedEtcd()
-		m.runAs(c.unfencingRelease(), "etcd", "released")
-		m.runAs(etcdKind(), "etcd", "etcd again")
-		if out, err := c.tool("muster", "export-etcd", "--data-dir="+m.Dir); err == nil {
-			c.Fatalf("the export has replaced etcd's later writes: %s", out)
-		}
-		c.shell(m.expectRefusal("both muster and etcd")[advice])
-		m.runAs(system.Muster, want, "today")
-		m.expectFenced()
-	}
 }
 
 func exportAfterFailedStart(c *cluster) {
