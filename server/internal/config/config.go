@@ -10,8 +10,6 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
-
-	"github.com/musterhq/muster/internal/textfile"
 )
 
 const prefix = "MUSTER_"
@@ -90,11 +88,21 @@ func Source(flags *pflag.FlagSet, name string) string {
 	return "the flag --" + name
 }
 
-func setSource(f *pflag.Flag, source string) {
+// nullAnnotation is the key of a flag's annotation that holds the result of [NullText].
+const nullAnnotation = "null"
+
+// NullText reports whether the configuration file has left a flag unset with a null, and returns that null as it is
+// written, such as "~". Call it after [Load].
+func NullText(flags *pflag.FlagSet, name string) (text string, ok bool) {
+	texts, ok := flags.Lookup(name).Annotations[nullAnnotation]
+	return strings.Join(texts, ""), ok
+}
+
+func annotate(f *pflag.Flag, key, value string) {
 	if f.Annotations == nil {
 		f.Annotations = map[string][]string{}
 	}
-	f.Annotations[sourceAnnotation] = []string{source}
+	f.Annotations[key] = []string{value}
 }
 
 func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []string, err error) {
@@ -113,7 +121,7 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 			if f == nil || f.Changed || env[variable] == "" {
 				continue
 			}
-			setSource(f, "the environment variable "+variable)
+			annotate(f, sourceAnnotation, "the environment variable "+variable)
 			if err := flags.Set(name, oneLine(f, env[variable])); err != nil {
 				errs = append(errs, fmt.Errorf("environment variable %s=%q: %w", variable, env[variable], ValueError(err)))
 			}
@@ -132,7 +140,7 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 }
 
 func loadFile(flags *pflag.FlagSet, path string) error {
-	top, err := ReadYAML(path)
+	top, err := ReadYAML(path, RefuseRepeats)
 	if err != nil {
 		return fmt.Errorf("configuration file: %w", err)
 	}
@@ -149,19 +157,17 @@ func loadFile(flags *pflag.FlagSet, path string) error {
 		}
 	})
 	var errs []error
-	seen := map[string]bool{}
 	for i := 0; i+1 < len(top.Content); i += 2 {
 		key, node := top.Content[i], top.Content[i+1]
-		if err := setKey(flags, known, seen, key.Value, node); err != nil {
+		if err := setKey(flags, known, key.Value, node); err != nil {
 			errs = append(errs, fmt.Errorf("configuration file %s:%d: %w", path, key.Line, err))
 		}
-		seen[key.Value] = true
 	}
 	return errors.Join(errs...)
 }
 
 // setKey sets the flag for a key of the configuration file.
-func setKey(flags *pflag.FlagSet, known []string, seen map[string]bool, key string, node *yaml.Node) error {
+func setKey(flags *pflag.FlagSet, known []string, key string, node *yaml.Node) error {
 	value, ok := Scalar(node)
 	switch {
 	case !slices.Contains(known, key):
@@ -173,81 +179,22 @@ func setKey(flags *pflag.FlagSet, known []string, seen map[string]bool, key stri
 			return fmt.Errorf("unknown key %q; did you mean %q?", key, similar)
 		}
 		return fmt.Errorf("unknown key %q; the keys are the flags that `muster serve --help-all` lists", key)
-	case seen[key]:
-		return fmt.Errorf("key %q is given twice", key)
 	case !ok:
 		return fmt.Errorf("%s: want a value or a list of values", key)
 	case flags.Changed(key):
 		return nil // the command line and the environment have priority
+	case IsNull(node):
+		annotate(flags.Lookup(key), nullAnnotation, value)
+		return nil
 	}
-	setSource(flags.Lookup(key), "the key "+key+" of the configuration file")
+	annotate(flags.Lookup(key), sourceAnnotation, "the key "+key+" of the configuration file")
 	if flags.Lookup(key).Value.Type() == "bool" {
 		value = NormalizeBool(value)
 	}
-	err := flags.Set(key, oneLine(flags.Lookup(key), value))
-	switch {
-	case err != nil && node.Tag == "!!null":
-		return fmt.Errorf("%s: the value is missing", key)
-	case err != nil:
+	if err := flags.Set(key, oneLine(flags.Lookup(key), value)); err != nil {
 		return fmt.Errorf("%s: %w", key, ValueError(err))
 	}
 	return nil
-}
-
-// ReadYAML returns the top node of a YAML file, or nil if the file is empty. Errors
-// name the file and the line.
-func ReadYAML(path string) (*yaml.Node, error) {
-	text, err := textfile.ReadSettings(path)
-	if err != nil {
-		return nil, err
-	}
-	var doc yaml.Node
-	if err := yaml.Unmarshal([]byte(text), &doc); err != nil {
-		n := 0
-		for line := range strings.Lines(text) {
-			n++
-			if indent := line[:len(line)-len(strings.TrimLeft(line, " \t"))]; strings.Contains(indent, "\t") {
-				return nil, fmt.Errorf("%s:%d: the line is indented with a tab; YAML requires spaces", path, n)
-			}
-			if strings.HasPrefix(line, "```") {
-				return nil, fmt.Errorf("%s:%d: ``` is not YAML; delete the line", path, n)
-			}
-		}
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	if len(doc.Content) == 0 {
-		return nil, nil
-	}
-	return doc.Content[0], nil
-}
-
-// Scalar returns a YAML scalar or list as the value of a flag, with commas between the
-// items of a list. It returns false for any other kind of node.
-func Scalar(n *yaml.Node) (string, bool) {
-	items := []*yaml.Node{n}
-	if n.Kind == yaml.SequenceNode {
-		items = n.Content
-	}
-	values := make([]string, len(items))
-	for i, item := range items {
-		if item.Kind != yaml.ScalarNode {
-			return "", false
-		}
-		values[i] = item.Value
-	}
-	return strings.Join(values, ","), true
-}
-
-// NormalizeBool converts the booleans of YAML 1.1, such as yes and off, to "true" or
-// "false". It returns other values unchanged.
-func NormalizeBool(value string) string {
-	switch strings.ToLower(value) {
-	case "y", "yes", "on":
-		return "true"
-	case "n", "no", "off":
-		return "false"
-	}
-	return value
 }
 
 // oneLine replaces line endings by commas if the flag takes a list: pflag ignores all

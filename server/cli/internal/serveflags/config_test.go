@@ -3,6 +3,7 @@ package serveflags_test
 import (
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -74,7 +75,7 @@ func TestConfigFileFaultsAreNamed(t *testing.T) {
 		{"peer-transport-security: {cert-file: c}\n", "muster serve --etcd-flags --config-file"},
 		{"config: x\n", `unknown key "config"`},
 		{"single: perhaps\n", `:1: single: `},
-		{"single:\n", `:1: single: the value is missing`},
+		{"singel:\n", `:1: unknown key "singel"`},
 		{"election-timeout: soon\n", `election-timeout: `},
 		{"name: a\nname: b\n", `:2: key "name" is given twice`},
 		{"name: {a: b}\n", `name: want a value or a list`},
@@ -116,6 +117,9 @@ func TestConfigFileFromOtherPrograms(t *testing.T) {
 		utf16 += string([]byte{byte(r), byte(r >> 8)})
 	}
 	for name, file := range map[string]string{
+		"document start":       "# a comment\n---\n" + text,
+		"document end":         text + "...\n",
+		"empty documents":      "---\n" + text + "---\n# a comment\n---\n~\n...\n",
 		"UTF-16":               utf16,
 		"byte order mark":      "\ufeff" + text,
 		"Windows line endings": strings.ReplaceAll(text, "\n", "\r\n"),
@@ -141,7 +145,7 @@ func TestUnreadableFileNamesLineAndRemedy(t *testing.T) {
 		"```yaml\nname: n1\n```\n":    "muster.yaml:1: ``` is not YAML; delete the line",
 		strings.Repeat("#", 1<<20+1):  "muster.yaml has more than 1024 KiB",
 	} {
-		if _, err := config.ReadYAML(write(t, file)); err == nil || !strings.Contains(err.Error(), says) {
+		if _, err := config.ReadYAML(write(t, file), config.RefuseRepeats); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%.20q: %v; want %s", file, err, says)
 		}
 	}
@@ -159,5 +163,57 @@ func TestYesAndNoAreBooleansOnlyForBooleanFlags(t *testing.T) {
 	cfg, _, err := load(t, nil, "single: yes\nenable-grpc-gateway: Off\nzone: no\n")
 	if err != nil || !cfg.Node.Single || !cfg.HTTP.NoGateway || cfg.Node.Zone != "no" {
 		t.Errorf("%+v, %v", cfg, err)
+	}
+}
+
+func TestNullLeavesAKeyUnset(t *testing.T) {
+	t.Chdir(t.TempDir())
+	want, _, err := load(t, nil, "# nothing\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	serveflags.New(set)
+	for _, null := range []string{"", "~", "null", "NULL", "[~]"} {
+		var file string
+		set.VisitAll(func(f *pflag.Flag) {
+			if f.Name != "config" {
+				file += f.Name + ": " + null + "\n"
+			}
+		})
+		if got, _, err := load(t, nil, file); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%q: got %+v (%v), want %+v", null, got, err, want)
+		}
+	}
+}
+
+// A member of 0.6.0 with such a file has its data in a directory that is named after the null.
+func TestNullDoesNotHideTheDataOfAnEarlierRelease(t *testing.T) {
+	for _, tt := range []struct{ file, dir, corrected string }{
+		{"name: a\ndata-dir: ~\n", "~", `data-dir: "~"`},
+		{"name: null\n", "null.muster", `name: "null"`},
+		{"name: ~\ndata-dir:\n", "~.muster", `name: "~"` + "\n" + `data-dir: ""`},
+		{"name: null\ndata-dir: Null\n", "Null", `name: "null"` + "\n" + `data-dir: "Null"`},
+	} {
+		t.Chdir(t.TempDir())
+		if err := os.Mkdir(tt.dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if cfg, _, err := load(t, nil, tt.file); err != nil || cfg.Node.DataDir == tt.dir {
+			t.Errorf("%q without data: the directory is %q (%v)", tt.file, cfg.Node.DataDir, err)
+		}
+		if err := os.WriteFile(filepath.Join(tt.dir, "identity"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, _, err := load(t, nil, tt.file)
+		if want := strings.ReplaceAll(tt.corrected, "\n", "` and `"); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want the advice %s", tt.file, err, want)
+		}
+		if cfg, _, err := load(t, nil, tt.corrected); err != nil || cfg.Node.DataDir != tt.dir {
+			t.Errorf("%q: the directory is %q (%v), want %q", tt.corrected, cfg.Node.DataDir, err, tt.dir)
+		}
+		if _, _, err := load(t, nil, tt.file, "--data-dir", "elsewhere"); err != nil {
+			t.Errorf("%q with --data-dir: %v", tt.file, err)
+		}
 	}
 }

@@ -292,6 +292,8 @@ discovery-config: {token: "", client: {endpoints: []}}
 		"name: {a: b}\n":                 ":1: name: want a value",
 		"- name\n":                       ":1: want lines of",
 		"peer-transport-security: [a]\n": ":1: peer-transport-security: want lines of",
+		"name: a\n---\nname: b\n":        ":2: a further YAML document",
+		"&a {<<: *a}\n":                  ":1: the alias *a is part of its own value",
 		"a: *b\n":                        "unknown anchor",
 		"discovery-config: {client: {endpoints: [h:1]}}\n": "set both, or none",
 		"listen-client-urls: https://127.0.0.1:1\n" +

@@ -11,6 +11,7 @@ func FuzzConfigFile(f *testing.F) {
 	f.Add("name: a\nseeds: [a:1, b:2]\nheartbeat-interval: 200ms\nsingle: true\n")
 	f.Add("name: {a: b}\n? [x]: y\n")
 	f.Add("a: &x [*x]\n")
+	f.Add("<<: [&a {name: &n a}, *a]\nzone: *n\ndata-dir: ~\n")
 	f.Add("--- \n...\n---\n")
 	f.Fuzz(func(t *testing.T, file string) {
 		if file == "" {

@@ -5,9 +5,11 @@ package serveflags
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -333,6 +335,9 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	if n.Name, n.DataDir, err = Defaults(n.Name, n.DataDir); err != nil {
 		return cfg, err
 	}
+	if err := f.checkNullDataDir(n.DataDir); err != nil {
+		return cfg, err
+	}
 	for _, s := range f.discover {
 		p, err := spec.Parse(s, n.Cluster)
 		if err != nil {
@@ -408,6 +413,31 @@ func Defaults(name, dataDir string) (string, string, error) {
 		dataDir = name + ".muster"
 	}
 	return name, dataDir, nil
+}
+
+// checkNullDataDir returns an error if the member may have its data in a directory other than dataDir, because the
+// configuration file has a null for name or data-dir. Releases up to 0.6.0 took the text of a null as the value, so
+// "data-dir: ~" meant the directory "~".
+func (f *Flags) checkNullDataDir(dataDir string) error {
+	name, dir := f.server.Node.Name, f.server.Node.DataDir
+	var lines []string
+	if text, ok := config.NullText(f.set, "name"); ok && text != "" {
+		name, lines = text, append(lines, fmt.Sprintf("`name: %q`", text))
+	}
+	if text, ok := config.NullText(f.set, "data-dir"); ok {
+		dir, lines = text, append(lines, fmt.Sprintf("`data-dir: %q`", text))
+	}
+	_, earlier, err := Defaults(name, dir)
+	if err != nil || earlier == dataDir {
+		return err
+	}
+	if files, err := os.ReadDir(earlier); len(files) == 0 && (err == nil || errors.Is(err, os.ErrNotExist)) {
+		return nil
+	}
+	path, _ := filepath.Abs(earlier)
+	return fmt.Errorf("configuration file %s: a null now means that the key is unset, so this member would use the data directory %s, "+
+		"but releases up to 0.6.0 kept its data in %s; to keep that data, write %s, with the quotes; otherwise move that directory away",
+		f.set.Lookup("config").Value, dataDir, cmp.Or(path, earlier), strings.Join(lines, " and "))
 }
 
 // joinToken returns the contents of the token file, which may be any bytes.

@@ -36,7 +36,7 @@ var otherNames = map[string]string{
 // readFile reads etcd's configuration file: YAML with flags as keys, some of them in
 // sections. Like etcd, it ignores unknown keys, but a note lists them.
 func (t *translator) readFile(path string) {
-	top, err := config.ReadYAML(path)
+	top, err := config.ReadYAML(path, config.LastValueWins)
 	if err != nil {
 		t.errorf("--config-file: %w", err)
 		return
@@ -59,7 +59,7 @@ type file struct {
 
 // section reads the keys of the named section. The name "" means the top level.
 func (f *file) section(name string, n *yaml.Node) {
-	if n = resolve(n); n.Tag == "!!null" {
+	if config.IsNull(n) {
 		return
 	}
 	if n.Kind != yaml.MappingNode {
@@ -67,7 +67,7 @@ func (f *file) section(name string, n *yaml.Node) {
 		return
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		key, v := n.Content[i], resolve(n.Content[i+1])
+		key, v := n.Content[i], n.Content[i+1]
 		path := strings.TrimPrefix(name+"."+strings.ToLower(key.Value), ".")
 		if _, isSection := sections[path]; isSection {
 			f.section(path, v)
@@ -76,13 +76,11 @@ func (f *file) section(name string, n *yaml.Node) {
 		flag := cmp.Or(otherNames[path], sections[name]+strings.TrimPrefix(strings.ToLower(key.Value), "experimental-"))
 		text, ok := config.Scalar(v)
 		switch {
-		case key.Tag == "!!merge":
-			f.section(name, v)
 		case !slices.Contains(Names(), flag):
 			f.unknown = append(f.unknown, fmt.Sprintf("%s (line %d%s)", path, key.Line, suggest(name, key.Value)))
 		case !ok:
 			f.fail(v, "%s: want a value or a list of values", path)
-		case v.Tag != "!!null":
+		case !config.IsNull(v):
 			if f.isBool(flag) {
 				text = config.NormalizeBool(text)
 			}
@@ -90,7 +88,7 @@ func (f *file) section(name string, n *yaml.Node) {
 			if n, err := strconv.ParseFloat(text, 64); v.Tag == "!!float" && err == nil && n == math.Trunc(n) && isNumber(flag) {
 				text = strconv.FormatFloat(n, 'f', 0, 64)
 			}
-			f.given[flag] = text // as in etcd, the last of several values counts
+			f.given[flag] = text
 			f.sources[flag] = fmt.Sprintf("%s:%d", f.path, key.Line)
 		}
 	}
@@ -117,12 +115,4 @@ func suggest(section, key string) string {
 
 func (f *file) fail(n *yaml.Node, format string, args ...any) {
 	f.errorf("--config-file %s:%d: %s", f.path, n.Line, fmt.Sprintf(format, args...))
-}
-
-// resolve returns the node that an alias stands for.
-func resolve(n *yaml.Node) *yaml.Node {
-	if n.Kind == yaml.AliasNode {
-		return n.Alias
-	}
-	return n
 }

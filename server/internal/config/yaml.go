@@ -1,0 +1,212 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+// Repeats says what [ReadYAML] does with a key that has several values.
+type Repeats int
+
+const (
+	// RefuseRepeats follows the YAML standard: a key is given once, and overrides the keys of a merge (<<).
+	RefuseRepeats Repeats = iota
+	// LastValueWins follows etcd: the last value or list counts, even if it comes from a merge. A repeated section, and
+	// a null that repeats a key, are still refused: both would silently drop settings.
+	LastValueWins
+)
+
+// maxExpanded limits the size of a file in bytes, with each alias replaced by its value. Aliases of aliases let a small
+// file grow exponentially.
+const maxExpanded = 4 * textfile.MaxSettings
+
+// ReadYAML returns the top node of a configuration file, or nil if the file is empty. The result has no aliases, merge
+// keys or repeated keys, and its lists have no nulls. The caller must treat a key as unset if its value [IsNull].
+//
+// A further document is an error, unless it is empty. Errors name the file and the line.
+func ReadYAML(path string, repeats Repeats) (*yaml.Node, error) {
+	text, err := textfile.ReadSettings(path)
+	if err != nil {
+		return nil, err
+	}
+	var top *yaml.Node
+	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
+		var doc yaml.Node
+		switch err := documents.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			if top == nil || IsNull(top) {
+				return nil, nil
+			}
+			r := resolver{path: path, repeats: repeats, sizes: map[*yaml.Node]int{}}
+			return r.resolve(top)
+		case err != nil:
+			return nil, syntaxError(path, text, top != nil, err)
+		case top == nil:
+			top = doc.Content[0]
+		case !IsNull(doc.Content[0]):
+			return nil, fmt.Errorf("%s:%d: a further YAML document begins here, but all settings must be in the first; "+
+				"delete the --- to apply the settings that follow it, or delete those settings", path, doc.Line)
+		}
+	}
+}
+
+// syntaxError explains an error of the YAML parser. afterFirst says whether the parser has read a whole document.
+func syntaxError(path, text string, afterFirst bool, err error) error {
+	n := 0
+	for line := range strings.Lines(text) {
+		n++
+		if indent := line[:len(line)-len(strings.TrimLeft(line, " \t"))]; strings.Contains(indent, "\t") {
+			return fmt.Errorf("%s:%d: the line is indented with a tab; YAML requires spaces", path, n)
+		}
+		if strings.HasPrefix(line, "```") {
+			return fmt.Errorf("%s:%d: ``` is not YAML; delete the line", path, n)
+		}
+	}
+	if afterFirst {
+		return fmt.Errorf("%s: text follows the first YAML document, which ends at ---, at ... "+
+			"or at a key that is indented less than the first key: %w", path, err)
+	}
+	return fmt.Errorf("%s: %w", path, err)
+}
+
+// resolver replaces the aliases and merge keys of a YAML document, in place. All aliases of an anchor share its node.
+type resolver struct {
+	path    string
+	repeats Repeats
+	size    int                // expanded size of the nodes so far
+	sizes   map[*yaml.Node]int // expanded size of each node with an anchor, once that node is resolved
+}
+
+// resolve returns the node that n stands for. It must be called for the nodes in the order of the file.
+func (r *resolver) resolve(n *yaml.Node) (_ *yaml.Node, err error) {
+	if n.Kind == yaml.AliasNode {
+		// An anchor comes before its aliases, so its node is unresolved only if that node contains the alias.
+		size, resolved := r.sizes[n.Alias]
+		if !resolved {
+			return nil, r.errorf(n, "the alias *%s is part of its own value, which makes a cycle", n.Value)
+		}
+		return n.Alias, r.grow(n, size)
+	}
+	before := r.size
+	r.size += 1 + len(n.Value)
+	for i, child := range n.Content {
+		if n.Content[i], err = r.resolve(child); err != nil {
+			return nil, err
+		}
+	}
+	if n.Kind == yaml.MappingNode {
+		err = r.merge(n)
+	} else if len(n.Content) > 0 {
+		if n.Content = slices.DeleteFunc(n.Content, IsNull); len(n.Content) == 0 { // unlike [], a list of nulls is unset
+			n.Kind, n.Tag = yaml.ScalarNode, "!!null"
+		}
+	}
+	if n.Anchor != "" {
+		r.sizes[n] = r.size - before
+	}
+	return n, err
+}
+
+// grow adds to the expanded size of the file, and returns an error at n if that exceeds the limit.
+func (r *resolver) grow(n *yaml.Node, size int) error {
+	if r.size += size; r.size > maxExpanded {
+		return r.errorf(n, "aliases and merges expand the file to more than %d MiB; write the values out", maxExpanded>>20)
+	}
+	return nil
+}
+
+// merge replaces each merge key of a mapping by the keys of its value, and leaves one value for each key. The mapping's
+// children must be resolved.
+func (r *resolver) merge(mapping *yaml.Node) error {
+	pairs := slices.Chunk(mapping.Content, 2)
+	mapping.Content = nil
+	positions := map[string]int{} // of the keys in mapping.Content
+	set := func(pair []*yaml.Node, override bool) {
+		if i, found := positions[pair[0].Value]; !found {
+			positions[pair[0].Value] = len(mapping.Content)
+			mapping.Content = append(mapping.Content, pair...)
+		} else if override {
+			copy(mapping.Content[i:], pair)
+		}
+	}
+	given := map[string][]*yaml.Node{} // the mapping's own pairs
+	for pair := range pairs {
+		key, value := pair[0], pair[1]
+		if key.Kind != yaml.ScalarNode {
+			return r.errorf(key, "want a name as the key, not a list or a section")
+		}
+		if first := given[key.Value]; first != nil && !r.mayRepeat(key, first[1], value) {
+			return r.errorf(key, "key %q is given twice, first in line %d; keep only one", key.Value, first[0].Line)
+		}
+		given[key.Value] = pair
+		if key.Tag != "!!merge" {
+			set(pair, true)
+			continue
+		}
+		for _, source := range slices.Backward(items(value)) { // the first item of a list overrides the others
+			if source.Kind != yaml.MappingNode && !IsNull(source) {
+				return r.errorf(key, "<<: want lines of `key: value`, an alias of such lines, or a list of these")
+			}
+			if err := r.grow(key, len(source.Content)); err != nil {
+				return err
+			}
+			for merged := range slices.Chunk(source.Content, 2) {
+				set(merged, given[merged[0].Value] == nil || r.repeats == LastValueWins)
+			}
+		}
+	}
+	return nil
+}
+
+// mayRepeat reports whether a key with the value first may be given again with the value next.
+func (r *resolver) mayRepeat(key, first, next *yaml.Node) bool {
+	dropsSettings := first.Kind == yaml.MappingNode || IsNull(next) && !IsNull(first)
+	return r.repeats == LastValueWins && (key.Tag == "!!merge" || !dropsSettings)
+}
+
+func (r *resolver) errorf(n *yaml.Node, format string, args ...any) error {
+	return fmt.Errorf("%s:%d: %s", r.path, n.Line, fmt.Sprintf(format, args...))
+}
+
+// IsNull reports whether n is YAML's null: ~ or null without quotes, or no value at all.
+func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
+
+// items returns the items of a list, or n itself if it is no list.
+func items(n *yaml.Node) []*yaml.Node {
+	if n.Kind == yaml.SequenceNode {
+		return n.Content
+	}
+	return []*yaml.Node{n}
+}
+
+// Scalar returns a YAML scalar or list as the value of a flag, with commas between the
+// items of a list. It returns false for any other kind of node.
+func Scalar(n *yaml.Node) (string, bool) {
+	var values []string
+	for _, item := range items(n) {
+		if item.Kind != yaml.ScalarNode {
+			return "", false
+		}
+		values = append(values, item.Value)
+	}
+	return strings.Join(values, ","), true
+}
+
+// NormalizeBool converts the booleans of YAML 1.1, such as yes and off, to "true" or
+// "false". It returns other values unchanged.
+func NormalizeBool(value string) string {
+	switch strings.ToLower(value) {
+	case "y", "yes", "on":
+		return "true"
+	case "n", "no", "off":
+		return "false"
+	}
+	return value
+}
