@@ -22,8 +22,8 @@ import (
 type Caller struct {
 	Certificate *x509.Certificate // the verified client certificate
 	TokenID     string            // the result of [Authority.ProvenToken]
-	// User is the caller's user name, if the caller is authenticated and has the root role. For other callers it is
-	// empty, and the certificate's user is recorded in [pki.Origin.Via].
+	// User is the caller's user name if that user has the root role, and otherwise empty. Without it, a certificate of
+	// the cluster obtains credentials only if it is root's.
 	User string
 	// Address is the local address on which this member accepted the request of an unauthenticated caller. See
 	// [Authority.RevokeAnonymous].
@@ -31,7 +31,8 @@ type Caller struct {
 }
 
 // For returns an Authority that acts on behalf of c. Its Issue and AddToken methods record c as the origin of the new
-// certificate or token, and fail if c's credentials have been revoked.
+// certificate or token, and fail if c's credentials have been revoked or are an application's. Its methods that revoke
+// certificates never end c's own cluster token.
 func (a *Authority) For(c Caller) *Authority { return &Authority{a.node, a.keyring, c} }
 
 // origin returns a record identifying the [Caller] passed to [Authority.For]. The cluster stores this record with each
@@ -48,6 +49,14 @@ func (a *Authority) origin(r *trust.Record) (pki.Origin, error) {
 		return pki.Origin{By: "anonymous", Member: a.node.Status().Self.ID.String(), Address: c.Address}, nil
 	}
 	return pki.Origin{}, nil
+}
+
+// callerToken returns the ID of the cluster token that the [Caller] has used, or "".
+func (a *Authority) callerToken() string {
+	if a.caller.Certificate != nil {
+		return trust.TokenOf(a.caller.Certificate)
+	}
+	return a.caller.TokenID
 }
 
 // Issue returns a certificate for a client, followed by its chain, in PEM. The certificate has
@@ -123,11 +132,12 @@ func signAndList(
 func (a *Authority) Certificates() pki.Certificates { return a.keyring.Certificates() }
 
 // Revoke permanently revokes a client certificate and every certificate related to it by renewal, older or newer.
+// It also revokes the certificates and cluster tokens that were obtained with these, directly or through others.
 // Servers enforce revocation with [Authority.CheckRevoked].
 //
 // Revocation requires a cluster feature that release 0.3.0 lacks. The first revocation is therefore refused while a
 // member is running 0.3.0. A 0.3.0 member that is down at the time must be upgraded before it can return.
-func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (pki.CertificateInfo, error) {
+func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (pki.Revocation, error) {
 	return a.revoke(ctx, cert.SerialNumber, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
 		return r.Revoke(cert, a.keyring.Clock.Now())
 	})
@@ -135,7 +145,7 @@ func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (pki.Cer
 
 // RevokeSerial is like [Authority.Revoke], but takes a serial number. To catch typos, it refuses a number that is not
 // in the cluster's certificate list. Set unlisted to skip that check.
-func (a *Authority) RevokeSerial(ctx context.Context, serial *big.Int, unlisted bool) (pki.CertificateInfo, error) {
+func (a *Authority) RevokeSerial(ctx context.Context, serial *big.Int, unlisted bool) (pki.Revocation, error) {
 	return a.revoke(ctx, serial, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
 		return r.RevokeSerial(serial, unlisted, a.keyring.Clock.Now())
 	})
@@ -143,25 +153,34 @@ func (a *Authority) RevokeSerial(ctx context.Context, serial *big.Int, unlisted 
 
 func (a *Authority) revoke(
 	ctx context.Context, serial *big.Int, revoke func(*trust.Record) (pki.CertificateInfo, bool, error),
-) (info pki.CertificateInfo, err error) {
+) (out pki.Revocation, err error) {
 	why := fmt.Sprintf("the client certificate %X was revoked", serial)
 	err = a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (changed bool, err error) {
-		info, changed, err = revoke(r)
-		return changed, err
+		if out.CertificateInfo, changed, err = revoke(r); err != nil {
+			return false, err
+		}
+		out.Certificates, out.Tokens = r.RevokeObtained(serial, a.callerToken(), a.keyring.Clock.Now())
+		return changed || len(out.Certificates)+len(out.Tokens) > 0, nil
 	})
 	if err != nil {
-		return pki.CertificateInfo{}, err
+		return pki.Revocation{}, err
 	}
-	return info, nil
+	return out, nil
 }
 
 // RevokeAll is like [Authority.Revoke] for all client certificates, including unlisted ones and those of the previous
-// authority during a rotation. It empties the cluster's list of certificates. Cluster tokens stay valid.
-func (a *Authority) RevokeAll(ctx context.Context) error {
+// authority during a rotation. It empties the cluster's list of certificates. It returns the IDs of the cluster tokens
+// that it has revoked because they went back to a certificate.
+func (a *Authority) RevokeAll(ctx context.Context) (tokens []string, err error) {
 	const why = "all client certificates were revoked"
-	return a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (bool, error) {
-		return r.RevokeAll(), nil
+	err = a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (changed bool, _ error) {
+		tokens, changed = r.RevokeAll(a.callerToken(), a.keyring.Clock.Now())
+		return changed, nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	return tokens, nil
 }
 
 // Revoked reports whether a verified client certificate is revoked, as far as this node knows. Servers use it to
@@ -235,8 +254,8 @@ func (a *Authority) Unauthorized(cert *x509.Certificate, users pki.Users) bool {
 	return slices.ContainsFunc(a.node.node().Keyrings(), func(k *trust.Keyring) bool { return k.Unauthorized(cert, users) })
 }
 
-// RevokeUser revokes all certificates of a user other than root. A server calls it before deleting the user, so that
-// the certificates can't authenticate a later user with the same name.
+// RevokeUser revokes all certificates of a user other than root, and what they have obtained without the role root. A
+// server calls it before deleting the user, so that the certificates can't authenticate a later user with that name.
 func (a *Authority) RevokeUser(ctx context.Context, name string) error {
 	return a.node.node().Keyring.RevokeUser(ctx, name)
 }

@@ -7,7 +7,7 @@ import (
 
 // Caller is the sender of a request, as the program has authenticated it. The zero Caller has shown no credentials.
 type Caller struct {
-	User        string            // "" while authentication is disabled
+	User        string            // while authentication is disabled: "", unless the certificate's user has the role root
 	Certificate *x509.Certificate // the verified client certificate, or nil
 	TokenID     string            // of the token that the request has proven; see [ProofHeader]
 }

@@ -42,8 +42,8 @@ type Certificate struct {
 type Revocation struct {
 	Done    string              `json:"done"` // what was done, for people
 	Revoked pki.CertificateInfo `json:"revoked"`
-	// Certificates (serial numbers) and Tokens (cluster token IDs) list the credentials that were obtained with the
-	// revoked certificate. They remain valid.
+	// Certificates (serial numbers) and Tokens (cluster token IDs) list the credentials that were revoked too,
+	// because they were obtained with the certificate, directly or through others.
 	Certificates []string `json:"certificates,omitempty"`
 	Tokens       []string `json:"tokens,omitempty"`
 }
@@ -210,35 +210,38 @@ func (h *Handler) revokeCertificate(ctx context.Context, r *http.Request, a *mus
 	if !ok {
 		return nil, fmt.Errorf("%w: want a serial number in hexadecimal", muster.ErrConfig)
 	}
-	revoke := func() (pki.CertificateInfo, error) { return a.RevokeSerial(ctx, serial, req.Unlisted) }
+	a = a.For(senderOf(ctx))
+	revoke := func() (pki.Revocation, error) { return a.RevokeSerial(ctx, serial, req.Unlisted) }
 	if req.Certificate != "" {
 		cert, err := parseLeaf([]byte(req.Certificate))
 		if err != nil || cert.SerialNumber.Cmp(serial) != 0 {
 			return nil, fmt.Errorf("%w: certificate must be in PEM, and have the serial number of the path", muster.ErrConfig)
 		}
-		revoke = func() (pki.CertificateInfo, error) { return a.Revoke(ctx, cert) }
+		revoke = func() (pki.Revocation, error) { return a.Revoke(ctx, cert) }
 	}
 	info, err := revoke()
 	if err != nil {
 		return nil, err
 	}
-	out := Revocation{Revoked: info}
+	out := Revocation{Revoked: info.CertificateInfo, Certificates: info.Certificates, Tokens: info.Tokens}
 	out.Done = fmt.Sprintf("the certificate %X of %s was revoked, with all its renewals", serial.Bytes(), cmp.Or(info.User, "a proxy"))
 	if info.User == "" && !info.Proxy {
 		out.Done = fmt.Sprintf("the serial number %X was revoked; the cluster can't tell whether a certificate has it", serial.Bytes())
 	}
-	out.Done += h.silentMembers(ctx)
-	for _, c := range a.Certificates().Certificates {
-		if !c.Revoked && info.Obtained(c.Origin) {
-			out.Certificates = append(out.Certificates, c.Serial)
-		}
-	}
-	for _, t := range a.Trust().Tokens {
-		if !t.Revoked && (t.Expires.IsZero() || time.Now().Before(t.Expires)) && info.Obtained(t.Origin) {
-			out.Tokens = append(out.Tokens, t.ID)
-		}
-	}
+	out.Done += alsoRevoked(out.Certificates, out.Tokens) + h.silentMembers(ctx)
 	return out, nil
+}
+
+// alsoRevoked returns a message suffix naming the credentials that were revoked together with a certificate.
+func alsoRevoked(certificates, tokens []string) (text string) {
+	if len(certificates) > 0 {
+		text += ". These certificates went back to it, and were revoked too: " + strings.Join(certificates, ", ")
+	}
+	if len(tokens) > 0 {
+		text += ". These cluster tokens went back to a revoked certificate, and were revoked too: " + strings.Join(tokens, ", ") +
+			". Nodes that have joined with them stay members, so check `muster members`"
+	}
+	return text
 }
 
 // RevokeAll revokes all client certificates. See [muster.Authority.RevokeAll].
@@ -247,11 +250,12 @@ func (c *Client) RevokeAll(ctx context.Context) (Done, error) {
 }
 
 func (h *Handler) revokeAll(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
-	if err := a.RevokeAll(ctx); err != nil {
+	tokens, err := a.For(senderOf(ctx)).RevokeAll(ctx)
+	if err != nil {
 		return nil, err
 	}
-	const done = "all client certificates were revoked; cluster tokens and passwords stay valid"
-	return Done{Done: done + h.silentMembers(ctx)}, nil
+	const done = "all client certificates were revoked; passwords stay valid"
+	return Done{Done: done + alsoRevoked(nil, tokens) + h.silentMembers(ctx)}, nil
 }
 
 // silentMembers returns a message suffix naming the unresponsive members, which may have missed a certificate

@@ -85,10 +85,11 @@ func (c CertificateInfo) Includes(serial string) bool {
 	return shared > 0 && len(serial) == len(c.Serial) && serial[:shared] == c.Serial[:shared]
 }
 
-// Obtained reports whether c was used to obtain the certificate or cluster token whose origin is o.
-func (c CertificateInfo) Obtained(o Origin) bool {
-	serial, ok := strings.CutPrefix(o.By, "certificate ")
-	return ok && c.Includes(serial)
+// Revocation says which credentials the revocation of a client certificate has ended.
+type Revocation struct {
+	CertificateInfo
+	// Certificates (serial numbers) and Tokens (IDs) list the credentials that went back to the certificate.
+	Certificates, Tokens []string
 }
 
 // Origin says who has obtained a certificate or added a cluster token.
@@ -100,8 +101,9 @@ type Origin struct {
 	Member  string `json:"member,omitempty"`
 	Address string `json:"address,omitempty"`
 	// Via lists the non-root users whose certificates were used, directly or indirectly, to obtain this credential
-	// while authentication was disabled. Enabling authentication clears Via if all these users have the root role, and
-	// revokes the credential otherwise. The names are URL-escaped and comma-separated.
+	// while authentication was disabled. Only certificates of the operator's own authority can do that; until release
+	// 0.6.0, those of the cluster could too. Enabling authentication clears Via if all these users have the root role,
+	// and revokes the credential otherwise. The names are URL-escaped and comma-separated.
 	Via string `json:"via,omitempty"`
 }
 
@@ -120,7 +122,7 @@ func (o Origin) Anonymous() bool { return o.Address != "" }
 
 // Users is a point-in-time view of the users that client certificates authenticate. *kv.Auth implements it.
 type Users interface {
-	// Enabled reports whether authentication is enabled. Otherwise every certificate acts as root.
+	// Enabled reports whether authentication is enabled. Otherwise every certificate has access to all keys.
 	Enabled() bool
 	// Users returns the names of all users, sorted.
 	Users() []string

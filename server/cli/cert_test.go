@@ -99,12 +99,12 @@ func TestCertificatesThroughARotation(t *testing.T) {
 		n.refused("muster cert ca", "--cert", old[3], "--key", old[5])
 		n.refused("muster cert client", "--cacert", fileWith(t, n.ok("BEGIN CERTIFICATE", n.token, "cert", "ca")))
 
-		n.ok("nothing was changed", old, "cert", "retire")
-		n.ok("a new authority signs", old, "cert", "rotate")
-		n.fails(cmdline.ExitFailed, "earlier rotation is unfinished", old, "cert", "rotate")
+		n.ok("nothing was changed", n.token, "cert", "retire")
+		n.ok("a new authority signs", n.token, "cert", "rotate")
+		n.fails(cmdline.ExitFailed, "earlier rotation is unfinished", n.token, "cert", "rotate")
 		n.ok("being replaced", old, "cert", "status")
 		renewed := n.issue(t.TempDir(), "alice")
-		n.ok("stay valid (1 listed)", old, "cert", "retire")
+		n.ok("stay valid (1 listed)", n.token, "cert", "retire")
 		n.ok("b", renewed, "get", "a")
 		n.refused("muster cert retire", old...)
 		n.refused("muster cert client", append(renewed[:2:2], old[2:]...)...)
@@ -167,7 +167,7 @@ func TestCertRevokeSaysOnlyWhatItHasDone(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		n := startWithToken(t, "--single")
-		stolen, other := n.issue(t.TempDir(), "ann"), n.issue(t.TempDir(), "ann")
+		stolen, other := n.issue(t.TempDir(), "root"), n.issue(t.TempDir(), "root")
 		n.ok("", stolen, "cert", "client", "spare", "--dir", t.TempDir())
 		n.fails(cmdline.ExitFailed, "--unlisted", n.token, "cert", "revoke", strings.Repeat("5A", 20))
 		n.fails(cmdline.ExitFailed, "not a client certificate", n.token, "cert", "revoke", stolen[1])
@@ -175,10 +175,10 @@ func TestCertRevokeSaysOnlyWhatItHasDone(t *testing.T) {
 		n.fails(cmdline.ExitUsage, "neither", n.token, "cert", "revoke", "ann")
 		n.fails(cmdline.ExitUsage, "either", n.token, "cert", "revoke")
 		n.ok("can't tell", n.token, "cert", "revoke", "--unlisted", "serial="+strings.Repeat("5a:", 19)+"5a")
-		n.ok("were issued with it, and stay valid", stolen, "cert", "revoke", stolen[3])
+		n.ok("went back to it, and were revoked too", stolen, "cert", "revoke", stolen[3])
 		n.refused("was revoked", stolen...)
 		n.fails(cmdline.ExitFailed, "was revoked", stolen, "cert", "renew")
-		n.ok("of ann was revoked", other, "cert", "revoke", stolen[3])
+		n.ok("of root was revoked", other, "cert", "revoke", stolen[3])
 		n.ok("all client certificates", other, "cert", "revoke", "--all")
 		n.refused("was revoked", other...)
 		n.ok("n1", n.issue(t.TempDir(), "ann"), "members")
@@ -362,5 +362,33 @@ func TestMistakesWithAValidTokenAreNamed(t *testing.T) {
 		n.addr = n.peer
 		n.refused("is a member's peer address", n.token...)
 		n.refused("is a member's peer address", alice...)
+	})
+}
+
+func TestApplicationsCertificateOnlyRenewsItself(t *testing.T) {
+	depth.NoRace(t)
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		n := startWithToken(t, "--single", "--bcrypt-cost=4")
+		n.ok("", n.token, "user", "add", "root:secret")
+		app := n.issue(t.TempDir(), "app")
+		for _, command := range []string{
+			"token create", "token witness w 127.0.0.1:1", "cert client root --dir " + t.TempDir(), "cert client app --dir " + t.TempDir(),
+			"cert rotate", "cert revoke --all", "user add thief:secret", "user grant-role app root", "auth enable", "approve 127.0.0.1:1",
+		} {
+			n.fails(cmdline.ExitFailed, "an application's certificate", app, strings.Fields(command)...)
+		}
+		n.ok("renewed", app, "cert", "renew")
+		n.ok("written", app, "put", "a", "b")
+
+		// The role root makes a user an administrator. Revoking that certificate ends what it has obtained.
+		n.ok("", n.token, "user", "add", "ops:secret")
+		n.ok("", n.token, "user", "grant-role", "ops", "root")
+		ops := n.issue(t.TempDir(), "ops")
+		obtained := []string{"--token-file", fileWith(t, n.ok("was added", ops, "token", "create"))}
+		n.ok("written", obtained, "put", "a", "b")
+		n.ok("were revoked too", n.token, "cert", "revoke", ops[3])
+		n.refused("was revoked", obtained...)
+		n.ok("written", app, "put", "a", "b")
 	})
 }

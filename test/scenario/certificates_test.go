@@ -94,7 +94,8 @@ func TestCertificateIssuedAfterRevokeAllWorksAtOnce(t *testing.T) {
 		ctx, c := t.Context(), startTokenCluster(t)
 		a := c.Leader(ctx).Authority()
 		before := c.issue(a, "ann")
-		c.must(a.RevokeAll(ctx))
+		_, err = a.RevokeAll(ctx)
+		c.must(err)
 		c.wantRevoked(true, before)
 		after := c.issue(a, "ann")
 		for _, name := range c.Running() {

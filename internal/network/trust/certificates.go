@@ -65,6 +65,7 @@ type certificate struct {
 	HadUser   bool       `json:"h,omitempty"` // User has existed since the certificate was issued
 	Ends      time.Time  `json:"z,omitzero"`  // no renewal is valid after it; zero: none
 	Proxy     bool       `json:"p,omitempty"`
+	Retired   bool       `json:"x,omitempty"` // Authority was retired; see [Record.ancestors]
 }
 
 func (c certificate) info() pki.CertificateInfo {
@@ -86,6 +87,11 @@ func (c certificate) info() pki.CertificateInfo {
 
 func (c certificate) expired(now time.Time) bool { return c.Expires != 0 && now.Unix() > c.Expires }
 
+// valid reports whether the newest renewal of c is accepted.
+func (c certificate) valid(now time.Time) bool {
+	return c.Revoked == 0 && !c.expired(now) && !c.Retired
+}
+
 // entryOf returns the trust record's entry for a client certificate that the authority with the given ID has signed.
 func entryOf(leaf *x509.Certificate, authorityID string) certificate {
 	return certificate{
@@ -102,9 +108,13 @@ func entryOf(leaf *x509.Certificate, authorityID string) certificate {
 // dropExpired removes expired client certificates from the trust record. A revoked certificate is kept until any
 // renewal of it would have expired too.
 func (r *Record) dropExpired(now time.Time) {
+	ancestors := r.ancestors(now)
 	r.Certificates = slices.DeleteFunc(r.Certificates, func(c certificate) bool {
-		if c.Revoked == 0 || c.Expires == 0 {
-			return c.expired(now)
+		if ancestors[credential{family: c.Serial.family()}] {
+			return false
+		}
+		if c.Revoked == 0 || c.Expires == 0 || c.Retired {
+			return c.expired(now) || c.Retired
 		}
 		// There may be an unrecorded renewal from just before the revocation. Keep the entry until that renewal would
 		// have expired, plus a day to allow for clock skew.
@@ -262,7 +272,7 @@ func (r *Record) RevokeSerial(n *big.Int, unlisted bool, now time.Time) (info pk
 	}
 	c := r.certificate(s)
 	// Reject an unknown serial number. Otherwise a typo would report success and leave the certificate valid.
-	if c == nil && !unlisted {
+	if c == nil && !unlisted && !r.ancestors(now)[credential{family: s.family()}] {
 		return info, false, wording.Errorf("no listed certificate has this serial number: it is mistyped, has ended already, " +
 			"or was issued by release 0.3.0. In the last case, name the certificate's file, or add {revoke --unlisted}")
 	}
@@ -291,12 +301,14 @@ func (r *Record) Revoke(leaf *x509.Certificate, now time.Time) (info pki.Certifi
 	return r.RevokeSerial(leaf.SerialNumber, false, now)
 }
 
-// RevokeAll revokes every client certificate, even those that r doesn't list. It reports whether r has changed.
-func (r *Record) RevokeAll() bool {
-	changed := !r.OnlyListed || len(r.Certificates) > 0
+// RevokeAll revokes every client certificate, even those that r doesn't list, and the cluster tokens that go back to
+// one. It returns the IDs of these tokens. See [Record.RevokeObtained] for own.
+func (r *Record) RevokeAll(own string, now time.Time) (tokens []string, changed bool) {
+	_, tokens = r.revokeDescendants(own, now, func(o pki.Origin) bool { return parentOf(o).family != family{} || o.Via != "" })
+	changed = !r.OnlyListed || len(r.Certificates)+len(tokens) > 0
 	// Clear the list and accept only listed certificates from now on. That also revokes those that were never listed.
 	r.Certificates, r.OnlyListed = nil, true
-	return changed
+	return tokens, changed
 }
 
 // indexCertificates fills the fields of c that are derived from the client certificates in its trust record.
@@ -323,7 +335,7 @@ func (k *Keyring) Certificates() pki.Certificates {
 	r, now := k.current.Load().record, k.Clock.Now()
 	out := pki.Certificates{Certificates: []pki.CertificateInfo{}, Incomplete: r.incomplete()}
 	for _, c := range r.Certificates {
-		if !c.expired(now) {
+		if !c.expired(now) && !c.Retired {
 			out.Certificates = append(out.Certificates, c.info())
 		}
 	}

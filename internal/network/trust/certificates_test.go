@@ -92,7 +92,7 @@ func TestUnlistedCertificatesCanBeRevoked(t *testing.T) {
 	if r.dropExpired(now.AddDate(100, 0, 0)); err != nil || !r.revokes(bySerial) || r.revokes(other) {
 		t.Errorf("after the revocation: %v, %+v", err, r.Certificates)
 	}
-	r.RevokeAll()
+	r.RevokeAll("", now)
 	if r.list(other, time.Now()) || !r.revokes(bySerial) || !r.revokes(other) || r.revokes(leafOf(r.Issue(clientKey, pki.Terms{User: "ann", TTL: time.Hour}, pki.Origin{}, time.Time{}, now))) {
 		t.Errorf("after all were revoked: %+v", r.Certificates)
 	}

@@ -23,7 +23,8 @@
 // directory, and decrypts all later records with it.
 //
 // The trust record also lists the certificates of clients. A certificate and all its renewals share the first bytes of
-// their serial numbers, and have one entry. So renewals don't lengthen the list, and are revoked together.
+// their serial numbers, and have one entry. So renewals don't lengthen the list, and are revoked together. Each
+// entry names the credential that has obtained it, so that a revocation reaches everything that a thief has obtained.
 //
 // A [Keyring] holds a node's cluster token, the cluster key and the newest trust record.
 package trust

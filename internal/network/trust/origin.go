@@ -22,22 +22,19 @@ func tokenOfCertificate(leaf *x509.Certificate) (id string, ok bool) {
 }
 
 // OriginOfCertificate returns the origin to record for a new certificate or cluster token whose requester presented the
-// given certificate. It fails if the requester's certificate has expired or been revoked. The own argument is the ID of
-// this member's cluster token, and isRoot says whether the requester is authenticated with the root role.
-func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, isRoot bool, now time.Time) (pki.Origin, error) {
+// given certificate. The own argument is the ID of this member's cluster token, and isRoot says whether the requester
+// has the root role. It fails if the certificate has expired or been revoked, or is an application's.
+func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, isRoot bool, now time.Time) (origin pki.Origin, err error) {
 	if id, ok := tokenOfCertificate(leaf); ok {
 		return r.OriginOfToken(id, own)
 	}
-	origin, err := r.originOfClient(leaf, now)
-	if !isRoot {
-		origin = through(origin, leaf.Subject.CommonName)
-	}
-	return origin, err
-}
-
-func (r *Record) originOfClient(leaf *x509.Certificate, now time.Time) (origin pki.Origin, err error) {
-	if !strings.HasPrefix(leaf.Issuer.CommonName, authorityPrefix) { // the operator's own authority has signed it
-		return OriginOfUser(leaf.Subject.CommonName), nil
+	user := leaf.Subject.CommonName
+	if !strings.HasPrefix(leaf.Issuer.CommonName, authorityPrefix) {
+		// The operator's own authority has signed it. As in etcd, it acts as root while authentication is disabled.
+		if origin = OriginOfUser(user); !isRoot {
+			origin = through(origin, user)
+		}
+		return origin, nil
 	}
 	if r.signerOf(leaf) == "" {
 		return origin, errForeign
@@ -48,8 +45,11 @@ func (r *Record) originOfClient(leaf *x509.Certificate, now time.Time) (origin p
 	if r.revokes(leaf) {
 		return origin, ErrRevoked
 	}
-	if leaf.Subject.CommonName == "" {
+	if user == "" {
 		return origin, errProxy
+	}
+	if user != root && !isRoot {
+		return origin, errApplication(user)
 	}
 	s := serialOf(leaf.SerialNumber)
 	// The new credential inherits the origin of the caller's certificate, which says who first obtained it. Otherwise
@@ -59,6 +59,14 @@ func (r *Record) originOfClient(leaf *x509.Certificate, now time.Time) (origin p
 	}
 	origin.By = "certificate " + s.String()
 	return origin, nil
+}
+
+// TokenOf returns the ID of the cluster token that has signed a verified certificate, or "".
+func TokenOf(leaf *x509.Certificate) string {
+	if id, ok := tokenOfCertificate(leaf); ok {
+		return id
+	}
+	return ""
 }
 
 // OriginOfToken is like [Record.OriginOfCertificate], for a caller who has authenticated with the cluster token that

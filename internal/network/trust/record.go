@@ -152,12 +152,12 @@ func (r *Record) AddToken(t Token, origin pki.Origin, now time.Time) (bool, erro
 	// A revoked cluster token stays in the trust record until it expires. Otherwise a member that is still configured
 	// with it would accept it again.
 	var kept []knownToken
-	valid, old := 0, 0
+	valid, old, ancestors := 0, 0, r.ancestors(now)
 	for _, known := range slices.Backward(r.Tokens) {
 		if known.verdict(now) == Valid {
 			valid++
 		}
-		if expired(known.Expires, now) {
+		if expired(known.Expires, now) && !ancestors[credential{token: known.ID}] {
 			if old++; old > maxExpired {
 				continue
 			}
@@ -208,17 +208,18 @@ func (r *Record) Rotate() (bool, error) {
 
 // Retire completes the rotation of the certificate authority. It drops the previous authority, and the client
 // certificates that have not been renewed under the new one.
-func (r *Record) Retire() bool {
+func (r *Record) Retire(now time.Time) bool {
 	changed := len(r.Authorities) > 1
 	r.Authorities = r.Authorities[:1]
 	r.Authorities[0].Cross = nil
 	newest := r.NewestIssuer()
-	r.Certificates = slices.DeleteFunc(r.Certificates, func(c certificate) bool {
-		// Drop the old CA's certificates, but keep the revoked ones if the new CA may have issued unlisted
-		// certificates, as it does under release 0.3.0. An unlisted renewal of a revoked certificate must still be
-		// refused.
-		return c.Authority != newest && (c.Revoked == 0 || r.Authorities[0].Listed)
-	})
+	for i, c := range r.Certificates {
+		// Let dropExpired remove the old CA's certificates, but keep the revoked ones if the new CA may have issued
+		// unlisted certificates, as it does under release 0.3.0. An unlisted renewal of a revoked certificate must
+		// still be refused.
+		r.Certificates[i].Retired = c.Authority != newest && (c.Revoked == 0 || r.Authorities[0].Listed)
+	}
+	r.dropExpired(now)
 	return changed
 }
 

@@ -136,29 +136,18 @@ func (r *Record) trace(users pki.Users) {
 // maxDeleted is the number of names that Record.Deleted keeps.
 const maxDeleted = 1000
 
-// RevokeUser revokes the certificates of a user who is about to be deleted. It does nothing for root, because that name
-// always means the administrator, even if the user is deleted and re-added while authentication is disabled.
+// RevokeUser revokes the certificates of a user who is about to be deleted, and the credentials that the user has
+// obtained without the root role. It does nothing for root, because that name always means the administrator, even if
+// the user is deleted and re-added while authentication is disabled.
 func (r *Record) RevokeUser(name string, now time.Time) (revoked []string, changed bool) {
 	if name == root || name == "" {
 		return nil, false
 	}
-	forget := func(o *pki.Origin) { // the roles of a later user of that name must not count
-		if slices.Contains(o.Users(), name) {
-			o.Via, changed = nobody, true
-		}
-	}
-	for i := range r.Certificates {
-		switch c := &r.Certificates[i]; {
-		case c.Revoked != 0:
-		case c.User == name:
-			c.Revoked, revoked = now.Unix(), append(revoked, c.Serial.String())
-		default:
-			forget(&c.Origin)
-		}
-	}
-	for i := range r.Tokens {
-		if !r.Tokens[i].Revoked {
-			forget(&r.Tokens[i].Origin)
+	certificates, tokens := r.revokeDescendants("", now, func(o pki.Origin) bool { return slices.Contains(o.Users(), name) })
+	revoked = append(certificates, tokens...)
+	for i, c := range r.Certificates {
+		if c.Revoked == 0 && c.User == name {
+			r.Certificates[i].Revoked, revoked = now.Unix(), append(revoked, c.Serial.String())
 		}
 	}
 	if r.incomplete() && !r.revokesUnlisted(name) {

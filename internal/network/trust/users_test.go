@@ -23,13 +23,19 @@ func (u fakeUsers) HasRole(user, _ string) bool { return u.isRoot[user] }
 
 var someUsers = map[string]bool{"root": true, "admin": true, "a,%pp": false}
 
-// obtain returns a certificate that the holder of by has obtained while authentication is disabled.
+// obtain returns a certificate that the holder of by has obtained while authentication is disabled. Until release
+// 0.6.0, any certificate could do that.
 func obtain(r *Record, by *x509.Certificate, user string) *x509.Certificate {
 	var origin pki.Origin
 	if by != nil {
-		origin = must(r.OriginOfCertificate(by, "", false, time.Now()))
+		origin = originAs060(r, by)
 	}
 	return leafOf(r.Issue(clientKey, pki.Terms{User: user, TTL: time.Hour}, origin, EndOf(by), time.Now()))
+}
+
+// originAs060 returns the origin that release 0.6.0 records for a caller with the certificate by.
+func originAs060(r *Record, by *x509.Certificate) pki.Origin {
+	return through(must(r.OriginOfCertificate(by, "", true, time.Now())), by.Subject.CommonName)
 }
 
 // editAs040 drops the fields that release 0.4.0 doesn't know.
@@ -50,7 +56,7 @@ func TestReviewRevokesWhatGoesBackToAUserWithoutRoot(t *testing.T) {
 		admin := obtain(r, obtain(r, obtain(r, nil, "root"), "root"), "admin")
 		app := obtain(r, admin, "a,%pp")
 		token := must(ParseToken(NewToken(time.Time{})))
-		must(r.AddToken(token, must(r.OriginOfCertificate(obtain(r, app, "root"), "", false, now)), now))
+		must(r.AddToken(token, originAs060(r, obtain(r, app, "root")), now))
 		byToken := leafOf(r.Issue(clientKey, pki.Terms{User: "root", TTL: time.Hour}, must(r.OriginOfToken(token.ID(), "")), time.Time{}, now))
 		bad := []*x509.Certificate{byToken, leafOf(r.Renew(byToken, now)), obtain(r, obtain(r, app, "admin"), "admin")}
 		plain := obtain(r, app, "other")
@@ -130,7 +136,7 @@ func TestNoRenewalPassesTheEnd(t *testing.T) {
 	must(r.Rotate())
 	r.Certificates = nil // a recovery has lost the entry
 	leaf = leafOf(r.Renew(leaf, now.Add(50*time.Minute)))
-	r.Retire()
+	r.Retire(now)
 	leaf = leafOf(r.Renew(leaf, now.Add(80*time.Minute)))
 	if !leaf.NotAfter.Equal(end) || !r.Certificates[0].info().Ends.Equal(end) {
 		t.Errorf("valid until %v, want %v: %+v", leaf.NotAfter, end, r.Certificates)

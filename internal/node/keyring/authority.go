@@ -118,7 +118,7 @@ func (k *Keeper) checkNotTokenless(ctx context.Context, m cluster.Member) error 
 // RetireAuthority drops the old certificate authority after a rotation to a new one; see muster.Authority.Retire.
 func (k *Keeper) RetireAuthority(ctx context.Context) error {
 	return k.Edit(ctx, "the previous authority was retired", func(r *trust.Record) (bool, error) {
-		if !r.Retire() {
+		if !r.Retire(k.Keyring.Clock.Now()) {
 			return false, nil
 		}
 		if r.HasLastingToken() {

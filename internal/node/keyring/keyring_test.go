@@ -67,7 +67,10 @@ func start(t *testing.T, n3 wire.Hello) *fixture {
 	return f
 }
 
-func revokeAll(r *trust.Record) (bool, error) { return r.RevokeAll(), nil }
+func revokeAll(r *trust.Record) (bool, error) {
+	_, changed := r.RevokeAll("", time.Now())
+	return changed, nil
+}
 
 func TestAuthorityWaitsUntilAllMembersHaveTheToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

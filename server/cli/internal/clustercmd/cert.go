@@ -89,8 +89,10 @@ func certClientCommand(p *cmdline.Process) *cobra.Command {
 The command writes NAME.crt, NAME.key and NAME-ca.crt. ` + "`muster cert renew NAME`" + ` renews them.
 Both commands need a quorum, so renew a certificate well before it expires.
 
-While authentication is disabled, every certificate gives full access. Afterwards it gives
+While authentication is disabled, every certificate gives access to all keys. Afterwards it gives
 the permissions of the user, who need not have a password. Deleting the user revokes it.
+Only the certificate of root, or of a user with the role root, changes the cluster, its users and
+its credentials. Any other certificate only renews itself.
 
 --ttl doesn't limit renewals; --max-ttl does. With --proxy the certificate stands for no user,
 as ` + "`etcd grpc-proxy`" + ` demands, and NAME only names the files.

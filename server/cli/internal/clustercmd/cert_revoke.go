@@ -71,10 +71,12 @@ func describeOrigin(o pki.Origin) string {
 func certRevokeCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke SERIAL|FILE",
-		Short: "End a client certificate with all its renewals, and close its connections",
+		Short: "End a client certificate, its renewals, and all that it has obtained",
 		Long: "End a client certificate for good, with all its earlier and later renewals. Give its serial number,\n" +
 			"as `muster cert list` shows it, or its file. Each member closes the certificate's connections within\n" +
 			"a second after it has applied the revocation. A member that is cut off does so when it returns.\n\n" +
+			"The certificates and cluster tokens that were obtained with it end too, and so does all that those\n" +
+			"have obtained. Only the cluster token that this command uses is kept, with all that it has obtained.\n\n" +
 			"The command is refused while a member runs release 0.3.0.\n" +
 			"A revocation " + cmdline.NoDowngrade("0.4.0") + ".",
 		Args: cmdline.Args(0, 1),
@@ -92,14 +94,6 @@ func certRevokeCommand(p *cmdline.Process) *cobra.Command {
 		r, err := revoke(ctx, s, args[0], *unlisted)
 		if err != nil {
 			return err
-		}
-		if len(r.Certificates) > 0 {
-			cmdline.Printf(p.Err, "warning: These certificates were issued with it, and stay valid: %s\n",
-				strings.Join(r.Certificates, " "))
-		}
-		if len(r.Tokens) > 0 {
-			cmdline.Printf(p.Err, "warning: These cluster tokens were added with it, and stay valid: %s\n",
-				strings.Join(r.Tokens, " "))
 		}
 		return s.Print(r, func(w io.Writer) { cmdline.Printf(w, "%s\n", r.Done) })
 	})

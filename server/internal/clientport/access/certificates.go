@@ -32,6 +32,10 @@ import (
 // password is accepted instead of a certificate. The gate decides only whether a request is handled at all; package
 // etcdapi checks permissions.
 //
+// An application's certificate is one whose user is not root and lacks the role root. It never administers the cluster,
+// even while authentication is disabled. Otherwise its holder could outlast a revocation, for example by setting root's
+// password, by redirecting the backups, or by recovering the cluster from a member that has missed the revocation.
+//
 // A proxy's certificate names no user. If authentication is disabled, it is accepted for requests that don't need root.
 // If authentication is enabled, it is sufficient only for its own renewal.
 //
@@ -54,6 +58,9 @@ var (
 		"muster: the client certificate was revoked. "+getCertificate)
 	errProxy = status.Error(codes.PermissionDenied,
 		"etcdserver: permission denied: the certificate of a proxy gives access only to keys, leases, locks and the status")
+	errApplication = status.Error(codes.PermissionDenied,
+		"etcdserver: permission denied: an application's certificate can't change the cluster, its users or its credentials; "+
+			"use a cluster token, or the certificate of root or of a user with the role root")
 	errDistrusted = status.Error(codes.Unauthenticated,
 		"muster: the authority of this connection's client certificate was retired, or its token was revoked or has expired")
 )
@@ -90,8 +97,10 @@ type Gate struct {
 	// UsersAhead is like Users, but includes changes that are committed and not yet applied. It is used for lease
 	// renewals and other gRPC methods that require [route.Predicted].
 	UsersAhead Users
-	Gateway    *gateway.Gateway
-	Clock      clock.Clock // decides when certificates expire
+	// HasRootRole reports whether a user has the role root, whether or not authentication is enabled.
+	HasRootRole func(user string) bool
+	Gateway     *gateway.Gateway
+	Clock       clock.Clock // decides when certificates expire
 	// BeforeClosing, if set, is called when [Gate.Closing] has become true for some connections.
 	BeforeClosing func()
 
@@ -159,9 +168,10 @@ func (g *Gate) checkCertificate(ctx context.Context, chains [][]*x509.Certificat
 }
 
 // admit accepts a request that needs the permission p if the client's certificate is valid and sufficient, or if
-// loggedIn returns true. Otherwise it returns an error.
+// loggedIn returns true. Otherwise it returns an error. If administers is set, only an administrator's certificate is
+// sufficient.
 func (g *Gate) admit(
-	ctx context.Context, users Users, conn budget.Conn, state *tls.ConnectionState, p route.Permission,
+	ctx context.Context, users Users, conn budget.Conn, state *tls.ConnectionState, p route.Permission, administers bool,
 	loggedIn func() (bool, error),
 ) error {
 	if state == nil {
@@ -188,7 +198,9 @@ func (g *Gate) admit(
 		g.track(conn, chains, false)
 		return nil
 	}
-	if suffices(users, chains) && (!proxy || p != route.Root) {
+	// Check the role even while authentication is enabled, because it may be disabled before the request is applied.
+	mayAsk := func() bool { return !administers || userOf(chains) == "root" || g.HasRootRole(userOf(chains)) }
+	if suffices(users, chains) && (!proxy || p != route.Root) && mayAsk() {
 		g.track(conn, chains, true)
 		return nil
 	}
@@ -208,8 +220,8 @@ func (g *Gate) admit(
 	case len(chains) == 0:
 		return errNoCertificate
 	}
-	// This member doesn't know the certificate's user, who may have just been added through another member. Catch up
-	// and check again before refusing the request.
+	// The certificate's user, or its role, may have just been added through another member. Catch up and check again
+	// before refusing the request.
 	if err := users.SyncUsers(ctx); err != nil {
 		return err
 	}
@@ -217,8 +229,14 @@ func (g *Gate) admit(
 		return status.Errorf(codes.Unauthenticated,
 			"muster: the client certificate is for the user %q, who does not exist; root adds users with `muster user add`", userOf(chains))
 	}
-	g.track(conn, chains, true)
-	return nil
+	switch {
+	case mayAsk():
+		g.track(conn, chains, true)
+		return nil
+	case users.AuthEnabled():
+		return rpctypes.ErrGRPCPermissionDenied
+	}
+	return errApplication
 }
 
 // mayLogIn reports whether a client without a certificate may send a password.
@@ -335,7 +353,7 @@ func (g *Gate) AdmitCall(ctx context.Context, method string) error {
 	} else if method == pb.KV_Compact_FullMethodName {
 		p = route.User
 	}
-	return g.admit(ctx, users, conn, state, p, loggedIn)
+	return g.admit(ctx, users, conn, state, p, route.Administers(method), loggedIn)
 }
 
 // connectionOf returns the client's connection for a gRPC call. The state is nil if the connection has no TLS.
@@ -361,7 +379,7 @@ func (g *Gate) AdmitHTTP(r *http.Request, to route.Route) (done func(), err erro
 		return func() {}, nil
 	}
 	conn := budget.HTTPClient(r).Conn
-	err = g.admit(r.Context(), g.Users, conn, r.TLS, to.Permission, func() (bool, error) {
+	err = g.admit(r.Context(), g.Users, conn, r.TLS, to.Permission, to.Administers(), func() (bool, error) {
 		switch to.Permission {
 		case route.Login:
 			return mayLogIn(r.Context(), g.Users)

@@ -54,7 +54,7 @@ func TestRequestThatEndsItsCredentialsGetsItsResponse(t *testing.T) {
 			go g.Run(t.Context())
 			conn, handled := new(fakeConn), 0
 			r := httptest.NewRequestWithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, conn), http.MethodPost, "/", nil)
-			leaf := &x509.Certificate{Subject: pkix.Name{CommonName: "app"}, NotAfter: time.Now().Add(time.Hour)}
+			leaf := &x509.Certificate{Subject: pkix.Name{CommonName: "root"}, NotAfter: time.Now().Add(time.Hour)}
 			r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{leaf}}}
 			slow := func() {
 				if done, err := g.AdmitHTTP(r, route.Of(path)); err == nil {

@@ -18,6 +18,9 @@ type Route struct {
 	Command string // the commands that use the route, likewise
 }
 
+// Administers reports whether the route changes the cluster, its settings or its credentials.
+func (r Route) Administers() bool { return r.Permission == Root && r.Audit == Change }
+
 // Section is a group of routes that has one table in docs/reference/api.md.
 type Section struct {
 	Name   string

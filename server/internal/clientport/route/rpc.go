@@ -1,6 +1,8 @@
 package route
 
 import (
+	"strings"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
@@ -84,6 +86,17 @@ func OfRPC(method string, req any) Rule {
 		return Rule{Anyone, AnyState, Routine, Keep}
 	}
 	return Rule{}
+}
+
+// Administers reports whether a method of etcd's API changes the cluster or its users. Compaction, defragmentation and
+// alarms don't count, because applications and their maintenance jobs use them.
+func Administers(method string) bool {
+	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
+	switch service {
+	case pb.Auth_ServiceDesc.ServiceName, pb.Cluster_ServiceDesc.ServiceName:
+		return OfRPC(method, nil).Audit == Change
+	}
+	return method == pb.Maintenance_MoveLeader_FullMethodName || method == pb.Maintenance_Downgrade_FullMethodName
 }
 
 // ReadOnly reports whether a transaction contains only ranges. As in etcd, one that contains another
