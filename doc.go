@@ -10,6 +10,7 @@
 //		DataDir:    "/var/lib/counter",
 //		PeerListen: "10.0.0.1:2380",
 //		Seeds:      []string{"10.0.0.1:2380", "10.0.0.2:2380", "10.0.0.3:2380"},
+//		Token:      os.Getenv("COUNTER_TOKEN"), // from NewToken; the same on all members
 //	}, statemachine.InMemory(&counter))
 //
 // # Start here

@@ -17,7 +17,7 @@ func (s *starting) openPorts(nc *node.Config) member.OpenPorts {
 	for i, l := range nc.Listeners {
 		switch {
 		case authenticated:
-		case s.written.Network != nil && !s.CheckNetwork:
+		case !address.IsTCP(s.written.Network):
 			open.Wanted = true
 		case address.IsLocal(l.Addr()):
 		case address.IsHTTP(written[i]):

@@ -106,7 +106,7 @@ const listenFor = time.Second
 type starting struct {
 	deps.Dependencies
 	cfg      Config
-	written  Config // as the caller has passed it, without defaults
+	written  Config // as the caller has passed it: without defaults, and without TLS on its Network
 	machine  statemachine.Machine
 	room     *fsys.Room
 	disk     *repair.Disk

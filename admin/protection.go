@@ -54,7 +54,7 @@ func PeerProtection(cfg muster.Config, authority *muster.Authority) PortProtecti
 	if authority != nil && authority.Trust().Exclusive {
 		return PortProtection{ModeToken, "mutual TLS with the cluster's certificates, needs the token"}
 	}
-	who := "open to any node"
+	who := "not authenticated"
 	if cfg.JoinToken != "" {
 		who = "needs the join token"
 	}

@@ -37,10 +37,10 @@ func TestGuideCompilesAndMapsEveryCall(t *testing.T) {
 
 var _, _ = start, move // only compiled
 
-func start(ctx context.Context, name, addr string, seeds []string, fsm raft.FSM) (
+func start(ctx context.Context, name, addr, token string, seeds []string, fsm raft.FSM) (
 	*muster.Node, *hashicorp.Raft, error,
 ) {
-	cfg := muster.Config{Name: name, DataDir: "data/muster", PeerListen: addr, Seeds: seeds}
+	cfg := muster.Config{Name: name, DataDir: "data/muster", PeerListen: addr, Seeds: seeds, Token: token}
 	node, err := muster.Start(ctx, cfg, hashicorp.NewMachine(fsm, nil))
 	if err != nil {
 		return nil, nil, err

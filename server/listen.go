@@ -115,11 +115,10 @@ func (c Config) needsCertificate(e *endpoint) bool {
 // openClientAddrs returns the addresses outside loopback at which clients need no certificate. It leaves out those for
 // which the operator has asked with http://, and reports whether there are any.
 func (c Config) openClientAddrs(clients []*endpoint) (addrs []string, wanted bool) {
-	d := deps.Of(c.Node.Internal)
 	for _, e := range clients {
 		switch {
 		case c.needsCertificate(e), address.IsLocal(e.Addr()):
-		case e.http, d.ClientNetwork != nil && !d.CheckNetwork:
+		case e.http, !address.IsTCP(deps.Of(c.Node.Internal).ClientNetwork):
 			wanted = true
 		default:
 			addrs = append(addrs, e.addr)

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/descriptors"
 )
 
@@ -17,6 +18,9 @@ type groupNetwork struct {
 	port  *Port
 	group string
 }
+
+// IsTCP reports whether the shared port is a TCP port, which needs authentication outside loopback.
+func (n groupNetwork) IsTCP() bool { return address.IsTCP(n.port.network) }
 
 // Listen implements muster.Network. addr must be the shared port's address, or the node would advertise a wrong one.
 func (n groupNetwork) Listen(addr string) (net.Listener, error) {

@@ -2,6 +2,7 @@ package sharedport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -215,5 +217,18 @@ func TestPortOnTheNetworkOfMustertest(t *testing.T) {
 		if n := c.Member("n1").Journal().Count("x"); n != 1 {
 			t.Errorf("n1 has applied the command %d times", n)
 		}
+	})
+}
+
+// A shared TCP port is no network of the program's own: outside loopback, a group needs a token.
+func TestOpenPortFoundsNoGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := open(t, bubble.AsTCP(transport.NewMemory().Node("h0")), "h0:2380")
+		cfg := p.Config("a", muster.Config{Name: "h0", DataDir: t.TempDir(), Single: true})
+		if _, err := muster.Start(t.Context(), cfg, &mustertest.Journal{}); !errors.Is(err, muster.ErrConfig) {
+			t.Fatalf("got %v, want ErrConfig", err)
+		}
+		cfg.Token = muster.NewToken(0)
+		write(t, []*mustertest.Member{start(t, cfg)}, "x")
 	})
 }

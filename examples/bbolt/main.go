@@ -8,6 +8,8 @@
 //	curl -X PUT -d blue 127.0.0.1:8081/colour
 //	curl 127.0.0.1:8082/colour
 //
+// Outside loopback, set BBOLT_TOKEN on all machines to the same output of `muster token new`.
+//
 // The example reads its whole file at each start, doesn't notice corruption while it serves a read, and runs only on
 // Unix.
 package main
@@ -103,7 +105,10 @@ func main() {
 	dir, listen := flag.String("dir", "", "data directory"), flag.String("http", "127.0.0.1:8080", "address for clients")
 	peer, seeds := flag.String("peer", "", "address for other members"), flag.String("seeds", "", "the founders' peer addresses")
 	flag.Parse()
-	cfg := muster.Config{Name: *peer, DataDir: *dir, PeerListen: *peer, Seeds: strings.Split(*seeds, ","), Logger: slog.Default()}
+	cfg := muster.Config{
+		Name: *peer, DataDir: *dir, PeerListen: *peer, Seeds: strings.Split(*seeds, ","), Logger: slog.Default(),
+		Token: os.Getenv("BBOLT_TOKEN"),
+	}
 	if err := run(cfg, *listen); err != nil {
 		log.Fatal(err)
 	}

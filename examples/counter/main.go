@@ -5,6 +5,8 @@
 //
 //	seeds=127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
 //	for i in 1 2 3; do counter -dir d$i -http 127.0.0.1:808$i -peer 127.0.0.1:700$i -seeds $seeds & done
+//
+// Outside loopback, set COUNTER_TOKEN on all machines to the same output of `muster token new`.
 package main
 
 import (
@@ -77,6 +79,7 @@ func main() {
 	var c counter
 	node, err := muster.Start(context.Background(), muster.Config{
 		Name: *peer, DataDir: *dir, PeerListen: *peer, Seeds: strings.Split(*seeds, ","), Logger: slog.Default(),
+		Token: os.Getenv("COUNTER_TOKEN"),
 	}, statemachine.InMemory(&c))
 	if err != nil {
 		log.Fatal(err)

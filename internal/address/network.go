@@ -12,6 +12,13 @@ type Host interface {
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
+// IsTCP reports whether h uses the operating system's network. It returns false for a program's own network, whose
+// addresses say nothing about who can reach them.
+func IsTCP(h Host) bool {
+	n, ok := h.(interface{ IsTCP() bool })
+	return h == nil || ok && n.IsTCP()
+}
+
 // Dialer returns the function for http.Transport.DialContext that connects from h. It returns nil if h is nil.
 func Dialer(h Host) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	if h == nil {

@@ -34,8 +34,6 @@ type Dependencies struct {
 	FS          fsys.FS
 	Clock       clock.Clock
 	Descriptors *descriptors.Pool
-	// CheckNetwork applies the rules for unauthenticated ports to the networks of the test, as it does to TCP.
-	CheckNetwork bool
 
 	// Tests set these fields, and only the server reads them.
 	ClientNetwork address.Host                                    // the network of the client ports

@@ -46,7 +46,8 @@ var (
 		"when all members are upgraded, run `muster policy set join=approved` as root; to keep joining open, set join=open")
 	OpenPort = reason[func(ports []string) Reason](event.CodeOpenPort,
 		"this member accepts anyone at its {ports}, so new nodes need approval to join",
-		"restart one member at a time with a cluster token in {--token-file}, which `muster token new` prints"+trustedNetwork)
+		"restart one member at a time with a cluster token in {--token-file}, which `muster token new` prints, "+
+			"and give each client a certificate"+trustedNetwork)
 	OpenPortJoinOpen = reason[func(ports []string) Reason](event.CodeOpenPort, "this member accepts anyone at its {ports}", "")
 	OpenPortFounder  = reason[func(ports []string) Reason](event.CodeOpenPort,
 		"this node accepts anyone at its {ports}, so it founds no cluster; it can only join one that exists",

@@ -15,6 +15,9 @@ type TCP struct{}
 // connections that carry no keep-alive frames of their own.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 3 * time.Second, Count: 3}
 
+// IsTCP returns true; see address.IsTCP.
+func (TCP) IsTCP() bool { return true }
+
 // Listen listens at addr.
 func (TCP) Listen(addr string) (net.Listener, error) {
 	lc := net.ListenConfig{KeepAliveConfig: keepAlive}

@@ -27,7 +27,7 @@ find each other, form a cluster, and replace members that fail.
 
   muster demo                       run three members on this machine, to try things out
   muster serve --single             start a cluster of one member; others can join it
-  muster serve --seeds a:2380,b:2380,c:2380
+  muster serve --token-file token --peer-listen a:2380 --seeds a:2380,b:2380,c:2380
                                     start one of three members that form a cluster`,
 		Version:       muster.Version,
 		SilenceErrors: true,

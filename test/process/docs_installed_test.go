@@ -44,14 +44,17 @@ func installed(t *testing.T) []*machine {
 	return ms
 }
 
-// withDefaults starts a cluster on n machines that have only a peer address and seeds, and writes 5 keys.
+// withDefaults starts a cluster on n machines that have only a peer address and seeds, and writes 5 keys. Its peer ports
+// are open, as in a cluster that an earlier release has founded.
 func withDefaults(t *testing.T, n int) (*site, []*machine) {
 	s, ms := newSite(t, n)
-	for _, m := range ms {
-		m.listenTo(ms)
+	for _, settings := range []string{"allow-unauthenticated: true", ""} {
+		for _, m := range ms {
+			m.listenTo(ms, settings)
+		}
+		each(ms, "systemctl restart muster")
+		serving(0, ms...)
 	}
-	each(ms, "systemctl start muster")
-	serving(0, ms...)
 	ms[0].write(1, 5)
 	serving(5, ms...)
 	return s, ms
@@ -180,6 +183,7 @@ func recoverFromUnlistedSurvivor(t *testing.T) {
 	ms[0].run("systemctl stop muster")
 	late := s.add()
 	late.listenTo(ms, "join-only: true")
+	ms[1].await("muster approve "+late.addr+":2380", "may join")
 	late.run("systemctl start muster")
 	ms[1].write(6, 10)
 	serving(10, late)
@@ -253,8 +257,8 @@ func promoteStandbyRegion(t *testing.T) {
 	_, ms := newSite(t, 6)
 	east, west := ms[:3], ms[3:]
 	for i := range east {
-		east[i].listenTo(east, "zone: east")
-		west[i].listenTo(east, "zone: west", "join-only: true")
+		east[i].listenTo(east, "zone: east", "allow-unauthenticated: true")
+		west[i].listenTo(east, "zone: west", "join-only: true", "allow-unauthenticated: true")
 	}
 	each(east, "systemctl start muster")
 	serving(0, east...)

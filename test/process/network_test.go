@@ -93,8 +93,13 @@ func newLAN(t *testing.T) *lan {
 	return l
 }
 
-// member makes a namespace and a member that will run in it.
+// member is like node, but the member may run without credentials.
 func (l *lan) member(args ...string) *member {
+	return l.node(append(args, "--allow-unauthenticated")...)
+}
+
+// node makes a namespace and a member that will run in it.
+func (l *lan) node(args ...string) *member {
 	l.n++
 	ns, addr, link := l.ns(l.n), l.addr(l.n), l.link(l.n)
 	run(l.t, "ip", "netns", "add", ns)

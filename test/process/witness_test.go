@@ -88,7 +88,7 @@ func TestWitnessThroughEachFailureAndPartition(t *testing.T) {
 	depth.Slow(t)
 	c := trio{lan: newLAN(t)}
 	seeds := fmt.Sprintf("--seeds=%s:2380,%s:2380", c.addr(1), c.addr(2))
-	c.members = []*member{c.member(seeds), c.member(seeds), c.member()}
+	c.members = []*member{c.node(seeds), c.node(seeds), c.node()}
 	data, witness, token := c.members[:2], c.members[2], outputOf(t, c.members[0].Program, "token", "new")
 	for _, m := range data {
 		m.useToken(token)

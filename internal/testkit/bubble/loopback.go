@@ -46,6 +46,13 @@ func networkOrTCP(t testing.TB) transport.Network {
 	return transport.TCP{}
 }
 
+// AsTCP returns n in a form that muster takes for TCP, so that the rules for unauthenticated ports apply to it.
+func AsTCP(n transport.Network) transport.Network { return asTCP{n} }
+
+type asTCP struct{ transport.Network }
+
+func (asTCP) IsTCP() bool { return true }
+
 // Listen returns a listener on a free port of 127.0.0.1. The listener is closed when the test ends.
 func Listen(t testing.TB) net.Listener {
 	t.Helper()

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
@@ -284,6 +285,14 @@ var joiningAdvice = []adviceCase{
 		w.run("n1", "policy set join=approved")
 		w.start("n4")
 	}, steps{"muster approve": nil, "stop it": stops("n4")}},
+	{"OpenPort", "n1", func(w *world) { w.found(three); w.asTCP = true; w.start(three) }, steps{
+		"--token-file":            startsWithToken(three),
+		"--allow-unauthenticated": starts(three, "--allow-unauthenticated"),
+	}},
+	{"OpenPortFounder", "n1", func(w *world) { w.asTCP = true; w.start("n1 n2") }, steps{
+		"--token-file":            startsWithToken(three),
+		"--allow-unauthenticated": starts(three, "--allow-unauthenticated"),
+	}},
 	{"NotApprovedTaken", "n1", func(w *world) {
 		w.found(three)
 		w.run("n1", "policy set join=approved")
@@ -396,6 +405,10 @@ func discoverInFile(w *world) {
 
 func (w *world) tokenFlag() string {
 	return "--join-token-file=" + w.file("token", "the token of this cluster")
+}
+
+func startsWithToken(hosts string) func(*world) {
+	return func(w *world) { w.start(hosts, "--token="+muster.NewToken(0)) }
 }
 
 // joinQueue starts n4 while as many mocks are joining as the leader admits at a time.

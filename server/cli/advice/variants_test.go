@@ -68,6 +68,8 @@ const notWithEtcdFlags = "" +
 	"RemovalWaits RemoveOrShrink Standby " +
 	// --initial-cluster lists the node itself, with one address, and the node founds alone if it lists no other.
 	"AddressSilent DiscoveryFailed DiscoveryFoundNothing NoClusterFoundRefused NotASeed OneSeed SameNodeTwice " +
+	// Each URL has a scheme, which says whether the port is open.
+	"OpenPort OpenPortFounder " +
 	// A member keeps the name of its cluster.
 	"NoQuorumReachableRefused"
 

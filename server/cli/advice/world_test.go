@@ -30,6 +30,7 @@ import (
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/mustertest"
@@ -58,6 +59,7 @@ type world struct {
 	lister   lister
 	variant  variant
 
+	asTCP       bool   // the rules for unauthenticated ports apply to servers that start from now on
 	hasData     bool   // dataKey was written, and must not be lost
 	twoClusters bool   // the nodes need not end up in one cluster
 	at          string // the host that shows the advice
@@ -164,6 +166,9 @@ func (w *world) start(hosts string, flags ...string) {
 		w.net.Up(name)
 		d := deps.Edit(&cfg.Node.Internal)
 		d.ClientNetwork, d.FS, d.Descriptors = w.net.Node(name), h.disk, h.files
+		if w.asTCP {
+			cfg.Node.Network, d.ClientNetwork = bubble.AsTCP(cfg.Node.Network), bubble.AsTCP(d.ClientNetwork)
+		}
 		h.server, err = server.Start(w.t.Context(), cfg)
 		w.check(err)
 		h.startAgain = func() (*server.Server, error) { return server.Start(w.t.Context(), cfg) }

@@ -1,0 +1,76 @@
+package server
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/testcert"
+)
+
+// Each port is judged by its own address and its own protection. The host n1 is outside loopback.
+func TestOpenPortFoundsNoCluster(t *testing.T) {
+	const joinToken = "the token of this cluster"
+	withCertificate := func(t *testing.T, c *Config) *testcert.Authority {
+		ca := testcert.New(t, "ca")
+		own := ca.Issue("n1", -time.Hour, time.Hour)
+		c.TLS.CertFile, c.TLS.KeyFile = own.Cert, own.Key
+		return ca
+	}
+	for _, tt := range []struct {
+		name, listen, peer string
+		change             func(*testing.T, *Config)
+		refused            string // the port that the refusal names; "" if the cluster is founded
+	}{
+		{name: "plain", listen: "n1:2379", peer: "http://n1:2380", refused: "client port n1:2379"},
+		{name: "both", listen: "n1:2379", peer: "n1:2380", refused: "peer port n1:2380 and client port n1:2379"},
+		{name: "http for clients only", listen: "http://n1:2379", peer: "n1:2380", refused: "the peer port n1:2380 could"},
+		{name: "http", listen: "http://n1:2379", peer: "http://n1:2380"},
+		{name: "http at one of two", listen: "http://n1:2379,n1:2479", peer: "http://n1:2380", refused: "client port n1:2479"},
+		{"metrics", "http://n1:2379", "http://n1:2380", func(_ *testing.T, c *Config) { c.ListenMetrics = "n1:2381" }, ""},
+		{"allowed", "n1:2379", "n1:2380", func(_ *testing.T, c *Config) { c.Node.AllowUnauthenticated = true }, ""},
+		{"token", "n1:2379", "n1:2380", func(_ *testing.T, c *Config) { c.Node.Token = muster.NewToken(0) }, ""},
+		{"join token", "n1:2379", "n1:2380", func(_ *testing.T, c *Config) { c.Node.JoinToken = joinToken }, "the client port"},
+		{"root password", "n1:2379", "n1:2380", func(_ *testing.T, c *Config) { c.Auth.RootPassword = "secret" }, "the peer port"},
+		{"join token and root password", "n1:2379", "n1:2380", func(_ *testing.T, c *Config) {
+			c.Node.JoinToken, c.Auth.RootPassword = joinToken, "secret"
+		}, ""},
+		{"TLS without an authority", "n1:2379", "n1:2380", func(t *testing.T, c *Config) {
+			c.Node.Token = muster.NewToken(0)
+			withCertificate(t, c)
+		}, "the client port"},
+		{"TLS with an authority", "n1:2379", "n1:2380", func(t *testing.T, c *Config) {
+			c.Node.Token, c.TLS.CAFile = muster.NewToken(0), withCertificate(t, c).File
+		}, ""},
+		{"optional client certificates", "n1:2379", "n1:2380", func(t *testing.T, c *Config) {
+			c.Node.Token, c.TLS.CAFile, c.TLS.NoClientAuth = muster.NewToken(0), withCertificate(t, c).File, true
+		}, "the client port"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			bubble.Run(t, func(t *testing.T) {
+				network := bubble.AsTCP(transport.NewMemory().Node("n1"))
+				cfg := Config{Listen: tt.listen, Auth: Auth{BcryptCost: 4}, CacheBytes: 1 << 20}
+				cfg.Node = muster.Config{Name: "n1", DataDir: t.TempDir(), Single: true, PeerListen: tt.peer, Network: network}
+				deps.Edit(&cfg.Node.Internal).ClientNetwork = network
+				if tt.change != nil {
+					tt.change(t, &cfg)
+				}
+				s, err := Start(t.Context(), cfg)
+				if err == nil {
+					err = errors.Join(s.Ready(t.Context()), s.Close())
+				}
+				switch {
+				case tt.refused == "" && err != nil:
+					t.Error(err)
+				case tt.refused != "" && (!errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), tt.refused)):
+					t.Errorf("got %v, want a refusal of %s", err, tt.refused)
+				}
+			})
+		})
+	}
+}
