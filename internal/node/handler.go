@@ -84,7 +84,7 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 		return n.answerReach(peer)
 	}
 	if req.Room != nil && peer.Self.WitnessToken == "" {
-		return n.reserve.respond(peer)
+		return n.reserve.respond(ctx, peer, *req.Room)
 	}
 	if req.Hash != nil && peer.Self.WitnessToken == "" {
 		return hashedNode{n}.respond(peer, *req.Hash)

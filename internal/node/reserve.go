@@ -23,7 +23,8 @@ import (
 // reserve keeps enough disk space to start and to take a snapshot, which is the only way to shorten the log.
 //
 // A member whose space gets tight takes its snapshots early. If that doesn't help, commands are refused. A command
-// fills the disks of all members, so the member on which it is proposed asks the voters how much room they have.
+// fills the disks of all members, so the member on which it is proposed asks the voters how much room they have. A large
+// command may need more room than a member frees by itself. It is refused only after the voters have tried to make room.
 type reserve struct {
 	n      *Node
 	checks *wait.Task
@@ -33,6 +34,7 @@ type reserve struct {
 	logged   atomic.Int64 // bytes that this process has appended to the log
 	largest  atomic.Int64 // bytes of the largest append, which a start after a crash may have to copy
 	inFlight atomic.Int64 // bytes of the commands between admit and done
+	wanted   atomic.Int64 // bytes of room that the next check should make for a waiting command
 
 	// connects counts the connections to peers. A new peer may have less space than the others. It isn't asked at once,
 	// because a program that starts many groups has enough connections to make.
@@ -47,6 +49,7 @@ type reserveState struct {
 	logged    int64    // reserve.logged before the check
 	connects  int64    // likewise
 	allowance int64    // bytes that may be logged until the next check
+	wanted    int64    // bytes of room that the voters were asked to make
 
 	rechecks atomic.Bool // a refused command has asked for another check
 }
@@ -63,6 +66,10 @@ var plenty = wire.RoomReply{Available: math.MaxInt64 / 4}
 func (d diskRoom) spare() int64 { return d.Available - d.Needed }
 func (d diskRoom) short() bool  { return d.spare() < 0 }
 func (d diskRoom) tight() bool  { return d.spare() < max(d.Margin, d.Needed/2) }
+
+// lacks reports whether the disk keeps its reserve, but has less than the given room beyond it. Half of the margin counts
+// as room, so that a small command is refused only when the disk is short.
+func (d diskRoom) lacks(room int64) bool { return !d.short() && room > d.spare()+d.Margin/2 }
 
 // allowance is only a fraction of the spare space, because each logged byte also enlarges the next snapshot and maybe
 // the state machine's files, and because all members admit commands at the same time.
@@ -127,7 +134,7 @@ func (r *reserve) watch() {
 // admit waits until a command of the given size may be proposed. The caller must pass the result to done when the
 // proposal has ended.
 func (r *reserve) admit(ctx context.Context, size int64) (counted int64, err error) {
-	for {
+	for first := r.state.Load(); ; {
 		st := r.state.Load()
 		if st == nil {
 			return 0, nil
@@ -141,19 +148,21 @@ func (r *reserve) admit(ctx context.Context, size int64) (counted int64, err err
 		}
 		others := r.inFlight.Add(size) - size
 		// Each member may admit a command of this size before the next check, and each command takes space in both the
-		// log and the snapshot. Half of the margin counts as free space here, so that a small command is refused only
-		// when less space is available than the reserve needs.
-		d := st.limiting
-		refused := d.short() || st.allowance > 0 && 2*size*st.members > d.spare()+d.Margin/2
-		if !refused && others < left || ctx.Value(reserveKey{}) != nil {
+		// log and the snapshot.
+		d, room := st.limiting, 2*size*st.members
+		if !d.short() && !d.lacks(room) && others < left || ctx.Value(reserveKey{}) != nil {
 			return size, nil
 		}
 		r.done(size)
-		if refused {
+		switch {
+		case d.short(), d.lacks(room) && st != first && st.wanted >= room:
 			if !st.rechecks.Swap(true) {
 				r.checkAgain()
 			}
 			return 0, reserveError{d.why(), size}
+		case d.lacks(room):
+			r.wanted.Store(max(r.wanted.Load(), room)) // if another command overwrites this, the next round repeats it
+			r.checks.Wake()
 		}
 		if wait.Sleep(ctx, time.Millisecond) != nil || r.n.ctx.Err() != nil { // for the next check, or for other commands
 			return 0, cmp.Or(ctx.Err(), r.n.live.StoppedErr())
@@ -201,7 +210,7 @@ func (r *reserve) why() (out []event.Reason) {
 // measure returns the space on this member's disk.
 func (r *reserve) measure() diskRoom {
 	disk, v := r.n.cfg.Disk, r.n.live.View()
-	d := diskRoom{plenty, v.Status.Self}
+	d, newest := diskRoom{plenty, v.Status.Self}, disk.Snapshots.Newest()
 	free, total, err := r.n.cfg.DiskSpace()
 	if err != nil || total <= 0 {
 		return d
@@ -209,7 +218,7 @@ func (r *reserve) measure() diskRoom {
 	d.Available, d.Margin, d.Unsavable = min(free, plenty.Available), ballast.Margin(total), member.IsUnsavable(v.SnapshotErr)
 	var index uint64
 	var saved int64
-	if newest := disk.Snapshots.Newest(); newest != nil {
+	if newest != nil {
 		index, saved = newest.Index, newest.Size()
 	}
 	logged := disk.Log.Size()
@@ -218,6 +227,9 @@ func (r *reserve) measure() diskRoom {
 		saved, temporary = disk.Snapshots.Space()
 		logged = disk.Log.BytesAfter(index)
 		d.Available += temporary // a snapshot that is being written uses the space that is reserved for it
+	}
+	if disk.Snapshots.Newest() != newest {
+		return r.measure() // the same commands may have counted both in the log and in the new snapshot
 	}
 	// The size of the next snapshot is a guess: a state may keep both a command and its result. After the correction
 	// of a state that can't be saved, there must also be room for further commands.
@@ -229,9 +241,24 @@ func (r *reserve) measure() diskRoom {
 	return d
 }
 
+// makeRoom is like measure. If the disk lacks the given room, makeRoom first replaces the log and an outdated snapshot
+// by a new snapshot. It waits for half an election timeout at most, so that askVoters gets the response in time.
+func (r *reserve) makeRoom(ctx context.Context, room int64) diskRoom {
+	ctx, cancel := context.WithTimeout(ctx, r.n.live.ElectionTimeout/2)
+	defer cancel()
+	d := r.measure()
+	for busy := true; busy && d.lacks(room); d = r.measure() {
+		minBytes := d.Margin / 2
+		freeing, err := onLoop(ctx, r.n, func() bool { return r.n.m.Snapshots.FreeSpace(minBytes, true) })
+		busy = err == nil && freeing && wait.Sleep(ctx, snapshotPoll) == nil
+	}
+	return d
+}
+
 // check measures the disks, frees space on this member's if it is tight, and decides whether commands are refused.
 func (r *reserve) check(ctx context.Context) {
-	st := &reserveState{logged: r.logged.Load(), connects: r.connects.Load(), own: r.measure(), allowance: plenty.Available}
+	st := &reserveState{logged: r.logged.Load(), connects: r.connects.Load(), wanted: r.wanted.Swap(0), allowance: plenty.Available}
+	st.own = r.makeRoom(ctx, st.wanted)
 	if own := st.own; own.tight() {
 		// Begin early enough for the commands to continue during the snapshot. A snapshot that doesn't fit would fill
 		// the disk for nothing, so try one only while commands are refused anyway.
@@ -241,7 +268,7 @@ func (r *reserve) check(ctx context.Context) {
 		}
 		r.n.call(func() { r.n.m.Snapshots.FreeSpace(minBytes, urgent) })
 	}
-	voters, needed := r.askVoters(ctx, st.own)
+	voters, needed := r.askVoters(ctx, st.own, wire.Room{Wanted: st.wanted})
 	st.limiting, st.members = limitingDisk(voters, needed), int64(len(r.n.live.View().Membership.Members))
 	for _, d := range append(voters, st.own) {
 		if st.allowance = min(st.allowance, d.allowance()); d.tight() {
@@ -266,7 +293,7 @@ func limitingDisk(voters []diskRoom, needed int) diskRoom {
 }
 
 // askVoters returns the disk space of the voters with data that respond, and how many of them a commit needs.
-func (r *reserve) askVoters(ctx context.Context, own diskRoom) (voters []diskRoom, needed int) {
+func (r *reserve) askVoters(ctx context.Context, own diskRoom, req wire.Room) (voters []diskRoom, needed int) {
 	ctx, cancel := context.WithTimeout(ctx, r.n.live.ElectionTimeout)
 	defer cancel()
 	st, v := r.n.Status(), r.n.live.View()
@@ -282,7 +309,7 @@ func (r *reserve) askVoters(ctx context.Context, own diskRoom) (voters []diskRoo
 			all[i] = own
 		default:
 			asking.Go(func() {
-				if resp, _, err := r.n.tr.Call(ctx, v.Addr(m.Member), m.ID, wire.Request{Room: &wire.Room{}}); err == nil {
+				if resp, _, err := r.n.tr.Call(ctx, v.Addr(m.Member), m.ID, wire.Request{Room: &req}); err == nil {
 					all[i] = diskRoom{*cmp.Or(resp.Room, &plenty), m.Member} // an earlier release keeps no reserve
 				}
 			})
@@ -295,11 +322,11 @@ func (r *reserve) askVoters(ctx context.Context, own diskRoom) (voters []diskRoo
 
 // respond handles the request that another member sends with askVoters. A founder may get it before it knows that the
 // cluster exists.
-func (r *reserve) respond(peer wire.Hello) wire.Response {
+func (r *reserve) respond(ctx context.Context, peer wire.Hello, req wire.Room) wire.Response {
 	if v := r.n.live.View(); r.state.Load() == nil || v.InCluster() && peer.ClusterID != v.Status.ClusterID {
 		return member.NotMemberResponse()
 	}
 	var d diskRoom
-	r.n.live.RunOwned(func() { d = r.measure() })
+	r.n.live.RunOwned(func() { d = r.makeRoom(ctx, req.Wanted) })
 	return wire.Response{Room: &d.RoomReply}
 }

@@ -274,7 +274,54 @@ func TestRefusalOfALargeCommandEndsWithItsCause(t *testing.T) {
 		c.foreign["n1"].Store(54 << 20)
 		c.want(ctx, large, muster.ErrDiskFull)
 		c.foreign["n1"].Store(0)
-		c.Member("n1").Propose(ctx, []byte(large))
 		c.want(ctx, large, nil)
 	})
+}
+
+// Members free space by themselves only when it is tight. A large command needs more than that, and must not be refused
+// for space that a snapshot frees.
+func TestMembersFreeSpaceForALargeCommand(t *testing.T) {
+	for name, tt := range map[string]struct {
+		disks   map[string]int64
+		state   int   // MiB in the snapshot
+		logged  int   // MiB in the log after the snapshot
+		deleted bool  // the state was deleted after the snapshot
+		free    int64 // bytes on each small disk
+		size    int   // of the command
+		want    error
+	}{
+		"log, alone":     {disks: map[string]int64{"n1": 64}, logged: 1, free: 11 << 20, size: 4 << 20},
+		"log, on others": {disks: map[string]int64{"n1": 1 << 20, "n2": 64, "n3": 64}, logged: 1, free: 15 << 20, size: 2 << 20},
+		"deleted state":  {disks: map[string]int64{"n1": 64, "n2": 64, "n3": 64}, state: 4, deleted: true, free: 14 << 20, size: 2 << 20},
+		"nothing to free": {
+			disks: map[string]int64{"n1": 64, "n2": 64, "n3": 64}, state: 4, free: 14 << 20, size: 2 << 20, want: muster.ErrDiskFull,
+		},
+	} {
+		subtestInVirtualTime(t, name, func(t *testing.T) {
+			ctx, c := t.Context(), startOnSmallDisks(t, false, tt.disks)
+			n1 := c.Member("n1")
+			proposeMany(t, n1, "+", tt.state, 1<<20)
+			c.want(ctx, "x", nil)
+			for _, name := range c.Running() {
+				if err := c.Member(name).TakeSnapshot(ctx); err != nil {
+					t.Fatal(err)
+				}
+			}
+			proposeMany(t, n1, "x", tt.logged, 1<<20)
+			if tt.deleted {
+				propose(t, n1, "-")
+			}
+			time.Sleep(time.Minute)
+			for name, total := range tt.disks {
+				if total == 64 {
+					c.foreign[name].Store(total<<20 - sizeOfFiles(c.Dir(name)) - tt.free)
+				}
+			}
+			proposeMany(t, n1, "x", 1, 100<<10) // enough for n1 to check the disks again
+			c.want(ctx, "x", nil)
+			if _, err := c.Member("n1").Propose(ctx, make([]byte, tt.size)); !errors.Is(err, tt.want) {
+				t.Errorf("got %v, want %v", err, tt.want)
+			}
+		})
+	}
 }

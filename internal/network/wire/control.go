@@ -56,7 +56,11 @@ const (
 func (n *Nack) Error() string { return fmt.Sprintf("%s: %s", n.Code, n.Reason) }
 
 // Room asks a member how much disk space it has. Releases before 0.6.0 respond with a [Nack].
-type Room struct{}
+type Room struct {
+	// Wanted is the room in bytes that a waiting command needs beyond the reserve. A member that has less tries to free
+	// space before it responds. Release 0.6.0 ignores it.
+	Wanted int64 `json:"wanted,omitempty"`
+}
 
 // RoomReply is the response to [Room]. The sizes are in bytes.
 type RoomReply struct {

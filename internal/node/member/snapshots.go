@@ -177,20 +177,21 @@ func (s *Snapshots) Request(index uint64) (_ *snapshot.Snapshot, release func())
 // another snapshot if minBytes were logged since. If urgent is set, any new command is enough, because it may have
 // deleted data. An urgent snapshot, or one after a failure, begins only when pauseFactor times the duration of the
 // previous snapshot has passed since that one began.
-func (s *Snapshots) FreeSpace(minBytes int64, urgent bool) {
+//
+// FreeSpace reports whether a snapshot or a compaction of the log is under way.
+func (s *Snapshots) FreeSpace(minBytes int64, urgent bool) (busy bool) {
 	if s.rep == nil || s.current.snap == nil {
-		return
+		return false
 	}
 	index := s.current.snap.Index
 	s.retention.compactLog(index)
-	if applied, _ := s.Indexes(); applied <= index {
-		return // a new snapshot needs a higher index
-	}
+	applied, _ := s.Indexes()
 	due := s.disk.Log.BytesAfter(index) >= minBytes
 	pauseIsOver := s.ticks > s.began+pauseFactor*s.took
-	if due && s.err == nil || (due || urgent) && pauseIsOver {
+	if applied > index && (due && s.err == nil || (due || urgent) && pauseIsOver) { // a new snapshot needs a higher index
 		s.take()
 	}
+	return s.taking || s.disk.Log.FirstIndex() <= index
 }
 
 // take begins to take a snapshot, unless one is being taken or it is too early for another attempt.
