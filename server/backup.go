@@ -49,8 +49,10 @@ type Backup struct {
 	EncryptTo []string
 
 	// Allow restricts the backup targets that this member may use. Unlike the other fields, it applies to this member
-	// only, and `muster backup set` can't override it. By default every target is allowed; the single entry "none"
-	// forbids them all.
+	// only, and `muster backup set` can't override it. The single entry "none" forbids all targets.
+	//
+	// The default is To, and the target that the cluster has stored. If no member has ever had To or Allow, and release
+	// 0.6.0 has stored no target, the default is any directory, and any bucket on the S3 server of the environment.
 	//
 	// An entry is an absolute directory path, s3://bucket/prefix or https://host:port/bucket/prefix, and covers
 	// everything below it. An s3:// entry refers to the server in S3Endpoint, or else in the environment. If Allow is

@@ -45,7 +45,6 @@ initial-auto-compaction-retention: 1h
 #   install -d -o muster -g muster -m 700 /var/backups/muster
 #
 # backup-to: /var/backups/muster
-# backup-allow: /var/backups/muster
 # backup-every: 1h
 # backup-keep: 24h,7d,4w
 # backup-grace: 24h
@@ -57,7 +56,6 @@ initial-auto-compaction-retention: 1h
 # /etc/muster/environment, with mode 600. The last four keys are for servers other than AWS.
 #
 # backup-to: s3://BUCKET/PREFIX
-# backup-allow: s3://BUCKET/PREFIX
 # backup-s3-sse: AES256
 # backup-s3-endpoint: https://s3.example.org
 # backup-s3-region: us-east-1

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/s3test"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/target"
@@ -346,7 +347,9 @@ func TestRestoreFromS3(t *testing.T) {
 	to := fmt.Sprintf("s3://%s/a/ --s3-endpoint %s --s3-path-style --s3-ca-file %s", s3test.Bucket, s3.Endpoint, s3.CAFile)
 	o := backupUser{TB: t}
 	var stop func()
-	o.endpoint, stop = alone(t, "n1", t.TempDir())
+	o.endpoint, stop = alone(t, "n1", t.TempDir(), func(c *server.Config) {
+		c.Backup = server.Backup{Allow: []string{s3.Endpoint + "/" + s3test.Bucket}, S3CAFile: s3.CAFile}
+	})
 	o.try(cmdline.ExitOK, "put /a 1")
 	o.try(cmdline.ExitOK, "backup set --to "+to)
 	o.try(cmdline.ExitOK, "backup now")

@@ -39,7 +39,8 @@ lengthen --keep in that time. --dry-run only shows them.
 
 A directory and --s3-ca-file are paths on the members. Each member takes the credentials for
 S3 from its own environment or files, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
-A member that runs with --backup-allow refuses every target outside of that list.
+The members refuse a target that their --backup-allow or --backup-to doesn't cover. Without
+these flags, they refuse any S3 server but that of their environment.
 
 The first use ` + cmdline.NoDowngrade("0.3.0") + `,
 even if you switch backups off again. Using --s3-sse or another --grace than the default

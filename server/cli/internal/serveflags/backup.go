@@ -23,7 +23,8 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 			cmdline.NoDowngrade("0.3.0"))
 	set.StringSliceVar(&c.Allow, "backup-allow", nil,
 		"the only targets that this member uses, whatever muster backup set says: directories, s3://BUCKET/PREFIX or "+
-			"https://HOST:PORT/BUCKET/PREFIX, separated by commas; or none (default: any target)")
+			"https://HOST:PORT/BUCKET/PREFIX, separated by commas; or none "+
+			"(default: --backup-to and the cluster's present target; see docs/operate/backups/settings.md)")
 	period(units.ParseDuration, false).Var(set, &c.Every, "backup-every",
 		"time between two full backups, such as 30m or 1d (default "+backups.DefaultEvery+")")
 	config.Text("periods", archive.ParseKeep).Var(set, &c.Keep, "backup-keep",

@@ -67,6 +67,18 @@ func ParseAllowlist(entries []string, own Config) (*Allowlist, error) {
 	return a, nil
 }
 
+// AllowOnly returns the list that allows the valid target c, with its settings for S3, and everything below it. name
+// stands for the list's entries in messages.
+func AllowOnly(c Config, name string) *Allowlist {
+	a := &Allowlist{entries: []string{name}, own: c, directories: []string{c.Directory()}}
+	if !c.IsDirectory() {
+		bucket, prefix, _ := c.bucketAndPrefix()
+		a.directories, a.buckets = nil, []allowedBucket{{"", bucket, prefix}}
+		a.profiles, _ = readProfiles(context.Background()) // Open reports the error
+	}
+	return a
+}
+
 func (a *Allowlist) add(entry string) error {
 	c := Config{Location: entry}
 	if scheme := c.scheme(); scheme == "http" || scheme == "https" {
@@ -131,12 +143,12 @@ func (a *Allowlist) checkBucket(c Config) error {
 		return a.refuse(c.Location + " at " + cmp.Or(server, "the invalid endpoint of the environment"))
 	case c.CAFile != "" && !isSamePath(c.CAFile, a.own.CAFile) && !isSamePath(c.CAFile, env("AWS_CA_BUNDLE")):
 		// Reject any other CA file: it would let another server impersonate the allowed endpoint.
-		return wording.Errorf("the CA file %s is not allowed: with {--backup-allow}, it must be the member's own "+
+		return wording.Errorf("the CA file %s is not allowed: it must be the member's own "+
 			"{--backup-s3-ca-file} or AWS_CA_BUNDLE", c.CAFile)
 	case c.Region != a.own.Region && (strings.Contains(c.Region, ".") || strings.HasPrefix(strings.ToLower(c.Region), "s3")):
 		// The region becomes part of the host name of AWS's token service (STS). A region that contains a dot or starts
 		// with "s3" could therefore send the member's web identity token to another host.
-		return wording.Errorf("the region %s is not allowed: with {--backup-allow}, such a name must be the member's own "+
+		return wording.Errorf("the region %s is not allowed: such a name must be the member's own "+
 			"{--backup-s3-region}", c.Region)
 	}
 	return nil

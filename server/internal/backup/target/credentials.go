@@ -49,12 +49,6 @@ type keySource struct {
 	cache     sync.Map // temporary *credentials.Credentials, by the content of the profiles
 }
 
-// HasCredentials reports whether this process has keys or a role for S3. It sends no request.
-func HasCredentials(ctx context.Context) bool {
-	_, _, err := (&keySource{region: defaultRegion}).find(ctx)
-	return err == nil
-}
-
 // get returns the current credentials. It reads the files each time, so that a change takes effect at once.
 func (s *keySource) get(ctx context.Context) (keys, error) {
 	k, all, err := s.find(ctx)

@@ -101,6 +101,7 @@ func (r *backupRecord) configure(self string, given Settings, members *cluster.S
 	if r.Configurations == nil {
 		r.Configurations = &configurations{Latest: r.inferConfiguration(given)}
 	}
+	r.Movable = false
 	previous := r.Configurations.Latest
 	changed := r.Configurations.update(self, given, members.Members)
 	p, err := Change{given, applicable(changed, previous, given, r.Settings)}.apply(r.Settings)

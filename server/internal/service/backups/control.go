@@ -68,7 +68,7 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 	}
-	if err := s.allowed.CheckOnDisk(p.Config); err != nil {
+	if err := s.checkNewTarget(old.backupRecord, p.Config); err != nil {
 		return nil, refusal("nothing was changed: " + err.Error())
 	}
 	if err := s.checkRetention(old.backupRecord, p); err != nil {
@@ -124,11 +124,11 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 		changed.Warnings = append(changed.Warnings, notShared)
 	}
 	err = s.update(ctx, func(e *edit) error {
-		if e.On != old.On || e.Series != old.Series || !e.Settings.Equal(old.Settings) {
+		if e.On != old.On || e.Series != old.Series || e.Movable != old.Movable || !e.Settings.Equal(old.Settings) {
 			return errSettingsChanged
 		}
 		e.set(p.Settings, keysChosen, series, members, s.Clock.Now())
-		e.Configured = false
+		e.Configured, e.Movable = false, s.mayMove(old.backupRecord)
 		for id, marker := range markers {
 			e.setMarker(id, marker)
 		}

@@ -112,6 +112,9 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 	if err := s.CheckData(); err != nil {
 		return resp, err
 	}
+	if err := s.checkNewTarget(s.current().backupRecord, req.Target); err != nil { // the sender may allow more
+		return resp, err
+	}
 	t, err := s.openTarget(ctx, req.Target, target.Options{Create: req.Create, Folder: req.Series, DataDir: s.DataDir})
 	if err != nil {
 		return resp, err

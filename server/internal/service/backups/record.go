@@ -39,6 +39,9 @@ type backupRecord struct {
 	// Plain is set if the operator has chosen plain text for the current target, or if the cluster wrote plain text there
 	// before a recovery; see checkPlain. If a member of an older release drops this field, the operator may have to choose.
 	Plain bool `json:"plain,omitempty"`
+	// Movable is set if requests may choose another target; see mayMove. It is false once a member's configuration has
+	// had a say in the target, and in a record that release 0.6.0 or earlier has written.
+	Movable bool `json:"movable,omitempty"`
 
 	Series string `json:"series"`
 	Owner  string `json:"owner"` // ID and generation of the cluster that began the series

@@ -24,7 +24,9 @@ type backups struct {
 	lastTime clock.Reading // the last reading of Clock by recordJumps, its only user
 	journal  journal.Store
 	disk     func() admin.DiskUsage
-	allowed  *target.Allowlist
+
+	allowed    *target.Allowlist // nil: see checkNewTarget
+	configured target.Config     // the target in this member's configuration, if any
 
 	spaceUsers sync.Map // for each call of whileSpaceLasts: a channel that its end closes, and its cancel function
 
@@ -41,6 +43,9 @@ type backups struct {
 // may be nil. The allowlist restricts which targets the member may use.
 func Service(m *service.Member, configured *Settings, allowed *target.Allowlist, disk Disk) service.Service {
 	s := &backups{Member: m, journal: m.Store.Journal(), disk: disk.Usage, allowed: allowed, saving: newMutex()}
+	if configured != nil {
+		s.configured = configured.Config
+	}
 	s.Clock = func() time.Time { return s.readClock(m.Context).Now }
 	m.StampTime = func(ctx context.Context) time.Time { return s.readClock(ctx).Now }
 	disk.OnShortage(s.yield)
@@ -48,7 +53,6 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 		Run: func(ctx context.Context) {
 			var group sync.WaitGroup
 			defer group.Wait()
-			group.Go(func() { s.warnOfUnpinnedCredentials(ctx) })
 			group.Go(func() { s.limitPending(ctx) })
 			group.Go(func() { s.trackHeld(ctx) })
 			group.Go(func() { s.saveWhileStuck(ctx) })
