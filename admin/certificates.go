@@ -107,7 +107,10 @@ func (c *Client) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Term
 	return Post[Certificate](ctx, c, path, req)
 }
 
-func issue(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+func (h *Handler) issue(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+	if h.cfg.RefuseIssue != nil {
+		return nil, h.cfg.RefuseIssue
+	}
 	var req CertificateRequest
 	if err := ReadJSON(r, &req); err != nil {
 		return nil, err

@@ -44,6 +44,9 @@ type Config struct {
 
 	// Authority is the result of [muster.Node.Authority]. Without it, the routes under /v1/trust are refused.
 	Authority *muster.Authority
+	// RefuseIssue, if not nil, is the response to each request for a new client certificate. Set it if clients could
+	// not connect with one.
+	RefuseIssue error
 	// Protection reports how this member's ports are secured, for the cluster status. Default: reported as unknown.
 	Protection func() Protection
 	// OldestRelease is the oldest release of muster that can open this member's files, if they set a limit that no
@@ -98,8 +101,8 @@ func NewHandler(cfg Config) *Handler {
 	h.Handle("GET /v1/trust", h.withAuthority(trust))
 	h.Handle("GET /v1/trust/authorities", h.withAuthority(authorities))
 	h.Handle("GET /v1/trust/certificates", h.withAuthority(certificates))
-	h.Handle("POST /v1/trust/certificates", h.withAuthority(issue))
-	h.Handle("POST /v1/trust/certificates/limited", h.withAuthority(issue))
+	h.Handle("POST /v1/trust/certificates", h.withAuthority(h.issue))
+	h.Handle("POST /v1/trust/certificates/limited", h.withAuthority(h.issue))
 	h.Handle("POST /v1/trust/certificates/{serial}/revoke", h.withAuthority(h.revokeCertificate))
 	h.Handle("POST /v1/trust/certificates/revoke-all", h.withAuthority(h.revokeAll))
 	h.Handle("POST /v1/trust/renew", h.withAuthority(renew))

@@ -34,6 +34,7 @@ func (s *Server) newAdmin() *admin.Handler {
 		Disk:          s.diskUsage,
 		PeerTLS:       s.cfg.peerScheme() == "https",
 		Authority:     s.authority,
+		RefuseIssue:   s.cfg.refusesClusterCertificates(),
 		Protection:    s.protection,
 		StoreFormat:   storeFormat,
 		OldestRelease: oldest,

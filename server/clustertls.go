@@ -13,12 +13,22 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
 
 // clusterTLS reports whether the cluster's built-in CA issues the certificate of the client port.
 func (c Config) clusterTLS() bool { return c.Node.Token != "" && !c.TLS.on() }
+
+// refusesClusterCertificates returns an error if the client port would reject the certificates that the cluster issues.
+func (c Config) refusesClusterCertificates() error {
+	if !c.TLS.on() {
+		return nil
+	}
+	return wording.Errorf("%w: this member's client port has its own certificate ({--tls-cert} or {--auto-tls}), and would reject "+
+		"a certificate of the cluster; get the client's certificate from your own authority ({--tls-ca})", muster.ErrRefused)
+}
 
 // forClusterServer returns the TLS configuration for one client connection, with a server certificate for f.Names from
 // the cluster's built-in CA.

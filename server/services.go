@@ -34,7 +34,7 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 		s.outages.Service(),
 		space.PrefixService(m),
 		{Run: s.largest.Run},
-		migration.Service(m),
+		migration.Service(m, cfg.operatorsTLS),
 		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
 		outage.SurvivorService(m, s.node, s.stopThen),
 		top.Service(m, s.api.Activity()),

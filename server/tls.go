@@ -228,6 +228,20 @@ func (f TLS) forServer() configFunc {
 	}
 }
 
+// operatorsTLS returns the current TLS configuration of the client port, or an error unless the port has a certificate
+// that the operator has supplied.
+func (c Config) operatorsTLS() (*tls.Config, error) {
+	switch {
+	case c.clusterTLS():
+		return nil, errors.New("its client port uses the cluster's own authority, not etcd's")
+	case c.TLS.Auto:
+		return nil, errors.New("its client port has a self-signed certificate")
+	case !c.TLS.on():
+		return nil, errors.New("its client port has no TLS")
+	}
+	return c.TLS.forServer()(nil)
+}
+
 // withProtocols sets the versions, cipher suites and application protocols in c, and returns c.
 func (f TLS) withProtocols(c *tls.Config) *tls.Config {
 	lo, _ := tlsVersion(f.MinVersion) // validate has checked these three

@@ -64,6 +64,7 @@ initial-auto-compaction-retention: 1h
 
 # TLS with your own certificates instead of the token. The user muster must be able to read them.
 # Clients need a certificate that tls-ca has signed.
+# For the clients of an etcd that you migrate, keep the token, and set only the first three keys.
 # tls-cert: /etc/muster/server.crt
 # tls-key: /etc/muster/server.key
 # tls-ca: /etc/muster/ca.crt

@@ -143,7 +143,7 @@ func TestMigrationKeepsCredentialsSecret(t *testing.T) {
 	ms[0].awaitMigrate(0, "aborted", asRoot("abort")...)
 	awaitKeyFiles(t, false, ms...)
 	ms[0].awaitMigrate(0, "following", source.from()...)
-	ms[0].awaitMigrate(0, "yes, compared", asRoot("finish", "--stop-writes")...)
+	ms[0].awaitMigrate(0, "yes, compared", asRoot("finish", "--stop-writes", "--skip-client-check")...)
 
 	expectNoSecretsIn(t, source.secrets, ms...)
 	saved := filepath.Join(t.TempDir(), "saved.db")
@@ -175,7 +175,7 @@ func TestCredentialsAfterTheSwitch(t *testing.T) {
 	m.start()
 	from := []string{"--from", "https://" + source.Client, "--cacert", ca.File, "--cert", pair.Cert, "--key", pair.Key}
 	m.awaitMigrate(0, "following", from...)
-	m.awaitMigrate(0, "yes, compared", "finish", "--stop-writes")
+	m.awaitMigrate(0, "yes, compared", "finish", "--stop-writes", "--skip-client-check")
 	awaitAdvice(t, "not_approved", startJoining(t, "n2", m))
 
 	restartWithoutKeys(t, []*member{m}, m)
@@ -213,7 +213,7 @@ func TestMigrationWithAWitness(t *testing.T) {
 	source.expectCopied("while-degraded", survivor)
 	lost.start()
 	ready(t, ms...)
-	survivor.awaitMigrate(0, "yes, compared", "finish", "--stop-writes", "--user", "root:"+sourcePassword)
+	survivor.awaitMigrate(0, "yes, compared", "finish", "--stop-writes", "--skip-client-check", "--user", "root:"+sourcePassword)
 
 	awaitKeyFiles(t, false, witness)
 	expectNoSecretsIn(t, append(source.secrets, "while-degraded"), witness)

@@ -29,24 +29,25 @@ import (
 // Types of the requests between members. Members may run different releases, so a value must never
 // change or be reused.
 const (
-	AdminRequest        = 'v' // status, disk usage and plan; see package admin
-	BackupRequest       = 'b'
-	CompactionRequest   = 'C' // fails unless the cluster was founded with an initial retention
-	CredentialsRequest  = 'c'
-	FormatRequest       = 'f' // whether the operator has asked for store format 1
-	HashRequest         = 'h'
-	ComparisonRequest   = 'H'
-	HeavyClientsRequest = 'w' // which clients make requests wait
-	LeaseRequest        = 'L'
-	MigrationRequest    = 'm'
-	MigrationKeyRequest = 'M'
-	OutagesRequest      = 'o' // recent failures; see package outage
-	RoomRequest         = 'r' // whether the disk has room; see package space
-	ServingRequest      = 's' // whether the member can serve clients
-	SurvivorRequest     = 'S' // the end of the member's log, for `muster recover quorum`; see package outage
-	TokenHashRequest    = '#' // releases 0.3.0 to 0.5.0 ask whether the member accepts hashed login tokens
-	TopRequest          = 'T' // the accounts of clients; see package top
-	TraceRequest        = 't'
+	AdminRequest            = 'v' // status, disk usage and plan; see package admin
+	BackupRequest           = 'b'
+	CompactionRequest       = 'C' // fails unless the cluster was founded with an initial retention
+	CredentialsRequest      = 'c'
+	FormatRequest           = 'f' // whether the operator has asked for store format 1
+	HashRequest             = 'h'
+	ComparisonRequest       = 'H'
+	HeavyClientsRequest     = 'w' // which clients make requests wait
+	LeaseRequest            = 'L'
+	MigrationRequest        = 'm'
+	MigrationKeyRequest     = 'M'
+	MigrationClientsRequest = 'e' // whether the client port would admit etcd's clients
+	OutagesRequest          = 'o' // recent failures; see package outage
+	RoomRequest             = 'r' // whether the disk has room; see package space
+	ServingRequest          = 's' // whether the member can serve clients
+	SurvivorRequest         = 'S' // the end of the member's log, for `muster recover quorum`; see package outage
+	TokenHashRequest        = '#' // releases 0.3.0 to 0.5.0 ask whether the member accepts hashed login tokens
+	TopRequest              = 'T' // the accounts of clients; see package top
+	TraceRequest            = 't'
 )
 
 // Service is one feature of the server. All fields are optional.

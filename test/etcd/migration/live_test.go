@@ -231,7 +231,8 @@ func TestLiveMoveOverTLS(t *testing.T) {
 		t.Errorf("muster get: %s", out)
 	}
 	run(t, muster.Members[0].Program, append(tls, "put", "k", "by the watch", "--endpoint="+etcd.list())...)
-	muster.migrate("finish", "--stop-writes").expect(0, "yes, compared at revision 3")
+	muster.migrate("finish", "--stop-writes").expect(1, "its client port has no TLS")
+	muster.migrate("finish", "--stop-writes", "--skip-client-check").expect(0, "yes, compared at revision 3")
 }
 
 func TestLiveMoveBackOverTLS(t *testing.T) {

@@ -110,6 +110,10 @@ func (t *clusterToken) explain(endpoint string, err error) error {
 			"Write http:// before the address in --endpoint, or name an address of the member that uses TLS.")
 	case ok && isPeerPort(untrusted):
 		return peerPortError(endpoint)
+	case ok && !strings.HasPrefix(untrusted.UnverifiedCertificates[0].Issuer.CommonName, "muster "):
+		err := fmt.Errorf("the member at %s has a certificate of its own, so it doesn't accept the cluster token of %s", endpoint, t.source)
+		return cmdline.WithHint(err, "Use --cacert with the authority of that certificate, and --cert and --key if the member has --tls-ca.\n"+
+			"Client certificates come from that authority too, and not from `muster cert client`.")
 	case ok:
 		err := fmt.Errorf("the cluster token of %s does not work with the member at %s: %w", t.source, endpoint, untrusted.Err)
 		return cmdline.WithHint(err, otherToken+"\nA node that has not joined yet accepts only the cluster token with which it was started.")

@@ -38,6 +38,9 @@ every change, at the same revision. It serves reads and refuses writes until you
 role root. If muster uses TLS, write https:// before --endpoint. The members store the
 credentials for etcd in encrypted form. Repeat the command to replace them.
 
+If etcd uses TLS, let its clients keep their certificates: besides the cluster token, give each
+member --tls-cert and --tls-key from etcd's authority, and etcd's --trusted-ca-file as --tls-ca.
+
 A migration ` + cmdline.NoDowngrade("0.3.0") + `.
 
 ` + cmdline.WhichCommand,
@@ -110,6 +113,9 @@ With --stop-writes, etcd refuses all writes of keys from then on. Without it, st
 clients first: a later write to etcd does not reach muster. In both cases etcd still renews
 leases, so move the clients within --lease-grace.
 
+If etcd uses TLS, the command first checks that etcd's clients could connect to each member
+with the certificates and the authority that they have.
+
 If the migration can't be finished within --wait, etcd takes writes again and muster keeps
 following. Until then the leader continues, even if you interrupt this command.`,
 		Args: cmdline.NoArgs,
@@ -117,6 +123,8 @@ following. Until then the leader continues, even if you interrupt this command.`
 	options := switchFlags(cmd.Flags(), "etcd", migration.DefaultTimeout)
 	config.DurationVar(cmd.Flags(), &options.LeaseGrace, "lease-grace", migration.DefaultLeaseGrace,
 		"time after the switch in which no lease expires, so that clients can move")
+	skipClientCheck := cmd.Flags().Bool("skip-client-check", false,
+		"switch even if etcd's clients can't connect to muster with their present TLS settings")
 	return migrationCommand(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
 		if err := checkSwitch(options); err != nil {
 			return err
@@ -130,7 +138,9 @@ following. Until then the leader continues, even if you interrupt this command.`
 		} else {
 			hint += "\nThis command does not stop etcd's writes."
 		}
-		finish := func(ctx context.Context) error { return migrationClient(s).Finish(ctx, *options) }
+		finish := func(ctx context.Context) error {
+			return migrationClient(s).Finish(ctx, migration.FinishOptions{Switch: *options, SkipClientCheck: *skipClientCheck})
+		}
 		st, err := changeMigration(ctx, p, s, migrationChange{send: finish, done: settled, deadline: deadline, hint: hint})
 		return cmp.Or(printMigration(s, st, err), finishError(st))
 	})

@@ -91,8 +91,15 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	return m.propose(ctx, r, step)
 }
 
+// FinishOptions is the body of POST /v1/migration/finish.
+type FinishOptions struct {
+	migrationstate.Switch
+	// SkipClientCheck allows the switchover even if etcd's clients can't connect with their present TLS settings.
+	SkipClientCheck bool `json:"skip_client_check,omitempty"`
+}
+
 // Finish tells the leader to finish the migration. [Migrator.Status] shows the result.
-func (m *Migrator) Finish(ctx context.Context, options migrationstate.Switch) error {
+func (m *Migrator) Finish(ctx context.Context, options FinishOptions) error {
 	r, err := m.latest(ctx)
 	switch {
 	case err != nil, r.Phase == migrationstate.Finished:
@@ -107,13 +114,19 @@ func (m *Migrator) Finish(ctx context.Context, options migrationstate.Switch) er
 	if err := m.require(ctx, Feature); err != nil { // a leader of an earlier release would ignore the deadline
 		return err
 	}
-	if _, err := m.decryptSource(ctx, r); err != nil {
+	source, err := m.decryptSource(ctx, r)
+	if err != nil {
 		return refusedf("%v", err)
+	}
+	if !options.SkipClientCheck {
+		if err := m.checkClients(ctx, source); err != nil {
+			return err
+		}
 	}
 	options.Quiet, options.Timeout = cmp.Or(options.Quiet, DefaultQuiet), cmp.Or(options.Timeout, DefaultTimeout)
 	// If an earlier attempt has stopped the writes, they must stay stopped.
 	options.StopWrites = options.StopWrites || r.Stopped
-	next := migrationstate.Control{Phase: migrationstate.Finishing, Source: r.Source, Switch: options, Stopped: options.StopWrites}
+	next := migrationstate.Control{Phase: migrationstate.Finishing, Source: r.Source, Switch: options.Switch, Stopped: options.StopWrites}
 	next.Deadline = m.Clock.Now().Add(options.Timeout).UnixMilli()
 	err = m.propose(ctx, r, migrationstate.Step{Control: &next})
 	if now := m.Store.Migration(); errors.Is(err, muster.ErrRefused) && r.Source.HasSecrets() && now.Source.KeyID != "" {

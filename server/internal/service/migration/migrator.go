@@ -3,6 +3,7 @@ package migration
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"sync"
@@ -25,6 +26,7 @@ const Feature cluster.Feature = "migration"
 // concurrently.
 type Migrator struct {
 	*service.Member
+	clientPort func() (*tls.Config, error) // see Service
 
 	mu       sync.Mutex
 	progress Progress

@@ -2,6 +2,7 @@ package migration
 
 import (
 	"context"
+	"crypto/tls"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -14,17 +15,22 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Service returns the service that migrates data from etcd into the member's cluster.
-func Service(member *service.Member) service.Service {
-	m := &Migrator{Member: member, keys: keyFile{fs: member.Files(), path: filepath.Join(member.DataDir, keyFileName)}}
+// Service returns the service that migrates data from etcd into the member's cluster. clientPort returns the current
+// TLS configuration of the client port, or an error that says why the port has no certificate from the operator.
+func Service(member *service.Member, clientPort func() (*tls.Config, error)) service.Service {
+	m := &Migrator{Member: member, clientPort: clientPort, keys: keyFile{fs: member.Files(), path: filepath.Join(member.DataDir, keyFileName)}}
 	return service.Service{
-		Run:      m.keepKey,
-		Lead:     m.lead,
-		Requests: map[byte]muster.RequestHandler{service.MigrationRequest: m.respond, service.MigrationKeyRequest: m.respondKey},
+		Run:  m.keepKey,
+		Lead: m.lead,
+		Requests: map[byte]muster.RequestHandler{
+			service.MigrationRequest:        m.respond,
+			service.MigrationKeyRequest:     m.respondKey,
+			service.MigrationClientsRequest: m.respondClients,
+		},
 		Routes: map[string]admin.Func{
 			"GET /v1/migration":  func(ctx context.Context, _ *http.Request) (any, error) { return m.Status(ctx) },
 			"POST /v1/migration": change(m.Start, migrationstate.Cluster{}, "the migration has started"),
-			"POST /v1/migration/finish": change(m.Finish, migrationstate.Switch{LeaseGrace: DefaultLeaseGrace},
+			"POST /v1/migration/finish": change(m.Finish, FinishOptions{Switch: migrationstate.Switch{LeaseGrace: DefaultLeaseGrace}},
 				"the leader is finishing the migration"),
 			"POST /v1/migration/abort": func(ctx context.Context, _ *http.Request) (any, error) {
 				return admin.Done{Done: "the migration is aborted"}, m.Abort(ctx)
@@ -66,7 +72,7 @@ func (c Client) Start(ctx context.Context, source migrationstate.Cluster) error 
 }
 
 // Finish tells the leader to finish the migration.
-func (c Client) Finish(ctx context.Context, o migrationstate.Switch) error {
+func (c Client) Finish(ctx context.Context, o FinishOptions) error {
 	return c.post(ctx, "/finish", o)
 }
 
