@@ -215,7 +215,7 @@ func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
 //
 // ErrRefused, as a *[RefusedError] with the code peer_addr_taken, means that another member has
 // the address or is announced there. An announcement is valid until the member joins, or until
-// [Node.Remove] withdraws it.
+// [Node.Remove] withdraws it. A member may have 32 peer URLs, and a cluster 256 announcements.
 //
 // For servers and tools; most applications don't need it.
 func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
@@ -260,6 +260,10 @@ func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why st
 // member but the leader, because only the leader knows the state of all members; ErrConfig
 // if suppose is invalid.
 func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error) {
+	const maxBytes = 1 << 10 // the event loop simulates each assumption
+	if len(suppose) > maxBytes {
+		return event.Forecast{}, fmt.Errorf("%w: the assumptions are longer than %d bytes", ErrConfig, maxBytes)
+	}
 	f, err := n.node().Forecast(ctx, suppose)
 	if err != nil && !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrStopped) && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", ErrConfig, err)

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -13,6 +14,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/elements"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -147,9 +149,17 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.mux.Serv
 // MaxBodyBytes is how much of a request's body [ReadJSON] reads.
 const MaxBodyBytes = 1 << 20
 
-// ReadJSON decodes the body of a request into v. An empty body leaves v unchanged.
+// ReadJSON decodes the body of a request into v. An empty body leaves v unchanged. A body with more than 4,096 entries
+// in its lists is refused before it is decoded.
 func ReadJSON(r *http.Request, v any) error {
-	if err := json.NewDecoder(io.LimitReader(r.Body, MaxBodyBytes)).Decode(v); err != nil && err != io.EOF {
+	body, err := io.ReadAll(io.LimitReader(r.Body, MaxBodyBytes))
+	if err := elements.CheckBody(body); err != nil {
+		return fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	if err == nil {
+		err = json.NewDecoder(bytes.NewReader(body)).Decode(v)
+	}
+	if err != nil && err != io.EOF {
 		return fmt.Errorf("%w: the body must be a JSON object of at most 1 MiB: %w", muster.ErrConfig, err)
 	}
 	return nil

@@ -55,6 +55,7 @@ type applier struct {
 	partialBatches int              // number of partial batches that the current Apply call has written
 	spansCalls     bool             // a migration makes changes visible in another Apply call than the one that stores them
 	detachedKeys   int              // number of keys that the current Apply call has detached from leases
+	responseRoom   int64            // the part of Options.MaxResponseBytes that the current Apply call has not used
 	keyGrowth      int64            // engine.State.KeyGrowth, including the current Apply call
 }
 
@@ -123,6 +124,7 @@ func (a *applier) start() error {
 	a.Rev, a.baseRevision, a.Compacted = st.Current, st.Current, st.Compacted
 	a.firstChange, a.partialBatches, a.detachedKeys, a.recent.Added = 0, 0, 0, 0
 	a.spansCalls, a.keyGrowth = false, st.KeyGrowth
+	a.responseRoom = a.limits.responseBytes
 	a.Indexed = a.database.Index.Complete()
 	a.disk.Indexed = a.Indexed
 	if !a.database.Flushed.Swap(false) {
@@ -151,6 +153,7 @@ func (a *applier) finish() error {
 func (a *applier) run(e statemachine.Entry) (Reply, error) {
 	a.wanted, a.firstChange, a.changeCount = e.Wanted, len(a.pending.Changes), 0
 	keyGrowth := a.keyGrowth
+	a.Memory = engine.Allowance{Limit: max(a.responseRoom, smallResponseBytes)}
 	resp, err := a.execute(e)
 	if err != nil {
 		if !refuses(err) {
@@ -176,8 +179,18 @@ func (a *applier) run(e statemachine.Entry) (Reply, error) {
 			return Reply{}, err
 		}
 	}
+	if err == nil && a.Memory.Exceeded() {
+		resp, err = nil, ErrResponseDropped
+	} else {
+		a.responseRoom -= a.Memory.Needed
+	}
+	a.Memory = engine.Allowance{} // the next response must not share memory with this one
 	return Reply{Response: resp, Err: err}, a.writeIfFull()
 }
+
+// smallResponseBytes is the size up to which a response is built even if earlier commands of the Apply call have used
+// up Options.MaxResponseBytes.
+const smallResponseBytes = 4 << 20
 
 // refuses reports whether err only rejects one command. Any other error stops the member.
 func refuses(err error) bool {

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -38,6 +39,7 @@ type batchLimits struct {
 	laterBatches  int   // the same for the following batches
 	detachedKeys  int   // keys that one Apply call detaches from leases one by one; further keys are detached by range
 	previousBytes int64 // bytes of previous keys and values that a command may return
+	responseBytes int64 // Options.MaxResponseBytes
 	uncheckedKeys int   // number of single keys up to which their previous values are not counted
 
 	afterBatch func(bytes int) error // called after each partial batch; may be nil
@@ -47,7 +49,10 @@ type batchLimits struct {
 // batch is large enough for any changes that could be queued for watches. Later batches are smaller to save memory,
 // because several copies of a batch exist while it is written.
 func defaultBatchLimits() batchLimits {
-	return batchLimits{firstBatch: 8 << 20, laterBatches: 1 << 20, detachedKeys: 64 << 10, previousBytes: 1 << 30, uncheckedKeys: 32}
+	return batchLimits{
+		firstBatch: 8 << 20, laterBatches: 1 << 20, detachedKeys: 64 << 10, previousBytes: 1 << 30, uncheckedKeys: 32,
+		responseBytes: math.MaxInt64,
+	}
 }
 
 // batchRoom returns how many more bytes of key changes fit into the current Pebble batch. Keys and values that are part

@@ -158,7 +158,8 @@ var large = []struct {
 func (d *driver) usePartialBatches(step func(bytes int) error) {
 	d.applier().recent.Limit = 50
 	d.applier().limits = batchLimits{
-		firstBatch: 1000, laterBatches: 500, detachedKeys: 20, previousBytes: 1 << 20, uncheckedKeys: 32, afterBatch: step,
+		responseBytes: d.applier().limits.responseBytes,
+		firstBatch:    1000, laterBatches: 500, detachedKeys: 20, previousBytes: 1 << 20, uncheckedKeys: 32, afterBatch: step,
 	}
 }
 

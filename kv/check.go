@@ -3,6 +3,7 @@ package kv
 import (
 	"fmt"
 	"maps"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -130,9 +131,9 @@ func checkWrites(ops []*pb.RequestOp) (puts map[string]bool, dels keyrange.Spans
 			deleted = append(deleted, span)
 		}
 	}
-	dels = dels.With(deleted...)
+	sets := spanSets{}.with(dels.With(deleted...))
 	puts = map[string]bool{}
-	conflicts := func(key []byte) bool { return puts[string(key)] || dels.Contains(keyrange.Of(key, nil)) }
+	conflicts := func(key []byte) bool { return puts[string(key)] || sets.contains(key) }
 	for _, op := range ops {
 		t := op.GetRequestTxn()
 		if t == nil {
@@ -154,7 +155,7 @@ func checkWrites(ops []*pb.RequestOp) (puts map[string]bool, dels keyrange.Spans
 			}
 		}
 		maps.Copy(puts, thenPuts)
-		dels = dels.With(thenDels...).With(elseDels...)
+		sets = sets.with(thenDels).with(elseDels)
 	}
 	for _, op := range ops {
 		if p := op.GetRequestPut(); p != nil {
@@ -164,5 +165,26 @@ func checkWrites(ops []*pb.RequestOp) (puts map[string]bool, dels keyrange.Spans
 			puts[string(p.GetKey())] = true
 		}
 	}
-	return puts, dels, nil
+	if len(sets) == 1 {
+		return puts, sets[0], nil
+	}
+	return puts, dels.With(slices.Concat(sets...)...), nil
+}
+
+// spanSets is a union of sets of keys, each less than half as large as the one before. With a single set, a
+// transaction with thousands of nested ones would sort all its deletes again for each.
+type spanSets []keyrange.Spans
+
+func (s spanSets) with(more keyrange.Spans) spanSets {
+	if len(more) == 0 {
+		return s
+	}
+	for ; len(s) > 0 && len(s[len(s)-1]) <= 2*len(more); s = s[:len(s)-1] {
+		more = more.With(s[len(s)-1]...)
+	}
+	return append(s, more)
+}
+
+func (s spanSets) contains(key []byte) bool {
+	return slices.ContainsFunc(s, func(set keyrange.Spans) bool { return set.Contains(keyrange.Of(key, nil)) })
 }

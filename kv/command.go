@@ -80,7 +80,7 @@ func typeOf(m proto.Message) protoreflect.MessageType { return m.ProtoReflect().
 // adds the cluster ID, member ID and term. If no caller is waiting for a command, its result is nil instead.
 type Reply struct {
 	Response proto.Message // *PutResponse, *DeleteRangeResponse, *TxnResponse, …; owned by the caller
-	Err      error         // why the command was refused; it changed nothing on any member
+	Err      error         // why the command was refused; it changed nothing on any member, except for [ErrResponseDropped]
 }
 
 // EncodePut encodes a put as a command. The request must have passed [Check].

@@ -74,7 +74,7 @@ func (a *applier) keysToDelete(s keyrange.Span, previous *[]*mvccpb.KeyValue) (k
 	room := a.batchRoom()
 	err = a.Each(context.Background(), s, a.Rev, previous != nil, func(c *mvcc.Change) (bool, error) {
 		keys = append(keys, deletedKey{a.pending.Arena.Clone(c.Key), c.Lease, c.ValueLen()})
-		if previous != nil {
+		if previous != nil && a.Memory.Take(keyrange.KeyBytes+len(c.Key)+len(c.Value)) {
 			*previous = append(*previous, c.KeyValue())
 		}
 		if room -= mvcc.BatchBytes(c.Key, nil); room > 0 || s.Single {

@@ -64,6 +64,11 @@ var (
 	ErrAnswerTooLarge = engine.ErrTooLarge
 )
 
+// ErrResponseDropped is the reply to a write that was applied, but whose response exceeds [Options.MaxResponseBytes].
+// It is the only error in a [Reply] for a command that may have changed something.
+var ErrResponseDropped = status.Error(codes.Unknown, "muster: the request was applied, but the keys of its response "+
+	"don't fit in this member's memory")
+
 // These errors reject a request during a migration from etcd. The request changed
 // nothing.
 var (

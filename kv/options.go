@@ -23,6 +23,12 @@ type Options struct {
 	// a crash has left. With another FS, the default is [os.TempDir].
 	TempDir string
 
+	// MaxResponseBytes limits the memory for the keys and values in the replies of one call of Apply. A command that
+	// exceeds it is still applied, but its reply is [ErrResponseDropped]. So the limit doesn't affect the state, and may
+	// differ between members. Replies of up to 4 MiB are always built. A [SizeError] of a transaction
+	// that needs more may report too few bytes, but more than this. 0 means no limit.
+	MaxResponseBytes int64
+
 	// OnCommit is called with the time that it took to write a batch to the storage
 	// engine. This is a few microseconds, unless the engine delays writes because
 	// the disk is too slow for its flushes. OnCommit is called by the goroutine

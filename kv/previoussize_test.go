@@ -3,6 +3,7 @@ package kv
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 
@@ -119,7 +120,7 @@ func TestReplyTooLarge(t *testing.T) {
 	for left, refused := range map[int64]bool{200 * 100: false, 200*100 - 1: true} {
 		must(t, readView(d.Store, func(v *engine.View) error {
 			v.ReplyBytesLeft = left
-			if _, err := readTxn(t.Context(), v, two); errors.Is(err, ErrAnswerTooLarge) != refused {
+			if _, err := readTxn(t.Context(), v, two, math.MaxInt64); errors.Is(err, ErrAnswerTooLarge) != refused {
 				t.Errorf("two ranges with %d bytes left: %v", left, err)
 			}
 			return nil

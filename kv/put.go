@@ -3,6 +3,7 @@ package kv
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -46,7 +47,7 @@ func (a *applier) put(p *pb.PutRequest) (resp *pb.PutResponse, err error) {
 		r := &putReply{}
 		r.header.Revision = a.baseRevision + 1
 		r.resp.Header = &r.header
-		if p.GetPrevKv() && exists {
+		if p.GetPrevKv() && exists && a.Memory.Take(keyrange.KeyBytes+len(prev.Key)+len(prev.Value)) {
 			r.resp.PrevKv = prev.KeyValue()
 		}
 		resp = &r.resp

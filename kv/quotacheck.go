@@ -108,7 +108,20 @@ func (a *applier) checkTxnQuotas(ops []*pb.RequestOp) error {
 }
 
 // putEffects returns the net effect of ops on each quota-covered key that they put, sorted by key.
-func (a *applier) putEffects(ops []*pb.RequestOp) (puts []putEffect, _ error) {
+func (a *applier) putEffects(ops []*pb.RequestOp) (puts []putEffect, err error) {
+	counts := func(p *pb.PutRequest) bool { return p != nil && !p.GetIgnoreValue() && a.quotas.Covers(p.GetKey()) }
+	for _, op := range ops {
+		if p := op.GetRequestPut(); counts(p) {
+			puts = append(puts, putEffect{key: p.GetKey()})
+		}
+	}
+	slices.SortFunc(puts, func(p, q putEffect) int { return slices.Compare(p.key, q.key) })
+	puts = slices.CompactFunc(puts, func(p, q putEffect) bool { return slices.Equal(p.key, q.key) })
+	for i := range puts {
+		if puts[i].before, err = a.currentAmount(puts[i].key); err != nil {
+			return nil, err
+		}
+	}
 	for _, op := range ops {
 		if d := op.GetRequestDeleteRange(); d != nil {
 			deleted := keyrange.Of(d.GetKey(), d.GetRangeEnd())
@@ -116,19 +129,10 @@ func (a *applier) putEffects(ops []*pb.RequestOp) (puts []putEffect, _ error) {
 				puts[i].after = mvcc.QuotaAmount{}
 			}
 		}
-		p := op.GetRequestPut()
-		if p == nil || p.GetIgnoreValue() || !a.quotas.Covers(p.GetKey()) {
-			continue
+		if p := op.GetRequestPut(); counts(p) {
+			i, _ := findPut(puts, p.GetKey())
+			puts[i].after = mvcc.AmountOfKey(p.GetKey(), len(p.GetValue()))
 		}
-		i, found := findPut(puts, p.GetKey())
-		if !found {
-			before, err := a.currentAmount(p.GetKey())
-			if err != nil {
-				return nil, err
-			}
-			puts = slices.Insert(puts, i, putEffect{key: p.GetKey(), before: before})
-		}
-		puts[i].after = mvcc.AmountOfKey(p.GetKey(), len(p.GetValue()))
 	}
 	return puts, nil
 }

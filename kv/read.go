@@ -74,7 +74,7 @@ func (s *Store) ReadTxnWithin(ctx context.Context, t *pb.TxnRequest, maxBytes in
 		if err != nil {
 			return err
 		}
-		resp, err = readTxn(ctx, v, b)
+		resp, err = readTxn(ctx, v, b, applierOf(s).limits.responseBytes)
 		if err = cmp.Or(err, checkMemory(v)); err != nil {
 			return err
 		}

@@ -1,7 +1,9 @@
 package kv
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"sync/atomic"
 
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -76,6 +78,7 @@ func New(opt Options) *Store {
 	a := applierOf(s)
 	a.cached, a.hub, a.counters = &s.cached, hubOf(s), &s.counters
 	a.limits, a.onCommit = defaultBatchLimits(), opt.OnCommit
+	a.limits.responseBytes = cmp.Or(max(opt.MaxResponseBytes, 0), math.MaxInt64)
 	a.onExecute, a.onGrant = opt.OnExecute, opt.OnGrant
 	if opt.CacheBytes >= 16*recentBytes { // a smaller cache means that memory is scarce
 		a.recentBytes = recentBytes

@@ -212,26 +212,33 @@ func refersToPrevious(p *pb.PutRequest) bool { return p.GetIgnoreValue() || p.Ge
 // Such a transaction can pass validation (see checkWrites), and makes etcd panic. checkDeletedBefore assumes that the
 // keys of these puts exist when the transaction starts.
 func checkDeletedBefore(ops []*pb.RequestOp) error {
-	first := slices.IndexFunc(ops, func(op *pb.RequestOp) bool { return op.GetRequestDeleteRange() != nil })
-	for i := max(first, 0); first >= 0 && i < len(ops); i++ {
-		if p := ops[i].GetRequestPut(); p != nil && refersToPrevious(p) && lastWriteDeletes(ops[first:i], p.GetKey()) {
-			return ErrKeyNotFound
+	var keys [][]byte // of the puts that refer to the previous version, sorted
+	for _, op := range ops {
+		if p := op.GetRequestPut(); refersToPrevious(p) {
+			keys = append(keys, p.GetKey())
+		}
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	slices.SortFunc(keys, bytes.Compare)
+	deleted := make([]bool, len(keys)) // the last write of the key so far is a delete
+	for _, op := range ops {
+		if d := op.GetRequestDeleteRange(); d != nil {
+			span := keyrange.Of(d.GetKey(), d.GetRangeEnd())
+			for i, _ := slices.BinarySearchFunc(keys, span.From, bytes.Compare); i < len(keys) && span.Contains(keys[i]); i++ {
+				deleted[i] = true
+			}
+		}
+		p := op.GetRequestPut()
+		if i, found := slices.BinarySearchFunc(keys, p.GetKey(), bytes.Compare); p != nil && found {
+			if deleted[i] && refersToPrevious(p) {
+				return ErrKeyNotFound
+			}
+			deleted[i] = false
 		}
 	}
 	return nil
-}
-
-// lastWriteDeletes reports whether the last write of key in ops is a delete.
-func lastWriteDeletes(ops []*pb.RequestOp, key []byte) bool {
-	for _, op := range slices.Backward(ops) {
-		if p := op.GetRequestPut(); p != nil && bytes.Equal(p.GetKey(), key) {
-			return false
-		}
-		if d := op.GetRequestDeleteRange(); d != nil && keyrange.Of(d.GetKey(), d.GetRangeEnd()).Contains(key) {
-			return true
-		}
-	}
-	return false
 }
 
 // checkPreviousSize returns an error if the previous values requested with prev_kv would not fit in one response. All
@@ -270,12 +277,12 @@ func (a *applier) checkPreviousSize(ops []*pb.RequestOp) error {
 }
 
 // runOperation executes an operation that is not a transaction. Ranges change nothing, so
-// they are skipped if no caller on this member waits for the response.
+// they are skipped if no caller on this member waits for the response, or if the response will be dropped.
 func (a *applier) runOperation(op *pb.RequestOp, resp *pb.ResponseOp) (err error) {
 	switch o := op.GetRequest().(type) {
 	case *pb.RequestOp_RequestRange:
 		a.counters.ranges.Add(1)
-		if a.wanted {
+		if a.wanted && !a.Memory.Exceeded() {
 			err = runRange(context.Background(), &a.View, o.RequestRange, resp)
 		}
 	case *pb.RequestOp_RequestPut:
@@ -293,14 +300,15 @@ func (a *applier) runOperation(op *pb.RequestOp, resp *pb.ResponseOp) (err error
 	return a.writeIfFull()
 }
 
-// readTxn executes a branch that contains only ranges.
-func readTxn(ctx context.Context, v *engine.View, b branch) (*pb.TxnResponse, error) {
+// readTxn executes a branch that contains only ranges. Once the response needs more than maxBytes, further ranges are
+// not even measured.
+func readTxn(ctx context.Context, v *engine.View, b branch, maxBytes int64) (*pb.TxnResponse, error) {
 	return b.respond(func(op *pb.RequestOp, resp *pb.ResponseOp) error {
 		r := op.GetRequestRange()
 		if r == nil {
 			return fmt.Errorf("kv: %T in a read-only transaction", op.GetRequest())
 		}
-		if err := v.CheckRevision(r.GetRevision()); err != nil {
+		if err := v.CheckRevision(r.GetRevision()); err != nil || v.Memory.Exceeded() && v.Memory.Needed > maxBytes {
 			return err
 		}
 		return runRange(ctx, v, r, resp)

@@ -204,6 +204,11 @@ type Limits struct {
 	// MaxResponseBytes is the maximum memory for a single response. A request that needs more is refused. With 0 or
 	// less there is no maximum.
 	MaxResponseBytes int64
+	// Watches is the maximum number of watches on this member. Allow 4 KiB of memory for each. Default: 4,194,304.
+	Watches int
+	// Streams is the maximum number of open streams on this member, including the calls that wait for a lock or an
+	// election. Allow 128 KiB of memory for each. Default: 131,072.
+	Streams int
 	// QuotaBytes is the maximum size of this member's store; 0 or less means no quota. Reaching it raises the NOSPACE
 	// alarm, and all members refuse puts until the alarm is cleared. The alarm is also raised when a quorum of the
 	// members is about to run out of disk space.

@@ -62,11 +62,12 @@ func (s *Server) newGRPC() *grpc.Server {
 	if !s.cfg.storesData() {
 		admission = slices.Concat(s.optionsWithoutStore(), s.gate.Options())
 	}
-	admission = slices.Insert(admission, 0, grpc.ChainUnaryInterceptor(etcdapi.Refuse), grpc.ChainStreamInterceptor(etcdapi.KeepWatches))
+	admission = slices.Insert(admission, 0,
+		grpc.ChainUnaryInterceptor(etcdapi.Refuse, s.api.LimitWaiters), grpc.ChainStreamInterceptor(s.api.LimitStreams, etcdapi.KeepWatches))
 	checks := slices.Concat(s.audit.Around(admission), s.gate.ConfirmOptions())
-	renewals := []grpc.ServerOption{grpc.ChainStreamInterceptor(refuseAfterFirstRenewal)}
+	receiving := []grpc.ServerOption{grpc.ChainStreamInterceptor(s.api.ReceiveStream, refuseAfterFirstRenewal)}
 	calls := slices.Concat(s.api.CountingOptions(s.metrics.Calls.Has), s.metrics.Calls.Options())
-	g := grpc.NewServer(slices.Concat(renewals, traces, calls, listener.TrackCalls(), checks, counting, []grpc.ServerOption{
+	g := grpc.NewServer(slices.Concat(receiving, traces, calls, listener.TrackCalls(), checks, counting, []grpc.ServerOption{
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
@@ -76,8 +77,8 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: cfg.KeepaliveInterval, Timeout: cfg.KeepaliveTimeout}),
 	})...)
 	s.api.Register(g)
-	s.locks.Register(g)
-	healthpb.RegisterHealthServer(g, &grpcHealth{serving: s.isServing, ready: s.begun, stopping: s.stopping.Done()})
+	s.locks.Register(s.api.Registrar(g))
+	healthpb.RegisterHealthServer(s.api.Registrar(g), &grpcHealth{serving: s.isServing, ready: s.begun, stopping: s.stopping.Done()})
 	if cfg.Reflection {
 		reflection.Register(g)
 	}

@@ -163,6 +163,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,
 		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, MemTableBytes: deps.Of(cfg.Node.Internal).MemTableBytes,
+		MaxResponseBytes: etcdapi.MaxAppliedResponseBytes(cfg.Limits.responseBytes(), cfg.Limits.MaxResponseBytes),
 	})
 	nc := cfg.Node
 	nc.MaxCommandBytes, nc.MaxPendingBytes = cfg.commandBytes(), cfg.waitingBytes()
@@ -267,6 +268,7 @@ func newServer(
 		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(), Ready: s.hasBegun,
 		CheckData: instrumented.checkData, RelayedTLS: s.relayedTLS, LeaderAgrees: s.leaderAgrees,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
+		MaxWatches: max(cfg.Limits.Watches, 0), MaxStreams: max(cfg.Limits.Streams, 0),
 		PeerScheme: cfg.peerScheme(), MovingToTLS: node.MovingToTLS,
 		Budget: s.budget, Intake: s.intake, Log: log, RangeWrites: cb.rangeWrites,
 		Relay: s.relay, Exempt: added.hasMethod,
@@ -288,7 +290,9 @@ func newServer(
 	}
 	s.api = etcdapi.New(api)
 	s.locks = lockapi.New(s.inProcess.Conn, s.onBehalf)
-	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes(), s.intake)
+	s.gateway = gateway.New(s.inProcess.Conn, gateway.Limits{
+		MessageBytes: s.api.MaxMessageBytes(), Elements: s.api.MaxElements(), ElementsError: s.api.ElementsError,
+	}, s.intake)
 	s.gate = s.newGate()
 	s.services.Services = s.listServices(s.leases, storeQuota)
 	s.grpc = s.newGRPC()

@@ -103,6 +103,10 @@ func membershipErr(v *member.View) error {
 
 // SetPolicy changes settings of the cluster's policy; see cluster.PolicyKeys.
 func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why string) error {
+	c := wire.Change{Policy: edits, Why: why}
+	if err := c.CheckSize(); err != nil {
+		return n.cfg.RefusedError(event.CodeInvalid, err.Error())
+	}
 	for _, key := range slices.Sorted(maps.Keys(edits)) {
 		feature, ok := wire.SettingFeatures[key]
 		if !ok {
@@ -122,7 +126,7 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 			return err
 		}
 	}
-	_, err := n.Change(ctx, wire.Change{Policy: edits, Why: why})
+	_, err := n.Change(ctx, c)
 	return err
 }
 

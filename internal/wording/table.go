@@ -84,6 +84,8 @@ var settings = []names{
 	{"--max-txn-ops", "server.Config.Limits.TxnOps", same},
 	{"--max-request-bytes", "server.Config.Limits.RequestBytes", same},
 	{"--max-response-bytes", "server.Config.Limits.MaxResponseBytes", variable},
+	{"--max-streams", "server.Config.Limits.Streams", variable},
+	{"--max-watches", "server.Config.Limits.Watches", variable},
 	{"--response-memory-bytes", "server.Config.Limits.ResponseBytes", variable},
 	{"--cache-bytes", "server.Config.CacheBytes", variable},
 	{"--snapshot-temp-dir", "server.Config.SnapshotTempDir", variable},

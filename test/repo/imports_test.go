@@ -9,7 +9,7 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that import only each other.
-	small = "internal/address internal/clock internal/descriptors internal/fair " +
+	small = "internal/address internal/clock internal/descriptors internal/elements internal/fair " +
 		"internal/socket internal/textfile internal/timeline internal/units internal/wait internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
@@ -29,6 +29,7 @@ var allowed = map[string]string{
 	"internal/clock":       "",
 	"internal/deps":        small + "statemachine internal/compare internal/storage/fsys",
 	"internal/descriptors": "internal/wait",
+	"internal/elements":    "",
 	"internal/fair":        "",
 	"internal/wording":     "",
 	"internal/socket":      "",

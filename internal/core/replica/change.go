@@ -41,6 +41,9 @@ type change struct {
 // maxChanges is the maximum number of membership changes in the leader's queue.
 const maxChanges = 4096
 
+// maxAnnounced is the maximum number of announced members. The whole membership must fit into one frame.
+const maxAnnounced = 256
+
 // Change requests a membership change. The response comes in Effects.Replies after the
 // change is applied. It carries token, a number that the caller chooses to match the
 // response to this call. On a member that doesn't lead, the response is ChangePending with
@@ -179,6 +182,12 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 				c = q.planner.ownChange(demoteFirst(plan), c.Why)
 			} else {
 				c.Steps = steps(plan)
+			}
+		case wire.OpAnnounce:
+			// Members of earlier releases apply any number of announcements, so only the leader can enforce this.
+			if len(q.membership.Announced) >= maxAnnounced {
+				return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: event.CodeInvalid,
+					Reason: fmt.Sprintf("%d members were added or approved and have not joined, which is the limit: remove some", maxAnnounced)}
 			}
 		case wire.OpVote:
 			c.Steps, refused = q.planner.promotionSteps(s.Member.ID)

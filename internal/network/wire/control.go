@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/elements"
 )
 
 // Request is sent on a control connection. Exactly one field is set.
@@ -264,6 +265,25 @@ type Change struct {
 	Keyring    *KeyringUpdate    `json:"keyring,omitempty"`
 	Generation uint64            `json:"generation,omitempty"` // for OpReform: the new generation
 	Rejoin     cluster.Rejoin    `json:"rejoin,omitzero"`      // for OpReform; earlier releases ignore it
+}
+
+// maxSteps limits the steps of a requested [Change].
+const maxSteps = 64
+
+// CheckSize returns an error if c is too large to be requested, because its validation would stall the event loop. It
+// must not be called for a change in the log, which members of earlier releases apply whatever its size.
+func (c Change) CheckSize() error {
+	if len(c.Steps) > maxSteps {
+		return fmt.Errorf("%w: a change may have at most %d steps", elements.ErrLimit, maxSteps)
+	}
+	for _, s := range c.Steps {
+		if s.Announced != nil {
+			if err := elements.CheckPeerURLs(s.Announced.PeerURLs); err != nil {
+				return err
+			}
+		}
+	}
+	return elements.CheckSettings(c.Policy, c.Why)
 }
 
 // ChangeStatus is the state of a requested membership change.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"github.com/musterhq/muster/internal/elements"
 )
 
 // Kind is the type of a frame.
@@ -37,6 +39,9 @@ const (
 	MaxControl = 8 << 20  // JSON frames
 	MaxFrame   = 64 << 20 // any frame
 )
+
+// MaxElements limits the entries in all lists of a [Hello] or a [Request].
+const MaxElements = 64 << 10
 
 // ErrCorruptFrame is returned if the other side uses another protocol, or if a frame was
 // damaged.
@@ -113,6 +118,11 @@ func ReadJSON(r io.Reader, kind Kind, v any) error {
 	}
 	if k != kind {
 		return fmt.Errorf("%w: got a frame of kind %d, want %d", ErrCorruptFrame, k, kind)
+	}
+	if kind == KindHello || kind == KindRequest { // any node that reaches the port can send these
+		if _, err := (&elements.JSON{Limit: MaxElements}).Scan(b); err != nil {
+			return fmt.Errorf("%w: %w", ErrCorruptFrame, err)
+		}
 	}
 	if err := json.Unmarshal(b, v); err != nil {
 		return fmt.Errorf("%w: %w", ErrCorruptFrame, err)

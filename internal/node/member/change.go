@@ -31,6 +31,10 @@ func (m *Member) Change(c wire.Change, reply func(wire.ChangeReply)) { m.changes
 
 // request implements [Member.Change].
 func (ch *changes) request(c wire.Change, reply func(wire.ChangeReply)) {
+	if err := c.CheckSize(); err != nil {
+		reply(wire.ChangeReply{Status: wire.ChangeRefused, Code: event.CodeInvalid, Reason: err.Error()})
+		return
+	}
 	leader := ch.view.Status.Leader
 	reply = ch.approvals.holdJoins(c, reply)
 	switch {

@@ -6,6 +6,8 @@ import (
 	"math"
 	"sync"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -208,10 +210,16 @@ func (c *keyCursor) skip(n int64) {
 
 // Allowance counts the bytes of memory that a request needs. Once Needed exceeds Limit, the request stops allocating
 // but keeps counting, so that it can report how much it would have needed.
-type Allowance struct{ Limit, Needed int64 }
+type Allowance struct {
+	Limit, Needed int64
 
-// take charges n bytes to the allowance, and reports whether the request is still within its limit.
-func (a *Allowance) take(n int) bool {
+	// The ranges of a request share these blocks. Otherwise each short range would leave most of its own unused.
+	slab  []mvccpb.KeyValue
+	bytes Arena
+}
+
+// Take charges n bytes to the allowance, and reports whether the request is still within its limit.
+func (a *Allowance) Take(n int) bool {
 	a.Needed += int64(n)
 	return !a.Exceeded()
 }

@@ -170,10 +170,8 @@ func passes(r *pb.RangeRequest, c *mvcc.Change) bool {
 
 // collector collects the keys of one range request.
 type collector struct {
-	req   *pb.RangeRequest
-	kvs   []*mvccpb.KeyValue
-	slab  []mvccpb.KeyValue
-	bytes Arena
+	req *pb.RangeRequest
+	kvs []*mvccpb.KeyValue
 
 	memory *Allowance
 	budget *int64 // bytes of keys and values that still fit into the reply; nil: unlimited
@@ -194,7 +192,7 @@ func (c *collector) add(v *View, found *mvcc.Change) error {
 			return ErrTooLarge
 		}
 	}
-	if !c.memory.take(c.size(found)) {
+	if !c.memory.Take(c.size(found)) {
 		return nil
 	}
 	if needsValues(c.req) {
@@ -215,7 +213,7 @@ func (c *collector) keep(found *mvcc.Change) {
 		value = nil
 	}
 	var kv *mvccpb.KeyValue
-	clone := c.bytes.Clone
+	clone := c.memory.bytes.Clone
 	if len(c.kvs) == 0 {
 		one := &struct {
 			mvccpb.KeyValue
@@ -225,11 +223,12 @@ func (c *collector) keep(found *mvcc.Change) {
 		exact := Arena{make([]byte, 0, len(found.Key)+len(value))}
 		clone = exact.Clone
 	} else {
-		if len(c.slab) == 0 {
+		m := c.memory
+		if len(m.slab) == 0 {
 			n := min(256, max(15, 2*len(c.kvs)))
-			c.slab, c.kvs = make([]mvccpb.KeyValue, n), slices.Grow(c.kvs, n)
+			m.slab, c.kvs = make([]mvccpb.KeyValue, n), slices.Grow(c.kvs, n)
 		}
-		kv, c.slab = &c.slab[0], c.slab[1:]
+		kv, m.slab = &m.slab[0], m.slab[1:]
 	}
 	kv.Key = clone(found.Key)
 	kv.CreateRevision, kv.ModRevision, kv.Version = found.Create, found.Main, found.Version

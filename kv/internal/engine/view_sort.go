@@ -116,7 +116,7 @@ func (v *View) rank(ctx context.Context, s keyrange.Span, rev int64, c *collecto
 		}
 		size := int64(c.size(found))
 		passed, total, largest = passed+1, total+size, max(largest, size)
-		if v.Memory.take(int(unsafe.Sizeof(k))) {
+		if v.Memory.Take(int(unsafe.Sizeof(k))) {
 			keys = append(keys, k)
 		}
 		return true, nil

@@ -74,7 +74,7 @@ func (st *stream) reopenCursor() error {
 }
 
 func (st *stream) run() error {
-	part, size, limit := collector{req: st.req}, 0, st.req.GetLimit()
+	part, size, limit := collector{req: st.req, memory: new(Allowance)}, 0, st.req.GetLimit()
 	for st.cursor.Next() {
 		if size >= st.chunk {
 			if err := st.sendPart(&pb.RangeResponse{Kvs: part.kvs}); err != nil {
@@ -83,7 +83,7 @@ func (st *stream) run() error {
 			if err := st.reopenCursor(); err != nil {
 				return err
 			}
-			part, size = collector{req: st.req}, 0
+			part, size = collector{req: st.req, memory: new(Allowance)}, 0
 		}
 		if limit <= 0 {
 			st.count++

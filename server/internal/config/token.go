@@ -49,9 +49,12 @@ func TokenFileWarning(path string) string {
 
 // DecodeToken is like [ReadToken] for an open file.
 func DecodeToken(r io.Reader) (string, error) {
-	b, err := io.ReadAll(io.LimitReader(r, textfile.MaxSettings))
+	b, err := io.ReadAll(io.LimitReader(r, textfile.MaxSettings+1))
 	if err != nil {
 		return "", err
+	}
+	if len(b) > textfile.MaxSettings {
+		return "", fmt.Errorf("it is longer than %d MiB, the limit for a token", textfile.MaxSettings>>20)
 	}
 	text, err := textfile.Decode(b)
 	if err != nil {

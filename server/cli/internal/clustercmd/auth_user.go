@@ -103,7 +103,7 @@ func passwordReader(p *cmdline.Process, cmd *cobra.Command) func(name string) (s
 				return "", cmdline.Usagef("the passwords differ")
 			}
 		} else {
-			r, err := cmdline.SkipByteOrderMark(bufio.NewReader(p.In))
+			r, err := cmdline.SkipByteOrderMark(bufio.NewReader(p.Input(cmdline.MaxLineBytes)))
 			if err == nil {
 				password, err = r.ReadString('\n')
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
 // PutResult is the JSON output of put.
@@ -45,7 +46,7 @@ func Put(p *cmdline.Process) *cobra.Command {
 		}
 		omitted := len(args) == 1 && !req.IgnoreValue
 		if omitted && !cmdline.IsTerminal(p.In) || len(args) == 2 && args[1] == "-" {
-			if req.Value, err = io.ReadAll(p.In); err != nil {
+			if req.Value, err = io.ReadAll(p.Input(etcdflags.MaxRequestBytes)); err != nil {
 				return fmt.Errorf("read the value from standard input: %w", err)
 			}
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
 // Txn returns the command `muster txn`.
@@ -42,7 +43,7 @@ The output begins with SUCCESS or FAILURE. The exit code is 0 in both cases.`,
 		if *interactive || cmdline.IsTerminal(p.In) {
 			prompts = p.Err
 		}
-		req, err := readTxn(p.In, prompts)
+		req, err := readTxn(p.Input(etcdflags.MaxRequestBytes), prompts)
 		if err != nil {
 			return cmdline.Usagef("%w; nothing was sent", err)
 		}
@@ -53,6 +54,9 @@ The output begins with SUCCESS or FAILURE. The exit code is 0 in both cases.`,
 		return printTxn(s, resp)
 	})
 }
+
+// maxTxnLines limits the input of `muster txn`, because a short line becomes a request of hundreds of bytes.
+const maxTxnLines = 500_000
 
 // readTxn reads a transaction in the format of etcdctl.
 func readTxn(in io.Reader, prompts io.Writer) (*pb.TxnRequest, error) {
@@ -72,6 +76,9 @@ func readTxn(in io.Reader, prompts io.Writer) (*pb.TxnRequest, error) {
 				if r, err = cmdline.SkipByteOrderMark(r); err != nil {
 					return nil, err
 				}
+			}
+			if number > maxTxnLines {
+				return nil, fmt.Errorf("the input has more than %d lines, the limit of this command", maxTxnLines)
 			}
 			line, err := r.ReadString('\n')
 			if err == io.EOF { // it may be half of a transaction

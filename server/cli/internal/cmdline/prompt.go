@@ -4,8 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"strings"
 
@@ -14,13 +16,33 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
+// MaxLineBytes limits the input of a command that reads a password or an answer.
+const MaxLineBytes = textfile.MaxSettings
+
+// Input returns standard input as a reader that fails if there are more than limit bytes, a multiple of 1 MiB. A command
+// that keeps its input in memory must read it in this way, because a pipe may never end.
+func (p *Process) Input(limit int64) io.Reader {
+	return limitedInput{http.MaxBytesReader(nil, io.NopCloser(p.In), limit)}
+}
+
+type limitedInput struct{ io.Reader }
+
+// Read implements io.Reader.
+func (r limitedInput) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
+	if tooLong, ok := errors.AsType[*http.MaxBytesError](err); ok {
+		err = Usagef("the input is longer than %d MiB, the limit of this command", tooLong.Limit>>20)
+	}
+	return n, err
+}
+
 // Confirm asks a question on the terminal, and reports whether the user has typed yes before ctx ended.
 func (p *Process) Confirm(ctx context.Context, question string) bool {
 	fmt.Fprintf(p.Err, "\n%s [y/N] ", question)
 	typed := make(chan string, 1)
 	go func() { // a read from a terminal can't be interrupted
-		line, err := bufio.NewReader(p.In).ReadString('\n')
-		if err == io.EOF {
+		line, err := bufio.NewReader(p.Input(MaxLineBytes)).ReadString('\n')
+		if err != nil {
 			line = ""
 		}
 		typed <- strings.ToLower(strings.TrimSpace(line))

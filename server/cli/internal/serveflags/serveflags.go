@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
@@ -235,6 +236,12 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 	config.SizeVar(set, &l.MaxResponseBytes, "max-response-bytes", int64(cmdline.CgroupLimit())/2,
 		"refuse a request whose response needs more memory than this; 0 refuses none; "+
 			"the default is half of the container's or service's memory limit, if there is one")
+	memory := int64(cmdline.ProcessLimit())
+	set.IntVar(&l.Watches, "max-watches", cmp.Or(int(memory/etcdapi.MemoryPerWatch), etcdapi.DefaultMaxWatches),
+		"maximum number of watches on this member; the default is one for each 4 KiB of the memory limit, if there is one")
+	set.IntVar(&l.Streams, "max-streams", cmp.Or(int(memory/etcdapi.MemoryPerStream), etcdapi.DefaultMaxStreams),
+		"maximum number of open streams on this member, such as those of watches and keep-alives; "+
+			"the default is one for each 128 KiB of the memory limit, if there is one")
 }
 
 // parseRetention parses --auto-compaction-retention. It assumes periodic mode, because --auto-compaction-mode may not
@@ -306,6 +313,10 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	switch { // package server takes zero for the default
 	case cfg.Limits.TxnOps < 1:
 		return cfg, wording.Errorf("{--max-txn-ops} %d: must be at least 1", cfg.Limits.TxnOps)
+	case cfg.Limits.Watches < 1:
+		return cfg, wording.Errorf("{--max-watches} %d: must be at least 1", cfg.Limits.Watches)
+	case cfg.Limits.Streams < 1:
+		return cfg, wording.Errorf("{--max-streams} %d: must be at least 1", cfg.Limits.Streams)
 	case cfg.Limits.RequestBytes < 1:
 		return cfg, wording.Errorf("{--max-request-bytes} %d: must be at least 1", cfg.Limits.RequestBytes)
 	case f.ZoneLabel != "" && !f.StatefulSet:

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/elements"
 	"github.com/musterhq/muster/server/internal/clientport/gateway"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
@@ -85,6 +86,9 @@ type requestBody struct {
 }
 
 func (r *recordBuilder) describeBody(encoded []byte) {
+	if elements.CheckBody(encoded) != nil { // the handler refuses it
+		return
+	}
 	var body requestBody
 	_ = json.NewDecoder(bytes.NewReader(encoded)).Decode(&body) // the handler refuses an invalid body
 	r.text("target", withoutCredentials(body.To))

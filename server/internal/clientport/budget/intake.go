@@ -13,6 +13,9 @@ import (
 const (
 	// callBytes is the memory that a request in flight needs besides its message, mostly for its goroutine.
 	callBytes = 16 << 10
+	// ElementBytes is the memory that an element of a request needs, such as an operation of a transaction: in the
+	// decoded request, in the state machine's copy of it, and in the response.
+	ElementBytes = 512
 	// connParts limits one connection to 1/connParts of the memory for receiving large requests.
 	connParts = 4
 	// maxReceiveTime is the time after which a request that is still being received counts as slow.
@@ -27,7 +30,8 @@ const (
 type Intake struct {
 	largeBytes, maxBytes int64
 	large                *Slots              // a slot is one byte
-	slow                 *semaphore.Weighted // the bytes of slow requests, which have returned their slots
+	slow                 *semaphore.Weighted // the bytes of slow requests, which have returned their slots; see also Grow
+	decoded              *Slots              // a slot is one byte; see ReserveElements
 
 	mu    sync.Mutex
 	total int64
@@ -44,15 +48,16 @@ type connIntake struct {
 func NewIntake(largeBytes, maxBytes int64) *Intake {
 	return &Intake{
 		largeBytes: largeBytes, maxBytes: maxBytes, conns: map[Conn]connIntake{},
-		large: &Slots{free: largeBytes}, slow: semaphore.NewWeighted(maxBytes / 2),
+		large: &Slots{free: largeBytes}, decoded: &Slots{free: largeBytes}, slow: semaphore.NewWeighted(maxBytes / 2),
 	}
 }
 
 // Inbound records the memory that one request holds in an [Intake]. The zero value holds none.
 type Inbound struct {
-	intake       *Intake
-	conn         Conn
-	bytes, large int64
+	intake *Intake
+	conn   Conn
+
+	bytes, large, grown, decoded int64
 }
 
 // Begin charges a new request's memory to the Intake. bytes is the message's size in memory, not counting reservations
@@ -68,6 +73,9 @@ func (r *Inbound) Begin(in *Intake, conn Conn, bytes int64) (ok bool) {
 	in.conns[conn] = c
 	return ok
 }
+
+// Begun reports whether [Inbound.Begin] has been called, and [Inbound.End] has not.
+func (r *Inbound) Begun() bool { return r.intake != nil }
 
 // Reserve waits for n bytes of memory in which to receive a large request, or returns ctx's error. Connections take
 // turns, and each connection's requests are served in order. Whether or not the request then arrives, the caller must
@@ -110,7 +118,32 @@ func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (receive
 	}, nil
 }
 
-// End frees the memory of a request that is finished. It does nothing if Begin was not called.
+// Grow takes n more bytes for a request that could not reserve its size in advance. It doesn't wait, and reports
+// whether the memory was available.
+func (r *Inbound) Grow(n int64) bool {
+	ok := r.intake.slow.TryAcquire(n)
+	if ok {
+		r.grown += n
+	}
+	return ok
+}
+
+// FewElements is the number of elements up to which a request need not call [Inbound.ReserveElements].
+const FewElements = Small / ElementBytes
+
+// ReserveElements waits for the memory into which a request with n elements is decoded, or returns ctx's error. The
+// request may hold a reservation from [Inbound.Reserve], but must not make one afterwards. This order, and separate
+// pools, rule out a deadlock.
+func (r *Inbound) ReserveElements(ctx context.Context, flow fair.Flow, n int) error {
+	pool, bytes := r.intake.decoded, min(int64(n)*ElementBytes, r.intake.largeBytes)
+	err := pool.wait(ctx, newSlotWaiter(flow, bytes, bytes), pool.queue.Add, 0)
+	if err == nil {
+		r.decoded = bytes
+	}
+	return err
+}
+
+// End frees the memory of a request that is finished. It resets r, and does nothing if r is zero.
 func (r *Inbound) End() {
 	in := r.intake
 	if in == nil {
@@ -118,6 +151,12 @@ func (r *Inbound) End() {
 	}
 	if r.large > 0 {
 		in.large.add(r.large)
+	}
+	if r.grown > 0 {
+		in.slow.Release(r.grown)
+	}
+	if r.decoded > 0 {
+		in.decoded.add(r.decoded)
 	}
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -127,10 +166,16 @@ func (r *Inbound) End() {
 	} else {
 		in.conns[r.conn] = c
 	}
+	*r = Inbound{}
 }
 
 // Waiting describes the large requests that wait for memory, except those queued behind their own connection's limit.
-func (in *Intake) Waiting() fair.Waiting { return in.large.Waiting() }
+func (in *Intake) Waiting() fair.Waiting {
+	if w := in.large.Waiting(); w.Requests > 0 {
+		return w
+	}
+	return in.decoded.Waiting()
+}
 
 // LargeBytes returns the memory budget for large requests.
 func (in *Intake) LargeBytes() int64 { return in.largeBytes }

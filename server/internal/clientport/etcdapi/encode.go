@@ -39,15 +39,6 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 // between 32 KiB and 1 MiB, and clears the whole buffer for each message.
 var messageBuffers = mem.NewTieredBufferPool(16<<10, 32<<10, 64<<10, 128<<10, 256<<10, 512<<10, 1<<20)
 
-// Unmarshal implements encoding.CodecV2.
-func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
-	if len(data) > 1 {
-		data = mem.BufferSlice{data.MaterializeToBuffer(messageBuffers)}
-		defer data.Free()
-	}
-	return c.CodecV2.Unmarshal(data, v)
-}
-
 // chunkBytes is the size of the buffers into which large messages are encoded.
 const chunkBytes = 32 << 10
 

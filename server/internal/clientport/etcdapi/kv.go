@@ -44,6 +44,9 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 		return nil, s.toGRPC(err)
 	}
 	if !route.ReadOnly(r) {
+		if err := s.checkRevisits(ctx, r); err != nil {
+			return nil, err
+		}
 		if returnsValues(r) {
 			return writeWithValues[*pb.TxnResponse](ctx, s.Server, r, kv.EncodeTxn, (*estimate).txn)
 		}
@@ -55,7 +58,11 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 		first := firstRange(r)
 		return s.fit(ctx, first.GetKey(), first.GetRangeEnd(), func(allowed int64) (_ int64, err error) {
 			resp, err = inTurn(ctx, func() (*pb.TxnResponse, error) { return s.cfg.Store.ReadTxnWithin(ctx, r, allowed) })
-			return neededBy(err)
+			needed, err := neededBy(err)
+			if needed > 0 && needed > s.responseLimit(r) {
+				return 0, s.responseTooLarge(needed)
+			}
+			return needed, err
 		})
 	})
 	if err != nil {

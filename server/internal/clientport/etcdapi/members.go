@@ -12,10 +12,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/elements"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -254,6 +257,9 @@ func sortMembers(st *cluster.Status, ms []*pb.Member) []*pb.Member {
 // each consists of http or https, a host and a port. It returns them sorted and
 // without duplicates. Unlike etcd, it does not accept Unix sockets.
 func parsePeerURLs(given []string) ([]string, error) {
+	if err := elements.CheckPeerURLs(given); err != nil {
+		return nil, status.Errorf(codes.InvalidArgument, "muster: %v", err)
+	}
 	var out []string
 	for _, g := range given {
 		u, err := url.Parse(strings.TrimSpace(g))

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -23,6 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 
@@ -314,11 +316,11 @@ func TestEstimateCountsTheLargerBranchAndEarlierPuts(t *testing.T) {
 		{ops{put("a")}, ops{get("a", "")}, 1},
 		{ops{get("a", ""), put("a")}, ops{get("a", ""), get("b", "")}, 2},
 		{ops{put("b"), get("a", ""), get("a", "b"), get("c", "\x00")}, nil, 3},
-		{ops{put("b"), get("b", ""), get("a", "c"), nest(get("a", "\x00"))}, nil, 3003},
-		{ops{nest(put("b")), get("b", "")}, nil, 1001},
+		{ops{put("b"), get("b", ""), get("a", "c"), nest(get("a", "\x00"))}, nil, 3003 + 3*int64(keyrange.KeyBytes)},
+		{ops{nest(put("b")), get("b", "")}, nil, 1001 + int64(keyrange.KeyBytes)},
 	} {
 		txn := &pb.TxnRequest{Success: c.success, Failure: c.failure}
-		e := estimate{measure: func(*pb.RangeRequest) int64 { return 1 }}
+		e := estimate{limit: math.MaxInt64, measure: func(*pb.RangeRequest) int64 { return 1 }}
 		if got := e.txn(txn); got != c.want || returnsValues(txn) != (c.want > 0) {
 			t.Errorf("case %d: %d bytes, want %d; returnsValues: %v", i, got, c.want, returnsValues(txn))
 		}

@@ -170,7 +170,8 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 		api.SetCaughtUp()
 	}
 	// Stop must wait for the handlers, because the store is closed next.
-	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(Refuse), grpc.WaitForHandlers(true))...)
+	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(Refuse), grpc.StreamInterceptor(api.ReceiveStream),
+		grpc.ChainStreamInterceptor(api.LimitStreams), grpc.WaitForHandlers(true))...)
 	api.Register(srv)
 	r := &rig{node: n, lis: listener.ListenInMemory(1 << 20), tempDir: tempDir, api: api, srv: srv, tokens: cfg.Auth.Tokens}
 	done := make(chan struct{})

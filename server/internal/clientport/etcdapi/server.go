@@ -132,6 +132,11 @@ type Config struct {
 	Auth            Authentication
 	// MaxTxnOps limits the operations of a transaction. The default is [kv.MaxTxnOps].
 	MaxTxnOps int
+	// MaxWatches limits the watches of all streams together. The default is [DefaultMaxWatches].
+	MaxWatches int
+	// MaxStreams limits the open streams, and the calls that wait for a lock or an election. The default is
+	// [DefaultMaxStreams].
+	MaxStreams int
 	// Budget is the memory for responses. The default has [budget.DefaultLimit] bytes.
 	Budget *budget.Budget
 	// Intake is the memory budget for incoming requests. The default has [budget.DefaultLimit] bytes and never refuses
@@ -189,7 +194,9 @@ type Server struct {
 
 	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists
 
-	codec        codec
+	watchCount, streamCount *budget.Count
+	limitLines              rate.Sometimes // see limitReached
+
 	recorder     *top.Recorder
 	refusals     atomic.Uint64 // see overloaded
 	refusedAt    atomic.Int64  // in Unix nanoseconds
@@ -213,6 +220,8 @@ func New(cfg Config) *Server {
 	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, DefaultProgressInterval), minProgressInterval)
 	cfg.ElectionTimeout = cmp.Or(cfg.ElectionTimeout, time.Second)
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps)
+	cfg.MaxWatches = cmp.Or(cfg.MaxWatches, DefaultMaxWatches)
+	cfg.MaxStreams = cmp.Or(cfg.MaxStreams, DefaultMaxStreams)
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	if cfg.Intake == nil {
 		cfg.Intake = budget.NewIntake(budget.DefaultLimit, math.MaxInt64)
@@ -232,7 +241,8 @@ func New(cfg Config) *Server {
 		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
 		passwords:      newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
 		scans: budget.NewProcessors(), repairs: rate.NewLimiter(1, 1),
-		codec: newCodec(), refusalLines: rate.Sometimes{Interval: time.Second},
+		refusalLines: rate.Sometimes{Interval: time.Second}, limitLines: rate.Sometimes{Interval: 10 * time.Second},
+		watchCount: budget.NewCount(cfg.MaxWatches), streamCount: budget.NewCount(cfg.MaxStreams),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
 	}
@@ -247,7 +257,7 @@ func (s *Server) Options() []grpc.ServerOption {
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.StaticStreamWindowSize(int32(s.streamWindow())),
 		grpc.StaticConnWindowSize(connWindow),
-		grpc.ForceServerCodecV2(s.codec),
+		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(s.MaxMessageBytes()),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
@@ -261,11 +271,11 @@ func (s *Server) MaxMessageBytes() int { return s.cfg.MaxRequestBytes + overhead
 
 // Register adds the services to a gRPC server made with [Server.Options] and [Refuse].
 func (s *Server) Register(r grpc.ServiceRegistrar) {
-	r.RegisterService(s.withIntake(pb.KV_ServiceDesc), &kvService{Server: s})
-	r.RegisterService(s.withIntake(pb.Lease_ServiceDesc), &leaseService{Server: s})
-	r.RegisterService(s.withIntake(pb.Auth_ServiceDesc), &authService{Server: s})
-	r.RegisterService(s.withIntake(pb.Cluster_ServiceDesc), &clusterService{Server: s})
-	r.RegisterService(s.withIntake(pb.Maintenance_ServiceDesc), &maintenanceService{Server: s})
+	r.RegisterService(s.withIntake(pb.KV_ServiceDesc, briefCall), &kvService{Server: s})
+	r.RegisterService(s.withIntake(pb.Lease_ServiceDesc, briefCall), &leaseService{Server: s})
+	r.RegisterService(s.withIntake(pb.Auth_ServiceDesc, briefCall), &authService{Server: s})
+	r.RegisterService(s.withIntake(pb.Cluster_ServiceDesc, briefCall), &clusterService{Server: s})
+	r.RegisterService(s.withIntake(pb.Maintenance_ServiceDesc, briefCall), &maintenanceService{Server: s})
 	pb.RegisterWatchServer(r, &watchService{Server: s})
 }
 

@@ -43,12 +43,14 @@ func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb
 	ws := &watchStream{
 		Server: s.Server, stream: stream, source: s.cfg.Store.NewWatches(),
 		watches: map[int64]*watch{}, compacted: map[int64]bool{}, requests: make(chan *pb.WatchRequest),
+		host: s.hostOf(stream.Context()),
 	}
 	defer ws.source.Close()
 	defer func() {
 		for id := range ws.watches {
 			ws.forget(id)
 		}
+		ws.releaseWatches(ws.counted)
 	}()
 	ws.permission = permission{server: s.Server, may: ws.mayContinue}
 	sendUncompressed(stream.Context())
@@ -69,6 +71,9 @@ type watchStream struct {
 	permission permission
 	requests   chan *pb.WatchRequest // closed after receiveErr is set
 	receiveErr error
+
+	host    string // of the client
+	counted int    // toward Config.MaxWatches; a watch in compacted still counts once
 
 	scan     *call         // takes turns for a processor while the stream is far behind; nil before the first watch
 	pollTime time.Duration // of the last poll, if it took long and left events; otherwise 0
@@ -94,6 +99,7 @@ type watch struct {
 	wanted   int64      // bytes that were last requested for its next revision, or 0
 	reached  int64      // the revision of its last event, or the one before its start
 	held     *top.Holding
+	extra    int // how many more times than once it counts toward Config.MaxWatches
 	fragment bool
 	notify   bool // send progress notifications
 	idle     bool // no events were sent since the last tick
@@ -185,6 +191,7 @@ func (ws *watchStream) cancel(id int64) error {
 		return nil
 	}
 	ws.forget(id)
+	ws.releaseWatches(1)
 	delete(ws.compacted, id)
 	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(0), WatchId: id, Canceled: true})
 }
@@ -193,6 +200,7 @@ func (ws *watchStream) cancel(id int64) error {
 func (ws *watchStream) forget(id int64) {
 	if w := ws.watches[id]; w != nil {
 		w.held.Release()
+		ws.releaseWatches(w.extra)
 		delete(ws.watches, id)
 	}
 }

@@ -20,7 +20,11 @@ import (
 // create handles a request to create a watch. It sends a response even if the watch is refused.
 func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) error {
 	spec := watchSpec(r)
-	if err := ws.refusalOf(ctx, r, spec); err != nil {
+	counts, err := 0, ws.refusalOf(ctx, r, spec)
+	if err == nil {
+		counts, err = ws.takeWatch(spec.Key, spec.End)
+	}
+	if err != nil {
 		// Clients give a refused watch up for good, but may retry after the stream has ended. Only etcd's Go client is
 		// known to resume the stream's other watches too.
 		mayEnd := len(ws.watches) == 0 || IsGoClient(ctx) || ctx.Err() != nil
@@ -51,7 +55,8 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	}
 	if ws.memory.account == nil {
 		ws.memory.account = ws.Account(ctx, budget.Watch, spec.Key, spec.End)
-		ws.scan = ws.newCall(ctx, r)
+		// The call outlives this watch, so it must not keep the whole request.
+		ws.scan = ws.newCall(ctx, &pb.WatchCreateRequest{Key: bytes.Clone(spec.Key[:min(len(spec.Key), watchKeyBytes)])})
 		ws.scan.user = ws.User(ctx)
 	}
 	keys := top.Action{Method: ws.scan.counted.method}
@@ -60,6 +65,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		held: ws.recorder.Hold(top.Client{User: ws.scan.user, Host: ws.scan.counted.host}, keys, top.Watches),
 		id:   encodeWatchID(id), key: spec.Key, end: spec.End, prefix: prefixOf(spec.Key, spec.End),
 		fragment: r.Fragment, notify: r.ProgressNotify, idle: r.ProgressNotify, reached: cmp.Or(spec.From, rev+1) - 1,
+		extra: counts - 1,
 	}
 	if r.ProgressNotify {
 		ws.scheduleNotify()

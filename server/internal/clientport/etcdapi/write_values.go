@@ -2,12 +2,10 @@ package etcdapi
 
 import (
 	"context"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
@@ -26,7 +24,7 @@ func writeWithValues[Resp response, Req any](
 	// would cost 10% more CPU time.
 	var unmeasured int64
 	defer func() { s.cfg.Budget.EndUnmeasured(unmeasured) }()
-	e := estimate{measure: func(r *pb.RangeRequest) int64 {
+	e := estimate{limit: s.responseLimit(r), measure: func(r *pb.RangeRequest) int64 {
 		if oneKey := int64(s.cfg.MaxRequestBytes); len(r.GetRangeEnd()) == 0 && s.cfg.Budget.StartUnmeasured(oneKey) {
 			unmeasured += oneKey
 			return 0
@@ -34,7 +32,9 @@ func writeWithValues[Resp response, Req any](
 		return s.measureFor(ctx, c, r)
 	}}
 	var held *budget.Reservation
-	if n := size(&e, r); n > budget.Small {
+	if n := size(&e, r); n > e.limit {
+		err = s.responseTooLarge(n)
+	} else if n > budget.Small {
 		held, err = s.Account(ctx, budget.Unary, e.key, e.end).Reserve(ctx, n)
 	}
 	if err != nil {
@@ -67,34 +67,33 @@ func (s *Server) measureFor(ctx context.Context, c kv.Caller, r *pb.RangeRequest
 // estimate predicts the size in bytes of a write's response from the store's current content.
 type estimate struct {
 	measure func(*pb.RangeRequest) int64
+	limit   int64 // once the estimate exceeds it, no further ranges are measured
 
 	largest  int64
 	key, end []byte // of the largest range
 }
 
-func (e *estimate) txn(t *pb.TxnRequest) int64 { return e.largerBranch(t, nil) }
-
-// largerBranch estimates the response size of both branches of t, and returns the larger. The earlier slice holds the
-// puts that enclosing transactions execute before t.
-func (e *estimate) largerBranch(t *pb.TxnRequest, earlier []*pb.PutRequest) int64 {
-	return max(e.branch(t.GetSuccess(), earlier), e.branch(t.GetFailure(), earlier))
+func (e *estimate) txn(t *pb.TxnRequest) int64 {
+	success, failure := t.GetSuccess(), t.GetFailure()
+	return max(e.branch(success, &earlierPuts{ops: success}, 0), e.branch(failure, &earlierPuts{ops: failure}, 0))
 }
 
-func (e *estimate) branch(ops []*pb.RequestOp, earlier []*pb.PutRequest) (n int64) {
-	earlier = slices.Clip(earlier)
-	for i, op := range ops {
+// branch returns n plus the size of the responses to ops. For a nested transaction it adds the larger branch.
+func (e *estimate) branch(ops []*pb.RequestOp, earlier *earlierPuts, n int64) int64 {
+	for _, op := range ops {
+		if n > e.limit {
+			break
+		}
 		switch o := op.GetRequest().(type) {
 		case *pb.RequestOp_RequestRange:
-			n += e.read(o.RequestRange) + putInto(o.RequestRange, earlier)
+			n += e.read(o.RequestRange) + earlier.bytesFor(o.RequestRange)
 		case *pb.RequestOp_RequestPut:
 			n += e.put(o.RequestPut)
+			earlier.add(o.RequestPut)
 		case *pb.RequestOp_RequestDeleteRange:
 			n += e.delete(o.RequestDeleteRange)
 		case *pb.RequestOp_RequestTxn:
-			n += e.largerBranch(o.RequestTxn, earlier)
-		}
-		if i < len(ops)-1 {
-			earlier = appendPuts(earlier, op)
+			n = max(e.branch(o.RequestTxn.GetSuccess(), earlier, n), e.branch(o.RequestTxn.GetFailure(), earlier, n))
 		}
 	}
 	return n
@@ -121,29 +120,6 @@ func (e *estimate) read(r *pb.RangeRequest) int64 {
 	n := e.measure(r)
 	if n >= e.largest {
 		e.largest, e.key, e.end = n, r.GetKey(), r.GetRangeEnd()
-	}
-	return n
-}
-
-// appendPuts appends the puts that op may execute.
-func appendPuts(puts []*pb.PutRequest, op *pb.RequestOp) []*pb.PutRequest {
-	if p := op.GetRequestPut(); p != nil {
-		return append(puts, p)
-	}
-	t := op.GetRequestTxn()
-	for _, nested := range slices.Concat(t.GetSuccess(), t.GetFailure()) {
-		puts = appendPuts(puts, nested)
-	}
-	return puts
-}
-
-// putInto returns the total size of the keys and values that the puts write into r's key range.
-func putInto(r *pb.RangeRequest, puts []*pb.PutRequest) (n int64) {
-	span := keyrange.Of(r.GetKey(), r.GetRangeEnd())
-	for _, p := range puts {
-		if span.Contains(p.GetKey()) {
-			n += int64(len(p.GetKey()) + len(p.GetValue()))
-		}
 	}
 	return n
 }

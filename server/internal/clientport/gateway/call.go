@@ -87,15 +87,17 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 	_, webSocket := w.(*messageWriter)
 	out := &callWriter{ResponseWriter: w, call: c, http1: r.ProtoMajor == 1 && !webSocket}
 	out.conn, _ = r.Context().Value(http.LocalAddrContextKey).(observable)
-	r = r.WithContext(context.WithValue(r.Context(), callContextKey{}, c))
-	if !webSocket && !IsStream(r.URL.Path) {
-		body := &largeBody{ReadCloser: r.Body, request: r, slots: g.decoders}
-		if out.http1 { // in package http's HTTP/2, unread bodies would block the other requests of their connection
-			body.intake, body.size = g.intake, g.maxMessage/jsonPerByte
-		}
-		defer body.end()
-		r.Body = body
+	ctx, cancel := context.WithCancelCause(context.WithValue(r.Context(), callContextKey{}, c))
+	defer cancel(nil)
+	r = r.WithContext(ctx)
+	body := &largeBody{ReadCloser: r.Body, request: r, slots: g.decoders, intake: g.intake, stream: IsStream(r.URL.Path), cancel: cancel}
+	if r.ProtoMajor == 1 { // in package http's HTTP/2, unread bodies would block the other requests of their connection
+		body.size = g.maxMessage / jsonPerByte
 	}
+	if !body.stream { // another goroutine reads a stream, and may outlive this call
+		defer body.end()
+	}
+	r.Body = body
 	g.json.ServeHTTP(out, r)
 }
 

@@ -35,13 +35,23 @@ type Gateway struct {
 	sockets  sync.WaitGroup // open WebSockets; none is added when stopping
 }
 
-// New returns a gateway to the gRPC server behind conn. maxMessage is that server's message size limit in bytes. Large
-// requests must first reserve memory from the given [budget.Intake].
-func New(conn *grpc.ClientConn, maxMessage int, intake *budget.Intake) *Gateway {
-	g := &Gateway{maxMessage: jsonPerByte * int64(maxMessage), decoders: budget.NewSlots(goruntime.GOMAXPROCS(0)), intake: intake}
+// Limits are the gRPC server's limits on one message. The gateway applies them before it decodes the JSON.
+type Limits struct {
+	MessageBytes int // in protobuf
+	Elements     int // see package elements
+	// ElementsError returns the gRPC error for a request that package elements has refused with err.
+	ElementsError func(req any, err error) error
+}
+
+// New returns a gateway to the gRPC server behind conn. Large requests must first reserve memory from the given
+// [budget.Intake].
+func New(conn *grpc.ClientConn, limits Limits, intake *budget.Intake) *Gateway {
+	g := &Gateway{maxMessage: jsonPerByte * int64(limits.MessageBytes), decoders: budget.NewSlots(goruntime.GOMAXPROCS(0)), intake: intake}
 	g.closed, g.close = context.WithCancel(context.Background())
 	mux := runtime.NewServeMux(
-		runtime.WithMarshalerOption(runtime.MIMEWildcard, limited{marshaler(), g.maxMessage}),
+		runtime.WithMarshalerOption(runtime.MIMEWildcard, limited{marshaler(), limits}),
+		runtime.WithErrorHandler(writeError),
+		runtime.WithStreamErrorHandler(streamError),
 		runtime.WithMetadata(callMetadata),
 		runtime.WithForwardResponseOption(beforeMessage),
 	)
@@ -63,10 +73,7 @@ func New(conn *grpc.ClientConn, maxMessage int, intake *budget.Intake) *Gateway 
 var jsonOptions = protojson.MarshalOptions{UseProtoNames: true}
 
 func marshaler() runtime.Marshaler {
-	return &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
-		MarshalOptions:   jsonOptions,
-		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-	}}
+	return &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{MarshalOptions: jsonOptions}}
 }
 
 // ServeHTTP implements http.Handler.

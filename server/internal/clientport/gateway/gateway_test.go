@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"regexp"
@@ -16,6 +17,8 @@ import (
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -59,7 +62,7 @@ func echoing(t *testing.T) (addr string) {
 	pb.RegisterWatchServer(api, echo{})
 	ended := make(chan error)
 	go func() { ended <- api.Serve(in.Listener) }()
-	g := New(in.Conn, echoLimit/jsonPerByte, nil)
+	g := New(in.Conn, testLimits(echoLimit), budget.NewIntake(1<<20, math.MaxInt64))
 	s := http.Server{Handler: g}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

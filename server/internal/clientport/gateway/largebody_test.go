@@ -25,7 +25,7 @@ func TestLargeBodiesTakeTurnsButDoNotWaitForASlowOne(t *testing.T) {
 			start := strings.NewReader(`{"value":"` + strings.Repeat("A", bytes))
 			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/put", io.MultiReader(start, end))
 			began, put := time.Now(), &pb.PutRequest{}
-			err := limited{marshaler(), 1 << 20}.NewDecoder(&largeBody{ReadCloser: r.Body, request: r, slots: slots}).Decode(put)
+			err := limited{marshaler(), testLimits(1 << 20)}.NewDecoder(&largeBody{ReadCloser: r.Body, request: r, slots: slots, intake: ample()}).Decode(put)
 			if err != nil || len(put.Value) != bytes/4*3 {
 				t.Errorf("got %d bytes, %v", len(put.Value), err)
 			}
@@ -53,7 +53,7 @@ func TestStalledBodyDoesNotKeepTheMemory(t *testing.T) {
 			r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/v3/kv/put", io.MultiReader(start, end))
 			body := &largeBody{ReadCloser: r.Body, request: r, slots: slots, intake: intake, size: 1 << 20}
 			defer body.end()
-			return limited{marshaler(), 1 << 20}.NewDecoder(body).Decode(&pb.PutRequest{})
+			return limited{marshaler(), testLimits(1 << 20)}.NewDecoder(body).Decode(&pb.PutRequest{})
 		}
 		never, sender := io.Pipe()
 		defer sender.Close()
@@ -65,6 +65,8 @@ func TestStalledBodyDoesNotKeepTheMemory(t *testing.T) {
 		}
 	})
 }
+
+func ample() *budget.Intake { return budget.NewIntake(1<<30, math.MaxInt64) }
 
 // ownConn is the local address of a connection with one request.
 type ownConn struct {
@@ -86,7 +88,7 @@ func TestSteadySlowBodyDoesNotKeepItsSlot(t *testing.T) {
 		large := func() io.Reader { return strings.NewReader(`{"value":"` + strings.Repeat("A", 500_000) + `"}`) }
 		decode := func(body io.Reader) {
 			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/put", body)
-			decoder := limited{marshaler(), 1 << 20}.NewDecoder(&largeBody{ReadCloser: r.Body, request: r, slots: slots})
+			decoder := limited{marshaler(), testLimits(1 << 20)}.NewDecoder(&largeBody{ReadCloser: r.Body, request: r, slots: slots, intake: ample()})
 			if err := decoder.Decode(&pb.PutRequest{}); err != nil {
 				t.Error(err)
 			}

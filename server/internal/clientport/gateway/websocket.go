@@ -13,6 +13,8 @@ import (
 
 	"github.com/coder/websocket"
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/musterhq/muster/internal/elements"
 )
 
 // IsStream reports whether path names a method that takes a stream of requests rather than a single request.
@@ -107,7 +109,7 @@ func (g *Gateway) closeReason(invalid *error) (websocket.StatusCode, string) {
 	if invalid != nil {
 		const maxBytes = 123 // RFC 6455, section 5.5
 		code, reason := websocket.StatusInvalidFramePayloadData, (*invalid).Error()
-		if errors.As(*invalid, new(tooLongError)) {
+		if errors.As(*invalid, new(tooLongError)) || errors.Is(*invalid, elements.ErrLimit) {
 			code = websocket.StatusMessageTooBig // package websocket sends the same code if it detects this first
 		}
 		return code, strings.ToValidUTF8(reason[:min(len(reason), maxBytes)], "")
