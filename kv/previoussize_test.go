@@ -127,3 +127,29 @@ func TestReplyTooLarge(t *testing.T) {
 		}))
 	}
 }
+
+// TestDroppedResponseChangesTheSame: the limit on responses may differ between members, and earlier releases have none.
+func TestDroppedResponseChangesTheSame(t *testing.T) {
+	value := strings.Repeat("v", 1<<20)
+	ops := []*pb.RequestOp{putOp("large", value)}
+	for range 6 {
+		ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("large")}}})
+	}
+	remove := deleteOp("k/100", "k/120")
+	remove.GetRequestDeleteRange().PrevKv = true
+	var after []string
+	for limit, want := range map[int64]error{5 << 20: ErrResponseDropped, 7 << 20: nil} {
+		d := newDriverWithKeys(t, vfs.NewMem())
+		d.applier().limits.responseBytes = limit
+		res, err := d.applyRaw(encode(t, &pb.TxnRequest{Success: append(ops, remove, putOp("last", "v"))}))
+		must(t, err)
+		if got := res[0].(Reply).Err; !errors.Is(got, want) {
+			t.Errorf("limit %d: got %v, want %v", limit, got, want)
+		}
+		after = append(after, describe(t, d.Store))
+		must(t, d.Close())
+	}
+	if after[0] != after[1] {
+		t.Errorf("members have\n%.1000s\n%.1000s", after[0], after[1])
+	}
+}

@@ -455,3 +455,35 @@ func TestPutTimeoutStartsAfterTheValueIsRead(t *testing.T) {
 		}
 	})
 }
+
+// endless repeats its text for ever.
+type endless struct {
+	text string
+	read int
+}
+
+func (e *endless) Read(b []byte) (int, error) {
+	for i := range b {
+		b[i] = e.text[(e.read+i)%len(e.text)]
+	}
+	e.read += len(b)
+	return len(b), nil
+}
+
+func TestEndlessInputIsRefused(t *testing.T) {
+	for _, c := range []struct{ args, input, limit string }{
+		{"put k", "v", "32 MiB"},
+		{"txn", "v", "32 MiB"},
+		{"txn", "\xff\xfe", "32 MiB"},
+		{"txn", "ver(\"k\") = \"1\"\n", "500000 lines"},
+		{"user add u --interactive=false", "p", "1 MiB"},
+		{"token add -", "t", "1 MiB"},
+	} {
+		var stderr bytes.Buffer
+		p := &cmdline.Process{In: &endless{text: c.input}, Out: io.Discard, Err: &stderr, Env: environment(nil)}
+		code := run(p, append(strings.Fields(c.args), "--endpoint", nobody(t)))
+		if code != cmdline.ExitUsage || !strings.Contains(stderr.String(), c.limit) {
+			t.Errorf("%s: exit %d, %.300s", c.args, code, &stderr)
+		}
+	}
+}

@@ -27,7 +27,7 @@ func commandTree(cmd *cobra.Command) []*cobra.Command {
 var (
 	// counts matches the flags whose numbers have no unit.
 	counts = regexp.MustCompile(`^(expect|store-format|port|members|keys|limit|after|at-position|bcrypt-cost|max-txn-ops|max-concurrent-streams|` +
-		`distributed-tracing-sampling-rate)$|\brev(ision)?\b`)
+		`max-streams|max-watches|distributed-tracing-sampling-rate)$|\brev(ision)?\b`)
 	// mentionsUnit matches the name or the help of a flag that probably takes a size or a duration.
 	mentionsUnit = regexp.MustCompile(`^\S*(bytes|size|ttl|time|timeout|interval|period) |` +
 		`how long|how often|time between|seconds|^\S+ (maximum )?size of`)

@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -29,13 +30,14 @@ type smallMember struct {
 	kv   pb.KVClient
 }
 
-// startSmall starts a smallMember. At the end of the test, the member must still take writes, and must never have used
+// startSmall starts a smallMember. At the end of the test, the member must still run, and must never have used
 // more than 512 MiB.
 func startSmall(t *testing.T, flags ...string) smallMember {
 	t.Helper()
 	depth.NoRace(t)
 	m := newMember(t, "n1", "--single", "--cache-bytes=64MiB", "--response-memory-bytes=128MiB", "--max-response-bytes=256MiB",
 		"--max-watches=131072", "--max-streams=4096")
+	m.Flags = append(m.Flags, "--election-timeout=10s") // this lengthens the timeout of requests, for a busy machine
 	m.Env = []string{"GOMEMLIMIT=384MiB"}
 	m.start(flags...)
 	ready(t, m)
@@ -46,10 +48,8 @@ func startSmall(t *testing.T, flags ...string) smallMember {
 	s := smallMember{m, conn, pb.NewKVClient(conn)}
 	t.Cleanup(func() {
 		defer conn.Close()
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		defer cancel()
-		if _, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}); err != nil && !m.Running() {
-			t.Errorf("the member has ended: %v", err)
+		if err := m.Alive(); err != nil {
+			t.Error(err)
 		}
 		if peak := s.peakMiB(); peak > 512 {
 			t.Errorf("the member has used %d MiB", peak)
@@ -119,7 +119,7 @@ func (m smallMember) socket(path, message string) func(context.Context) error {
 		defer writing.Wait()
 		writing.Go(func() { _ = conn.Write(ctx, websocket.MessageText, []byte(message)) }) // the member may stop reading
 		_, text, err := conn.Read(ctx)
-		return fmt.Errorf("%s: %w", text, err)
+		return errors.Join(errors.New(string(text)), err)
 	}
 }
 
@@ -287,7 +287,7 @@ func TestWatchesAndStreamsInASmallMember(t *testing.T) {
 			}
 			for range batch {
 				if resp, err := last.Recv(); err != nil || resp.Canceled {
-					return fmt.Errorf("%s: %w", resp.GetCancelReason(), err)
+					return errors.Join(errors.New(resp.GetCancelReason()), err)
 				}
 			}
 		}

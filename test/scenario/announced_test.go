@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -118,4 +119,44 @@ func TestTransferToStandby(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestLargeChangesAreRefused: the leader validates a change on its event loop, and every member stores it.
+func TestLargeChangesAreRefused(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := mustertest.New(t, mustertest.Options{})
+		c.Start()
+		c.Ready(ctx)
+		refused := func(text string, err error) {
+			t.Helper()
+			if !errors.Is(err, muster.ErrRefused) || !strings.Contains(err.Error(), text) {
+				t.Errorf("got %.200v, want a refusal with %q", err, text)
+			}
+		}
+		var urls []string
+		for i := range 50_000 {
+			urls = append(urls, fmt.Sprintf("http://new%d:2380", i))
+		}
+		leader := c.Leader(ctx)
+		a, err := leader.Announce(ctx, urls[1000:1032], true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"n1", "n2", "n3"} {
+			m := c.Member(name)
+			_, err := m.Announce(ctx, urls, true)
+			refused("at most 32 peer URLs", err)
+			refused("at most 32 peer URLs", m.Readdress(ctx, a.ID, urls))
+			refused("512 bytes", m.Readdress(ctx, a.ID, []string{"http://" + strings.Repeat("a", 600) + ":1"}))
+			refused("16384 bytes", m.SetPolicy(ctx, map[string]string{"voter-zones": strings.Join(urls, ",")}, ""))
+		}
+		for i := range 255 {
+			if _, err := leader.Announce(ctx, urls[i:i+1], true); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, err = leader.Announce(ctx, urls[255:256], true)
+		refused("256 members", err)
+	})
 }

@@ -324,3 +324,15 @@ func TestBallots(t *testing.T) {
 		}
 	}
 }
+
+// TestElementsOfARequestAreLimited: each step takes three bytes in the frame, and hundreds in memory.
+func TestElementsOfARequestAreLimited(t *testing.T) {
+	frame := AppendFrame(nil, KindRequest, []byte(`{"change":{"steps":[`+strings.Repeat("{},", MaxElements)+`{}]}}`))
+	var req Request
+	if err := ReadJSON(bytes.NewReader(frame), KindRequest, &req); !errors.Is(err, ErrCorruptFrame) || req.Change != nil {
+		t.Errorf("got %v; decoded: %v", err, req.Change != nil)
+	}
+	if (Change{Steps: make([]Step, maxSteps+1)}).CheckSize() == nil {
+		t.Error("a change with too many steps is accepted")
+	}
+}

@@ -47,6 +47,8 @@ Each pattern must match all that muster accepts, so that no running release is r
   "log-format" (list `(?-i)text|json` "text or json")
   "log-level" (list `(debug|info|warn|error)([-+][0-9]+)?` "debug, info, warn or error")
   "max-txn-ops" (list `\+?(0[box])?[0_]*[1-9a-f][0-9a-f_]*` "a number above 0")
+  "max-streams" (list `\+?(0[box])?[0_]*[1-9a-f][0-9a-f_]*` "a number above 0")
+  "max-watches" (list `\+?(0[box])?[0_]*[1-9a-f][0-9a-f_]*` "a number above 0")
   "metrics" (list `(?-i)|basic|extensive` "basic or extensive")
   "store-format" (list `0?[012]` "1 or 2")
   "tls-max-version" (list `|TLS1\.[23]` "TLS1.2 or TLS1.3")

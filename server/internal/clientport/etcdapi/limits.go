@@ -21,8 +21,8 @@ import (
 // This file has the limits on one request, and on what clients keep open. A test compares them with the table in
 // docs/reference/limits.md.
 const (
-	// minMaxElements is the limit on the elements of a request, unless Config.MaxTxnOps needs a higher one. It admits
-	// the largest transaction of two levels that etcd admits by default.
+	// minMaxElements is the limit on the elements of a request, unless Config.MaxTxnOps or Config.MaxRequestBytes is
+	// raised. It admits the largest transaction of two levels that etcd admits by default.
 	minMaxElements = 32 << 10
 	// txnLists is the number of lists in a transaction, each of which may have Config.MaxTxnOps entries.
 	txnLists = 3
@@ -51,7 +51,8 @@ const (
 
 // MaxElements returns the limit on the elements of a request: the entries of all its lists.
 func (s *Server) MaxElements() int {
-	return max(minMaxElements, elementsPerTxnOp*min(s.cfg.MaxTxnOps, s.MaxMessageBytes()))
+	forBytes := s.cfg.MaxRequestBytes / (DefaultMaxRequestBytes / minMaxElements)
+	return max(minMaxElements, forBytes, elementsPerTxnOp*min(s.cfg.MaxTxnOps, s.MaxMessageBytes()))
 }
 
 // ElementsError returns the gRPC error for a request that package elements has refused with err. Its code must not be
@@ -64,7 +65,7 @@ func (s *Server) ElementsError(req any, err error) error {
 	if tooMany.Outermost/txnLists > s.cfg.MaxTxnOps { // etcd refuses it too, and clients know its error
 		return rpctypes.ErrGRPCTooManyOps
 	}
-	return status.Error(codes.InvalidArgument, wording.Sprintf("muster: %v: split the transaction, or raise {--max-txn-ops}", err))
+	return status.Error(codes.InvalidArgument, wording.Sprintf("muster: %v: split the transaction, or raise {--max-request-bytes}", err))
 }
 
 // LimitStreams is an interceptor that refuses streams beyond [Config.MaxStreams].

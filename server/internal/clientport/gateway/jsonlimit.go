@@ -65,15 +65,16 @@ func (d *decoder) Decode(v any) error {
 	if err == nil || err == io.EOF {
 		return err
 	}
+	socket, _ := d.body.ReadCloser.(*socketBody)
 	switch {
 	case errors.Is(err, elements.ErrLimit):
 		d.refuse(d.limits.ElementsError(v, err))
 	case errors.Is(err, errNoMemory):
 		d.refuse(rpctypes.ErrGRPCRequestTooManyRequests)
-	case errors.As(err, new(tooLongError)) && d.body.stream:
+	case errors.As(err, new(tooLongError)) && d.body.stream && socket == nil: // a WebSocket has a close code for it
 		d.refuse(status.Error(codes.InvalidArgument, err.Error()))
 	}
-	if socket, ok := d.body.ReadCloser.(*socketBody); ok && socket.invalid != nil {
+	if socket != nil && socket.invalid != nil {
 		socket.invalid(err) // the generated code stops reading without an error for the client
 	}
 	return err
