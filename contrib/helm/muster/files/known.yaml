@@ -11,6 +11,7 @@ values:
 # The flags of muster serve, except those for backups, and their types.
 flags:
   advertise: string
+  allow-unauthenticated: bool
   audit-log: string
   audit-reads: bool
   auth-token: string
@@ -59,7 +60,9 @@ flags:
   max-concurrent-streams: uint32
   max-request-bytes: size
   max-response-bytes: size
+  max-streams: int
   max-txn-ops: int
+  max-watches: int
   metrics: string
   name: string
   no-data-comparison: bool
