@@ -188,14 +188,14 @@ func TestReleasedDirectoryWithQuotas(t *testing.T) {
 	for _, release := range releasesWith(t, "quotas.tar.gz") {
 		files, m := unpacked(t, release, "quotas.tar.gz"), newMember(t, "n1")
 		m.Dir = filepath.Join(files, "n1")
-		m.start()
+		target := filepath.Join(files, "target")
+		m.start("--backup-allow", target) // the directory names another target
 		expectReleasedQuotas(t, m)
 		before := m.backupRecord()
 		if len(before.Holds) != 1 || before.Holds[0].Name != "early" || before.Settings.Grace != "48h" {
 			t.Errorf("%s: the backups have the record %+v", release, before)
 		}
 
-		target := filepath.Join(files, "target")
 		m.command("backup", "set", "--to", target)
 		m.command("backup", "now")
 		putAndShip(t, m, dial(t, m), "/today/", 0)
