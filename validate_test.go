@@ -116,7 +116,7 @@ var alwaysValid = []string{
 	"Policy.DeadAfter", "Policy.RemoveAfter", "Policy.JoinExpiry", // negative means never
 	"Policy.AllVote", "Policy.ListedOnly", "PeerTLS.SharedAuthority", "PeerTLS.Rolling", "PeerTLS.PlainPeers",
 	"TokenSource", "FoundAtOnce", "Internal",
-	"KeepClusterName", "AdoptClusterName", "Readvertise",
+	"KeepClusterName", "AdoptClusterName", "Readvertise", "AllowUnauthenticated",
 	"DiskSpace", "Confidential", "Answer", "PeerHTTP", "OnLogSync", "OnRoundTrip", "OnEvent",
 }
 

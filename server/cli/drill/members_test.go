@@ -58,6 +58,7 @@ func (r *run) found(n int) {
 			r.WaitReady(m.Host)
 		}
 	}
+	r.founded.Store(true)
 	if err := r.age(); err != nil {
 		r.fail("before the first episode: %v", err)
 	}
@@ -72,7 +73,7 @@ func (r *run) found(n int) {
 
 func (r *run) addMember(h *servertest.Host, joinOnly bool) *member {
 	m := &member{Host: h, run: r, joinOnly: joinOnly}
-	h.SmallBuffers = r.options.smallBuffers
+	h.SmallBuffers, h.AsTCP = r.options.smallBuffers, r.options.checkedPorts
 	h.SetLatency(r.options.latency)
 	h.SetSyncDelay(r.options.sync)
 	h.SetDescriptorLimit(r.options.descriptors)
@@ -109,6 +110,10 @@ func (m *member) supervise() {
 			continue
 		}
 		cfg, cfgErr := m.config()
+		// After its restart, a member without a token has open ports, as in a cluster that an earlier release has founded.
+		if m.run.options.token == "" && !m.run.founded.Load() {
+			cfg.Node.AllowUnauthenticated = true
+		}
 		cfg.Node.MaxPendingBytes = m.run.options.queueBytes
 		cfg.Node.OnEvent = func(e event.Event) {
 			m.run.degraded.note(m.Name, e)

@@ -35,6 +35,7 @@ type run struct {
 	options  options
 	regions  regions
 	founders int
+	founded  atomic.Bool
 	lastOpen int64 // the last revision before authentication was enabled
 	history  *clientHistory
 	root     *caller

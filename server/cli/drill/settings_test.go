@@ -28,6 +28,7 @@ type options struct {
 	descriptors     int   // the limit of each process; 0 for none
 	queueBytes      int64 // the memory for waiting requests, which has no flag; 0 for the default
 	smallBuffers    bool  // see servertest.Host.SmallBuffers
+	checkedPorts    bool  // see servertest.Host.AsTCP
 	electionTimeout time.Duration
 	latency, sync   time.Duration // of each host's network and disk
 }
@@ -83,6 +84,7 @@ var settings = []struct {
 	{"witness", 30, func(_ *run, o *options, d dice) { o.witness, o.witnessToken = true, o.token != "" && d.percent(85) }},
 	{"store-format-1", 20, func(_ *run, o *options, _ dice) { o.add("--store-format=1") }},
 	{"small-buffers", 70, func(_ *run, o *options, _ dice) { o.smallBuffers = true }},
+	{"checked-ports", 30, func(_ *run, o *options, _ dice) { o.checkedPorts = true }},
 }
 
 // drawOptions draws the settings of the run.

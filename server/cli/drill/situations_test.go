@@ -47,7 +47,7 @@ var required = []string{
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
 	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,
-	event.CodeDegraded, witnessTokenIssued,
+	event.CodeDegraded, event.CodeOpenPort, witnessTokenIssued,
 	twoRegions, moveReversed, movePaused, moveLostLeader, moveCut,
 	promotedAfterLoss, promotedAfterCut, oldMemberRejoins, lostWriteListed,
 }

@@ -26,6 +26,8 @@ type Host struct {
 	OnLogSync func(written []byte)
 	// CantDial makes all outgoing connections of the host fail, as a firewall would. Set it before the first start.
 	CantDial bool
+	// AsTCP applies the rules for unauthenticated ports to the host's addresses. Set it before the first start.
+	AsTCP bool
 	// SmallBuffers lowers the store's limits on changes in memory. A request that changes a hundred keys then has the
 	// effects of one that changes 60,000: it is written in several batches, and watches fall behind.
 	SmallBuffers bool

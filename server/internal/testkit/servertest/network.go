@@ -16,6 +16,9 @@ func (p *process) Listen(addr string) (net.Listener, error) {
 	return p.listen(p.host.c.Net.Node(p.host.Name), addr)
 }
 
+// IsTCP reports whether the server takes the network for TCP; see [Host.AsTCP].
+func (p *process) IsTCP() bool { return p.host.AsTCP }
+
 // realNetwork is the operating system's network, as a process uses it for its client ports.
 type realNetwork struct {
 	transport.TCP
