@@ -167,6 +167,32 @@ func TestRestoredOpenClusterNeedsApproval(t *testing.T) {
 	})
 }
 
+// The members that a recovery has dropped return like wiped members. One that the operator removes afterwards doesn't.
+func TestReformedOpenClusterTakesItsMembersBack(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, allowed := t.Context(), true
+		c := startCluster(t, mustertest.Options{Config: func(name string, cfg *muster.Config) {
+			onTCP(name, cfg)
+			cfg.AllowUnauthenticated = allowed
+		}})
+		allowed = false
+		c.Crash()
+		if _, err := muster.ForceNew(c.Dir("n1"), muster.ForceNewOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		c.Wipe("n2")
+		c.Wipe("n3")
+		c.Start()
+		c.Ready(ctx)
+
+		n1, removed := c.Member("n1"), id(c.Member("n3"))
+		c.Until(ctx, "n3 is removed", func() bool { return n1.RemoveBelowFloor(ctx, removed) == nil })
+		c.Wipe("n3")
+		c.Start("n3")
+		c.Until(ctx, "the leader reports n3", func() bool { return why(c.Leader(ctx), event.CodeNotApproved, "n3") })
+	})
+}
+
 // A leader whose own port is closed must not admit the strangers that reach an open member.
 func TestOpenMemberLetsNoStrangerIn(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {

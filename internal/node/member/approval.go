@@ -61,6 +61,7 @@ func (a *approvals) admitsUnapproved(all *cluster.Membership, j wire.Join) bool 
 		return setting == cluster.JoinOpen
 	case a.peersTrusted() && a.confidential():
 		return true // the node's client port will need a login too
+	case a.wasDropped(all, j.Self):
 	case len(a.openPorts()) > 0, j.OpenPort && !a.cfg.Open.Wanted:
 		return false
 	}

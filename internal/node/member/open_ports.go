@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -38,6 +39,19 @@ func (a *approvals) describePorts(open OpenPorts) (ports []string) {
 		ports = append(ports, "client port "+strings.Join(open.Client, ","))
 	}
 	return ports
+}
+
+// wasDropped reports whether node has the name and the address of a member that this one removed when it re-formed the
+// cluster, and that nobody has removed since. Such a node is no stranger, any more than a member that has lost its disk.
+func (a *approvals) wasDropped(all *cluster.Membership, node wire.Identity) bool {
+	var last cluster.Tombstone
+	for _, t := range all.Removed {
+		if t.Name == node.Name && t.Index >= last.Index {
+			last = t
+		}
+	}
+	addr, ok := a.state.Dropped[last.ID]
+	return ok && addr == node.PeerAddr
 }
 
 // checkOpenPorts returns [ErrConfig] if this start would open a member that had no open port at its last start.

@@ -157,6 +157,12 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 			next.Reform.Rejoin.Approved[s.Name] = s.PeerAddr
 		}
 	}
+	next.Dropped = map[cluster.NodeID]string{}
+	for _, other := range m.Members {
+		if other.ID != self {
+			next.Dropped[other.ID] = other.PeerAddr
+		}
+	}
 	// Save the state before appending the log entry. Otherwise, after a crash in between, the member would have the
 	// entry but report the old generation to its peers until the entry is applied.
 	if err := docs.SaveState(next); err != nil {

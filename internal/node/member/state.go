@@ -100,6 +100,8 @@ type State struct {
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
 	// Closed is set if the member had no open port at its last start; see open_ports.go.
 	Closed bool `json:"closed,omitempty"`
+	// Dropped has the peer addresses of the other members at the time when this one re-formed the cluster.
+	Dropped map[cluster.NodeID]string `json:"dropped,omitempty"`
 	// NodeRole is the node's role at the time it joined a cluster or promised to found one; see CheckRole.
 	NodeRole cluster.NodeRole `json:"node_role,omitempty"`
 	// WitnessToken is the ID of the witness token with which the node has joined, or "".
