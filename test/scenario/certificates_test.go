@@ -94,7 +94,7 @@ func TestCertificateIssuedAfterRevokeAllWorksAtOnce(t *testing.T) {
 		ctx, c := t.Context(), startTokenCluster(t)
 		a := c.Leader(ctx).Authority()
 		before := c.issue(a, "ann")
-		_, err = a.RevokeAll(ctx)
+		_, err := a.RevokeAll(ctx)
 		c.must(err)
 		c.wantRevoked(true, before)
 		after := c.issue(a, "ann")
