@@ -101,3 +101,23 @@ func TestReleasedRegionDirectories(t *testing.T) {
 		})
 	}
 }
+
+// A member that a release has run with --store-format=1 keeps its new cluster on that format without the flag.
+func TestReleasedDirectoryKeepsStoreFormat1(t *testing.T) {
+	depth.NoRace(t)
+	t.Parallel()
+	for _, c := range releasedClusters(t, "format1.tar.gz") {
+		for _, want := range []string{"format 1", "format 2"} {
+			bubble.Loopback(t, func(t testing.TB) {
+				n1 := c.serve(t, "n1")
+				awaitOutput(t, "written", "put", "large", strings.Repeat("x", 1000), "--endpoint", n1.client)
+				time.Sleep(time.Minute)
+				expectOutput(t, cmdline.ExitOK, want, "status --endpoint "+n1.client)
+			})
+			// The second round shows that this file alone has prevented the switch.
+			if err := os.RemoveAll(c.path("n1/keeps-format-1")); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}

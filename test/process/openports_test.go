@@ -41,7 +41,8 @@ func TestOpenPortFoundsNoCluster(t *testing.T) {
 	}
 }
 
-// An open cluster of the last release keeps running. Its wiped members return, but other nodes need approval.
+// An open cluster of the last release is upgraded under load, with unchanged flags. Its wiped members return, but other
+// nodes need approval.
 func TestUpgradedOpenClusterNeedsApproval(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
@@ -53,13 +54,18 @@ func TestUpgradedOpenClusterNeedsApproval(t *testing.T) {
 		m.start()
 	}
 	ready(t, ms...)
-	c := dial(t, ms...)
+	c, w := dial(t, ms...), newWriter(t, ms...)
 	for _, m := range ms {
 		m.term()
+		w.awaitWrites(t)
 		m.Program = testproc.Muster(t)
 		m.start()
 		ready(t, ms...)
 		put(t, c, m.Name, "upgraded")
+	}
+	w.end()
+	for _, m := range ms {
+		full(t, dial(t, m), "w", int(w.acked.Load()))
 	}
 	awaitAdvice(t, "open_port", ms...)
 

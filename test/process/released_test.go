@@ -90,6 +90,28 @@ func TestReleasedNativeSnapshotFile(t *testing.T) {
 	}
 }
 
+// Today's build starts from the snapshot that a release's etcdutl has left in the subdirectory member.
+func TestReleasedStagedRestore(t *testing.T) {
+	t.Parallel()
+	for _, release := range releasesWith(t, "etcdutl.tar.gz") {
+		m := newMember(t, "n1")
+		m.Dir = unpacked(t, release, "etcdutl.tar.gz")
+		m.startWithEtcdFlags()
+		sameContent(t, m, release)
+	}
+}
+
+// makeStagedRestore writes what TestReleasedStagedRestore reads. It needs store.snapshot in out.
+func makeStagedRestore(t *testing.T, program, out string) {
+	t.Helper()
+	etcdutl, dir := filepath.Join(t.TempDir(), "etcdutl"), filepath.Join(t.TempDir(), "data")
+	if err := os.Symlink(program, etcdutl); err != nil {
+		t.Fatal(err)
+	}
+	runProgram(t, etcdutl, "snapshot", "restore", filepath.Join(out, "store.snapshot"), "--data-dir", dir)
+	pack(t, dir, filepath.Join(out, "etcdutl.tar.gz"))
+}
+
 // compressible is long enough for store format 2 to compress its command.
 var compressible = strings.Repeat("compressible ", 200)
 
@@ -245,6 +267,8 @@ func TestMakeReleased(t *testing.T) {
 	makeNewDirectories(t, program, out)
 	makeRegionDirectories(t, program, out)
 	makeTypedTags(t, out)
+	makeFormat1Directory(t, program, out)
+	makeStagedRestore(t, program, out)
 }
 
 // writeReleased writes every kind of data to a store, and enough of it to force a snapshot.
@@ -392,8 +416,8 @@ func releases() (dirs []string) {
 // directory and in the data directories directly below it: they are megabytes of random bytes.
 func pack(t *testing.T, dir, file string) {
 	t.Helper()
-	own, _ := filepath.Glob(filepath.Join(dir, "reserve", "*.ballast"))
-	below, _ := filepath.Glob(filepath.Join(dir, "*", "reserve", "*.ballast"))
+	own, _ := filepath.Glob(filepath.Join(dir, "reserve*", "*.ballast"))
+	below, _ := filepath.Glob(filepath.Join(dir, "*", "reserve*", "*.ballast"))
 	for _, ballast := range append(own, below...) {
 		if err := os.Remove(ballast); err != nil {
 			t.Fatal(err)

@@ -211,8 +211,8 @@ func makeTypedFiles(t *testing.T, out string) {
 }
 
 // The members of a cluster with a token and backups are upgraded one at a time, and then all go back.
-// Throughout, the token and the client certificates of both releases work at every member. The backups
-// continue, and both releases restore them.
+// Throughout, the token and the client certificates of both releases work at every member. A client with a certificate
+// of the last release keeps writing, and loses no write. The backups continue, and both releases restore them.
 func TestRollingUpgradeWithToken(t *testing.T) {
 	depth.Slow(t)
 	today, released := testproc.Muster(t), testproc.LastRelease.Muster(t)
@@ -226,6 +226,9 @@ func TestRollingUpgradeWithToken(t *testing.T) {
 	tokenCommand(ms[0], released, dir, "backup", "now")
 	certDirs := []string{t.TempDir()}
 	tokenCommand(ms[0], released, dir, "cert", "client", "alice", "--dir", certDirs[0])
+	load := dialAsAlice(t, ms[0], certDirs[0])
+	load.SetEndpoints("https://"+ms[0].Client, "https://"+ms[1].Client, "https://"+ms[2].Client)
+	w := startWriter(t, load)
 
 	var last string
 	for round, binary := range []string{today, released} {
@@ -234,6 +237,7 @@ func TestRollingUpgradeWithToken(t *testing.T) {
 			if code := m.term(); code != 0 {
 				t.Fatalf("%s: exit %d", m.Name, code)
 			}
+			w.awaitWrites(t)
 			m.Program = binary
 			m.start()
 			last = fmt.Sprint("round ", round, " at ", m.Name)
@@ -250,6 +254,7 @@ func TestRollingUpgradeWithToken(t *testing.T) {
 				}
 			}
 		}
+		written := int(w.acked.Load())
 		awaitShipped(t, func() string { return tokenCommand(ms[0], binary, dir, "backup", "status", "--output=json") })
 		restored := newMember(t, "restored")
 		restored.Program = other
@@ -258,6 +263,11 @@ func TestRollingUpgradeWithToken(t *testing.T) {
 		if got := get(t, dial(t, restored), "key"); got != last {
 			t.Errorf("the backups have %q, want %q", got, last)
 		}
+		full(t, dial(t, restored), "w", written)
 		restored.Kill()
+	}
+	w.end()
+	for _, m := range ms {
+		full(t, dialAsAlice(t, m, certDirs[0]), "w", int(w.acked.Load()))
 	}
 }

@@ -55,3 +55,19 @@ func makeNewDirectories(t *testing.T, program, out string) {
 	runProgram(t, program, "recover", "force-new", "--data-dir", m.Dir, "--bump-revision=1000", "--yes")
 	pack(t, m.Dir, filepath.Join(out, "bumped.tar.gz"))
 }
+
+// makeFormat1Directory writes the data directory of a founder that has recorded --store-format=1. The test that reads it
+// is in server/cli, where it can wait in virtual time.
+func makeFormat1Directory(t *testing.T, program, out string) {
+	t.Helper()
+	m, files := newMember(t, "n1", "--single"), t.TempDir()
+	m.Program = program
+	m.start()
+	fill(t, dial(t, m), "key", 1)
+	m.term()
+	m.start("--store-format=1") // only now, so that the directory also has the mark of a new cluster
+	ready(t, m)
+	m.term()
+	m.moveTo(files)
+	pack(t, files, filepath.Join(out, "format1.tar.gz"))
+}

@@ -157,7 +157,6 @@ func TestRollingUpgrade(t *testing.T) {
 		m.Program = s.binary
 		m.start()
 		ready(t, ms...)
-		at := w.acked.Load()
 		for i, c := range clients {
 			put(t, c, fmt.Sprint("through ", i), fmt.Sprint(step))
 			renew(t, c)
@@ -168,7 +167,7 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 		}
 		changeLargeValues(t, clients, step)
-		eventually(t, "writes go on", func() bool { return w.acked.Load() > at+5 })
+		w.awaitWrites(t)
 	}
 	w.end()
 	for i, m := range ms {
@@ -238,11 +237,12 @@ type writer struct {
 	done  chan struct{}
 }
 
-func newWriter(t *testing.T, ms ...*member) *writer {
+func newWriter(t *testing.T, ms ...*member) *writer { return startWriter(t, dial(t, ms...)) }
+
+func startWriter(t *testing.T, c *clientv3.Client) *writer {
 	ctx, stop := context.WithCancel(context.Background())
 	w := &writer{stop: stop, done: make(chan struct{})}
 	t.Cleanup(w.end)
-	c := dial(t, ms...)
 	go func() {
 		defer close(w.done)
 		for ctx.Err() == nil {
@@ -257,6 +257,13 @@ func newWriter(t *testing.T, ms ...*member) *writer {
 		}
 	}()
 	return w
+}
+
+// awaitWrites waits until several more writes are acknowledged.
+func (w *writer) awaitWrites(t *testing.T) {
+	t.Helper()
+	before := w.acked.Load()
+	eventually(t, "writes go on", func() bool { return w.acked.Load() > before+5 })
 }
 
 // end stops the client.

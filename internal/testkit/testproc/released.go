@@ -26,13 +26,14 @@ const (
 	V03 Release = "a3e23442" // 0.3.0
 	V04 Release = "cba57176" // 0.4.0
 	V05 Release = "0235ff49" // 0.5.0
+	V06 Release = "bc3079b5" // 0.6.0
 )
 
 // LastRelease is the newest of [Releases].
-const LastRelease = V05
+const LastRelease = V06
 
 // Releases lists all releases, oldest first.
-var Releases = []Release{V01, V02, V03, V04, V05}
+var Releases = []Release{V01, V02, V03, V04, V05, V06}
 
 // Muster builds the muster binary of release r, without the race detector, and returns its path. A build takes 30
 // seconds of CPU time, so the binary is kept in the user's cache directory. Muster skips the test if the Git history is

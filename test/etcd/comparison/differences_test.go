@@ -32,25 +32,12 @@ var differences = []difference{
 		reason:   "As with slow syncs, but the new member needs seconds, and so also rejects watches and lease renewals.",
 	},
 	{
-		scenario: `(replacement|^joiner-.*)-slow-reads`,
-		measure:  `^(metrics: failed calls: \w+|server: calls beyond the clients' requests)$`,
-		than:     release,
-		reason: "These counts grow with the time that a new member needs to open its snapshot, and so with the number " +
-			"of tables. 0.5.0 keeps this small store in one table, because it frees no space after a compaction. " +
-			"The failed requests of the clients are still compared.",
-	},
-	{
-		scenario: `^write-burst-slow-reads$`,
-		measure:  `^alerts after the recovery: etcdGRPCRequestsSlow$`,
-		than:     release,
-		reason: "Freeing the space of the burst's history rewrites the tables, and requests are slow until the new " +
-			"tables are cached. That ends within seconds of the last such compaction. 0.5.0 keeps the space.",
-	},
-	{
 		scenario: `^write-burst-slow-reads$`,
 		measure:  `^alerts after the recovery: etcdGRPCRequestsSlow$`,
 		than:     etcd,
-		reason:   "etcd keeps the space too, and the slow reads don't affect its mapped file.",
+		reason: "Freeing the space of the burst's history rewrites the tables, and requests are slow until the new " +
+			"tables are cached. That ends within seconds of the last such compaction. etcd keeps the space, and the " +
+			"slow reads don't affect its mapped file.",
 	},
 	{
 		scenario: `^(revoked-role|auth-enable)-`,
