@@ -249,7 +249,10 @@ func TestCostlyTransactionsInASmallMember(t *testing.T) {
 	large := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: firstKey, Value: make([]byte, 1<<20)}}}
 	m.expect("a large put and 3,000 gets", tooLarge, m.txn(nest(times(1, large), times(3000, getOp(firstKey)))))
 	m.expect("a large put and 250 gets", "", m.txn(nest(times(1, large), times(250, getOp(firstKey)))))
-	m.expect("3,000 large gets", tooLarge, m.txn(nest(times(3000, getOp(firstKey)))))
+	m.expect("a smaller value", "", m.txn(nest(times(1, putOp(firstKey)))))
+	large.GetRequestPut().Value = make([]byte, 10_000)
+	m.expect("a put and 25,000 gets", "", m.txn(nest(times(1, large), times(25_000, getOp(firstKey)))))
+	m.expect("30,000 gets", tooLarge, m.txn(nest(times(30_000, getOp(firstKey)))))
 }
 
 // TestRaisedMaxTxnOpsRaisesTheElements: the time for such a transaction must not grow with the square of its size.

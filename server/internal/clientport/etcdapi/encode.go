@@ -202,6 +202,13 @@ func (e *encoder) field(m protoreflect.Message, f protoreflect.FieldDescriptor) 
 		e.keyValues(f.Number(), r.Kvs)
 	case *pb.DeleteRangeResponse:
 		e.keyValues(f.Number(), r.PrevKvs)
+	case *pb.TxnResponse:
+		for _, op := range r.Responses {
+			if err := e.value(f, protoreflect.ValueOfMessage(op.ProtoReflect())); err != nil {
+				return err
+			}
+			dropResponse(op)
+		}
 	default:
 		list := m.Get(f).List()
 		for i := range list.Len() {
@@ -242,8 +249,8 @@ func (e *encoder) whole(m proto.Message, size int) (err error) {
 	return err
 }
 
-// keyValues encodes kvs without reflection, because key-value pairs make up most of a large message. It sets the
-// elements of the caller's slice to nil, so that they can be garbage collected.
+// keyValues encodes kvs without reflection, because key-value pairs make up most of a large message. It drops each
+// pair afterwards.
 func (e *encoder) keyValues(field protowire.Number, kvs []*mvccpb.KeyValue) {
 	const key, create, mod, version, value, lease = 1, 2, 3, 4, 5, 6 // field numbers
 	number := func(b []byte, field protowire.Number, v int64) []byte {
@@ -272,6 +279,26 @@ func (e *encoder) keyValues(field protowire.Number, kvs []*mvccpb.KeyValue) {
 		e.write(beforeValue)
 		e.write(kv.Value)
 		e.write(afterValue)
-		kvs[i] = nil
+		drop(kvs[i : i+1])
+	}
+}
+
+// drop lets the garbage collector free key-value pairs that are encoded. It also clears each pair, because the store
+// allocates a pair together with others, or with the list.
+func drop(kvs []*mvccpb.KeyValue) {
+	for i, kv := range kvs {
+		if kv != nil {
+			kv.Key, kv.Value, kvs[i] = nil, nil, nil
+		}
+	}
+}
+
+// dropResponse calls drop for all pairs in op. The audit log and the statistics still need the rest of op.
+func dropResponse(op *pb.ResponseOp) {
+	drop(op.GetResponseRange().GetKvs())
+	drop(op.GetResponseDeleteRange().GetPrevKvs())
+	drop([]*mvccpb.KeyValue{op.GetResponsePut().GetPrevKv()})
+	for _, nested := range op.GetResponseTxn().GetResponses() {
+		dropResponse(nested)
 	}
 }
