@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -115,7 +116,12 @@ func (d *decoder) UnmarshalJSON(message []byte) error {
 	if err := d.body.reserveElements(d.elements.Most); err != nil {
 		return err
 	}
-	return protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(message, d.target)
+	err := protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(message, d.target)
+	const maxErrorBytes = 1 << 10
+	if err != nil && len(err.Error()) > maxErrorBytes { // it quotes the invalid value, and may be logged
+		return errors.New(strings.ToValidUTF8(err.Error()[:maxErrorBytes], "") + "...")
+	}
+	return err
 }
 
 // refusalError is the cause with which decoder.refuse cancels the context of a request.

@@ -76,3 +76,12 @@ func TestBodyThatCannotWaitIsRefusedWithoutMemory(t *testing.T) {
 		t.Errorf("after both have ended: %v", err)
 	}
 }
+
+func TestErrorQuotesLittleOfAnInvalidValue(t *testing.T) {
+	body := testBody(t, strings.NewReader(`{"key":"`+strings.Repeat("<", 100_000)+`"}`), ample(), false)
+	defer body.end()
+	err := limited{marshaler(), testLimits(1 << 20)}.NewDecoder(body).Decode(&pb.PutRequest{})
+	if err == nil || len(err.Error()) > 2<<10 || !strings.Contains(err.Error(), "key") {
+		t.Errorf("got %.200v", err)
+	}
+}
