@@ -119,6 +119,11 @@ const TokenSteps = `    (umask 077; muster token new > token)
     muster serve --token-file token …
     export MUSTER_TOKEN_FILE=$PWD/token    # for the other commands`
 
+// containerTokenSteps replaces [TokenSteps] in the image. Its users may not have muster on their machine, and the
+// container's user can't read their files.
+const containerTokenSteps = `    (umask 077; echo "MUSTER_TOKEN=$(docker run --rm IMAGE token new)" > token.env)
+    docker run --env-file token.env … IMAGE serve …`
+
 // calls maps the CLI commands in message templates to the Go calls that an embedding program uses instead. The first
 // match wins. Server-only commands, such as `muster backup`, need no entry: they work with an embedded server too.
 var calls = []struct{ command, call string }{

@@ -23,6 +23,7 @@ const (
 	Embedder  Program = iota // a Go program that imports the library or package server; the default
 	Serve                    // the muster command
 	EtcdFlags                // `muster serve --etcd-flags`
+	Container                // the muster command in its container image
 )
 
 var current atomic.Int32
@@ -68,17 +69,21 @@ type Error string
 // Error returns the text, with each setting named as the running program names it.
 func (e Error) Error() string { return Expand(string(e)) }
 
-var replacers = [...]*strings.Replacer{Embedder.replacer(), Serve.replacer(), EtcdFlags.replacer()}
+var replacers = [...]*strings.Replacer{Embedder.replacer(), Serve.replacer(), EtcdFlags.replacer(), Container.replacer()}
 
 func (p Program) replacer() *strings.Replacer {
 	var pairs []string
 	for _, s := range settings {
 		pairs = append(pairs, "{"+s.flag+"}", s.in(p))
 	}
-	if p == Embedder {
+	switch p {
+	case Embedder:
 		for _, c := range calls {
 			pairs = append(pairs, c.command, c.call)
 		}
+	case Container:
+		pairs = append(pairs, TokenSteps, containerTokenSteps)
+	case Serve, EtcdFlags:
 	}
 	return strings.NewReplacer(pairs...)
 }

@@ -33,7 +33,7 @@ func Main() {
 	}
 	p := &cmdline.Process{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: config.Environment(os.Environ()), Exit: os.Exit}
 	args, _ := servecmd.ContainerCommand(os.Args[0], os.Args[1:], p.Env)
-	wording.SetProgram(servecmd.Program(args))
+	wording.SetProgram(servecmd.Program(args, p.Env))
 	os.Exit(int(runAs(p, os.Args[0], os.Args[1:])))
 }
 

@@ -210,10 +210,34 @@ func TestImageExplainsWhyItDoesNotStart(t *testing.T) {
 		"-e ETCD_ROOT_PASSWORD=p IMAGE serve --single":                        "does not read ETCD_ROOT_PASSWORD",
 		"-v /run/owned-by-root:/data IMAGE etcd --data-dir /data":             "runs as user 65532",
 		"-e MUSTER_TOKEN= IMAGE serve --single --listen https://0.0.0.0:2379": "--token-file",
+		"IMAGE serve --single --listen 0.0.0.0:2379 --advertise db:2379":      "docker run --env-file token.env",
 		"IMAGE sh -c etcd": "no shell",
 	} {
 		if out, err := try(podman("run --rm --timeout 60 --network none" + restricted + args)...); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: got %v, want a failure with %q:\n%s", args, err, want, out)
+		}
+	}
+}
+
+// The first commands of the page must work as they are written, and let nobody in without credentials.
+func TestFirstContainerOfTheManual(t *testing.T) {
+	if !withPodman(t) {
+		return
+	}
+	muster := unpack(t) + "/muster"
+	t.Chdir("/run")
+	blocks := strings.Split(run(t, "cat", repository+"/docs/operate/deployment/containers.md"), "```")
+	script := func(i int) string { return strings.TrimPrefix(blocks[2*i+1], "sh") }
+	logOnFailure(t, podman("logs --tail 15 muster")...)
+	contains(t, run(t, "sh", "-ec", script(0)), "written")
+	awaitHealthy(t, "muster")
+
+	// The page's etcdctl is the one of the image.
+	run(t, podman("cp muster:/usr/local/bin/etcdctl /run")...)
+	contains(t, run(t, "sh", "-ec", `PATH=$PATH:/run:$(dirname "$0")`+script(1), muster), "hello")
+	for _, flags := range []string{"--endpoints=http://127.0.0.1:2379", "--endpoints=https://127.0.0.1:2379 --cacert=root-ca.crt"} {
+		if out, err := try(strings.Fields("./etcdctl get greeting " + flags)...); err == nil {
+			t.Errorf("%s: a client without a certificate has read %q", flags, out)
 		}
 	}
 }
@@ -263,8 +287,9 @@ func TestComposeFile(t *testing.T) {
 		output += out
 	}
 
-	// The volumes come from the file of earlier releases, which had no token.
-	run(t, "sh", "-ec", `sed '/env_file/d; s,https://,,' compose.yaml >earlier.yaml`)
+	// The volumes come from a file without a token, like that of earlier releases.
+	run(t, "sh", "-ec", `sed '/env_file/d; s,https://,,; s/^  environment:/&\n    MUSTER_ALLOW_UNAUTHENTICATED: "true"/' \
+		compose.yaml >earlier.yaml`)
 	compose("-f", "earlier.yaml", "up", "-d", "m1", "m2", "m3")
 	await(t, "written", command(muster, "put", "greeting", "hello"))
 	compose("-f", "earlier.yaml", "down")

@@ -32,10 +32,13 @@ func EtcdArgs(args []string) []string {
 	return slices.Concat([]string{etcdCommand}, args[1:i], args[i+1:])
 }
 
-// Program determines from the command line whether messages should refer to muster's flags or to etcd's.
-func Program(args []string) wording.Program {
-	if slices.Index(EtcdArgs(args), etcdCommand) == 0 {
+// Program determines from the command line and the environment how messages should name settings and commands.
+func Program(args []string, env map[string]string) wording.Program {
+	switch {
+	case slices.Index(EtcdArgs(args), etcdCommand) == 0:
 		return wording.EtcdFlags
+	case InContainer(env):
+		return wording.Container
 	}
 	return wording.Serve
 }
