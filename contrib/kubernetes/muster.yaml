@@ -1,5 +1,9 @@
 # A muster cluster of three members in the namespace "muster". See docs/operate/deployment/helm.md.
 # Generated from contrib/helm/muster by "make manifests".
+#
+# The first pod creates a cluster token, and clients need a certificate. Kubernetes refuses to apply
+# this file to a StatefulSet of 0.6.0 or earlier, because of the annotation muster/token. That
+# protects its clients from being locked out; the page above says how to upgrade it.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -209,7 +213,7 @@ metadata:
     app.kubernetes.io/name: muster
     app.kubernetes.io/instance: "muster"
   annotations:
-    checksum/pod-template: "a51d22dcc0109a5f7dd03379fbb337ce934650a6887eb927450bd708c1b04d1a"
+    checksum/pod-template: "4e5cd2e916a5b536fdac2f8606e891594cac9ccf28151c8528461e8c5395a115"
 spec:
   replicas: 3
   serviceName: muster-headless
@@ -267,11 +271,14 @@ spec:
             - --cluster=muster
             - --data-dir=/var/lib/muster/data
             - --listen=0.0.0.0:2379
-            - --advertise=http://$(POD_NAME).muster-headless.muster.svc.cluster.local:2379
+            - --advertise=https://$(POD_NAME).muster-headless.muster.svc.cluster.local:2379
             - --peer-listen=0.0.0.0:2380
             - --peer-advertise=$(POD_NAME).muster-headless.muster.svc.cluster.local:2380
             - --listen-metrics=http://0.0.0.0:2381
             - --zone-label=topology.kubernetes.io/zone
+            - --token-file=/var/lib/muster/token
+            - --statefulset-token
+            - --tls-names=muster,muster.muster,muster.muster.svc,muster.muster.svc.cluster.local,muster-headless,muster-headless.muster,muster-headless.muster.svc,muster-headless.muster.svc.cluster.local,$(POD_NAME).muster-headless,$(POD_NAME).muster-headless.muster,$(POD_NAME).muster-headless.muster.svc,$(POD_NAME).muster-headless.muster.svc.cluster.local
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -279,6 +286,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             # A cluster that was founded without this variable keeps its history.
             - {name: MUSTER_INITIAL_AUTO_COMPACTION_RETENTION, value: 1h}
+            # For the commands that kubectl exec runs.
+            - {name: MUSTER_TOKEN_FILE, value: /var/lib/muster/token}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -328,6 +337,7 @@ spec:
       kind: PersistentVolumeClaim
       metadata:
         name: data
+        annotations: {"muster/token":"required"}
       spec:
         accessModes: [ReadWriteOnce]
         resources:

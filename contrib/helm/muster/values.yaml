@@ -1,3 +1,10 @@
+# The chart installs no cluster that is open to all clients. It needs one of these:
+#
+#   token.enabled: true                  TLS, with certificates of the cluster; recommended
+#   auth.rbac.create: true               a root password; the default in Bitnami's modes
+#   tls.enabled, tls.clientAuth: true    your own certificates
+#   config.allow-unauthenticated: true   no credentials, on a network that you trust
+
 # The number of members. Change it at any time: up to five members vote, and the others
 # are standbys. 0 stops the cluster and keeps its members.
 replicas: 3

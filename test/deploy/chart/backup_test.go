@@ -47,7 +47,7 @@ func TestBackupValuesAreRendered(t *testing.T) {
 		`backup: {s3: {existingSecret: s3}}`:                                              {`key: AWS_ACCESS_KEY_ID`}, // for `muster backup set`
 		`backup: null`:                                                                    {`--statefulset`},
 	} {
-		out := run(t, values, "helm", "template", chartDir, "--values=-")
+		out := run(t, values, "helm", "template", chartDir, "--set=token.enabled=true", "--values=-")
 		for _, want := range wants {
 			if !strings.Contains(out, want) {
 				t.Errorf("the manifests don't contain %s, with these values:\n%s", want, values)

@@ -8,9 +8,9 @@ import (
 )
 
 // renderParent renders a parent chart with values for its subchart, which are separated by spaces.
-// The mode is bitnami unless the values set it.
+// The mode is bitnami, and an open client port is allowed, unless the values say otherwise.
 func renderParent(chart, values string) (string, error) {
-	args := []string{"template", "app", chart, "--set", "etcd.mode=bitnami"}
+	args := []string{"template", "app", chart, "--set", "etcd.mode=bitnami,etcd." + open}
 	for value := range strings.FieldsSeq(values) {
 		if !strings.HasPrefix(value, "global.") {
 			value = "etcd." + value

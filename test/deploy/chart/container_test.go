@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -144,9 +145,15 @@ func (c *container) exec(args ...string) (string, error) {
 	return try("", "nsenter", append([]string{"-t", fmt.Sprint(c.process.PID()), "--net", "--mount", "--uts"}, c.command(args)...)...)
 }
 
+// earlierImage matches the images that founded a cluster with an open port. Today's program stands in for them.
+var earlierImage = regexp.MustCompile(`/muster:0\.[1-6]\.`)
+
 // command returns a command line that runs args with the container's root, user and environment.
 func (c *container) command(args []string) []string {
 	line := []string{"env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "MUSTER_CONTAINER=true", "KUBERNETES_SERVICE_HOST=" + testkube.Host, "KUBERNETES_SERVICE_PORT=6443"}
+	if earlierImage.MatchString(c.spec.Image) {
+		line = append(line, "MUSTER_ALLOW_UNAUTHENTICATED=true")
+	}
 	fields := map[string]string{"metadata.name": c.Metadata.Name, "spec.nodeName": c.Spec.NodeName}
 	references := []string{"$$", "$"}
 	for _, e := range c.spec.Env {

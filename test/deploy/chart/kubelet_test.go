@@ -26,6 +26,7 @@ type pod struct {
 }
 
 type containerSpec struct {
+	Image         string
 	Command, Args []string
 	Env           []struct {
 		Name, Value string

@@ -88,6 +88,9 @@ func gatewayMoves(t *testing.T, r *release) {
 		a.refused(auth+"migration.step=switch", "migration.step=follow")
 		a.helm(auth + "migration.step=follow")
 		a.awaitRefusalOfStrangers("app-muster-0.app-muster-headless")
+		if ports := r.kubectl("get networkpolicy app-muster -o jsonpath={.spec.ingress[*].ports[0].port}"); ports != "2379 2379 2381" {
+			t.Errorf("the NetworkPolicy has rules for the ports %s; only the members and the Job may reach port 2379", ports)
+		}
 		a.refused(auth, "a move from etcd is under way")
 		a.helm(auth + "migration.step=follow") // as after an interruption
 
@@ -162,6 +165,8 @@ func databaseMoves(t *testing.T, r *release) {
 	a.checkKeys()
 
 	a.chart = withMuster
+	a.refused(one+"migration.step=follow", "etcd."+open)
+	a.always = open
 	r.writeDuring(func() {
 		// Give up once before the switch.
 		a.helm(one + "migration.step=follow")

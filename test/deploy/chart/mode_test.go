@@ -47,7 +47,7 @@ func TestRefusalNamesTheModeThatKeepsARelease(t *testing.T) {
 	before, after := emptyParent(t, released), emptyParent(t, chartDir)
 	advice := regexp.MustCompile(`set etcd\.(mode=\S+) to keep`)
 	// A generated password and the version differ, and earlier charts recorded no mode.
-	other := regexp.MustCompile(`(?m)^.*(etcd-root-password:|image:|checksum/pod-template:|muster/mode:).*\n`)
+	other := regexp.MustCompile(`(?m)^.*(etcd-root-password:|image:|checksum/pod-template:|muster/mode:|--allow-unauthenticated).*\n`)
 	for _, values := range []string{
 		"enabled=true", "fullnameOverride=store", "auth.rbac.rootPassword=p", "auth.rbac.create=true", "replicaCount=1",
 		"networkPolicy.allowExternal=false", "service.type=LoadBalancer logLevel=info", "migration.step=switch",
@@ -76,7 +76,7 @@ func TestChartWithoutAParentAsksForTheModeOnlyInDoubt(t *testing.T) {
 		"auth.rbac.create=true":     false,
 		"service.type=LoadBalancer,networkPolicy.allowExternal=true": false,
 	} {
-		out, err := try("", "helm", "template", chartDir, "--set", values)
+		out, err := try("", "helm", "template", chartDir, "--set", open+","+values)
 		if (err != nil) != asks || strings.Contains(out, "set mode,") != asks {
 			t.Errorf("%s: got error %v", values, err)
 		}
@@ -115,6 +115,7 @@ func installedMode(t *testing.T, r *release) {
 	a.refused("replicas=0 mode=muster", "set etcd.mode=bitnami.")
 
 	run(t, "", "helm", "uninstall", "app", "-n", r.namespace)
+	a.always = open
 	a.helm("replicas=0 mode=muster")
 	a.helm("replicaCount=0")
 	a.checkClients("app-muster", sameNamespace)
@@ -125,6 +126,7 @@ func accessDuringAMove(t *testing.T, r *release) {
 	a := newApp(r, "gateway", "testdata/etcd")
 	a.helm("replicaCount=0")
 	a.chart = parentWith(t, "gateway", chartDir)
+	a.always = open
 	const follow = "replicaCount=0 migration.step=follow "
 	policy := func(name, rule string) {
 		run(t, `{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "`+name+`"},

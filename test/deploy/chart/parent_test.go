@@ -53,7 +53,8 @@ func releasedChart(t *testing.T, commit string) string {
 // app is a release of a parent chart. Its name is app.
 type app struct {
 	*release
-	chart string
+	chart  string
+	always string // a value for each installation and upgrade
 
 	endpoints string // of client
 	client    *clientv3.Client
@@ -69,7 +70,7 @@ func newApp(r *release, parent, subchart string) *app {
 // try installs or upgrades the parent chart. The values are those of the subchart, and replace the previous ones.
 func (a *app) try(values string) (string, error) {
 	args := []string{"upgrade", "--install", "app", a.chart, "-n", a.namespace, serverValidates, "--reset-values"}
-	for value := range strings.FieldsSeq(values) {
+	for value := range strings.FieldsSeq(a.always + " " + values) {
 		args = append(args, "--set", "etcd."+value)
 	}
 	return try("", "helm", args...)
@@ -221,6 +222,8 @@ func subchartOfAGateway(t *testing.T, r *release) {
 
 func subchartOfADatabase(_ *testing.T, r *release) {
 	a := newApp(r, "database", chartDir)
+	a.refused("mode=bitnami", "etcd."+open)
+	a.always = open
 	a.helm("mode=bitnami replicaCount=1")
 	r.settle(1, 1)
 	r.change(3, 3, func() { a.helm("") })
@@ -241,7 +244,7 @@ func releasedSubchart(t *testing.T, r *release) {
 	r.written = []string{"a2V5"}
 
 	use(chartDir)
-	a.helm("replicas=1")
+	a.helm("replicas=1 " + open)
 	r.settle(1, 1)
 
 	// Bitnami's values change no name, and a new member keeps the history too.

@@ -57,6 +57,9 @@ func (r *release) statefulSet() string {
 // the API server validates the object itself.
 const serverValidates = "--disable-openapi-validation"
 
+// open is the value that admits clients without credentials. Most scenarios use it, so that their client is simple.
+const open = "config.allow-unauthenticated=true"
+
 // helm installs or upgrades the chart, with the given values in addition to the previous ones.
 func (r *release) helm(values string) {
 	r.t.Helper()

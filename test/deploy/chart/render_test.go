@@ -26,6 +26,10 @@ var update = flag.Bool("update", false, "write the generated files instead of co
 
 const manifestsHeader = `# A muster cluster of three members in the namespace "muster". See docs/operate/deployment/helm.md.
 # Generated from contrib/helm/muster by "make manifests".
+#
+# The first pod creates a cluster token, and clients need a certificate. Kubernetes refuses to apply
+# this file to a StatefulSet of 0.6.0 or earlier, because of the annotation muster/token. That
+# protects its clients from being locked out; the page above says how to upgrade it.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -45,7 +49,8 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 	version := regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
 	generate(chartDir+"/Chart.yaml", version.ReplaceAllString(read(t, chartDir+"/Chart.yaml"), "$1: "+muster.Version))
 	generate(chartDir+"/files/known.yaml", knownNames(t))
-	rendered := run(t, "", "helm", "template", "muster", chartDir, "--namespace=muster")
+	rendered := run(t, "", "helm", "template", "muster", chartDir, "--namespace=muster", "--set=token.enabled=true",
+		"--set=mode=muster,persistence.annotations.muster/token=required") // see the header
 	// Versions of helm differ in the empty lines that they print.
 	generate(manifests, manifestsHeader+regexp.MustCompile(`(?m)^(# Source: .*)?\n`).ReplaceAllString(rendered, ""))
 	for _, name := range []string{"alerts.yaml", "dashboard.json"} {
@@ -101,7 +106,7 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		"config.election-timeout=1000":    "a duration",
 		"monitoring.podMonitor.enabled=true,monitoring.serviceMonitor.enabled=true": "scraped twice",
 	} {
-		if out, err := try("", "helm", "template", chartDir, "--set", values); err == nil || !strings.Contains(out, want) {
+		if out, err := try("", "helm", "template", chartDir, "--set", open+","+values); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: got error %v, want one about %q", values, err, want)
 		}
 	}
@@ -124,7 +129,7 @@ func TestChartAcceptsTheFlagsWithWhichMusterStarts(t *testing.T) {
 		heartbeat-interval=0.3s,election-timeout=1500ms heartbeat-interval=1s,election-timeout=1m0s
 		auto-compaction-retention=7d auto-compaction-retention=1.5 auto-compaction-retention=-1h
 		auto-compaction-mode=revision,auto-compaction-retention=1000 auto-compaction-mode=revision,auto-compaction-retention=1h`) {
-		_, refusal := try("", "helm", "template", chartDir, "--set-string", "config."+strings.ReplaceAll(flags, ",", ",config."))
+		_, refusal := try("", "helm", "template", chartDir, "--set", open, "--set-string", "config."+strings.ReplaceAll(flags, ",", ",config."))
 
 		serve := "serve --single --listen=127.0.0.2:2379 --peer-listen=127.0.0.2:2380 --" + strings.ReplaceAll(flags, ",", " --")
 		p := &testproc.Process{Log: filepath.Join(t.TempDir(), "log")}

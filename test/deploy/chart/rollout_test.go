@@ -33,7 +33,7 @@ func (r *release) refused(values, reason string) []string {
 // apply renders the chart with the given values, and applies it with kubectl.
 func (r *release) apply(values string) {
 	r.t.Helper()
-	run(r.t, run(r.t, "", "helm", "template", "muster", chartDir, "-n", r.namespace, "--set", values), "kubectl", "apply", "-f", "-")
+	run(r.t, run(r.t, "", "helm", "template", "muster", chartDir, "-n", r.namespace, "--set", open+","+values), "kubectl", "apply", "-f", "-")
 }
 
 func unsafeUpgrades(t *testing.T, r *release) {
@@ -44,13 +44,13 @@ func unsafeUpgrades(t *testing.T, r *release) {
 	}
 	run(t, "", "helm", "install", "muster", dir+"/chart.tgz", "-n", r.namespace)
 	r.settle(3, 3)
-	r.refused("image.tag=next,replicas=1", "Change only replicas first")
+	r.refused(open+",image.tag=next,replicas=1", "Change only replicas first")
 	r.pods()["muster-0"].report("Running", false)
-	advice := r.refused("image.tag=next", "not ready: muster-0.")
+	advice := r.refused(open+",image.tag=next", "not ready: muster-0.")
 
 	// Follow the advice for an upgrade that repairs the pod.
 	run(t, advice[0], "sh")
-	r.helm("image.tag=next")
+	r.helm(open + ",image.tag=next")
 	r.deletePods(advice[1], "muster-0")
 	r.kubectl("wait statefulset/muster --for=jsonpath={.status.readyReplicas}=3 --timeout=3m")
 	if n := len(r.containers()); n != 4 {
@@ -66,7 +66,7 @@ func unsafeUpgrades(t *testing.T, r *release) {
 		old := r.pods()["muster-2"]
 		r.helm("nodeSelector.no=node")
 		<-old.exists.Done()
-		run(t, "", "helm", "upgrade", "muster", chartDir, "-n", r.namespace, "--set", "image.tag=next")
+		run(t, "", "helm", "upgrade", "muster", chartDir, "-n", r.namespace, "--set", open+",image.tag=next")
 	})
 }
 
@@ -120,7 +120,7 @@ func (asRoot) RoundTrip(req *http.Request) (*http.Response, error) {
 
 // With authentication, the join token lets pods join and rejoin without an approval.
 func shiftedOrdinals(t *testing.T, r *release) {
-	r.helm("replicas=0,config.bcrypt-cost=4")
+	r.helm(open + ",replicas=0,config.bcrypt-cost=4")
 	r.kubectl(`patch statefulset muster -p {"spec":{"replicas":3,"ordinals":{"start":5}}}`)
 	r.settle(3, 3)
 	ip := r.pods()["muster-5"].ip

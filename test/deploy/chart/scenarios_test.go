@@ -34,6 +34,7 @@ func TestInKubernetes(t *testing.T) {
 		{"ShiftedOrdinalsWithAuthentication", "ordinals", shiftedOrdinals},
 		{"OneValueTurnsTheTokenOn", "token", oneValueForTheToken},
 		{"RunningReleaseMovesToTheToken", "move", moveToTheToken},
+		{"OpenReleaseIsUpgradedOnlyWithAChoice", "open", openRelease},
 		{"AllOptionsAreValid", "options", allOptions},
 	})
 }
@@ -119,7 +120,7 @@ func (r *release) awaitSetAside(name string, n int) {
 }
 
 func helmScales(t *testing.T, r *release) {
-	r.helm("replicas=3")
+	r.helm(open)
 	zones := map[string]bool{}
 	for _, m := range r.settle(3, 3).Members {
 		if node := r.pods()[m.Name].Spec.NodeName; m.Zone != node[:1] || zones[m.Zone] {
@@ -138,8 +139,19 @@ func helmScales(t *testing.T, r *release) {
 	r.change(3, 3, func() { r.helm("replicas=3,config.max-txn-ops=256") })
 }
 
-func kubectlScales(_ *testing.T, r *release) {
+func kubectlScales(t *testing.T, r *release) {
+	// The manifests must not move a release without a token to the token, which would lock out its clients.
+	run(t, run(t, "", "helm", "template", "muster", releasedChart(t, lastOpenChart), "-n", r.namespace, "--set=replicas=0"),
+		"kubectl", "apply", "-f", "-")
+	if out, err := try("", "kubectl", "apply", "-f", manifests); err == nil || !strings.Contains(out, "Forbidden") {
+		t.Fatalf("the manifests were applied to a release without a token: %v\n%s", err, out)
+	}
+	r.kubectl("delete statefulset muster")
+
 	r.kubectl("apply --validate=strict -f " + manifests)
+	r.kubectl("wait statefulset/muster --for=jsonpath={.status.readyReplicas}=3 --timeout=3m")
+	r.useTLS(r.getCertificate(read(t, root+"/docs/operate/deployment/helm.md")))
+	r.checkStrangersAreRefused()
 	r.settle(3, 3)
 	r.change(7, 5, func() { r.scale(7) })
 	r.change(3, 3, func() { r.scale(3) })
@@ -155,12 +167,17 @@ func kubectlScales(_ *testing.T, r *release) {
 	// After the loss of the only member, the removed members have the last copies of the data.
 	r.wipe("muster-0")
 	r.scale(3)
-	r.awaitReason("muster-1", "no_cluster_found")
+	await(t, func() error {
+		if c := r.pods()["muster-1"]; c == nil || !strings.Contains(c.process.Output(), "no cluster yet") {
+			return errors.New("muster-1 does not wait for its cluster")
+		}
+		return nil
+	})
 	r.awaitSetAside("muster-1", 1)
 }
 
 func wipedPods(t *testing.T, r *release) {
-	r.helm("replicas=3")
+	r.helm(open)
 	r.settle(3, 3)
 	r.change(3, 3, func() { r.wipe("muster-0") })
 	r.crash("muster-0", "muster-1", "muster-2")
@@ -193,7 +210,7 @@ func wipedPods(t *testing.T, r *release) {
 }
 
 func oneMember(t *testing.T, r *release) {
-	r.helm("replicas=1")
+	r.helm(open + ",replicas=1")
 	r.settle(1, 1)
 	r.change(3, 3, func() { r.helm("replicas=3") })
 	r.change(3, 3, func() { r.wipe("muster-0") }) // the founder must not found again
@@ -205,7 +222,7 @@ func oneMember(t *testing.T, r *release) {
 	run(t, "", "helm", "uninstall", "muster", "-n", r.namespace)
 	r.kubectl("wait pod --all --for=delete --timeout=3m")
 	r.kubectl("create secret generic own --from-literal=token=0123456789abcdef")
-	r.helm("replicas=3,joinToken.existingSecret=own")
+	r.helm(open + ",joinToken.existingSecret=own")
 	r.settle(3, 3)
 	r.awaitRecord()
 	await(t, func() error {

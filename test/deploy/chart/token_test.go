@@ -15,15 +15,19 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testkube"
 )
 
-// followNotes gets a client certificate with the commands in the release's notes. The address of
-// a pod replaces the forwarded port.
+// followNotes gets a client certificate with the commands in the release's notes.
 func (r *release) followNotes() *tls.Config {
-	t, dir := r.t, r.t.TempDir()
-	notes := run(t, "", "helm", "get", "notes", "muster", "-n", r.namespace)
-	script := regexp.MustCompile(`export MUSTER_TOKEN=.*\n.*`).FindString(notes)
-	script = strings.ReplaceAll(script, "127.0.0.1", r.pods()["muster-0"].ip)
+	return r.getCertificate(run(r.t, "", "helm", "get", "notes", "muster", "-n", r.namespace))
+}
+
+// getCertificate gets a client certificate with the first commands for that in text. The address of a pod replaces the
+// forwarded port.
+func (r *release) getCertificate(text string) *tls.Config {
+	t, dir, ip := r.t, r.t.TempDir(), r.pods()["muster-0"].ip
+	script := regexp.MustCompile(`(?s)export MUSTER_TOKEN=.*?muster cert client root[^\n]*`).FindString(text)
+	script = strings.ReplaceAll(script, "127.0.0.1", ip)
 	await(t, func() error {
-		_, err := try(script, "env", "-C", dir, "sh", "-ec", `PATH=$CHART_TEST_DIR/bin:$PATH; eval "$(cat)"`)
+		_, err := try(script, "env", "-C", dir, "MUSTER_ENDPOINT="+ip+":2379", "sh", "-ec", `PATH=$CHART_TEST_DIR/bin:$PATH; eval "$(cat)"`)
 		return err
 	})
 	cert, err := tls.LoadX509KeyPair(dir+"/root.crt", dir+"/root.key")
@@ -35,6 +39,18 @@ func (r *release) followNotes() *tls.Config {
 
 func (r *release) useTLS(config *tls.Config) {
 	r.scheme, r.client.Transport = "https", &http.Transport{TLSClientConfig: config}
+}
+
+// checkStrangersAreRefused checks that no pod serves keys to a client without a certificate.
+func (r *release) checkStrangersAreRefused() {
+	r.t.Helper()
+	stranger := *r
+	stranger.client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+	for name, c := range r.pods() {
+		if err := stranger.call(c.ip, "POST", "/v3/kv/range", `{"key": "AA=="}`, nil); err == nil || !strings.Contains(err.Error(), "401") {
+			r.t.Errorf("%s: a client without a certificate got %v, want status 401", name, err)
+		}
+	}
 }
 
 // awaitTokenMode waits until the cluster reports that the given ports are protected by the token.
@@ -71,11 +87,7 @@ func oneValueForTheToken(t *testing.T, r *release) {
 		check(t, err)
 		conn.Close()
 	}
-	stranger := *r
-	stranger.client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: config.RootCAs}}}
-	if err := stranger.call(ip, "POST", "/v3/kv/range", `{"key": "AA=="}`, nil); err == nil || !strings.Contains(err.Error(), "401") {
-		t.Errorf("a client without a certificate got %v, want status 401", err)
-	}
+	r.checkStrangersAreRefused()
 	metrics, err := testkube.Request(t.Context(), http.DefaultClient, "GET", "http://"+ip+":2381/metrics", "", nil)
 	check(t, err)
 	check(t, testkube.Decode(metrics, nil))
@@ -100,7 +112,7 @@ func oneValueForTheToken(t *testing.T, r *release) {
 
 // moveToTheToken follows the steps of docs/operate/deployment/helm.md, with a token of the operator's own.
 func moveToTheToken(t *testing.T, r *release) {
-	r.helm("replicas=3")
+	r.helm(open)
 	r.settle(3, 3)
 	r.refused("token.enabled=true,replicas=5", "Set token.enabled first")
 	r.refused("token.enabled=true,tls.enabled=true", "Set token.enabled first")
@@ -114,7 +126,7 @@ func moveToTheToken(t *testing.T, r *release) {
 	check(t, err)
 	conn.Close()
 
-	r.helm("token.plainClients=false")
+	r.helm("token.plainClients=false,config.allow-unauthenticated=false")
 	r.useTLS(config)
 	r.settle(3, 3)
 	r.awaitTokenMode("clients", "peers")

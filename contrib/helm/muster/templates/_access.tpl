@@ -1,3 +1,34 @@
+{{/* Returns "true" if these values let clients in without a certificate or a password. */}}
+{{- define "muster.open" }}
+{{- $v := .Values }}
+{{- $certificates := $v.tls.enabled | ternary $v.tls.clientAuth (and ($v.token).enabled (not $v.token.plainClients)) }}
+{{- if not (or $certificates .muster.password) }}true{{ end }}
+{{- end }}
+
+{{/*
+Refuses an open client port unless the values ask for one. The pods would found no cluster, and a
+running cluster would admit no new pod. The token can't be the default, because `helm template`
+doesn't see a running release, whose clients would be locked out.
+*/}}
+{{- define "muster.checkOpen" }}
+{{- $v := .Values }}
+{{- $allowed := has (get ($v.config | default dict) "allow-unauthenticated" | toString | lower) (list "true" "t" "1") }}
+{{- if and (include "muster.open" .) (not (or $allowed ($v.token).plainClients)) }}
+  {{- $set := print "  --set " (.Chart.IsRoot | ternary "" (print .Chart.Name ".")) }}
+  {{- $text := list "with these values, anyone who reaches the client port could read and change all data."
+    "For a new installation, add one of these:" }}
+  {{- if $v.tls.enabled }}
+    {{- $text = append $text (print $set "tls.clientAuth=true  # clients need a certificate") }}
+  {{- else if not .muster.bitnami }}
+    {{- $text = append $text (print $set "token.enabled=true  # TLS; clients need a certificate of the cluster") }}
+  {{- end }}
+  {{- fail (concat $text (list
+    (print $set "auth.rbac.create=true" (trimPrefix " " $set) "auth.rbac.rootPassword=$(openssl rand -hex 16)  # clients need a password")
+    "For a running release, whose clients must keep their access, or on a network that you trust, add:"
+    (print $set "config.allow-unauthenticated=true")) | join "\n") }}
+{{- end }}
+{{- end }}
+
 {{/*
 Returns "true" if there is a NetworkPolicy, and networkPolicy.clientsFrom has its default. The list
 was the default of earlier charts, and stays after `helm upgrade --reuse-values`.

@@ -96,6 +96,10 @@ spec:
         {{- with include "muster.flags" . }}
         {{- trim . | nindent 8 }}
         {{- end }}
+        {{- if and .muster.password (not $password) }}
+        # The cluster is empty until it copies etcd's users. The NetworkPolicy admits no clients during this step.
+        - --allow-unauthenticated
+        {{- end }}
       env:
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -22,11 +22,13 @@ spec:
             matchLabels:
               {{- include "muster.migrationSelector" . | nindent 14 }}
     {{- end }}
+    {{- if not (and .muster.password (eq .muster.step "follow")) }}
     - ports: [{port: 2379}{{ with (.Values.token).extraPort }}, {port: {{ . }}}{{ end }}]
       {{- with .Values.networkPolicy.clientsFrom }}
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- end }}
     - ports: [{port: 2381}]
       {{- with .Values.networkPolicy.metricsFrom }}
       from:

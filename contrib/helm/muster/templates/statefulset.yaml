@@ -11,6 +11,7 @@
 {{- include "muster.checkToken" . }}
 {{- include "muster.checkBackup" . }}
 {{- $pod := include "muster.pod" . }}
+{{- include "muster.checkOpen" . }}
 {{- $checksum := fromYaml $pod | toJson | sha256sum }}
 {{- include "muster.checkRollout" (list . $checksum) -}}
 apiVersion: apps/v1
