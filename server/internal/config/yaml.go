@@ -47,7 +47,7 @@ func ReadYAML(path string, repeats Repeats) (*yaml.Node, error) {
 			r := resolver{path: path, repeats: repeats, sizes: map[*yaml.Node]int{}}
 			return r.resolve(top)
 		case err != nil:
-			return nil, syntaxError(path, text, top != nil, err)
+			return nil, syntaxError(path, text, err)
 		case top == nil:
 			top = doc.Content[0]
 		case !IsNull(doc.Content[0]):
@@ -57,8 +57,8 @@ func ReadYAML(path string, repeats Repeats) (*yaml.Node, error) {
 	}
 }
 
-// syntaxError explains an error of the YAML parser. afterFirst says whether the parser has read a whole document.
-func syntaxError(path, text string, afterFirst bool, err error) error {
+// syntaxError explains an error of the YAML parser.
+func syntaxError(path, text string, err error) error {
 	n := 0
 	for line := range strings.Lines(text) {
 		n++
@@ -69,9 +69,10 @@ func syntaxError(path, text string, afterFirst bool, err error) error {
 			return fmt.Errorf("%s:%d: ``` is not YAML; delete the line", path, n)
 		}
 	}
-	if afterFirst {
-		return fmt.Errorf("%s: text follows the first YAML document, which ends at ---, at ... "+
-			"or at a key that is indented less than the first key: %w", path, err)
+	// The parser has no type for this error, and counts its line from 0.
+	if _, other := fmt.Sscanf(err.Error(), "yaml: line %d: did not find expected <document start>", &n); other == nil {
+		return fmt.Errorf("%s:%d: the YAML document has ended before this line, but all settings must be in one; "+
+			"indent all keys alike, and delete any ... above", path, n+1)
 	}
 	return fmt.Errorf("%s: %w", path, err)
 }
