@@ -91,14 +91,25 @@ func (a *Authority) Rotate(ctx context.Context) error {
 	return a.node.node().Keyring.Edit(ctx, "a new authority was created", (*trust.Record).Rotate)
 }
 
-// Retire is the second step of replacing the authority: it drops the previous one. Call it when
-// all clients have the new authority and new certificates. Retire has no effect if the cluster has
-// one authority.
+// Retire is the second step of replacing the authority: it drops the previous one. It is refused
+// while [Authority.CheckRetire] fails, and has no effect if the cluster has one authority. Clients
+// that know only an earlier authority still accept the cluster, so they need no restart.
 //
 // A member that was down during both steps has to reconnect with the cluster's first token. So if
 // that token was revoked or can expire, Retire is refused while a member is down.
 func (a *Authority) Retire(ctx context.Context) error {
 	return a.node.node().Keyring.RetireAuthority(ctx)
+}
+
+// CheckRetire returns an error if [Authority.Retire] could lock a client out. Above all, it names the valid
+// certificates that the new authority has not renewed. It can't tell whether clients have loaded their renewals.
+func (a *Authority) CheckRetire() error { return a.keyring.CheckRetire() }
+
+// ForceRetire is like [Authority.Retire], but is meant for a stolen authority, and checks nothing. It locks out the
+// clients that have a certificate of the previous authority, and those that know only earlier authorities. It does the
+// latter also after Retire. A member that has missed the rotation needs a valid cluster token to return.
+func (a *Authority) ForceRetire(ctx context.Context) error {
+	return a.node.node().Keyring.ForceRetire(ctx)
 }
 
 // ServerCredentials returns the credentials for one connection to a port on which the program

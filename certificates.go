@@ -131,6 +131,12 @@ func signAndList(
 // list is up to date.
 func (a *Authority) Certificates() pki.Certificates { return a.keyring.Certificates() }
 
+// Newest describes the newest renewal of a verified client certificate, which may be cert itself. It returns false if
+// the list of this node lacks the certificate.
+func (a *Authority) Newest(cert *x509.Certificate) (pki.CertificateInfo, bool) {
+	return a.keyring.Newest(cert)
+}
+
 // Revoke permanently revokes a client certificate and every certificate related to it by renewal, older or newer.
 // It also revokes the certificates and cluster tokens that were obtained with these, directly or through others.
 // Servers enforce revocation with [Authority.CheckRevoked].

@@ -49,6 +49,9 @@ type Config struct {
 	// RefuseIssue, if not nil, is the response to each request for a new client certificate. Set it if clients could
 	// not connect with one.
 	RefuseIssue error
+	// CheckClients returns an error if a running client may still use a certificate of the old authority, although
+	// that was renewed. It is called before the authority is retired. Default: the renewals suffice.
+	CheckClients func(context.Context) error
 	// Protection reports how this member's ports are secured, for the cluster status. Default: reported as unknown.
 	Protection func() Protection
 	// OldestRelease is the oldest release of muster that can open this member's files, if they set a limit that no
@@ -111,7 +114,7 @@ func NewHandler(cfg Config) *Handler {
 	h.Handle("POST /v1/trust/tokens", h.withAuthority(addToken))
 	h.Handle("POST /v1/trust/tokens/{id}/revoke", h.withAuthority(revokeToken))
 	h.Handle("POST /v1/trust/rotate", h.withAuthority(rotate))
-	h.Handle("POST /v1/trust/retire", h.withAuthority(retire))
+	h.Handle("POST /v1/trust/retire", h.withAuthority(h.retire))
 	return h
 }
 

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -18,6 +19,12 @@ import (
 type Trust struct {
 	Authorities []Authority     `json:"authorities"` // newest first; two between a rotation and a retirement
 	Tokens      []pki.TokenInfo `json:"tokens"`      // oldest first
+	Rotation    *Rotation       `json:"rotation,omitempty"`
+}
+
+// Rotation describes an unfinished replacement of the authority. Release 0.6.0 doesn't report it.
+type Rotation struct {
+	Waits string `json:"waits,omitempty"` // for people: the error of [muster.Authority.CheckRetire]
 }
 
 // Authority is a certificate authority of the cluster.
@@ -59,7 +66,14 @@ func (c *Client) Trust(ctx context.Context) (Trust, error) { return Get[Trust](c
 
 func trust(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
 	t, err := a.Sync(ctx)
-	return describeTrust(t), err
+	out := describeTrust(t)
+	if len(t.Authorities) > 1 {
+		out.Rotation = new(Rotation)
+		if err := a.CheckRetire(); err != nil {
+			out.Rotation.Waits = err.Error()
+		}
+	}
+	return out, err
 }
 
 // Authorities returns the certificate authorities, newest first. Unlike [Client.Trust], it is open to all users. It
@@ -149,17 +163,57 @@ func rotate(ctx context.Context, _ *http.Request, a *muster.Authority) (any, err
 	return Done{Done: "a new authority signs all certificates from now on; the old one is trusted until it is retired"}, a.Rotate(ctx)
 }
 
-// Retire makes the cluster stop trusting the old authority. See [muster.Authority.Retire].
+// Retire makes the cluster stop trusting the old authority. It is refused if that could lock a client out. See
+// [muster.Authority.Retire].
 func (c *Client) Retire(ctx context.Context) (Done, error) {
+	t, err := c.Trust(ctx)
+	if err != nil {
+		return Done{}, err
+	}
+	if len(t.Authorities) > 1 && t.Rotation == nil {
+		return Done{}, notRetired(errors.New("the member runs release 0.6.0, which would lock running clients out. Upgrade all members"))
+	}
 	return c.Post(ctx, "/v1/trust/retire", nil)
 }
 
-func retire(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
-	t, err := a.Sync(ctx)
-	if err != nil || len(t.Authorities) < 2 {
-		return Done{Done: "nothing was changed: there is no old authority"}, err
+// ForceRetire ends the old authority at once. See [muster.Authority.ForceRetire].
+func (c *Client) ForceRetire(ctx context.Context) (Done, error) {
+	return c.Post(ctx, "/v1/trust/retire?force=1", nil)
+}
+
+func notRetired(cause error) error {
+	return fmt.Errorf("%w: the old authority was not retired, because %w. After a theft, `muster cert retire --force` ends it at once",
+		muster.ErrRefused, cause)
+}
+
+// retireSafely retires the old authority, unless that could lock a client out.
+func (h *Handler) retireSafely(ctx context.Context, a *muster.Authority) error {
+	err := a.CheckRetire()
+	if err == nil && h.cfg.CheckClients != nil {
+		err = h.cfg.CheckClients(ctx)
 	}
-	if err := a.Retire(ctx); err != nil {
+	if err != nil {
+		return notRetired(err)
+	}
+	return a.Retire(ctx)
+}
+
+func (h *Handler) retire(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+	const forced = "Clients that know only an earlier authority no longer accept the members"
+	t, err := a.Sync(ctx)
+	force, suffix := isSet(r, "force"), ""
+	switch {
+	case err != nil:
+	case len(t.Authorities) < 2 && force:
+		return Done{Done: "there is no old authority. " + forced}, a.ForceRetire(ctx)
+	case len(t.Authorities) < 2:
+		return Done{Done: "nothing was changed: there is no old authority"}, nil
+	case force:
+		err, suffix = a.ForceRetire(ctx), ". "+forced
+	default:
+		err = h.retireSafely(ctx, a)
+	}
+	if err != nil {
 		return nil, err
 	}
 	valid := 0
@@ -169,5 +223,5 @@ func retire(ctx context.Context, _ *http.Request, a *muster.Authority) (any, err
 		}
 	}
 	return Done{Done: fmt.Sprintf("the old authority was retired: %q. The certificates that %q has issued or renewed stay valid (%d listed)",
-		t.Authorities[1].Subject.CommonName, t.Authorities[0].Subject.CommonName, valid)}, nil
+		t.Authorities[1].Subject.CommonName, t.Authorities[0].Subject.CommonName, valid) + suffix}, nil
 }

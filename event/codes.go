@@ -163,6 +163,10 @@ const (
 	CodeClientHeavy      = "client_heavy"
 	CodeClientRefused    = "client_refused"
 
+	// Client certificates and their authority.
+	CodeClientCertificateExpiring = "client_certificate_expiring"
+	CodeRotationPending           = "rotation_pending"
+
 	// Upgrades.
 	CodeStoreFormatPending = "store_format_pending"
 

@@ -35,6 +35,7 @@ func (s *Server) newAdmin() *admin.Handler {
 		PeerTLS:       s.cfg.peerScheme() == "https",
 		Authority:     s.authority,
 		RefuseIssue:   s.cfg.refusesClusterCertificates(),
+		CheckClients:  s.checkClients,
 		Protection:    s.protection,
 		StoreFormat:   storeFormat,
 		OldestRelease: oldest,

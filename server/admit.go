@@ -114,6 +114,9 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 		return
 	}
 	defer done()
+	if s.gate.AskedToReconnect(r) {
+		w.Header().Set("Connection", "close")
+	}
 	switch req.Permission {
 	case route.Root, route.User:
 		if err = cmp.Or(s.checkKeyring(r), s.api.AdmitHTTP(r, req.State)); err != nil {

@@ -102,6 +102,7 @@ func (s *Server) newGate() *access.Gate {
 	g := &access.Gate{
 		Trusts: s.authority.Trusts, Revocations: revocations{s.authority, s.store}, Gateway: s.gateway, Clock: s.services.Clock,
 		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api}, BeforeClosing: s.api.RecheckStreams,
+		Issued:      s.isRenewed,
 		HasRootRole: func(user string) bool { return s.store.AuthOutlook(math.MaxUint64).Common.HasRole(user, "root") },
 	}
 	if !s.cfg.storesData() {

@@ -279,7 +279,7 @@ func TestConnectionsEndWithTheirCertificate(t *testing.T) {
 		open, renewed := m.httpClient(old), m.httpClient(m.certified("ann", time.Hour))
 		m.expect(http.StatusOK, open, putB)
 		m.expect(http.StatusOK, renewed, putB)
-		m.must(nil, m.authority.Retire(m.ctx))
+		m.must(nil, m.authority.ForceRetire(m.ctx))
 		// The connection may be closed already; a new one fails in the handshake.
 		if resp, err := open.Get(m.ClientAddr() + "/v1/status"); err == nil {
 			if resp.Body.Close(); resp.StatusCode != http.StatusUnauthorized {

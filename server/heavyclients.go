@@ -68,7 +68,7 @@ func (s *Server) queues() []queue {
 
 // clientReasons returns this member's `muster why` entries that contain user or key names, which only root may see.
 func (s *Server) clientReasons() []clientReason {
-	reasons := s.heavyClients()
+	reasons := append(s.heavyClients(), s.certificateReasons()...)
 	// Report which keys fill the store, unless the members' data or logs conflict. The report advises deleting or
 	// compacting, which during a conflict could destroy the only copy of a write.
 	if public, named, ok := s.largest.Why(); ok && !slices.ContainsFunc(s.node.Why(), func(r event.Reason) bool {

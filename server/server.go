@@ -331,7 +331,7 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 	s.ports = append(listeners(clients), s.local)
 	s.listener = listener.Split(listener.Config{
 		Log: s.log, MaxStreams: s.cfg.GRPC.MaxConcurrentStreams, GRPCBytes: &s.grpcBytes, HTTPBytes: &s.httpBytes,
-		Refused: s.audit.HandshakeFailed, Opened: s.api.CountConnection,
+		Refused: s.audit.HandshakeFailed, Opened: s.api.CountConnection, Connected: s.gate.Connected,
 	}, s.ports...)
 	run := func(protocol string, serve func(net.Listener) error, l net.Listener) {
 		s.group.Go(func() {

@@ -51,6 +51,7 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 		{Run: func(ctx context.Context) { s.api.EnableAuth(ctx, s.log) }},
 		{Why: s.whyRequestsWait},
 		s.heavyClientsService(),
+		s.clientCertificatesService(),
 		s.redirect.service(),
 		s.servingService(),
 	}

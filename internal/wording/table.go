@@ -157,6 +157,8 @@ var calls = []struct{ command, call string }{
 	{"run `muster token add ", "call Authority.AddToken or run `muster token add "},
 	{"run `muster token witness`", "call muster.NewWitnessToken and Authority.AddToken, or run `muster token witness`"},
 	{"from `muster token witness`", "from muster.NewWitnessToken or `muster token witness`"},
+	{"run `muster cert retire`, which", "call Authority.Retire or run `muster cert retire`, which"},
+	{"run `muster cert retire --force`", "call Authority.ForceRetire or run `muster cert retire --force`"},
 	{"`muster token list`", "Authority.Trust or `muster token list`"},
 	{"`muster cert list`", "Authority.Certificates or `muster cert list`"},
 	{"`muster cert renew`", "Authority.Renew or `muster cert renew`"},

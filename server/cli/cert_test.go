@@ -104,9 +104,10 @@ func TestCertificatesThroughARotation(t *testing.T) {
 		n.fails(cmdline.ExitFailed, "earlier rotation is unfinished", n.token, "cert", "rotate")
 		n.ok("being replaced", old, "cert", "status")
 		renewed := n.issue(t.TempDir(), "alice")
-		n.ok("stay valid (1 listed)", n.token, "cert", "retire")
+		n.fails(cmdline.ExitFailed, `"../alice"`, n.token, "cert", "retire")
+		n.ok("stay valid (1 listed)", n.token, "cert", "retire", "--force")
 		n.ok("b", renewed, "get", "a")
-		n.refused("muster cert retire", old...)
+		n.refused("muster cert retire --force", old...)
 		n.refused("muster cert client", append(renewed[:2:2], old[2:]...)...)
 	})
 }

@@ -142,7 +142,7 @@ func TestOneTokenUnderLoad(t *testing.T) {
 	ms[0].Kill()
 	old := config.Swap(newClientConfig(ms[2], "bob"))
 	generation.Lock()
-	admin(ms[1], "cert", "retire")
+	admin(ms[1], "cert", "retire", "--force") // a member is down, and alice has not renewed
 	generation.Unlock()
 	ms[0].start()
 	time.Sleep(duration / 2)

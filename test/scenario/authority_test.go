@@ -736,7 +736,10 @@ func TestClientsDuringARotation(t *testing.T) {
 		c.must(a.Rotate(ctx))
 		oldRoot, next := accepted(old, "alice"), newClient()
 		accepted(next, "alice")
-		c.must(a.Retire(ctx))
+		if err := a.Retire(ctx); !errors.Is(err, muster.ErrRefused) || !strings.Contains(err.Error(), `"alice"`) {
+			t.Fatalf("retire before the renewal: %v", err)
+		}
+		c.must(a.ForceRetire(ctx))
 		accepted(next, "alice")
 		refused(old, "unknown authority")
 		if a.Trusts(oldRoot) {

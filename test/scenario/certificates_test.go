@@ -78,6 +78,7 @@ func TestRevocationEndsAllRenewalsUnderBothAuthorities(t *testing.T) {
 		c.wantRevoked(true, stolen, owners, thiefs)
 		c.wantRevoked(false, other)
 
+		c.leaf(a.Renew(ctx, other))
 		c.must(a.Retire(ctx))
 		for _, name := range c.Running() {
 			c.Crash(name)

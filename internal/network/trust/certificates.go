@@ -228,7 +228,7 @@ func (r *Record) sign(c *certificate, key crypto.PublicKey, ttl time.Duration, n
 		return nil, fmt.Errorf("the certificate can't be issued: %w", err)
 	}
 	c.Issued, c.Expires, c.Authority = now.Unix(), template.NotAfter.Unix(), r.NewestIssuer()
-	for _, der := range r.chain(der) {
+	for _, der := range append([][]byte{der}, r.Authorities[0].crossChain()...) { // a server may know only an earlier authority
 		chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
 	}
 	return chain, nil
@@ -340,6 +340,14 @@ func (k *Keyring) Certificates() pki.Certificates {
 		}
 	}
 	return out
+}
+
+// Newest returns the newest renewal of a verified client certificate, or false if the trust record doesn't list it.
+func (k *Keyring) Newest(leaf *x509.Certificate) (pki.CertificateInfo, bool) {
+	if c := k.current.Load().certificates[serialOf(leaf.SerialNumber).family()]; c != nil {
+		return c.info(), true
+	}
+	return pki.CertificateInfo{}, false
 }
 
 // Revoked reports whether a verified client certificate is revoked. certain is false if the certificate may simply be

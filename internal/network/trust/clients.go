@@ -38,7 +38,7 @@ func (k *Keyring) ServerCredentials(serverName string, hosts []string) (pki.Cred
 	newest := c.authorities()[0]
 	out.Certificate, err = k.certificate(c, newest.id, "port "+strings.Join(hosts, " "), func(now time.Time) (tls.Certificate, error) {
 		cert, err := newest.clients.issue(k.serverTemplate(hosts, now))
-		cert.Certificate = c.record.chain(cert.Certificate...)
+		cert.Certificate = append(cert.Certificate, c.record.Authorities[0].crossChain()...)
 		return cert, err
 	})
 	return out, err
@@ -96,15 +96,6 @@ func (k *Keyring) serverTemplate(hosts []string, now time.Time) *x509.Certificat
 		}
 	}
 	return t
-}
-
-// chain completes a certificate chain. During a CA rotation, it appends the new CA's cross-certificate, signed by the
-// old CA. Otherwise it returns certs unchanged.
-func (r *Record) chain(certs ...[]byte) [][]byte {
-	if cross := r.Authorities[0].Cross; cross != nil {
-		return append(certs, cross)
-	}
-	return certs
 }
 
 // Trusts reports whether the client port accepts certificates that root has signed.

@@ -48,6 +48,9 @@ type authority struct {
 	Cert   []byte `json:"cert"`            // of Key, in DER
 	Cross  []byte `json:"cross,omitempty"` // of Key too, but signed by the previous authority
 
+	// Earlier holds the Cross certificates of the earlier authorities, newest first. Release 0.6.0 ignores and drops it.
+	Earlier [][]byte `json:"earlier,omitempty"`
+
 	// Listed is set if the trust record has listed every client certificate that this authority has issued.
 	Listed bool `json:"listed,omitempty"`
 }
@@ -185,42 +188,6 @@ func (r *Record) RevokeToken(id string) (bool, error) {
 	// The token's entry stays in the trust record, so that the token can't be added again.
 	t.Revoked, t.Secret = true, nil
 	return changed, nil
-}
-
-// Rotate adds a new certificate authority, which signs from now on. The previous authority signs the new one, so that
-// clients that know only the previous one still accept the cluster.
-func (r *Record) Rotate() (bool, error) {
-	// Do nothing if a rotation is in progress. A retry must not drop the previous CA: some members may have no other.
-	if len(r.Authorities) > 1 {
-		return false, nil
-	}
-	previous, err := r.Authorities[0].clientSigner()
-	if err != nil {
-		return false, err
-	}
-	next := newAuthority()
-	if next.Cross, err = previous.sign(next.template(), must(next.clientSigner()).key.Public()); err != nil {
-		return false, err
-	}
-	r.Authorities = []authority{next, r.Authorities[0]}
-	return true, nil
-}
-
-// Retire completes the rotation of the certificate authority. It drops the previous authority, and the client
-// certificates that have not been renewed under the new one.
-func (r *Record) Retire(now time.Time) bool {
-	changed := len(r.Authorities) > 1
-	r.Authorities = r.Authorities[:1]
-	r.Authorities[0].Cross = nil
-	newest := r.NewestIssuer()
-	for i, c := range r.Certificates {
-		// Let dropExpired remove the old CA's certificates, but keep the revoked ones if the new CA may have issued
-		// unlisted certificates, as it does under release 0.3.0. An unlisted renewal of a revoked certificate must
-		// still be refused.
-		r.Certificates[i].Retired = c.Authority != newest && (c.Revoked == 0 || r.Authorities[0].Listed)
-	}
-	r.dropExpired(now)
-	return changed
 }
 
 // NewestIssuer returns the ID of the cluster's newest certificate authority.

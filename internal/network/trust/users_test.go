@@ -136,7 +136,7 @@ func TestNoRenewalPassesTheEnd(t *testing.T) {
 	must(r.Rotate())
 	r.Certificates = nil // a recovery has lost the entry
 	leaf = leafOf(r.Renew(leaf, now.Add(50*time.Minute)))
-	r.Retire(now)
+	must(r.Retire(now))
 	leaf = leafOf(r.Renew(leaf, now.Add(80*time.Minute)))
 	if !leaf.NotAfter.Equal(end) || !r.Certificates[0].info().Ends.Equal(end) {
 		t.Errorf("valid until %v, want %v: %+v", leaf.NotAfter, end, r.Certificates)

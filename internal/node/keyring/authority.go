@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
@@ -118,18 +119,46 @@ func (k *Keeper) checkNotTokenless(ctx context.Context, m cluster.Member) error 
 // RetireAuthority drops the old certificate authority after a rotation to a new one; see muster.Authority.Retire.
 func (k *Keeper) RetireAuthority(ctx context.Context) error {
 	return k.Edit(ctx, "the previous authority was retired", func(r *trust.Record) (bool, error) {
-		if !r.Retire(k.Keyring.Clock.Now()) {
-			return false, nil
+		if changed, err := r.Retire(k.Keyring.Clock.Now()); !changed || r.HasLastingToken() {
+			return changed, err
 		}
-		if r.HasLastingToken() {
-			return true, nil
+		return true, k.awaitIssuers(ctx, r.NewestIssuer())
+	})
+}
+
+// ForceRetire drops the old certificate authority at once; see muster.Authority.ForceRetire.
+func (k *Keeper) ForceRetire(ctx context.Context) error {
+	return k.Edit(ctx, "the earlier authorities were ended by force", func(r *trust.Record) (bool, error) {
+		changed := r.ForceRetire(k.Keyring.Clock.Now())
+		if changed && !r.HasLastingToken() {
+			// Give the running members a moment to learn of the new authority, but let no member delay its end further.
+			ctx, cancel := context.WithTimeout(ctx, k.Live.ElectionTimeout)
+			defer cancel()
+			_ = k.awaitIssuers(ctx, r.NewestIssuer())
 		}
-		// Wait until every member uses the new certificate authority. A member that has missed the rotation could no
-		// longer connect.
-		err := live.ForEachMember(ctx, k.Live.View(), func(ctx context.Context, m cluster.Member) error {
-			return k.awaitIssuer(ctx, m, r.NewestIssuer())
-		})
-		return true, err
+		return changed, nil
+	})
+}
+
+// whyRotation returns a reason while the cluster has two authorities.
+func (k *Keeper) whyRotation() []event.Reason {
+	if k.Keyring == nil {
+		return nil
+	}
+	switch unrenewed, pending := k.Keyring.Rotation(); {
+	case unrenewed > 0:
+		return []event.Reason{diagnose.RotationAwaitsRenewals(unrenewed)}
+	case pending:
+		return []event.Reason{diagnose.RotationAwaitsRetire()}
+	}
+	return nil
+}
+
+// awaitIssuers waits until every member uses the new certificate authority. A member that has missed the rotation could
+// no longer connect after the old one is retired.
+func (k *Keeper) awaitIssuers(ctx context.Context, issuer string) error {
+	return live.ForEachMember(ctx, k.Live.View(), func(ctx context.Context, m cluster.Member) error {
+		return k.awaitIssuer(ctx, m, issuer)
 	})
 }
 

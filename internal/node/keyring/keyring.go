@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -141,8 +142,10 @@ func (k *Keeper) Update() {
 // joinErrors formats a multi-line error from live.ForEachMember as a single line.
 func joinErrors(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
-// Why returns diagnostics about the tokens of this node and of witnesses.
-func (k *Keeper) Why() []event.Reason { return append(k.whyOwnToken(), k.whyWitnesses()...) }
+// Why returns diagnostics about the tokens of this node and of witnesses, and about a rotation of the authority.
+func (k *Keeper) Why() []event.Reason {
+	return slices.Concat(k.whyOwnToken(), k.whyWitnesses(), k.whyRotation())
+}
 
 func (k *Keeper) whyOwnToken() []event.Reason {
 	keyring := k.Keyring

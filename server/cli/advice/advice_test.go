@@ -44,7 +44,7 @@ func adviceCases() []adviceCase {
 	return slices.Concat(foundingAdvice, silentAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
 		duplicateAdvice,
 		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice, witnessAdvice, recoveryAdvice,
-		copiesAdvice, witnessTokenAdvice)
+		copiesAdvice, witnessTokenAdvice, certificateAdvice)
 }
 
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must

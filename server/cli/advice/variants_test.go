@@ -70,6 +70,8 @@ const notWithEtcdFlags = "" +
 	"AddressSilent DiscoveryFailed DiscoveryFoundNothing NoClusterFoundRefused NotASeed OneSeed SameNodeTwice " +
 	// Each URL has a scheme, which says whether the port is open.
 	"OpenPort OpenPortFounder " +
+	// The client port has no certificate of the cluster.
+	"ClientCertificateExpiring RenewalUnused RotationAwaitsRenewals RotationAwaitsClient " +
 	// A member keeps the name of its cluster.
 	"NoQuorumReachableRefused"
 

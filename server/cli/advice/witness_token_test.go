@@ -216,7 +216,10 @@ func endSecrets(w *world) {
 	if !w.variant.etcdFlags {
 		w.run("n1", "cert renew "+app)
 	}
-	w.follow("n1", "muster cert retire")
+	if _, err := w.try("n1", "cert retire"); err != nil { // the cluster has listed the certificate of secretsOf
+		w.advice += err.Error()
+		w.follow("n1", "muster cert retire --force")
+	}
 	w.setWitnessToken("n3", w.follow("n1", "muster token witness"))
 	w.start("n3")
 	w.awaitVote("n3")

@@ -57,6 +57,7 @@ type world struct {
 	ca       *testcert.Authority
 	policy   cluster.Policy // of new clusters
 	lister   lister
+	app      *application
 	variant  variant
 
 	asTCP       bool   // the rules for unauthenticated ports apply to servers that start from now on

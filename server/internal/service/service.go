@@ -31,6 +31,7 @@ import (
 const (
 	AdminRequest            = 'v' // status, disk usage and plan; see package admin
 	BackupRequest           = 'b'
+	CertificateUseRequest   = 'u' // which certificates the member's clients use
 	CompactionRequest       = 'C' // fails unless the cluster was founded with an initial retention
 	CredentialsRequest      = 'c'
 	FormatRequest           = 'f' // whether the operator has asked for store format 1

@@ -461,6 +461,19 @@ groups:
             Replace the files of the key and the certificate. The member needs no restart. If your
             certificates are short-lived on purpose, lower the threshold of this alert.
 
+      - alert: MusterClientCertificateExpiring
+        expr: |
+          muster_client_certificates_expiring{job=~".*muster.*"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A client's certificate is about to expire.
+          description: "A client of {{ $labels.instance }} of {{ $labels.job }} uses a certificate that is about to expire, or has just expired."
+          runbook: >-
+            `muster why` names the client. Run `muster cert renew` with its files, from a timer, and
+            restart the client if it reads them only once.
+
       - alert: MusterAuditRecordsLost
         expr: |
           increase(muster_audit_records_lost_total{job=~".*muster.*"}[15m]) > 0

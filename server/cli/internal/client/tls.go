@@ -134,7 +134,7 @@ func verificationHint(e *tls.CertificateVerificationError) string {
 		return "Use one of these names, or restart the member with the other name in --tls-names."
 	case errors.As(e.Err, new(x509.UnknownAuthorityError)):
 		return "Use --token-file FILE, or --cacert FILE with the output of `muster cert ca`. A file of another\n" +
-			"cluster does not work, nor one from before `muster cert rotate` once `muster cert retire` has run."
+			"cluster does not work, nor one from before `muster cert rotate` once `muster cert retire --force` has run."
 	}
 	return "Check the clocks of this machine and of the member."
 }

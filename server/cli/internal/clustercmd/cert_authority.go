@@ -43,7 +43,9 @@ func certStatusCommand(p *cmdline.Process) *cobra.Command {
 				rows = append(rows, []string{state, c.Name, c.Fingerprint})
 			}
 			cmdline.Table(w, []string{"STATE", "NAME", "SHA-256"}, rows)
-			if len(rows) > 1 {
+			if r := trust.Rotation; r != nil && r.Waits != "" {
+				cmdline.Printf(w, "\nThe authority is being replaced. The old one can't be retired yet, because %s.\n", r.Waits)
+			} else if len(rows) > 1 {
 				fmt.Fprintf(w, "\nThe authority is being replaced. %s\n", afterRotation)
 			}
 		})
@@ -51,8 +53,8 @@ func certStatusCommand(p *cmdline.Process) *cobra.Command {
 }
 
 const afterRotation = "Let every client with a certificate run `muster cert renew`, and give the others the new authority\n" +
-	"(`muster cert ca`). Then run `muster cert retire`. A stolen certificate can be renewed too: to end it, run\n" +
-	"`muster cert revoke`."
+	"(`muster cert ca`). Then run `muster cert retire`, which checks that it locks no client out.\n" +
+	"A stolen certificate can be renewed too: to end it, run `muster cert revoke`."
 
 const unfinishedRotation = "`muster cert retire` finishes it, but does not end the certificates that were issued or renewed since\n" +
 	"it began. To end a stolen certificate, run `muster cert revoke`. To replace both authorities, retire the\n" +
@@ -88,17 +90,28 @@ const afterRetirement = "Only the certificates that the old authority has signed
 	"a stolen certificate, look at `muster cert list` and run `muster cert revoke`."
 
 func certRetireCommand(p *cmdline.Process) *cobra.Command {
-	return client.Command(p, &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "retire",
-		Short: "Stop trusting the old authority, and all certificates that it has signed",
-		Long:  "Stop trusting the old authority. This can't be undone.\n\n" + afterRetirement,
-		Args:  cmdline.NoArgs,
-	}, func(ctx context.Context, s *client.Session, _ []string) error {
+		Short: "Stop trusting the old authority, unless that would lock a client out",
+		Long: "Stop trusting the old authority. This can't be undone. Running clients go on, even if they know only\n" +
+			"an earlier authority.\n\n" +
+			"The members first ask the clients with old certificates to reconnect. The command is refused, and names\n" +
+			"the clients, if a certificate was not renewed, or a client doesn't use its renewal. It is also refused\n" +
+			"while a member can't tell, because it is down, has just started, or runs release 0.6.0.\n\n" + afterRetirement,
+		Args: cmdline.NoArgs,
+	}
+	force := cmd.Flags().Bool("force", false,
+		"after a theft: check nothing, and also lock out the clients that know only an earlier authority")
+	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
+		retire := s.Retire
+		if *force {
+			retire = s.ForceRetire
+		}
 		trust, err := s.Trust(ctx)
 		if err != nil {
 			return err
 		}
-		if err := s.PrintDone(s.Retire(ctx)); err != nil {
+		if err := s.PrintDone(retire(ctx)); err != nil {
 			return err
 		}
 		if len(trust.Authorities) > 1 {

@@ -99,13 +99,19 @@ type Gate struct {
 	UsersAhead Users
 	// HasRootRole reports whether a user has the role root, whether or not authentication is enabled.
 	HasRootRole func(user string) bool
-	Gateway     *gateway.Gateway
-	Clock       clock.Clock // decides when certificates expire
+	// Issued reports whether an authority of the cluster has issued a verified certificate, rather than a cluster
+	// token, and whether the certificate has been renewed.
+	Issued  func(cert *x509.Certificate) (issued, renewed bool)
+	Gateway *gateway.Gateway
+	Clock   clock.Clock // decides when certificates expire
 	// BeforeClosing, if set, is called when [Gate.Closing] has become true for some connections.
 	BeforeClosing func()
 
 	conns  sync.Map                  // from budget.Conn to *admitted
 	synced atomic.Pointer[time.Time] // when syncIfStale has begun its last successful wait
+
+	mu     sync.Mutex     // held while a connection moves from conns to closed
+	closed map[useKey]Use // of closed connections
 }
 
 // admitted is a connection that must be closed when its credentials are no longer valid.
@@ -114,6 +120,10 @@ type admitted struct {
 	asUser atomic.Bool           // a request was admitted with the certificate and no password
 	held   atomic.Int32          // the number of requests in flight for which [Gate.holdOpen] was called
 	failed atomic.Bool           // the last check has failed
+
+	use    *Use                      // as it was at the handshake; nil unless the certificate is from an authority
+	asked  atomic.Pointer[time.Time] // when [Gate.Reconnect] asked the client to reconnect
+	renews atomic.Bool               // the client has asked for a renewal
 }
 
 // userOf returns the user for whom a verified certificate was issued.
@@ -253,8 +263,9 @@ func (g *Gate) track(conn budget.Conn, chains [][]*x509.Certificate, asUser bool
 	}
 	value, known := g.conns.Load(conn)
 	if !known {
-		if value, known = g.conns.LoadOrStore(conn, &admitted{chains: chains}); !known {
-			conn.AfterClose(func() { g.conns.Delete(conn) })
+		if value, known = g.conns.LoadOrStore(conn, g.newAdmitted(conn, chains)); !known {
+			a := value.(*admitted)
+			conn.AfterClose(func() { g.untrack(conn, a) })
 		}
 	}
 	if a := value.(*admitted); asUser && !a.asUser.Load() {
@@ -269,10 +280,11 @@ const checkInterval = 400 * time.Millisecond
 // clients to reconnect with their current certificate.
 func (g *Gate) Run(ctx context.Context) {
 	for g != nil && wait.Sleep(ctx, checkInterval) == nil {
+		g.forgetClosed()
 		closing := false
 		for conn, value := range g.conns.Range {
 			a := value.(*admitted)
-			valid := g.stillValid(a) || a.held.Load() > 0
+			valid := g.stillValid(a) && !g.isReplaced(conn, a) || a.held.Load() > 0
 			// A connection is closed only at its second failed check, so that a client that has revoked
 			// its own credentials still gets the response, and watches learn where to resume.
 			if failedBefore := a.failed.Swap(!valid); !valid && failedBefore {
@@ -388,6 +400,9 @@ func (g *Gate) AdmitHTTP(r *http.Request, to route.Route) (done func(), err erro
 		}
 		return g.Users.LoggedInHTTP(r)
 	})
+	if a, ok := g.conns.Load(conn); ok && err == nil && to.Permission == route.Certificate {
+		a.(*admitted).renews.Store(true)
+	}
 	if err != nil || !to.EndsCredentials {
 		return func() {}, err
 	}

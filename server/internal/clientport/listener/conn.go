@@ -21,6 +21,7 @@ type conn struct {
 	bytes      *ByteCounts
 	maxWrite   int // bytes written at a time; 0: any number
 	observer   atomic.Pointer[func(n int)]
+	outgoing   atomic.Pointer[outgoing] // nil unless the connection is only for gRPC
 
 	// [RefusedStream] uses these fields to decide whether to close the connection.
 	callsBegun, callsEnded atomic.Int64            // gRPC calls, except watches and other long-lived streams
@@ -124,7 +125,7 @@ func (c *conn) Read(b []byte) (int, error) {
 // nextFrame reads the header of a frame (RFC 9113, section 4.1). It drops the frame if
 // the frame acknowledges settings.
 func (c *conn) nextFrame() error {
-	header := make([]byte, 9)
+	header := make([]byte, frameHeaderBytes)
 	if _, err := io.ReadFull(readerFunc(c.read), header); err != nil {
 		return err
 	}
@@ -155,6 +156,13 @@ func (c *conn) read(b []byte) (int, error) {
 
 // Write implements net.Conn.
 func (c *conn) Write(b []byte) (n int, err error) {
+	if o := c.outgoing.Load(); o != nil {
+		return c.writeFrames(o, b)
+	}
+	return c.write(b)
+}
+
+func (c *conn) write(b []byte) (n int, err error) {
 	for {
 		part := b[n:]
 		if c.maxWrite > 0 {

@@ -9,6 +9,7 @@ package listener
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
@@ -29,7 +30,7 @@ const preface = http2.ClientPreface
 // request of an HTTP/2 connection.
 const sniffTimeout = 10 * time.Second
 
-// Config configures a [Splitter]. All fields except Refused and Opened are required.
+// Config configures a [Splitter]. All fields except Refused, Opened and Connected are required.
 type Config struct {
 	Log        *slog.Logger
 	MaxStreams uint32 // concurrent streams of one HTTP/2 connection
@@ -38,6 +39,9 @@ type Config struct {
 	// Opened is called for each new connection, and returns a callback that is called once when the connection ends.
 	// The callback gets the error if the connection ended before its first request. Neither function may block.
 	Opened func(host string) (closed func(error))
+	// Connected is called before the first request of a connection, with its local address as handlers see it. The
+	// state is nil without TLS. It must not block.
+	Connected func(local net.Addr, state *tls.ConnectionState)
 	// GRPCBytes and HTTPBytes count what is received and sent on the connections of
 	// each server.
 	GRPCBytes, HTTPBytes *ByteCounts
@@ -128,12 +132,14 @@ func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
 	}
 	switch {
 	case !keep():
+		if err == nil {
+			out.setClosed()
+		}
 		closed(nil)
 	case err != nil:
 		c.Close()
 		closed(err)
 	default:
-		out.addr, out.host = c.RemoteAddr().String(), host
 		context.AfterFunc(out.closed, func() { closed(nil) })
 		if to.Add(ctx, out) != nil {
 			_ = out.Close() // the port is closing
@@ -151,16 +157,22 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *Queue, err error) {
 	s.errors.check(c, read)
 	out = &conn{Conn: c, opened: time.Now(), head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite}
 	out.closed, out.setClosed = context.WithCancel(context.Background())
+	out.addr, out.host = c.RemoteAddr().String(), hostOf(c.RemoteAddr())
+	if s.cfg.Connected != nil { // now, because an idle gRPC client sends no request for a long time
+		s.cfg.Connected(out.LocalAddr(), TLSState(c))
+	}
 	if !isHTTP2 || offersHTTP1(c) {
 		return out, s.HTTP, nil
 	}
 	frames, grpc, err := beginsWithGRPC(c, s.cfg.MaxStreams)
 	if err != nil {
+		out.setClosed()
 		return nil, nil, err
 	}
 	out.head = append(out.head, frames...)
 	if grpc {
 		out.bytes, out.maxWrite, out.bypass = s.cfg.GRPCBytes, 0, &s.bypass
+		out.outgoing.Store(new(outgoing))
 		return out, s.GRPC, nil
 	}
 	out.dropAck, out.frameLeft = true, len(preface)

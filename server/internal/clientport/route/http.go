@@ -116,7 +116,7 @@ var Sections = []Section{
 		{Pattern: "POST /v1/trust/rotate", Command: "`cert rotate`",
 			Doc: "none; creates a new authority, unless the old one of the last rotation is not retired yet"},
 		{Pattern: "POST /v1/trust/retire", EndsCredentials: true, Command: "`cert retire`",
-			Doc: "none; drops the old authority"},
+			Doc: "none; drops the old authority, unless that could lock a client out. `?force=1` drops it at once."},
 		{Pattern: "POST /v1/trust/tokens", Command: "`token add`, `token create`",
 			Doc: "`token`, as `muster token new` prints it"},
 		{Pattern: "POST /v1/trust/tokens/{id}/revoke", EndsCredentials: true, Command: "`token revoke`",

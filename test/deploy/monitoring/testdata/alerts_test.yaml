@@ -788,6 +788,27 @@ tests:
                 Replace the files of the key and the certificate. The member needs no restart. If your
                 certificates are short-lived on purpose, lower the threshold of this alert.
 
+  - name: MusterClientCertificateExpiring fires for the affected cluster
+    interval: 1m
+    input_series:
+      - series: muster_client_certificates_expiring{job="muster", cluster="a", instance="n1"}
+        values: 1x10 0x10
+      - series: muster_client_certificates_expiring{job="muster", cluster="b", instance="n1"}
+        values: 1 0x20
+    alert_rule_test:
+      - {alertname: MusterClientCertificateExpiring, eval_time: 4m, exp_alerts: []}
+      - alertname: MusterClientCertificateExpiring
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: muster, cluster: a, instance: n1, severity: warning}
+            exp_annotations:
+              summary: A client's certificate is about to expire.
+              description: A client of n1 of muster uses a certificate that is about to expire, or has just expired.
+              runbook: >-
+                `muster why` names the client. Run `muster cert renew` with its files, from a timer, and
+                restart the client if it reads them only once.
+      - {alertname: MusterClientCertificateExpiring, eval_time: 12m, exp_alerts: []}
+
   - name: MusterClocksDiffer fires for the affected cluster
     interval: 1m
     input_series:
