@@ -37,7 +37,7 @@ func Start(t testing.TB, kind Kind, n int) *Cluster {
 	}
 	c := &Cluster{Cluster: testproc.Founders(t, n, config), Kind: kind}
 	for _, m := range c.Members {
-		m.Env = append([]string{"MUSTER_BCRYPT_COST=4"}, kind.env...) // as etcd's flag
+		m.Env = append([]string{"MUSTER_BCRYPT_COST=4", "MUSTER_CORS=*"}, kind.env...) // as etcd runs here
 	}
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
