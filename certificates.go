@@ -175,18 +175,12 @@ func (a *Authority) revoke(
 }
 
 // RevokeAll is like [Authority.Revoke] for all client certificates, including unlisted ones and those of the previous
-// authority during a rotation. It empties the cluster's list of certificates. It returns the IDs of the cluster tokens
-// that it has revoked because they went back to a certificate.
-func (a *Authority) RevokeAll(ctx context.Context) (tokens []string, err error) {
+// authority during a rotation. It empties the cluster's list of certificates.
+func (a *Authority) RevokeAll(ctx context.Context) error {
 	const why = "all client certificates were revoked"
-	err = a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (changed bool, _ error) {
-		tokens, changed = r.RevokeAll(a.callerToken(), a.keyring.Clock.Now())
-		return changed, nil
+	return a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (bool, error) {
+		return r.RevokeAll(a.callerToken(), a.keyring.Clock.Now()), nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return tokens, nil
 }
 
 // Revoked reports whether a verified client certificate is revoked, as far as this node knows. Servers use it to

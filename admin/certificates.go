@@ -238,10 +238,10 @@ func (h *Handler) revokeCertificate(ctx context.Context, r *http.Request, a *mus
 // alsoRevoked returns a message suffix naming the credentials that were revoked together with a certificate.
 func alsoRevoked(certificates, tokens []string) (text string) {
 	if len(certificates) > 0 {
-		text += ". These certificates went back to it, and were revoked too: " + strings.Join(certificates, ", ")
+		text += ". These certificates were obtained with it, and were revoked too: " + strings.Join(certificates, ", ")
 	}
 	if len(tokens) > 0 {
-		text += ". These cluster tokens went back to a revoked certificate, and were revoked too: " + strings.Join(tokens, ", ") +
+		text += ". These cluster tokens were obtained with a revoked certificate, and were revoked too: " + strings.Join(tokens, ", ") +
 			". Nodes that have joined with them stay members, so check `muster members`"
 	}
 	return text
@@ -253,9 +253,18 @@ func (c *Client) RevokeAll(ctx context.Context) (Done, error) {
 }
 
 func (h *Handler) revokeAll(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
-	tokens, err := a.For(senderOf(ctx)).RevokeAll(ctx)
+	before, err := a.Sync(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if err := a.For(senderOf(ctx)).RevokeAll(ctx); err != nil {
+		return nil, err
+	}
+	var tokens []string
+	for _, t := range a.Trust().Tokens {
+		if t.Revoked && slices.ContainsFunc(before.Tokens, func(b pki.TokenInfo) bool { return b.ID == t.ID && !b.Revoked }) {
+			tokens = append(tokens, t.ID)
+		}
 	}
 	const done = "all client certificates were revoked; passwords stay valid"
 	return Done{Done: done + alsoRevoked(nil, tokens) + h.silentMembers(ctx)}, nil

@@ -88,7 +88,8 @@ func (c CertificateInfo) Includes(serial string) bool {
 // Revocation says which credentials the revocation of a client certificate has ended.
 type Revocation struct {
 	CertificateInfo
-	// Certificates (serial numbers) and Tokens (IDs) list the credentials that went back to the certificate.
+	// Certificates (serial numbers) and Tokens (IDs) list the credentials that were obtained with the certificate,
+	// directly or through others.
 	Certificates, Tokens []string
 }
 

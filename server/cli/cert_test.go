@@ -176,7 +176,7 @@ func TestCertRevokeSaysOnlyWhatItHasDone(t *testing.T) {
 		n.fails(cmdline.ExitUsage, "neither", n.token, "cert", "revoke", "ann")
 		n.fails(cmdline.ExitUsage, "either", n.token, "cert", "revoke")
 		n.ok("can't tell", n.token, "cert", "revoke", "--unlisted", "serial="+strings.Repeat("5a:", 19)+"5a")
-		n.ok("went back to it, and were revoked too", stolen, "cert", "revoke", stolen[3])
+		n.ok("were obtained with it, and were revoked too", stolen, "cert", "revoke", stolen[3])
 		n.refused("was revoked", stolen...)
 		n.fails(cmdline.ExitFailed, "was revoked", stolen, "cert", "renew")
 		n.ok("of root was revoked", other, "cert", "revoke", stolen[3])
@@ -391,5 +391,9 @@ func TestApplicationsCertificateOnlyRenewsItself(t *testing.T) {
 		n.ok("were revoked too", n.token, "cert", "revoke", ops[3])
 		n.refused("was revoked", obtained...)
 		n.ok("written", app, "put", "a", "b")
+
+		obtained = []string{"--token-file", fileWith(t, n.ok("was added", n.issue(t.TempDir(), "ops"), "token", "create"))}
+		n.ok("These cluster tokens were obtained with a revoked certificate", n.token, "cert", "revoke", "--all")
+		n.refused("was revoked", obtained...)
 	})
 }

@@ -95,8 +95,7 @@ func TestCertificateIssuedAfterRevokeAllWorksAtOnce(t *testing.T) {
 		ctx, c := t.Context(), startTokenCluster(t)
 		a := c.Leader(ctx).Authority()
 		before := c.issue(a, "ann")
-		_, err := a.RevokeAll(ctx)
-		c.must(err)
+		c.must(a.RevokeAll(ctx))
 		c.wantRevoked(true, before)
 		after := c.issue(a, "ann")
 		for _, name := range c.Running() {

@@ -301,14 +301,14 @@ func (r *Record) Revoke(leaf *x509.Certificate, now time.Time) (info pki.Certifi
 	return r.RevokeSerial(leaf.SerialNumber, false, now)
 }
 
-// RevokeAll revokes every client certificate, even those that r doesn't list, and the cluster tokens that go back to
-// one. It returns the IDs of these tokens. See [Record.RevokeObtained] for own.
-func (r *Record) RevokeAll(own string, now time.Time) (tokens []string, changed bool) {
-	_, tokens = r.revokeDescendants(own, now, func(o pki.Origin) bool { return parentOf(o).family != family{} || o.Via != "" })
+// RevokeAll revokes every client certificate, even those that r doesn't list, and the cluster tokens that were
+// obtained with one. See [Record.RevokeObtained] for own.
+func (r *Record) RevokeAll(own string, now time.Time) (changed bool) {
+	_, tokens := r.revokeDescendants(own, now, func(o pki.Origin) bool { return parentOf(o).family != family{} || o.Via != "" })
 	changed = !r.OnlyListed || len(r.Certificates)+len(tokens) > 0
 	// Clear the list and accept only listed certificates from now on. That also revokes those that were never listed.
 	r.Certificates, r.OnlyListed = nil, true
-	return tokens, changed
+	return changed
 }
 
 // indexCertificates fills the fields of c that are derived from the client certificates in its trust record.

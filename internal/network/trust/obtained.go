@@ -11,7 +11,8 @@ import (
 )
 
 // Each client certificate and cluster token names the credential that has obtained it, in [pki.Origin.By]. This file
-// follows those links, so that revoking a certificate also revokes everything that goes back to it.
+// follows those links, so that revoking a certificate also revokes its descendants: the credentials that
+// were obtained with it, directly or through others.
 
 // credential identifies a client certificate with its renewals, or a cluster token. At most one field is set.
 type credential struct {
@@ -44,7 +45,7 @@ func (r *Record) origins() map[credential]pki.Origin {
 	return all
 }
 
-// ancestors returns the credentials to which a valid one goes back. The trust record must keep their entries even if
+// ancestors returns the credentials that have a valid descendant. The trust record must keep their entries even if
 // they have ended. Otherwise a thief could hide a cluster token behind a certificate that lasts a second.
 func (r *Record) ancestors(now time.Time) map[credential]bool {
 	origins, found := r.origins(), map[credential]bool{}
@@ -66,8 +67,8 @@ func (r *Record) ancestors(now time.Time) map[credential]bool {
 	return found
 }
 
-// RevokeObtained revokes the certificates and cluster tokens that go back to the certificate with the serial number n,
-// also through credentials that have ended. It returns their serial numbers and IDs.
+// RevokeObtained revokes the descendants of the certificate with the serial number n, even if a credential between
+// them has ended. It returns the serial numbers of the certificates and the IDs of the cluster tokens.
 //
 // The cluster token with the ID own stays valid, with all that it has obtained. It is the token of the operator who
 // revokes, who could otherwise be locked out.
@@ -88,8 +89,8 @@ func (r *Record) RevokeObtained(n *big.Int, own string, now time.Time) (certific
 	})
 }
 
-// revokeDescendants revokes the valid credentials whose origin matches, and those that go back to a credential whose
-// origin matches. See [Record.RevokeObtained] for own and the results.
+// revokeDescendants revokes the valid credentials whose origin matches, and the descendants of all that match.
+// See [Record.RevokeObtained] for own and the results.
 func (r *Record) revokeDescendants(own string, now time.Time, matches func(pki.Origin) bool) (certificates, tokens []string) {
 	children, queue := map[credential][]credential{}, []credential(nil)
 	for c, o := range r.origins() {

@@ -67,10 +67,7 @@ func start(t *testing.T, n3 wire.Hello) *fixture {
 	return f
 }
 
-func revokeAll(r *trust.Record) (bool, error) {
-	_, changed := r.RevokeAll("", time.Now())
-	return changed, nil
-}
+func revokeAll(r *trust.Record) (bool, error) { return r.RevokeAll("", time.Now()), nil }
 
 func TestAuthorityWaitsUntilAllMembersHaveTheToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
