@@ -10,7 +10,7 @@ import (
 // its listeners, and its settings for TLS.
 func (s *starting) openPorts(nc *node.Config) member.OpenPorts {
 	cfg := s.cfg
-	open := member.OpenPorts{Client: s.OpenClientAddrs, Wanted: s.OpenClientsWanted}
+	open, peerWanted := member.OpenPorts{Client: s.OpenClientAddrs}, false
 	// A member that is moving to a token or to TLS still accepts plain text.
 	authenticated := cfg.JoinToken != "" || cfg.Token != "" && s.state.TokenOnly() || cfg.PeerTLS.mutual() && !nc.MovesToTLS
 	written := address.List(s.written.PeerListen) // with their schemes; empty for the default
@@ -18,16 +18,18 @@ func (s *starting) openPorts(nc *node.Config) member.OpenPorts {
 		switch {
 		case authenticated:
 		case !address.IsTCP(s.written.Network):
-			open.Wanted = true
+			peerWanted = true
 		case address.IsLocal(l.Addr()):
 		case address.IsHTTP(written[i]):
-			open.Wanted = true
+			peerWanted = true
 		default:
 			open.Peer = append(open.Peer, withPortOf(cfg.plain(written[i]), l))
 		}
 	}
+	open.Wanted = peerWanted || s.OpenClientsWanted
+	open.Closed = member.ClosedPorts{Peer: !peerWanted && len(open.Peer) == 0, Client: !s.OpenClientsWanted && len(open.Client) == 0}
 	if cfg.AllowUnauthenticated {
-		return member.OpenPorts{Wanted: open.Wanted || len(open.Peer)+len(open.Client) > 0}
+		return member.OpenPorts{Wanted: !open.Closed.Peer || !open.Closed.Client, Closed: open.Closed}
 	}
 	return open
 }

@@ -74,3 +74,50 @@ func TestOpenPortFoundsNoCluster(t *testing.T) {
 		})
 	}
 }
+
+// A port that needs a password, or is open on request, is no permission to open the other port.
+func TestRestartOpensNoPort(t *testing.T) {
+	const joinToken = "the token of this cluster"
+	dropJoinToken := func(c *Config) { c.Node.JoinToken = "" }
+	for name, tt := range map[string]struct {
+		first, second func(*Config)
+		refused       string
+	}{
+		"root password":    {func(c *Config) { c.Auth.RootPassword = "secret" }, dropJoinToken, "the peer port"},
+		"http for clients": {func(c *Config) { c.Listen = "http://n1:2379" }, dropJoinToken, "the peer port"},
+		"http for peers": {
+			func(c *Config) {
+				c.Node.JoinToken, c.Node.PeerListen, c.NoClientPort, c.Listen = "", "http://n1:2380", true, ""
+			},
+			func(c *Config) { c.NoClientPort, c.Listen = false, "n1:2379" }, "the client port",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Run(t, func(t *testing.T) {
+				network := bubble.AsTCP(transport.NewMemory().Node("n1"))
+				cfg := Config{Listen: "n1:2379", Auth: Auth{BcryptCost: 4}, CacheBytes: 1 << 20}
+				cfg.Node = muster.Config{
+					Name: "n1", DataDir: t.TempDir(), Single: true, PeerListen: "n1:2380", Network: network, JoinToken: joinToken,
+				}
+				deps.Edit(&cfg.Node.Internal).ClientNetwork = network
+				run := func() error {
+					s, err := Start(t.Context(), cfg)
+					if err != nil {
+						return err
+					}
+					return errors.Join(s.Ready(t.Context()), s.Close())
+				}
+				tt.first(&cfg)
+				if err := run(); err != nil {
+					t.Fatal(err)
+				}
+				tt.second(&cfg)
+				for range 2 { // a refused start records nothing
+					if err := run(); !errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), tt.refused) {
+						t.Errorf("got %v, want a refusal of %s", err, tt.refused)
+					}
+				}
+			})
+		})
+	}
+}

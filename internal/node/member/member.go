@@ -143,11 +143,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	if err := m.loadBackup(); err != nil {
 		return nil, err
 	}
-	if err := m.checkOpenPorts(); err != nil {
-		return nil, err
-	}
-	// Record if a read replica has become a data node, or if the ports have been opened or closed.
-	if m.state.isMember() && (m.state.NodeRole != cfg.Self.NodeRole || m.state.Closed != cfg.Open.none()) {
+	if m.state.isMember() && m.state.NodeRole != cfg.Self.NodeRole { // a read replica has become a data node
 		if err := m.store(m.state); err != nil {
 			return nil, err
 		}
@@ -165,6 +161,12 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 			Existing:    cfg.Existing, HasHostName: cfg.HasHostName, Aliases: cfg.Aliases, OpenPorts: m.approvals.openPorts(),
 			ListedByRestore: m.state.Restored != nil && len(m.state.Restored.Seeds) > 0, Origin: m.state.origin(),
 		}, m.state.Durable)
+	}
+	// Check the ports only now that the state machine has previewed the log. After a crash, the command that has enabled
+	// authentication may be only there.
+	if err := m.updateClosedPorts(); err != nil {
+		m.Close()
+		return nil, err
 	}
 	m.publish()
 	return m, nil

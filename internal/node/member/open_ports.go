@@ -13,7 +13,7 @@ import (
 // has asked for open ports, three rules apply:
 //
 //   - A node with an open port founds no cluster; see package formation.
-//   - A member that had no open port at its last start refuses to start with one; see [Member.checkOpenPorts].
+//   - A member refuses to open a port that was closed at its last start; see [Member.updateClosedPorts].
 //   - Any other member with an open port keeps running, but new nodes need approval; see [approvals.admitsUnapproved].
 
 // ErrConfig is muster.ErrConfig. This package returns it when the node refuses to serve a cluster at an open port.
@@ -23,9 +23,14 @@ var ErrConfig = errors.New("configuration")
 type OpenPorts struct {
 	Peer, Client []string // the addresses for which the operator has not asked
 	Wanted       bool     // the operator has asked for an open port
+	Closed       ClosedPorts
 }
 
-func (p OpenPorts) none() bool { return !p.Wanted && len(p.Peer)+len(p.Client) == 0 }
+// ClosedPorts says which ports have only addresses that are on loopback, or that need a token or a certificate.
+type ClosedPorts struct {
+	Peer   bool `json:"peer,omitempty"`
+	Client bool `json:"client,omitempty"`
+}
 
 // openPorts returns the open ports for which the operator has not asked, in words such as "peer port HOST:PORT". The
 // peer port closes when the cluster has moved to a token or to TLS, and the client port when it needs a login.
@@ -54,16 +59,24 @@ func (a *approvals) wasDropped(all *cluster.Membership, node wire.Identity) bool
 	return ok && addr == node.PeerAddr
 }
 
-// checkOpenPorts returns [ErrConfig] if this start would open a member that had no open port at its last start.
-func (m *Member) checkOpenPorts() error {
-	open := m.cfg.Open
-	if m.cfg.Features.Has(wire.FeatureToken) {
-		open.Peer = nil // the member is moving to the token, which closes its peer port
+// updateClosedPorts records which ports of a member are closed. It returns [ErrConfig] if this start would open one.
+func (m *Member) updateClosedPorts() error {
+	if !m.state.isMember() || m.state.Closed == m.cfg.Open.Closed {
+		return nil
 	}
-	if ports := m.approvals.describePorts(open); m.state.Closed && len(ports) > 0 {
+	var opened OpenPorts
+	if m.state.Closed.Peer && !m.cfg.Features.Has(wire.FeatureToken) { // a move to the token closes the port again
+		opened.Peer = m.cfg.Open.Peer
+	}
+	if m.state.Closed.Client {
+		opened.Client = m.cfg.Open.Client
+	}
+	if ports := m.approvals.describePorts(opened); len(ports) > 0 {
 		return m.openPortError("this member does not start with these new settings", ports)
 	}
-	return nil
+	next := m.state
+	next.Closed = m.cfg.Open.Closed
+	return m.store(next)
 }
 
 // openPortError returns an [ErrConfig] that says how to close the given ports.

@@ -81,7 +81,9 @@ func (s *shared) store(next State) error {
 	if s.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!s.state.Begun || s.state.Restored != nil) {
 		next.Cluster = s.cfg.Cluster
 	}
-	next.Closed = next.isMember() && s.cfg.Open.none()
+	if next.isMember() && !s.state.isMember() { // at later starts, New must check the ports first
+		next.Closed = s.cfg.Open.Closed
+	}
 	next = next.withRole(s.cfg.Self, s.state.Founded)
 	if err := s.disk.State.SaveState(next); err != nil {
 		return err

@@ -98,8 +98,8 @@ type State struct {
 	// a cluster that restricted access under an earlier release, which admitted every node. Once set, it is never
 	// cleared. It spreads through handshakes rather than the log, so that members can still be downgraded.
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
-	// Closed is set if the member had no open port at its last start; see open_ports.go.
-	Closed bool `json:"closed,omitempty"`
+	// Closed says which ports were closed at the member's last start; see open_ports.go.
+	Closed ClosedPorts `json:"closed_ports,omitzero"`
 	// Dropped has the peer addresses of the other members at the time when this one re-formed the cluster.
 	Dropped map[cluster.NodeID]string `json:"dropped,omitempty"`
 	// NodeRole is the node's role at the time it joined a cluster or promised to found one; see CheckRole.
