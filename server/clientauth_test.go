@@ -79,3 +79,17 @@ func TestExistingMemberAsksWhetherClientsNeedCertificates(t *testing.T) {
 		t.Errorf("after the choice: %v", err)
 	}
 }
+
+// A mistyped path must leave nothing behind, because a restore refuses a directory that is not empty.
+func TestRefusedStartWithAuthorityCreatesNoDirectory(t *testing.T) {
+	ca := testcert.New(t, "ca")
+	own, dir := ca.Issue("server", -time.Hour, time.Hour), filepath.Join(t.TempDir(), "mistyped")
+	_, err := Start(t.Context(), Config{
+		Listen: "127.0.0.1:0",
+		TLS:    TLS{CertFile: own.Cert, KeyFile: own.Key, CAFile: ca.File},
+		Node:   muster.Config{Name: "n1", DataDir: dir, PeerListen: "127.0.0.1:0"},
+	})
+	if _, statErr := os.Stat(dir); !errors.Is(err, muster.ErrNoWay) || !errors.Is(statErr, os.ErrNotExist) {
+		t.Errorf("start: %v; the directory: %v", err, statErr)
+	}
+}

@@ -184,8 +184,8 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if cfg.Tracing.Enabled {
 		nodeDeps.Timeline = new(timeline.Timeline)
 	}
-	cfg.recordClientAuth()
 	node, err := muster.Start(ctx, nc, cfg.machine(store))
+	cfg.recordClientAuth()
 	if err != nil {
 		return nil, errors.Join(err, closePorts())
 	}

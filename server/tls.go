@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
@@ -91,14 +92,14 @@ func (c *Config) settleClientAuth() error {
 	return nil
 }
 
-// recordClientAuth creates clientCertsFile if clients need a certificate. It must run before the node starts: a first
-// start that fails later leaves a node behind, which would look like that of an earlier release.
+// recordClientAuth creates clientCertsFile if clients need a certificate. It must run after muster.Start, even if
+// that has failed: a first start may leave a node behind, which would look like that of an earlier release.
 func (c Config) recordClientAuth() {
 	path := filepath.Join(c.Node.DataDir, clientCertsFile)
 	if !c.requiresClientCert() || c.Node.DataDir == "" || c.Etcd.MemberDir {
 		return
 	}
-	if _, err := c.fs().Stat(path); err != nil && c.fs().MkdirAll(c.Node.DataDir, 0o700) == nil {
+	if _, err := c.fs().Stat(path); err != nil && !muster.LastStart(c.Node.DataDir).IsZero() {
 		// A member must start on a full disk too. Without the file, the next start asks for the setting.
 		_ = fsys.WriteFile(c.fs(), path, func(fsys.File) error { return nil })
 	}
