@@ -90,6 +90,32 @@ func TestRevocationEndsAllRenewalsUnderBothAuthorities(t *testing.T) {
 	})
 }
 
+// An operator who has replaced the cluster token with root's certificate must not be left without a credential.
+func TestRevokingCertificatesKeepsTheLastToken(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), startTokenCluster(t)
+		a := c.Leader(ctx).Authority()
+		root := c.issue(a, "root")
+		asRoot := a.For(muster.Caller{Certificate: root})
+		c.must(asRoot.AddToken(ctx, muster.NewToken(0)))
+		tokens := c.sync().Tokens
+		c.must(a.RevokeToken(ctx, tokens[0].ID))
+
+		_, err := asRoot.Revoke(ctx, root)
+		for _, err := range []error{err, asRoot.RevokeAll(ctx)} {
+			if !errors.Is(err, muster.ErrRefused) {
+				t.Errorf("revoke with the certificate: %v, want ErrRefused", err)
+			}
+		}
+		c.wantRevoked(false, root)
+		c.must(a.For(muster.Caller{TokenID: tokens[1].ID}).RevokeAll(ctx))
+		c.wantRevoked(true, root)
+		if c.sync().Tokens[1].Revoked {
+			t.Error("the last token was revoked")
+		}
+	})
+}
+
 func TestCertificateIssuedAfterRevokeAllWorksAtOnce(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx, c := t.Context(), startTokenCluster(t)

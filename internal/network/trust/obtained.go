@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -115,6 +116,21 @@ func (r *Record) revokeDescendants(own string, now time.Time, matches func(pki.O
 		}
 	}
 	return certificates, tokens
+}
+
+// KeepingLastToken returns an edit that fails if the given one revokes the last valid cluster token. An operator who
+// has replaced the token with a certificate, and now revokes that certificate, would have no credential left.
+func KeepingLastToken(edit Edit, now time.Time) Edit {
+	isValid := func(t knownToken) bool { return t.verdict(now) == Valid && !t.isWitnessToken() }
+	return func(r *Record) (bool, error) {
+		had := slices.ContainsFunc(r.Tokens, isValid)
+		changed, err := edit(r)
+		if err == nil && had && !slices.ContainsFunc(r.Tokens, isValid) {
+			return false, wording.Errorf("nothing was revoked, because the last valid cluster token goes back to a certificate, " +
+				"and would end with it. Run `muster token create`, and repeat the command with the new token")
+		}
+		return changed, err
+	}
 }
 
 // errApplication returns the error for a certificate that asks for a credential without the role root.

@@ -47,9 +47,10 @@ func (k *Keeper) commitCertificates(edit trust.Edit) error {
 }
 
 // RevokeCertificates applies an edit that revokes client certificates. Unlike Edit, it first makes sure that all
-// members support revocation.
+// members support revocation. It refuses an edit that would end the last cluster token.
 func (k *Keeper) RevokeCertificates(ctx context.Context, why string, edit trust.Edit) error {
 	const refusal = "nothing was revoked, because a member of release 0.3.0 would still accept the certificate: "
+	edit = trust.KeepingLastToken(edit, k.Keyring.Clock.Now())
 	if err := k.requireFor(ctx, edit, wire.FeatureRevocation, refusal); err != nil {
 		return err
 	}
