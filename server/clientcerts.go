@@ -23,18 +23,16 @@ import (
 
 // clientCertificatesService returns the service that watches the certificates with which clients connect.
 func (s *Server) clientCertificatesService() service.Service {
-	if s.authority == nil {
-		return service.Service{}
+	svc := service.Service{Gauges: func(gauge service.Gauge) {
+		gauge("muster_client_certificates_expiring",
+			"Client certificates that are in use at this member and about to expire, counted once for each host.",
+			float64(len(s.expiringUses())))
+	}}
+	if s.authority != nil {
+		svc.Run = s.moveToRenewals
+		svc.Requests = map[byte]muster.RequestHandler{service.CertificateUseRequest: s.newUseReporter()}
 	}
-	return service.Service{
-		Run:      s.moveToRenewals,
-		Requests: map[byte]muster.RequestHandler{service.CertificateUseRequest: s.newUseReporter()},
-		Gauges: func(gauge service.Gauge) {
-			gauge("muster_client_certificates_expiring",
-				"Client certificates that are in use at this member and about to expire, counted once for each host.",
-				float64(len(s.expiringUses())))
-		},
-	}
+	return svc
 }
 
 // isRenewed implements [access.Gate.Issued].
