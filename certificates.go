@@ -22,8 +22,8 @@ import (
 type Caller struct {
 	Certificate *x509.Certificate // the verified client certificate
 	TokenID     string            // the result of [Authority.ProvenToken]
-	// User is the caller's user name if that user has the root role, and otherwise empty. Without it, a certificate of
-	// the cluster obtains credentials only if it is root's.
+	// User is the caller's user name if that user has the root role, and otherwise empty. Without it, a certificate
+	// obtains credentials only if it is root's.
 	User string
 	// Address is the local address on which this member accepted the request of an unauthenticated caller. See
 	// [Authority.RevokeAnonymous].

@@ -102,9 +102,9 @@ type Origin struct {
 	Member  string `json:"member,omitempty"`
 	Address string `json:"address,omitempty"`
 	// Via lists the non-root users whose certificates were used, directly or indirectly, to obtain this credential
-	// while authentication was disabled. Only certificates of the operator's own authority can do that; until release
-	// 0.6.0, those of the cluster could too. Enabling authentication clears Via if all these users have the root role,
-	// and revokes the credential otherwise. The names are URL-escaped and comma-separated.
+	// while authentication was disabled. That was possible until release 0.6.0. Enabling authentication clears Via if
+	// all these users have the root role, and revokes the credential otherwise. The names are URL-escaped and
+	// comma-separated.
 	Via string `json:"via,omitempty"`
 }
 

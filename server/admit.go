@@ -192,19 +192,19 @@ func (b consoleBackend) Invoke(ctx context.Context, method string, req, resp any
 // [admin.ProofHeader], which shows that the sender knows a cluster token, callerOf verifies it and notes the result
 // for the audit log.
 func (s *Server) callerOf(r *http.Request) admin.Caller {
-	c := admin.Caller{User: cmp.Or(route.RequestOf(r.Context()).User, s.api.User(s.api.HTTPContext(r)))}
+	req := route.RequestOf(r.Context())
+	c := admin.Caller{User: cmp.Or(req.User, s.api.User(s.api.HTTPContext(r)))}
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		c.Certificate = r.TLS.VerifiedChains[0][0]
-		if s.gate != nil {
+		if s.gate != nil || req.Permission == route.Root {
 			c.User = cmp.Or(c.User, c.Certificate.Subject.CommonName)
 		}
 	}
 	// Check the role again: authentication may have been enabled after the request was admitted without a check.
-	if route.RequestOf(r.Context()).Permission == route.Root && !s.store.Auth().HasRole(c.User, "root") {
+	if req.Permission == route.Root && !s.store.Auth().HasRole(c.User, "root") {
 		c.User = ""
 	}
 	if proof := r.Header.Get(admin.ProofHeader); proof != "" && s.authority != nil {
-		req := route.RequestOf(r.Context())
 		c.TokenID = s.authority.ProvenToken(req.Body, proof)
 		req.ProofChecked, req.TokenID = true, c.TokenID
 	}

@@ -397,3 +397,29 @@ func TestApplicationsCertificateOnlyRenewsItself(t *testing.T) {
 		n.refused("was revoked", obtained...)
 	})
 }
+
+// A list of revoked certificates can't end a cluster token, so an application must not obtain one.
+func TestOwnAuthorityGivesApplicationsNoToken(t *testing.T) {
+	depth.NoRace(t)
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		ca := testcert.New(t, "ca")
+		as := func(user string) []string {
+			c := ca.Issue(user, -time.Hour, time.Hour)
+			return []string{"--cacert", ca.File, "--cert", c.Cert, "--key", c.Key}
+		}
+		own, n := ca.Issue("server", -time.Hour, time.Hour), tokenNode{t: t, addr: nobody(t)}
+		startServe(t, n.addr, "--single", "--name=n1", "--data-dir", t.TempDir(), "--peer-listen", nobody(t), "--bcrypt-cost=4",
+			"--token-file", fileWith(t, muster.NewToken(0)), "--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", ca.File)
+		root, ann := as("root"), as("ann")
+		awaitOutput(t, "signs", append([]string{"cert", "status", "--endpoint", n.addr}, root...)...)
+
+		n.ok("written", ann, "put", "a", "b")
+		n.fails(cmdline.ExitFailed, "is an application's", ann, "token", "create")
+		n.fails(cmdline.ExitFailed, "is an application's", ann, "token", "witness", "w", "127.0.0.1:1")
+		n.ok("was added", root, "token", "create")
+		n.ok("", root, "user", "add", "ann:secret")
+		n.ok("", root, "user", "grant-role", "ann", "root")
+		n.ok("was added", ann, "token", "create")
+	})
+}

@@ -135,6 +135,6 @@ func KeepingLastToken(edit Edit, now time.Time) Edit {
 
 // errApplication returns the error for a certificate that asks for a credential without the role root.
 func errApplication(user string) error {
-	return fmt.Errorf("the certificate of %q can only renew itself; "+
-		"certificates and cluster tokens need a cluster token or the role root", user)
+	return fmt.Errorf("the certificate of %q is an application's, and obtains no other credential; "+
+		"use a cluster token, or the certificate of root or of a user with the role root", user)
 }

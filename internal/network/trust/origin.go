@@ -29,12 +29,12 @@ func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, isRoot 
 		return r.OriginOfToken(id, own)
 	}
 	user := leaf.Subject.CommonName
-	if !strings.HasPrefix(leaf.Issuer.CommonName, authorityPrefix) {
-		// The operator's own authority has signed it. As in etcd, it acts as root while authentication is disabled.
-		if origin = OriginOfUser(user); !isRoot {
-			origin = through(origin, user)
+	isRoot = isRoot || user == root
+	if !strings.HasPrefix(leaf.Issuer.CommonName, authorityPrefix) { // the operator's own authority has signed it
+		if !isRoot {
+			return origin, errApplication(user)
 		}
-		return origin, nil
+		return OriginOfUser(user), nil
 	}
 	if r.signerOf(leaf) == "" {
 		return origin, errForeign
@@ -48,7 +48,7 @@ func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, isRoot 
 	if user == "" {
 		return origin, errProxy
 	}
-	if user != root && !isRoot {
+	if !isRoot {
 		return origin, errApplication(user)
 	}
 	s := serialOf(leaf.SerialNumber)
