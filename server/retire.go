@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -149,7 +150,8 @@ func (s *Server) collectUses(ctx context.Context, request ...byte) (uses []repor
 }
 
 // lockedOut describes the clients that may depend on a certificate of the old authority.
-func lockedOut(uses []reportedUse, now time.Time) (clients []string) {
+func lockedOut(uses []reportedUse, now time.Time) []string {
+	details := map[string]string{} // by client, because several members may report the same one
 	for _, u := range uses {
 		if !u.Old {
 			continue
@@ -164,16 +166,16 @@ func lockedOut(uses []reportedUse, now time.Time) (clients []string) {
 		asked := !u.Asked.IsZero() && !u.Asked.Before(u.Opened)
 		switch {
 		case u.Open, asked && away < reportSkew: // the client may be about to return with the old certificate
+			details[client] = client
+		case details[client] != "":
 		case asked && !renewedSince(u.Asked.Add(-reportSkew), ""):
 			// An idle client reconnects only for its next request. A load balancer may then change its member and its host.
-			client += fmt.Sprintf(", which has not reconnected, and counts for another %s", (access.UseMemory - away).Round(time.Second))
+			details[client] = fmt.Sprintf("%s, which has not reconnected, and counts for another %s",
+				client, (access.UseMemory - away).Round(time.Second))
 		case !asked && u.Stale && away < returnTime && !renewedSince(u.Opened, u.Host):
-			client += fmt.Sprintf(", which has disconnected, and counts for another %s", (returnTime - away).Round(time.Second))
-		default:
-			continue
+			details[client] = fmt.Sprintf("%s, which has disconnected, and counts for another %s",
+				client, (returnTime - away).Round(time.Second))
 		}
-		clients = append(clients, client)
 	}
-	slices.Sort(clients)
-	return slices.Compact(clients)
+	return slices.Sorted(maps.Values(details))
 }

@@ -14,7 +14,7 @@ var (
 		"a client certificate was renewed, but the earlier one is still in use, and valid only until {expiry}; it belongs to {client}",
 		loadRenewal)
 	RotationAwaitsRenewals = reason[func(count int) Reason](event.CodeRotationPending,
-		"the cluster's authority is being replaced, and the new one has yet to renew {count:certificate}",
+		"the cluster's authority is being replaced, but {count:certificate} of the old one must still be renewed",
 		"`muster cert status` names the clients; run `muster cert renew` for each, and then `muster cert retire`")
 	RotationAwaitsClient = reason[func(client string) Reason](event.CodeRotationPending,
 		"the cluster's authority is being replaced, but a client uses a certificate of the old one instead of its renewal; it is {client}",

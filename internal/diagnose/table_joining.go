@@ -33,8 +33,8 @@ var (
 		"wait for its turn; run `muster why` on a member to see which nodes are catching up")
 	JoinRefused = reason[func(cluster cluster.ClusterID, cause string) Reason](event.CodeJoinRefused,
 		"cluster {cluster} refuses this node: {cause}", "fix the cause that the refusal names; this node keeps asking")
-	NotApproved = reason[func(name, addr string) Reason](event.CodeNotApproved,
-		"a node named {name} at {addr} asks to join, and needs approval because it could read all data",
+	NotApproved = reason[func(name, addr, itOrAnyone string) Reason](event.CodeNotApproved,
+		"a node named {name} at {addr} asks to join, and needs approval because {it or anyone} could read all data",
 		"to approve the node, run `muster approve {addr}` on a member, as root if authentication is enabled; otherwise stop it")
 	NotApprovedTaken = reason[func(name, addr, otherName string) Reason](event.CodeNotApproved,
 		"a node named {name} asks to join at {addr}, which is the address of member {other name}",
@@ -47,7 +47,8 @@ var (
 	OpenPort = reason[func(ports []string) Reason](event.CodeOpenPort,
 		"this member accepts anyone at its {ports}, so new nodes need approval to join",
 		"restart one member at a time with a cluster token in {--token-file}, which `muster token new` prints, "+
-			"and give each client a certificate"+trustedNetwork)
+			"and keep http:// before the client address until each client has a certificate; "+
+			"a client port with your own certificate must require client certificates or passwords"+trustedNetwork)
 	OpenPortJoinOpen = reason[func(ports []string) Reason](event.CodeOpenPort, "this member accepts anyone at its {ports}", "")
 	OpenPortFounder  = reason[func(ports []string) Reason](event.CodeOpenPort,
 		"this node accepts anyone at its {ports}, so it founds no cluster; it can only join one that exists",

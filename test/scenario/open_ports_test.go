@@ -215,7 +215,7 @@ func TestOpenMemberLetsNoStrangerIn(t *testing.T) {
 		c.Until(ctx, "n1 leads", func() bool { return n1.Transfer(within(t, time.Minute), id(n1)) == nil })
 		c.Start("n4")
 		time.Sleep(20 * time.Second)
-		if len(n1.Status().Members) != 3 || !why(n1, event.CodeNotApproved, "n4") {
+		if len(n1.Status().Members) != 3 || !why(n1, event.CodeNotApproved, "n4", "unauthenticated port") {
 			t.Fatalf("n4 does not wait for approval:\n%s", c.Describe())
 		}
 		if err := n1.SetPolicy(ctx, map[string]string{"join": string(cluster.JoinOpen)}, ""); err != nil {

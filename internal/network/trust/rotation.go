@@ -73,7 +73,7 @@ func (r *Record) checkRetire(now time.Time) error {
 			clients = append(clients[:maxNamed], fmt.Sprintf("and %d more", len(clients)-maxNamed))
 		}
 		return wording.Errorf("these clients have only a certificate of the old authority: %s. Run `muster cert renew` for each. "+
-			"If a certificate is no longer used, let it expire, or end it and all that it has obtained with `muster cert revoke`",
+			"If a certificate is no longer used, let it expire, or run `muster cert revoke`",
 			strings.Join(clients, ", "))
 	case !r.OnlyListed && !r.Authorities[1].Listed:
 		return wording.Errorf("release 0.3.0 may have issued certificates that the cluster doesn't list. " + restart)

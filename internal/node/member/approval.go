@@ -125,7 +125,7 @@ func (a *approvals) check(j wire.Join) *wire.JoinReply {
 	if a.mayJoin(&all, j) {
 		return nil
 	}
-	why := explainUnapproved(&all, node)
+	why := a.explainUnapproved(&all, j)
 	waiting := slices.DeleteFunc(a.waiting, a.stoppedAsking)
 	a.waiting = waiting
 	if i := slices.IndexFunc(waiting, func(u unapproved) bool { return u.join.Self.PeerAddr == node.PeerAddr }); i >= 0 {
@@ -156,20 +156,23 @@ func (a *approvals) stoppedAsking(u unapproved) bool {
 }
 
 // explainUnapproved explains that a node can't join because it has not been approved.
-func explainUnapproved(all *cluster.Membership, node wire.Identity) event.Reason {
-	name := strconv.Quote(node.Name)
+func (a *approvals) explainUnapproved(all *cluster.Membership, j wire.Join) event.Reason {
+	node, name, who := j.Self, strconv.Quote(j.Self.Name), "it"
+	if j.OpenPort && len(a.openPorts()) == 0 {
+		who = "anyone who reaches its unauthenticated port, or a member's,"
+	}
 	id, _ := all.At(node.PeerAddr, 0)
 	if old, ok := all.Member(id); ok {
 		return diagnose.About(node.NodeID, node.PeerAddr, diagnose.NotApprovedTaken(name, node.PeerAddr, old.Name))
 	}
-	return diagnose.About(node.NodeID, node.PeerAddr, diagnose.NotApproved(name, node.PeerAddr))
+	return diagnose.About(node.NodeID, node.PeerAddr, diagnose.NotApproved(name, node.PeerAddr, who))
 }
 
 // why returns a reason for each node that waits for approval, and a warning if strangers can get in.
 func (a *approvals) why(all *cluster.Membership) (out []event.Reason) {
 	for _, u := range a.waiting {
 		if a.rep.KnowsMembership() && !a.stoppedAsking(u) && !a.mayJoin(all, u.join) {
-			out = append(out, explainUnapproved(all, u.join.Self))
+			out = append(out, a.explainUnapproved(all, u.join))
 		}
 	}
 	switch ports := a.openPorts(); {

@@ -86,7 +86,8 @@ func (m *Member) openPortError(refusal string, ports []string) error {
 		steps = append(steps, "Create a cluster token, copy it to each machine, and start all nodes with it:\n\n"+wording.TokenSteps+"\n")
 	}
 	if len(m.cfg.Open.Client) > 0 {
-		steps = append(steps, "A client port with {--tls-cert} or {--auto-tls} needs {--tls-ca} or {--root-password-file} instead of the token.")
+		steps = append(steps, "If you use {--tls-cert} or {--auto-tls}, the token doesn't protect the client port.\n"+
+			"Then set {--tls-ca} and {--tls-client-auth}, or {--root-password-file}.")
 	}
 	steps = append(steps, "To run without authentication on a network that you trust, set {--allow-unauthenticated}.")
 	return wording.Errorf("%w: %s, because anyone who reaches the %s could read and change all data\n%s",
