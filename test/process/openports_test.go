@@ -91,3 +91,28 @@ func TestUpgradedOpenClusterNeedsApproval(t *testing.T) {
 	}
 	ready(t, stranger)
 }
+
+// After a crash, only the log says that authentication was enabled. The client port is protected all the same.
+func TestAuthenticationProtectsPortAfterCrash(t *testing.T) {
+	depth.Slow(t)
+	t.Parallel()
+	l := newLAN(t)
+	n1 := l.node("--single", "--bcrypt-cost=4")
+	outside := n1.Client
+	n1.Client, n1.Peer = "127.0.0.1:2379", "127.0.0.1:2380"
+	n1.start()
+	for _, command := range []string{"put a b", "user add root:secret", "auth enable"} {
+		args := append([]string{"netns", "exec", l.ns(1), n1.Program}, strings.Fields(command)...)
+		eventually(t, command, func() bool { return exec.Command("ip", args...).Run() == nil })
+	}
+	n1.Kill()
+	n1.Client = outside
+	n1.start()
+	eventually(t, "root can read", func() bool {
+		out, code := muster(t, "get", "a", "--user=root:secret", "--endpoint", outside)
+		return code == 0 && strings.Contains(out, "b")
+	})
+	if out, code := muster(t, "get", "a", "--endpoint", outside); code == 0 {
+		t.Errorf("a stranger has read: %s", out)
+	}
+}
