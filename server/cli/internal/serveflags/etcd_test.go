@@ -32,6 +32,7 @@ func parseEtcd(t *testing.T, environ []string, args ...string) (*etcdflags.Resul
 		}
 	}
 	r.Configure(f.NodeConfig())
+	f.EtcdFlags = true
 	cfg, err := f.ServerConfig(nil)
 	return r, etcdConfig{cfg, f}, err
 }
