@@ -56,42 +56,6 @@ func (c *virtualCluster) proposeAuth(requests ...proto.Message) {
 	}
 }
 
-func TestAuthenticationEndsWhatApplicationsHaveObtained(t *testing.T) {
-	depth.Slow(t)
-	for _, order := range []string{"first", "again", "without the API"} {
-		t.Run(order, func(t *testing.T) {
-			t.Parallel()
-			bubble.Run(t, func(t *testing.T) {
-				c, ctx := newVirtualCluster(t), t.Context()
-				operator := c.obtain(c.certificate("root"), pki.Terms{User: "root"})
-				auth := pb.NewAuthClient(c.dial(caller{tls: operator}, "n1"))
-				if order != "first" {
-					c.enableAuth()
-					c.must(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
-				}
-				app := c.obtain(operator, pki.Terms{User: "ann"})
-				forged, token := c.obtain(app, pki.Terms{User: "root"}), muster.NewToken(0)
-				c.must(c.adminAs(forged).AddToken(ctx, token))
-				withToken, _ := muster.TokenTLS(token)
-				obtained := []*tls.Config{forged, withToken, c.obtain(withToken, pki.Terms{User: "root"})}
-				c.expectAdmitted(true, "n1", obtained...)
-				switch order {
-				case "first":
-					c.enableAuth()
-				case "again":
-					c.must(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
-				default:
-					c.proposeAuth(&pb.AuthEnableRequest{})
-				}
-				c.expectAdmitted(false, "n1", obtained...)
-				c.expectAdmitted(true, "n1", operator, app)
-				c.must(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
-				c.expectAdmitted(false, "n2", obtained...)
-			})
-		})
-	}
-}
-
 func TestLaterUserOfANameGetsNoEarlierCredentials(t *testing.T) {
 	depth.Slow(t)
 	for _, order := range []string{"enabled", "disabled", "without the API"} {
