@@ -76,8 +76,10 @@ var witnessTokenAdvice = []adviceCase{
 		withWitnessToken(w)
 		w.stop(three)
 		w.run("n1", "recover force-new --yes --data-dir "+w.path("n1"))
-		w.start("n1 n3")
+		w.start("n1")
 		w.rejoin("n2")
+		w.retry("n1", "put a b") // until n1 has applied the recovery, it dials n3, which then stops with old_generation
+		w.start("n3")
 	}, steps{"the cluster was re-formed": replaceWitness}},
 	// The members dialled the witness after its disk was wiped, and stopped dialling when it was removed.
 	{"WitnessNotDialled", "n3", func(w *world) {
