@@ -68,11 +68,11 @@ func inRegions(t *testing.T, test func(r *regions)) {
 		}
 		return members
 	}
-	r.east = add("e", eastIP, testproc.Config{Program: program, Flags: []string{"--zone=east"}})
+	r.east = add("e", eastIP, testproc.Config{Program: program, Flags: []string{"--zone=east", "--allow-unauthenticated"}})
 	r.west = add("w", westIP, testproc.Config{
 		Program: program,
 		Prefix:  []string{"nsenter", "--net=" + r.westNet},
-		Flags:   []string{"--zone=west", "--join-only"},
+		Flags:   []string{"--zone=west", "--join-only", "--allow-unauthenticated"},
 	})
 	r.members = slices.Concat(r.east, r.west)
 	for _, m := range r.members {
