@@ -172,9 +172,6 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			// Plan now, not when the request was queued. Each of two removals may be safe alone while both together
 			// lose the quorum.
 			plan, refused = membership.PlanRemove(q.planner.state(), q.policy(), s.Member.ID, s.BelowFloor)
-			if refused != nil && q.planner.tooEarlyToRefuse(refused) {
-				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: refused.Code, Reason: refused.Text}
-			}
 			if have, _ := q.membership.Member(s.Member.ID); refused == nil && have.Role == cluster.Voter {
 				// Remove a voter in two changes: demote it now, and leave the request queued to remove it as a learner.
 				// A voter that was removed directly would stop at once, although members that have not applied the
@@ -205,7 +202,7 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			}
 		}
 		if refused != nil {
-			return c, q.refusal(refused)
+			return c, q.planner.refuseOrDelay(refused)
 		}
 	}
 	// Validate the setting min-copies before proposing the change, rather than when it is applied. Members of release
@@ -250,12 +247,20 @@ func (pl *planner) promotionSteps(id cluster.NodeID) ([]wire.Step, *event.Reason
 	return steps(plan), refused
 }
 
-func (q *changes) refusal(why *event.Reason) *wire.ChangeReply {
+// refuseOrDelay returns the response to a request that is not possible now. The caller repeats a delayed request.
+func (pl *planner) refuseOrDelay(why *event.Reason) *wire.ChangeReply {
+	if pl.tooEarlyToRefuse(why) {
+		return &wire.ChangeReply{Status: wire.ChangePending, Code: why.Code, Reason: why.Text}
+	}
+	return pl.refusal(why)
+}
+
+func (s *shared) refusal(why *event.Reason) *wire.ChangeReply {
 	text := why.Text
 	if why.WayOut != "" {
 		text += "; " + why.WayOut
 	}
-	return &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: why.Code, Reason: text}
+	return &wire.ChangeReply{Status: wire.ChangeRefused, Index: s.applied, Code: why.Code, Reason: text}
 }
 
 // demoteFirst returns p with its removals turned into demotions, so that a voter is removed only once the new

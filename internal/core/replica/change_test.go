@@ -462,6 +462,52 @@ func TestLeaderKeepsItsVote(t *testing.T) {
 	}
 }
 
+// A leader counts a member as silent as soon as the transport reports a lost message, and that report can arrive after
+// the member's last response. A request that needs the member is refused only once the member is known to be down.
+func TestRequestWaitsForMemberThatMayRespond(t *testing.T) {
+	for _, request := range []struct {
+		name, code string
+		send       func(leader *node) wire.ChangeReply
+	}{
+		{"remove", "would_lose_quorum", func(l *node) wire.ChangeReply {
+			token := l.change(remove(2))
+			l.w.settle()
+			return l.answer(token)
+		}},
+		{"transfer", "no_candidate", func(l *node) wire.ChangeReply { return l.rep.TransferReply(3) }},
+	} {
+		for _, fate := range []string{"responds", "stays silent", "dies"} {
+			t.Run(request.name+"/"+fate, func(t *testing.T) {
+				w := newWorld(t, 1, 3, 3)
+				l := w.elect(1)
+				w.ticks(3 * l.rep.cfg.ElectionTicks) // the leader is no longer new
+				l.rep.Unreachable(3)
+				if got := request.send(l); got.Status != wire.ChangePending || got.Code != request.code {
+					t.Fatalf("while the member may respond: got %+v, want pending with %s", got, request.code)
+				}
+
+				status, code := wire.ChangeRefused, request.code
+				switch fate {
+				case "responds":
+					w.ticks(1)
+					status, code = wire.ChangeApplied, ""
+				case "stays silent":
+					w.isolate(3)
+					w.ticks(l.rep.cfg.ElectionTicks + 1)
+				case "dies":
+					w.isolate(3)
+					for _, e := range []wire.LinkEvent{wire.PeerConnected, wire.PeerHungUp, wire.DialRefused} {
+						l.rep.LinkChanged(3, e)
+					}
+				}
+				if got := request.send(l); got.Status != status || got.Code != code {
+					t.Fatalf("the repeated request: got %+v, want %s %q", got, status, code)
+				}
+			})
+		}
+	}
+}
+
 // Two removals that wait together are both carried out.
 func TestQueuedRemovals(t *testing.T) {
 	w := newWorld(t, 8, 5, 5)

@@ -142,18 +142,15 @@ func (pl *planner) memberState(m cluster.Member, pr tracker.Progress) membership
 	return ms
 }
 
-// tooEarlyToRefuse reports whether a member's removal should be delayed instead of refused. A new leader doesn't yet
-// know which members respond and which learners are ready, so its reason for refusing may be wrong. This is common when
-// the member being removed has just transferred leadership.
+// tooEarlyToRefuse reports whether a request should be delayed instead of refused, because the reason for refusing it
+// may be wrong. After an election or a lost message, the leader doesn't yet know which members respond. A new leader
+// doesn't know which learners are ready either, as when the member being removed has just transferred leadership.
 func (pl *planner) tooEarlyToRefuse(why *event.Reason) bool {
-	if pl.tick-pl.peers.began > uint64(2*pl.cfg.ElectionTicks) {
-		return false
-	}
 	switch why.Code {
-	case event.CodeNoQuorum, event.CodeWouldLoseQuorum:
-		return len(pl.peers.known) < len(pl.membership.Members)-1
+	case event.CodeNoQuorum, event.CodeWouldLoseQuorum, event.CodeNoCandidate:
+		return pl.peers.awaitsResponses()
 	case event.CodeBelowFloor, event.CodeLastVoter:
-		return len(pl.conf.GetLearners()) > 0
+		return pl.tick-pl.peers.began <= uint64(2*pl.cfg.ElectionTicks) && len(pl.conf.GetLearners()) > 0
 	}
 	return false
 }

@@ -65,7 +65,7 @@ func (r *Replica) TransferReply(to cluster.NodeID) wire.ChangeReply { return r.t
 
 func (t *transfers) reply(to cluster.NodeID) wire.ChangeReply {
 	if why := t.request(to); why != nil {
-		return wire.ChangeReply{Status: wire.ChangeRefused, Code: why.Code, Reason: why.Text + "; " + why.WayOut}
+		return *t.planner.refuseOrDelay(why)
 	}
 	return wire.ChangeReply{Status: wire.ChangeApplied}
 }
