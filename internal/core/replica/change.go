@@ -247,7 +247,8 @@ func (pl *planner) promotionSteps(id cluster.NodeID) ([]wire.Step, *event.Reason
 	return steps(plan), refused
 }
 
-// refuseOrDelay returns the response to a request that is not possible now. The caller repeats a delayed request.
+// refuseOrDelay returns the response to a request that the leader can't carry out now. The response is a refusal, or
+// ChangePending if it is too early to refuse. The sender retries a pending request.
 func (pl *planner) refuseOrDelay(why *event.Reason) *wire.ChangeReply {
 	if pl.tooEarlyToRefuse(why) {
 		return &wire.ChangeReply{Status: wire.ChangePending, Code: why.Code, Reason: why.Text}

@@ -462,8 +462,8 @@ func TestLeaderKeepsItsVote(t *testing.T) {
 	}
 }
 
-// A leader counts a member as silent as soon as the transport reports a lost message, and that report can arrive after
-// the member's last response. A request that needs the member is refused only once the member is known to be down.
+// The transport can report a member as unreachable after the member has reconnected. So the leader refuses a removal or
+// a transfer of leadership only when the member has crashed, or has not responded for an election timeout.
 func TestRequestWaitsForMemberThatMayRespond(t *testing.T) {
 	for _, request := range []struct {
 		name, code string
@@ -496,9 +496,7 @@ func TestRequestWaitsForMemberThatMayRespond(t *testing.T) {
 					w.ticks(l.rep.cfg.ElectionTicks + 1)
 				case "dies":
 					w.isolate(3)
-					for _, e := range []wire.LinkEvent{wire.PeerConnected, wire.PeerHungUp, wire.DialRefused} {
-						l.rep.LinkChanged(3, e)
-					}
+					reportCrash(l.rep, 3)
 				}
 				if got := request.send(l); got.Status != status || got.Code != code {
 					t.Fatalf("the repeated request: got %+v, want %s %q", got, status, code)

@@ -142,9 +142,10 @@ func (pl *planner) memberState(m cluster.Member, pr tracker.Progress) membership
 	return ms
 }
 
-// tooEarlyToRefuse reports whether a request should be delayed instead of refused, because the reason for refusing it
-// may be wrong. After an election or a lost message, the leader doesn't yet know which members respond. A new leader
-// doesn't know which learners are ready either, as when the member being removed has just transferred leadership.
+// tooEarlyToRefuse reports whether the reason for refusing a request may be wrong, so that the request should be
+// retried. Just after an election or a lost message, the leader doesn't know which members are up. A new leader also
+// doesn't know which learners are ready to vote. That is common when a leader is removed, because it first transfers
+// its leadership.
 func (pl *planner) tooEarlyToRefuse(why *event.Reason) bool {
 	switch why.Code {
 	case event.CodeNoQuorum, event.CodeWouldLoseQuorum, event.CodeNoCandidate:

@@ -53,8 +53,8 @@ func (q *changes) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wir
 }
 
 // awaitsResponses reports whether an inactive member may still respond, because it has been silent for at most an
-// election timeout. Such a pause is normal after an election, a join or a lost message. A request that may need that
-// member waits for the response, and so does a voter that is shutting down.
+// election timeout. Such a pause is normal after an election, a join or a lost message. Meanwhile the leader doesn't
+// refuse a request for lack of active members, and a voter delays its shutdown in case that member can replace it.
 func (ps *peers) awaitsResponses() bool {
 	return slices.ContainsFunc(ps.membership.Members, func(m cluster.Member) bool {
 		if m.ID == ps.cfg.Self.ID || ps.isRemote(m.ID) || ps.links[m.ID].down() ||

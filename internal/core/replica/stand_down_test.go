@@ -39,9 +39,7 @@ func TestStopWaitsForMemberThatMayRespond(t *testing.T) {
 			want("while the member may respond", wire.ChangePending)
 
 			if c.dies {
-				for _, e := range []wire.LinkEvent{wire.PeerConnected, wire.PeerHungUp, wire.DialRefused} {
-					leader.LinkChanged(c.silent, e)
-				}
+				reportCrash(leader, c.silent)
 			} else {
 				w.ticks(leader.cfg.ElectionTicks + 1)
 			}

@@ -472,6 +472,13 @@ func (w *world) elect(id cluster.NodeID) *node {
 	return n
 }
 
+// reportCrash passes r the link events that the transport reports when a peer connects and then crashes.
+func reportCrash(r *Replica, peer cluster.NodeID) {
+	for _, e := range []wire.LinkEvent{wire.PeerConnected, wire.PeerHungUp, wire.DialRefused} {
+		r.LinkChanged(peer, e)
+	}
+}
+
 // isolate cuts the nodes off from all others, in both directions.
 func (w *world) isolate(ids ...cluster.NodeID) {
 	for _, a := range w.ids {
