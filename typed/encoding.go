@@ -93,10 +93,8 @@ func (c coder) decode(data []byte, v any, s exact.Strictness) (err error) {
 // encodeWithoutLoss encodes v, and returns an error unless the result decodes to a value that has all the data of v.
 func encodeWithoutLoss[T any](c coder, v *T) ([]byte, error) {
 	data, err := c.encode(v)
-	// Skip the round-trip check if the type always encodes losslessly, unless the output contains \ufffd, which
-	// json.Marshal substitutes for invalid UTF-8.
-	if err != nil || !c.Fallible && !bytes.Contains(data, []byte(`\ufffd`)) {
-		return data, err
+	if err != nil {
+		return nil, err
 	}
 	decoded := new(T)
 	if err = c.decode(data, decoded, exact.TrustMethods); err == nil {

@@ -294,6 +294,18 @@ func TestCommandWithAFieldThatDecodesItselfIsCheckedForUTF8(t *testing.T) {
 	}
 }
 
+// Package json replaces invalid UTF-8 without an error, and Go 1.27 changed how it writes the replacement.
+func TestCommandWithInvalidUTF8IsRefused(t *testing.T) {
+	type command struct{ Owner string }
+	p := programOf[int, command](t, Options{})
+	for _, exact := range []bool{false, true} {
+		wantError(t, p.encodeCommand(&envelope{exact: exact}, &command{"\xff"}), nil, "Owner: a string is not valid UTF-8")
+		if err := p.encodeCommand(&envelope{exact: exact}, &command{"\ufffd"}); err != nil {
+			t.Errorf("exact=%t: the replacement character itself is refused: %v", exact, err)
+		}
+	}
+}
+
 // BenchmarkSnapshot saves and loads a state of 200,000 records.
 func BenchmarkSnapshot(b *testing.B) {
 	type record struct {
