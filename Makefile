@@ -13,10 +13,8 @@ quick_flags = $(call depth,GOFLAGS="$$(go env GOFLAGS) $(1)",)
 # Go's test cache doesn't see changes to the programs that tests run. The linter includes go vet.
 TEST := test -count 1 -vet=off -timeout $(call depth,40m,4h)
 
-# The workflows check and build muster with the release of Go that .go-version names. NEXT_GO is the release after it,
-# which the go command downloads when a target needs it.
+# The workflows check and build muster with the release of Go that .go-version names.
 PINNED_GO := go$(shell cat .go-version)
-NEXT_GO := go1.27.3
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' Makefile bench/Makefile
@@ -44,26 +42,23 @@ slow: ## the quick and the slow tests
 # -race=false: Go 1.27 doesn't report that package's allocations to the race detector, which then finds false races.
 RACE_FLAGS := '-gcflags=all=-dwarf=false -d=checkptr=0'
 # By default, each program with the race detector sleeps for a second before it exits.
-# The race detector of Go 1.26 can crash when two timers of a synctest bubble fire at once (golang/go#78156).
-# Go 1.27 has the fix.
-RACE := GOTOOLCHAIN=$(NEXT_GO) $(call quick_flags,$(RACE_FLAGS)) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go $(TEST) -race
+RACE := $(call quick_flags,$(RACE_FLAGS)) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go $(TEST) -race
 race: ## the tests under the race detector
 	$(RACE) ./...
 	cd hashicorp && $(RACE) ./...
 
-LINTER ?= bin/golangci-lint
 # The linter's cache holds the paths of the checkout that filled it. With those of a deleted
 # checkout, the linter reports findings that a comment or a rule excludes.
 LINT_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/golangci-lint/checkout$(subst /,-,$(CURDIR))
-# The linter can't read the standard library of a later Go than the one that built it.
+# The linter may not understand the standard library of a later release of Go.
 LINT_GO = $(if $(filter $(PINNED_GO).%,$(shell go env GOVERSION)),,GOTOOLCHAIN=$(PINNED_GO).0)
 # The memory limit bounds the linter's heap if GOGC is high, as in CI.
-LINT = $(LINT_GO) GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run --config $(CURDIR)/.golangci.yml
+LINT = $(LINT_GO) GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(CURDIR)/bin/golangci-lint run --config $(CURDIR)/.golangci.yml
 # The linter analyzes all that a module imports. In one workspace, it analyzes the common imports only once. The
-# modules' go.sum files cover all code that it reads. For the tests of Kubernetes, see vet-kubernetes.
+# modules' go.sum files cover all code that it reads. For the tests of Kubernetes, see lint-kubernetes.
 LINTED := . ./bench ./hashicorp ./test/containers ./test/etcd ./tools/release
 WORKSPACE := GOWORK=$(CURDIR)/bin/lint.work GONOSUMDB='*'
-lint: $(LINTER) ## run the linters of .golangci.yml
+lint: bin/golangci-lint ## run the linters of .golangci.yml
 	mkdir -p bin && rm -f bin/lint.work && $(WORKSPACE) $(LINT_GO) go work init $(LINTED)
 	$(WORKSPACE) $(LINT) $(LINTED:%=%/...)
 # The linter is pinned in a module of its own, so that its dependencies stay out of ours.
@@ -87,8 +82,6 @@ containers-test: ## test package typed with the trees, lists and maps of other l
 
 # The second tier. test/changed/gate.go says which targets need root, or the programs of .ci/install.
 
-next-go: ## the quick tests with the next release of Go
-	TEST_DEEP= GOTOOLCHAIN=$(NEXT_GO) go test ./...
 module: ## use muster from a module of its own, as programs that import it do
 	test/module/run
 fuzz: ## fuzz every target (FUZZ=./kv selects packages; FUZZTIME=2000x; deep: 20000x)
@@ -108,27 +101,26 @@ bench-test: ## test the benchmarks' own code
 comparison: ## compare what clients see during faults on etcd, the last release and this tree (COMPARISON='-run /NAME')
 	go -C test/etcd/comparison $(TEST) -v $(COMPARISON)
 
-compat-releases: bin/etcd-v3.5.36 bin/etcd-v3.6.17 ## snapshots, data directories and live moves with earlier releases of etcd
+compat-releases: bin/etcd-v3.5.37 bin/etcd-v3.6.18 ## snapshots, data directories and live moves with earlier releases of etcd
 	for dir in $(abspath $^); do go -C test/etcd $(TEST) ./migration -etcd "$$dir" || exit; done
 	for dir in $(abspath $^); do go -C test/etcd $(TEST) ./procedures -run 'Swap|Etcdutl' -etcd "$$dir" || exit; done
 bin/etcd-v%:
 	test/etcd/build-release $* $@
 
-# Kubernetes needs NEXT_GO. muster itself is built with the installed Go.
 # The quick run compiles Kubernetes without optimization, because compiling takes much longer than the tests.
 # All targets use the same flags, so that each package is compiled once.
 KUBERNETES_FLAGS := -trimpath $(call depth,'-gcflags=k8s.io/...=-N -l -dwarf=false',)
-KUBERNETES_GO := GOFLAGS="$$(go env GOFLAGS) $(KUBERNETES_FLAGS)" GOTOOLCHAIN=$(NEXT_GO) COMPAT_MUSTER=$(CURDIR)/bin/muster go
+KUBERNETES_GO := GOFLAGS="$$(go env GOFLAGS) $(KUBERNETES_FLAGS)" COMPAT_MUSTER=$(CURDIR)/bin/muster go
 KUBERNETES ?= $(call depth,-short,)
 compat-kubernetes: build ## the tests of Kubernetes' storage layer (deep: and of its watch cache), and envtest, on muster
 	$(KUBERNETES_GO) -C test/etcd/kubernetes $(TEST) . $(KUBERNETES)
 	$(KUBERNETES_GO) -C test/etcd/kubernetes $(TEST) ./envtest
 compat-apiserver: build ## a whole kube-apiserver on three members, some of them killed (APISERVER='-objects 10000')
 	$(KUBERNETES_GO) -C test/etcd/apiserver $(TEST) -timeout 1h -v . $(APISERVER)
-# The linter can't read code for a later Go than the one that built it.
-vet-kubernetes: ## run go vet on the tests of Kubernetes, in place of the linter
-	$(KUBERNETES_GO) -C test/etcd/kubernetes vet ./...
-	$(KUBERNETES_GO) -C test/etcd/apiserver vet ./...
+# `make lint` leaves these modules out, because the linter would have to analyze Kubernetes.
+lint-kubernetes: bin/golangci-lint ## run the linters on the tests of Kubernetes
+	cd test/etcd/kubernetes && $(LINT) ./...
+	cd test/etcd/apiserver && $(LINT) ./...
 
 DEPLOY_TEST := go $(TEST) -tags deploy
 kubeadm-test: bin/etcd-v3.5.21 ## follow docs/from-etcd/kubernetes.md with kubeadm, the kubelet and containerd

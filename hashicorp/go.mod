@@ -1,6 +1,6 @@
 module github.com/musterhq/muster/hashicorp
 
-go 1.26.0
+go 1.27.0
 
 // Other programs ignore this line. They get the commit of muster that is required below, or a later one.
 replace github.com/musterhq/muster => ../
@@ -8,15 +8,12 @@ replace github.com/musterhq/muster => ../
 // These versions are also the lowest that programs can use. raft v1.8.0 and raft-boltdb v2.3.1 don't compile
 // together, so requiring either would break the programs that have the other.
 require (
+	github.com/hashicorp/go-msgpack/v2 v2.1.2
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.0
 	github.com/hashicorp/raft-wal v0.4.0
 	github.com/musterhq/muster v0.0.0-20270104194244-b7bad6ae7962
-)
-
-require (
-	github.com/hashicorp/go-msgpack/v2 v2.1.2
-	go.etcd.io/bbolt v1.5.0
+	go.etcd.io/bbolt v1.5.1
 )
 
 require (
@@ -35,7 +32,7 @@ require (
 	github.com/mattn/go-isatty v0.0.14 // indirect
 	go.etcd.io/raft/v3 v3.7.0 // indirect
 	golang.org/x/exp v0.0.0-20240325151524-a685a6edb6d8 // indirect
-	golang.org/x/sys v0.49.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 	golang.org/x/time v0.16.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )

@@ -25,7 +25,7 @@ import (
 // EtcdVersion is the etcd release whose API this server speaks. Clients such as
 // Patroni convert each part to an integer, so it has numbers only. Muster's own
 // version is [muster.Version].
-const EtcdVersion = "3.7.3"
+const EtcdVersion = "3.7.5"
 
 // etcdClusterVersion is what etcd calls the version that all members agree on.
 const etcdClusterVersion = "3.7.0"

@@ -330,10 +330,10 @@ func TestOnePortServesEtcdsClientAndHTTP(t *testing.T) {
 			t.Errorf("get: %v, %v", got, err)
 		}
 		// Patroni and others convert each part of the version to an integer.
-		if got, err := c.Status(ctx, c.Endpoints()[0]); err != nil || got.Version != "3.7.3" {
+		if got, err := c.Status(ctx, c.Endpoints()[0]); err != nil || got.Version != "3.7.5" {
 			t.Errorf("Status: %+v, %v", got, err)
 		}
-		if code, body := r.do(t, "GET", "/version"); code != 200 || !strings.Contains(body, `"etcdserver":"3.7.3",`) || !strings.Contains(body, `"etcdcluster":"3.7.0"`) || !strings.Contains(body, `"muster":"`) {
+		if code, body := r.do(t, "GET", "/version"); code != 200 || !strings.Contains(body, `"etcdserver":"3.7.5",`) || !strings.Contains(body, `"etcdcluster":"3.7.0"`) || !strings.Contains(body, `"muster":"`) {
 			t.Errorf("version: %d %s", code, body)
 		}
 	})

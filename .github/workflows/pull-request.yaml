@@ -63,7 +63,6 @@ jobs:
         run: |
           .ci/install
           {
-            echo "LINTER=$PWD/bin/linter/bin/golangci-lint"
             echo MUSTER_REQUIRE_ROOT_TESTS=1
             echo MUSTER_REQUIRE_CLIENTS=1
           } >>"$GITHUB_ENV"

@@ -68,7 +68,7 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: .ci/install
-      - run: LINTER=$PWD/bin/linter/bin/golangci-lint make gate GATE=${{ matrix.step }}
+      - run: make gate GATE=${{ matrix.step }}
       - if: failure() && matrix.step == 'bench-soak'
         uses: actions/upload-artifact@v4
         with:

@@ -9,8 +9,6 @@ import (
 
 // Sleep waits for d. If ctx ends first, it returns the error of ctx.
 func Sleep(ctx context.Context, d time.Duration) error {
-	// Avoid a timer that is already due. It would run on the calling goroutine, and the race detector of Go 1.26
-	// crashes if two goroutines of a synctest bubble do that at the same time.
 	if d <= 0 {
 		return ctx.Err()
 	}

@@ -69,7 +69,7 @@ func TestEtcdHelpAndVersion(t *testing.T) {
 	if code, out, _ := runMuster(nil, "serve", "--etcd-flags", "-h"); code != cmdline.ExitOK || !strings.Contains(out, "--initial-cluster-state") {
 		t.Errorf("help: exit %d, %s", code, out)
 	}
-	if code, out, _ := runMuster(nil, "serve", "--etcd-flags", "--version"); code != cmdline.ExitOK || out != "etcd Version: 3.7.3\nmuster Version: "+muster.Version+"\n" {
+	if code, out, _ := runMuster(nil, "serve", "--etcd-flags", "--version"); code != cmdline.ExitOK || out != "etcd Version: 3.7.5\nmuster Version: "+muster.Version+"\n" {
 		t.Errorf("version: exit %d, %s", code, out)
 	}
 	if code, _, stderr := runMuster([]string{"MUSTER_ETCD_FLAGS=true"}, "serve", "--single"); code != cmdline.ExitUsage || !strings.Contains(stderr, "command line") {

@@ -26,7 +26,6 @@ var gate = []check{
 	command("make containers-test"),
 
 	// The second tier.
-	asRoot("make next-go", faultPrograms),
 	command("make module"),
 	command("make explore"),
 	command("make advice"),
@@ -35,7 +34,7 @@ var gate = []check{
 	command("make bench-test"),
 	command("make compat-releases"),
 	{args: []string{"make", "comparison"}, programs: "kube-apiserver", optional: true},
-	command("make vet-kubernetes"),
+	command("make lint-kubernetes"),
 	installed("make compat-kubernetes", "kube-apiserver"),
 	command("make compat-apiserver"),
 	asRoot("make kubeadm-test", "kubeadm containerd"),

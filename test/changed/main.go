@@ -76,7 +76,7 @@ func run(out io.Writer, o options) error {
 	if err != nil {
 		return err
 	}
-	p := pick(t, files, os.Getenv("LINTER"))
+	p := pick(t, files)
 	switch {
 	case o.needsInstall:
 		fmt.Fprintln(out, slices.ContainsFunc(p.steps, func(s step) bool { return s.programs != "" }))

@@ -44,8 +44,8 @@ type picker struct {
 	imported packageSet // their importers get the quick tests, and are fuzzed
 }
 
-// pick returns the plan for the changed files. If linter is empty, the plan builds the linter when it needs it.
-func pick(t tree, files []string, linter string) plan {
+// pick returns the plan for the changed files.
+func pick(t tree, files []string) plan {
 	p := picker{tree: t, linted: packageSet{}, tested: packageSet{}, imported: packageSet{}}
 	for _, file := range files {
 		p.addFile(file)
@@ -54,7 +54,7 @@ func pick(t tree, files []string, linter string) plan {
 	others := slices.DeleteFunc(slices.Clone(p.steps), func(s step) bool {
 		return p.tested[s.dir] != "" // some tests of a package that is tested as a whole
 	})
-	p.steps = slices.Concat(p.testSteps(), p.lintSteps(linter), others, p.fuzzSteps())
+	p.steps = slices.Concat(p.testSteps(), p.lintSteps(), others, p.fuzzSteps())
 	if p.has(fullCheck) {
 		p.steps = slices.DeleteFunc(p.steps, func(s step) bool { return s.inFull })
 	}
@@ -173,21 +173,15 @@ func (p *picker) fuzzSteps() []step {
 	return p.perModule(fuzzed, func(string) check { return command("test/fuzz") })
 }
 
-func (p *picker) lintSteps(linter string) []step {
-	build := linter == ""
-	if build {
-		linter = "bin/golangci-lint"
-	}
+func (p *picker) lintSteps() []step {
+	const linter = "bin/golangci-lint"
 	steps := p.perModule(p.linted, func(module string) check {
-		program := linter
-		if relative, err := filepath.Rel(module, linter); err == nil { // fails for an absolute path
-			program = relative
-		}
+		program, _ := filepath.Rel(module, linter) // both paths are relative to the root, so this can't fail
 		// The linter needs no flags: it finds .golangci.yml in a parent directory, and that file sets the build tag
 		// "deploy".
 		return check{args: []string{program, "run"}, inFull: true}
 	})
-	if build && len(steps) > 0 {
+	if len(steps) > 0 {
 		steps = slices.Insert(steps, 0, step{partOfFull("make " + linter), steps[0].cause})
 	}
 	return steps

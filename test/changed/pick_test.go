@@ -47,8 +47,8 @@ func TestFilesSelectTheirChecks(t *testing.T) {
 		"server/internal/clientport/console/page/a.js": {`go test.*clientport/console `, `test/process`, `^make console-test$`},
 		"test/process/testdata/released/a":             {`go test.* ./server/cli `, `go test.* ./test/process`},
 		"test/deploy/chart/a_test.go":                  {`^make chart-test$`, `run ./test/deploy/chart$`, `!go test.*deploy`},
-		"test/etcd/kubernetes/a.go":                    {`^make compat-kubernetes$`, `^make vet-kubernetes$`, `!cd test/etcd|lint`},
-		"test/etcd/apiserver/a_test.go":                {`^make compat-apiserver$`, `^make vet-kubernetes$`, `!cd test/etcd|lint`},
+		"test/etcd/kubernetes/a.go":                    {`^make compat-kubernetes$`, `^make lint-kubernetes$`, `!cd test/etcd|lint run`},
+		"test/etcd/apiserver/a_test.go":                {`^make compat-apiserver$`, `^make lint-kubernetes$`, `!cd test/etcd|lint run`},
 		"bench/lib/a.go":                               {`cd bench .* go test.* ./lib`, `bench && ../bin/golangci-lint run ./lib`},
 		"kv/a.go kv/b.go":                              {`^make compat$`, `!(?s)make compat$.*make compat$`, `!cd test/etcd .*go test`},
 		"server/internal/clientport/etcdapi/a.go":      {`^make compat-kubernetes$`, `^make comparison$`},
@@ -60,7 +60,7 @@ func TestFilesSelectTheirChecks(t *testing.T) {
 		"internal/deleted/a.go":                        {`^make check$`},
 		"unknown contrib/helm/a.yaml kv/a.go":          {`^make check$`, `^make chart-test$`, `!make compat$|test/repo`},
 	} {
-		p := pick(packages, strings.Fields(files), "")
+		p := pick(packages, strings.Fields(files))
 		var text string
 		for _, s := range p.steps {
 			text += fmt.Sprintln(s.check)

@@ -23,7 +23,7 @@ const (
 	ownPackage = "test/changed"
 	// These packages check the whole tree.
 	alwaysTested = "test/repo " + ownPackage
-	// These modules need a later Go than the linter and the installed go command. `make vet-kubernetes` checks them.
+	// `make lint` leaves these modules out. `make lint-kubernetes` checks them.
 	kubernetesModules = "test/etcd/apiserver test/etcd/kubernetes"
 )
 
@@ -190,7 +190,7 @@ var rules = []rule{
 		run:   []check{secondTier("compat-kubernetes")},
 	},
 	{suite: "test/etcd/apiserver", run: []check{secondTier("compat-apiserver")}},
-	{files: kubernetesModules, run: []check{secondTier("vet-kubernetes")}},
+	{files: kubernetesModules, run: []check{secondTier("lint-kubernetes")}},
 	{code: "statemachine", files: "hashicorp", run: []check{moduleTargets["hashicorp"]}},
 	{code: "typed", files: "test/containers", run: []check{moduleTargets["test/containers"]}},
 	{files: "go.* bench/go.* bench/Makefile bench/etcdserver", run: []check{moduleTargets["bench"]}},
@@ -218,7 +218,6 @@ var rules = []rule{
 	},
 	{files: ".go-version .golangci.yml tools/go.*", run: []check{partOfFull("make lint")}},
 	{files: "go.* Makefile .ci", run: []check{fullCheck}},
-	{files: "go.*", run: []check{secondTier("next-go")}},
 	{files: "Makefile", remind: "if you changed a target of the second tier, run it"},
 	{ // the checks that use its programs
 		files: ".ci/install",

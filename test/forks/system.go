@@ -32,7 +32,7 @@ func (s system) build(ctx context.Context, dir string) (string, error) {
 	if s == musterSystem {
 		return binary, testproc.Build(ctx, ".", binary, "github.com/musterhq/muster/cmd/muster")
 	}
-	if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module etcd.build\n\ngo 1.26.0\n"), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module etcd.build\n\ngo 1.27.0\n"), 0o644); err != nil {
 		return "", err
 	}
 	if _, err := command(ctx, dir, "go", "get", "-tool", etcdModule+"@"+etcdVersion); err != nil {
