@@ -145,8 +145,7 @@ func TestNotFound(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "nobody.test") || !strings.Contains(err.Error(), "publishNotReadyAddresses") {
 		t.Errorf("got %v", err)
 	}
-	var dnsErr *net.DNSError
-	if !errors.As(err, &dnsErr) {
+	if _, ok := errors.AsType[*net.DNSError](err); !ok {
 		t.Errorf("%v hides its cause", err)
 	}
 }

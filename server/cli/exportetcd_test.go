@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -67,9 +68,7 @@ func TestEveryKindOfDirectoryIsFencedAndCanBeExported(t *testing.T) {
 		"restored beside etcd's files": func(m *etcdMember) { m.restore(); m.restoreSnapshot(emptySnapshot(m.t)) },
 		"imported before the start":    func(m *etcdMember) { m.restore(); m.importInPlace(cmdline.ExitOK) },
 	}
-	for name, origin := range memberOrigins {
-		origins[name] = origin
-	}
+	maps.Copy(origins, memberOrigins)
 	for name, origin := range origins {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

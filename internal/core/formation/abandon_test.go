@@ -41,8 +41,7 @@ func (w *world) abandon(host string, gone ...string) string {
 	n := w.at(host)
 	err := n.f.Abandon(gone)
 	w.drain(n)
-	var no *wire.Nack
-	if errors.As(err, &no) {
+	if no, ok := errors.AsType[*wire.Nack](err); ok {
 		return no.Code
 	}
 	return ""

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -49,12 +50,7 @@ func (x *turnedTo) wait() {
 func (x *turnedTo) find(ok func(TLSFailure) bool) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, e := range x.all {
-		if ok(e) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(x.all, ok)
 }
 
 func files(a *testcert.Authority, p testcert.Pair) certs.Port {

@@ -80,8 +80,7 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	n := len(p)
 	if fault != nil {
 		n = 0
-		var short *ShortWrite
-		if errors.As(fault, &short) {
+		if short, ok := errors.AsType[*ShortWrite](fault); ok {
 			n = min(max(short.N, 0), len(p))
 		}
 		fault = pathError("write", f.name, fault)

@@ -343,8 +343,8 @@ func makeMaps(v reflect.Value) {
 	case v.Kind() == reflect.Map && v.CanSet():
 		v.Set(reflect.MakeMap(v.Type()))
 	case v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
-			makeMaps(v.Field(i))
+		for _, field := range v.Fields() {
+			makeMaps(field)
 		}
 	}
 }

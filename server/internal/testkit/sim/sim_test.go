@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 
@@ -84,10 +85,8 @@ func TestShrink(t *testing.T) {
 	whole := NewScript(seed)
 	needed := whole[len(whole)/2]
 	r := shrink(Result{Seed: seed, Script: whole, Failure: "it was 7 o'clock"}, 200, func(_ uint64, s Script) Result {
-		for _, f := range s {
-			if f == needed {
-				return Result{Seed: seed, Script: s, Failure: "it was 8 o'clock"}
-			}
+		if slices.Contains(s, needed) {
+			return Result{Seed: seed, Script: s, Failure: "it was 8 o'clock"}
 		}
 		return Result{Seed: seed, Script: s}
 	})
