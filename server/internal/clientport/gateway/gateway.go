@@ -52,6 +52,7 @@ func New(conn *grpc.ClientConn, limits Limits, intake *budget.Intake) *Gateway {
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, limited{marshaler(), limits}),
 		runtime.WithErrorHandler(writeError),
 		runtime.WithStreamErrorHandler(streamError),
+		runtime.WithLegacyHeaderMatching(), // as in etcd, a Grpc-Metadata-* header becomes gRPC metadata
 		runtime.WithMetadata(callMetadata),
 		runtime.WithForwardResponseOption(beforeMessage),
 	)
