@@ -1,6 +1,7 @@
 package etcdapi
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/ecdsa"
@@ -197,7 +198,11 @@ func (j *JWT) sign(c loginClaims) (string, error) {
 func (j *JWT) claims(text string) (loginClaims, error) {
 	claims := jwt.MapClaims{}
 	key := func(*jwt.Token) (any, error) { return j.verify, nil }
-	_, err := jwt.ParseWithClaims(text, claims, key, jwt.WithValidMethods([]string{j.method.Alg()}), jwt.WithTimeFunc(j.Clock.Now))
+	_, err := jwt.ParseWithClaims(text, claims, key, jwt.WithValidMethods([]string{j.method.Alg()}), jwt.WithoutClaimsValidation())
+	if claims["exp"] == 0.0 { // etcd takes this for a token that never expires, but package jwt for one that has expired
+		delete(claims, "exp")
+	}
+	err = cmp.Or(err, jwt.NewValidator(jwt.WithTimeFunc(j.Clock.Now)).Validate(claims))
 	name, named := claims["username"].(string)
 	revision, dated := claims["revision"].(float64)
 	if err != nil || !named || !dated || revision < 0 {
