@@ -3,6 +3,7 @@ package serveflags
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -107,7 +108,7 @@ func TestPrintUsage(t *testing.T) {
 	set := pflag.NewFlagSet("", pflag.ContinueOnError)
 	New(set)
 	set.VisitAll(func(f *pflag.Flag) {
-		if n := strings.Count(long.String(), "\n      --"+f.Name+" "); n != 1 {
+		if n := len(regexp.MustCompile(`\n      --`+f.Name+`[ \[]`).FindAllString(long.String(), -1)); n != 1 {
 			t.Errorf("--%s is shown %d times", f.Name, n)
 		}
 	})

@@ -84,7 +84,13 @@ func main() {
 		}
 		must(replica.Submit(ctx, "last"))
 	}
-	must(0, replica.Read(ctx, func(l *list) { fmt.Printf("%q %q\n", l.Words, l.Raw) }))
+	must(0, replica.Read(ctx, func(l *list) {
+		var raw []string // fmt would print a nil RawMessage as "null"
+		for _, message := range l.Raw {
+			raw = append(raw, string(message))
+		}
+		fmt.Printf("%q %q\n", l.Words, raw)
+	}))
 	if mode != "write" {
 		fmt.Println(reject(inSnapshot), reject(inLog), replica.Node().Status().Features.Has(typed.Feature))
 	}
