@@ -53,6 +53,10 @@ linters:
       # Such names are deprecated for other programs only.
       - linters: [staticcheck]
         text: 'SA1019: .* is deprecated: Only muster itself (can use|needs)'
+      # S2 is part of the log's format. X25519 keys are short enough for a flag, and backups
+      # that are encrypted to one can't also be encrypted to a post-quantum key.
+      - linters: [staticcheck]
+        text: 'SA1019: .*(compress/s2\.Encode|age\.(ParseX25519Recipient|GenerateX25519Identity)) is deprecated'
       # io.Reader promises io.EOF itself, never wrapped.
       - linters: [errorlint]
         source: '[!=]= io\.EOF'

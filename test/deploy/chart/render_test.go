@@ -88,13 +88,13 @@ func TestLint(t *testing.T) {
 
 func TestWrongValuesAreRefused(t *testing.T) {
 	for values, want := range map[string]string{
-		"replicas=2":                              "use 1 or 3",
-		"replicas=-1":                             "replicas",
-		"replicaCont=5":                           "replicaCont",
-		"tls.clientAuth=true":                     "tls.enabled",
-		"token.existingSecret=a":                  "without token.enabled",
-		"config.token-file=a":                     "config.token-file",
-		"token.enabled=true,token.extraPort=2380": "choose another",
+		"replicas=2":             "use 1 or 3",
+		"replicas=-1":            "replicas",
+		"replicaCont=5":          "replicaCont",
+		"tls.clientAuth=true":    "tls.enabled",
+		"token.existingSecret=a": "without token.enabled",
+		"config.token-file=a":    "config.token-file",
+		"token.enabled=true,token.extraPort=2380":                              "choose another",
 		"token.enabled=true,token.plainClients=true,tls.enabled=true":          "can't be used with tls.enabled",
 		"token.enabled=true,extraEnv[0].name=MUSTER_TOKEN":                     "token.existingSecret",
 		"token.enabled=true,fullnameOverride=a,token.existingSecret=a-cluster": "belongs to the chart",

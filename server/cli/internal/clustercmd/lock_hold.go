@@ -71,7 +71,7 @@ func acquireLock(ctx context.Context, c *client.Client, name string, ttl int64, 
 	case <-signals:
 		err = errors.New("interrupted while waiting for the lock")
 		interrupt(err)
-		<-done
+		<-done //nolint:errcheck // the interruption is the error to report
 	}
 	if err != nil {
 		if client.Temporary(err) {

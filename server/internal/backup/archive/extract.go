@@ -71,10 +71,11 @@ type extraction struct {
 // fileError is an error that occurred while a file was read.
 type fileError struct {
 	name string
-	error
+	err  error
 }
 
-func (e *fileError) Unwrap() error { return e.error }
+func (e *fileError) Error() string { return e.err.Error() }
+func (e *fileError) Unwrap() error { return e.err }
 
 // readError returns a *fileError if err means that the backup file f is damaged, and err otherwise.
 func readError(f *File, err error) error {

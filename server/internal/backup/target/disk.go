@@ -70,7 +70,7 @@ func finish(ctx context.Context, result <-chan error) error {
 	case <-ctx.Done():
 	}
 	select {
-	case <-result:
+	case <-result: //nolint:errcheck // the cancellation is the error to report
 	case <-time.After(cancelGrace):
 	}
 	return context.Cause(ctx)
