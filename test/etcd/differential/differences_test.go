@@ -71,6 +71,17 @@ var Differences = []Difference{
 		},
 	},
 	{
+		Name:   "Timeouts in JSON",
+		Reason: "With a Grpc-Timeout header that is negative, or that overflows at 292 years, etcd's JSON API responds 504. muster responds 400 to the first, and serves the second.",
+		Is: func(step Step, etcd, muster Answer) bool {
+			if step.JSON == nil || len(step.Meta) != 2 || step.Meta[0] != "timeout" || etcd.status() != "504" {
+				return false
+			}
+			want := map[string]string{"-1S": "400", "99999999H": "200", "999999999H": "200"}[step.Meta[1]]
+			return want != "" && muster.status() == want
+		},
+	},
+	{
 		Name:   "Without a leader",
 		Reason: "If a member finds no leader within the request timeout, muster responds \"etcdserver: no leader\" (Unavailable), which means that the request did not happen. etcd responds DeadlineExceeded, \"etcdserver: request timed out\" or, for membership changes, \"etcdserver: unhealthy cluster\". For MoveLeader etcd responds \"not leader\".",
 		Is: func(_ Step, etcd, muster Answer) bool {

@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
 
 	"google.golang.org/grpc/metadata"
@@ -98,8 +99,14 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 		defer body.end()
 	}
 	r.Body = body
+	if zeroTimeout.MatchString(r.Header.Get("Grpc-Timeout")) {
+		r.Header.Del("Grpc-Timeout")
+	}
 	g.json.ServeHTTP(out, r)
 }
+
+// zeroTimeout matches a Grpc-Timeout header of zero. For etcd that means no timeout, but grpc-gateway would fail the call.
+var zeroTimeout = regexp.MustCompile(`^0+[HMSmun]$`)
 
 // callMetadata returns the gRPC metadata by which the server finds the [Call] of an HTTP request.
 func callMetadata(ctx context.Context, _ *http.Request) metadata.MD {
