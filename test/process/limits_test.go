@@ -1,10 +1,12 @@
 package process
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"regexp"
@@ -90,11 +92,22 @@ func (m smallMember) txn(t *pb.TxnRequest, options ...grpc.CallOption) func(cont
 }
 
 // post sends a body over HTTP. A response that reports an error becomes the error.
+//
+// The member may respond and close the connection before it has read the body. An http.Client could then return the
+// error of its write instead of the response.
 func (m smallMember) post(path, body string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		req, _ := http.NewRequestWithContext(ctx, http.MethodPost, m.ClientURL()+path, strings.NewReader(body))
-		req.Close = true
-		resp, err := http.DefaultClient.Do(req)
+		conn, err := net.Dial("tcp", m.Client)
+		if err != nil {
+			return err
+		}
+		var writing sync.WaitGroup
+		defer writing.Wait()
+		defer conn.Close()
+		defer context.AfterFunc(ctx, func() { conn.Close() })()
+		writing.Go(func() { _ = req.Write(conn) })
+		resp, err := http.ReadResponse(bufio.NewReader(conn), req)
 		if err != nil {
 			return err
 		}
