@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/go-logr/logr"
-	apiextensions "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+	apiextensions "k8s.io/apiextensions-api/pkg/apis/apiextensions/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -112,6 +112,7 @@ func TestEnvtest(t *testing.T) {
 	// Earlier releases of controller-runtime pass only these flags, and so do programs that set Etcd.Args.
 	t.Run("earlier flags", func(t *testing.T) {
 		var output bytes.Buffer
+		//nolint:staticcheck // Args is deprecated, but programs still set it
 		etcd := &envtest.Etcd{Out: &output, Err: &output, StartTimeout: patience, StopTimeout: patience, Args: []string{
 			"--listen-peer-urls=http://localhost:0",
 			"--advertise-client-urls={{ .URL.String }}",
