@@ -1,7 +1,6 @@
 package etcdapi
 
 import (
-	"cmp"
 	"context"
 	"crypto"
 	"crypto/ecdsa"
@@ -199,10 +198,14 @@ func (j *JWT) claims(text string) (loginClaims, error) {
 	claims := jwt.MapClaims{}
 	key := func(*jwt.Token) (any, error) { return j.verify, nil }
 	_, err := jwt.ParseWithClaims(text, claims, key, jwt.WithValidMethods([]string{j.method.Alg()}), jwt.WithoutClaimsValidation())
-	if claims["exp"] == 0.0 { // etcd takes this for a token that never expires, but package jwt for one that has expired
+	if err != nil {
+		return loginClaims{}, rpctypes.ErrGRPCInvalidAuthToken
+	}
+	// In etcd, a token with an exp of 0 never expires. Package jwt would reject it as expired.
+	if claims["exp"] == 0.0 {
 		delete(claims, "exp")
 	}
-	err = cmp.Or(err, jwt.NewValidator(jwt.WithTimeFunc(j.Clock.Now)).Validate(claims))
+	err = jwt.NewValidator(jwt.WithTimeFunc(j.Clock.Now)).Validate(claims)
 	name, named := claims["username"].(string)
 	revision, dated := claims["revision"].(float64)
 	if err != nil || !named || !dated || revision < 0 {
