@@ -3,7 +3,6 @@ package serveflags
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -108,7 +107,8 @@ func TestPrintUsage(t *testing.T) {
 	set := pflag.NewFlagSet("", pflag.ContinueOnError)
 	New(set)
 	set.VisitAll(func(f *pflag.Flag) {
-		if n := len(regexp.MustCompile(`\n      --`+f.Name+`[ \[]`).FindAllString(long.String(), -1)); n != 1 {
+		start := "\n      --" + f.Name
+		if n := strings.Count(long.String(), start+" ") + strings.Count(long.String(), start+"[=true|false] "); n != 1 {
 			t.Errorf("--%s is shown %d times", f.Name, n)
 		}
 	})
