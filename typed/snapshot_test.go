@@ -294,7 +294,7 @@ func TestCommandWithAFieldThatDecodesItselfIsCheckedForUTF8(t *testing.T) {
 	}
 }
 
-// Package json replaces invalid UTF-8 without an error, and Go 1.27 changed how it writes the replacement.
+// json.Marshal silently replaces invalid UTF-8 with U+FFFD, so the members would apply a changed command.
 func TestCommandWithInvalidUTF8IsRefused(t *testing.T) {
 	type command struct{ Owner string }
 	p := programOf[int, command](t, Options{})

@@ -9,7 +9,7 @@ import (
 
 // Sleep waits for d. If ctx ends first, it returns the error of ctx.
 func Sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
+	if d <= 0 { // the select below could return nil even if ctx has already ended
 		return ctx.Err()
 	}
 	select {

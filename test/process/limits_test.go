@@ -93,8 +93,8 @@ func (m smallMember) txn(t *pb.TxnRequest, options ...grpc.CallOption) func(cont
 
 // post sends a body over HTTP. A response that reports an error becomes the error.
 //
-// The member may respond and close the connection before it has read the body. An http.Client could then return the
-// error of its write instead of the response.
+// post doesn't use an http.Client, because the member may respond and close the connection before it has read the whole
+// body. An http.Client would then sometimes return a write error instead of the response.
 func (m smallMember) post(path, body string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		req, _ := http.NewRequestWithContext(ctx, http.MethodPost, m.ClientURL()+path, strings.NewReader(body))

@@ -72,7 +72,7 @@ var Differences = []Difference{
 	},
 	{
 		Name:   "Timeouts in JSON",
-		Reason: "With a Grpc-Timeout header that is negative, or that overflows at 292 years, etcd's JSON API responds 504. muster responds 400 to the first, and serves the second.",
+		Reason: "etcd's JSON API responds 504 to a negative Grpc-Timeout header, and may do so for a timeout above 292 years. muster responds 400 to a negative timeout, and accepts a long one.",
 		Is: func(step Step, etcd, muster Answer) bool {
 			if step.JSON == nil || len(step.Meta) != 2 || step.Meta[0] != "timeout" || etcd.status() != "504" {
 				return false

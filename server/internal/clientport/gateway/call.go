@@ -105,7 +105,8 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 	g.json.ServeHTTP(out, r)
 }
 
-// zeroTimeout matches a Grpc-Timeout header of zero. For etcd that means no timeout, but grpc-gateway would fail the call.
+// zeroTimeout matches a Grpc-Timeout header of zero. etcd ignores such a header, but grpc-gateway would treat the
+// request as timed out.
 var zeroTimeout = regexp.MustCompile(`^0+[HMSmun]$`)
 
 // callMetadata returns the gRPC metadata by which the server finds the [Call] of an HTTP request.
