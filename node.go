@@ -148,6 +148,9 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 // Status returns what this node knows about itself and the cluster. It never blocks.
 func (n *Node) Status() *cluster.Status { return n.node().Status() }
 
+// Safeguards returns what a cluster that is restored from this one must keep; see [RestoreOptions]. It never blocks.
+func (n *Node) Safeguards() cluster.Safeguards { return cluster.Safeguards{Voters: n.Status().Size} }
+
 // LastContact returns the last time this member was the leader, or received entries or a heartbeat from one. It returns
 // the current time on the leader, and the zero time if there has been no contact since startup. It never blocks.
 //

@@ -40,6 +40,9 @@ type RestoreOptions struct {
 	// Origin, if not nil, says how recent the snapshot is. It is read when the callback has returned, so the callback
 	// may fill it in.
 	Origin *cluster.Origin
+	// Safeguards, if not nil, are those of the old cluster; see [Node.Safeguards]. Like Origin, they are read when the
+	// callback has returned. [RestoreFrom] takes them from the file instead.
+	Safeguards *cluster.Safeguards
 }
 
 // Restore is [RestoreWithFeatures] without a context and without features.
