@@ -150,7 +150,7 @@ func (d *directory) Put(ctx context.Context, name string, r io.Reader, _ int64) 
 		}
 		file := d.path(name)
 		temporary := filepath.Join(filepath.Dir(file), temporaryName())
-		return fsys.ReplaceFile(d.fs, file, temporary, func(f fsys.File) error { return d.fill(f, temporary, r) })
+		return fsys.ReplaceFile(d.fs, file, temporary, func(f fsys.File) error { return d.fill(f, filepath.Dir(file), r) })
 	}))
 }
 
@@ -172,15 +172,12 @@ func (d *directory) makeFolder(folder string) error {
 	return fsys.SyncDir(d.fs, filepath.Dir(dir))
 }
 
-// fill copies r to the file f, which is at path.
-func (d *directory) fill(f fsys.File, path string, r io.Reader) error {
-	sharesDisk := d.dataDir != "" && sameFileSystem(path, d.dataDir)
+// fill copies r to the file f, which is in the directory dir.
+func (d *directory) fill(f fsys.File, dir string, r io.Reader) error {
 	buf := make([]byte, copyBytes)
 	for {
-		if sharesDisk {
-			if err := d.checkReserve(); err != nil {
-				return err
-			}
+		if err := d.checkReserve(dir); err != nil {
+			return err
 		}
 		n, err := io.CopyBuffer(struct{ io.Writer }{f}, io.LimitReader(r, fsys.SyncBytes), buf)
 		if err != nil || n < fsys.SyncBytes {
@@ -192,20 +189,37 @@ func (d *directory) fill(f fsys.File, path string, r io.Reader) error {
 	}
 }
 
-// checkReserve returns an error if the next backup write could use disk space that the member needs for its own data.
-// Backups must leave room for the member's reserve plus twice the low-disk-space threshold.
-func (d *directory) checkReserve() error {
-	u, err := d.fs.Usage(d.dataDir)
-	reserve := min(u.Total/10, 2<<30)
-	if d.unreserved != nil {
-		reserve += u.Free - min(u.Free, uint64(d.unreserved()))
+// checkReserve returns an error if the next write to dir could use disk space that a member needs for its own data.
+//
+// Device numbers don't show which directories share their space: subvolumes of btrfs, datasets of ZFS and an export of
+// a member's disk all have their own. So only the free space counts. If dir has more of it than this member needs, then
+// either the member has as much, or its data is on another disk.
+func (d *directory) checkReserve(dir string) error {
+	if d.dataDir == "" {
+		return nil
 	}
-	if err != nil || u.Total == 0 || u.Free >= reserve+fsys.SyncBytes {
-		return nil // there is room, or the free space is unknown
+	target, err := d.fs.Usage(dir)
+	if err != nil || target.Total == 0 {
+		return nil // the free space is unknown, as on some network file systems
 	}
-	return fmt.Errorf("%w: the directory is on the disk of the data directory, where %d MiB are free "+
-		"and backups leave %d MiB for the member", syscall.ENOSPC, u.Free>>20, reserve>>20)
+	reserve := reserveOn(target) // the disk may be that of another member
+	full := target.Free < reserve
+	if own, err := d.fs.Usage(d.dataDir); err == nil && own.Total > 0 && !full {
+		reserve = reserveOn(own)
+		if d.unreserved != nil {
+			reserve += own.Free - min(own.Free, uint64(d.unreserved()))
+		}
+		full = max(own.Free, target.Free) < reserve+fsys.SyncBytes
+	}
+	if !full {
+		return nil
+	}
+	return fmt.Errorf("%w: %d MiB are free, and backups leave %d MiB because a member's data may be on the same disk",
+		syscall.ENOSPC, target.Free>>20, reserve>>20)
 }
+
+// reserveOn returns how many bytes backups leave free on a disk: twice the threshold for low disk space.
+func reserveOn(u fsys.Usage) uint64 { return min(u.Total/10, 2<<30) }
 
 func (d *directory) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
 	if err := checkRead(name, offset); err != nil {

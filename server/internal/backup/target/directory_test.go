@@ -213,9 +213,40 @@ func TestPutLeavesAReserveOnTheMembersDisk(t *testing.T) {
 	wantNames(t, d, "", "small")
 	free, d.unreserved = 3*reserve, func() int64 { return reserve }
 	wantError(t, put(t, d, "other", []byte("x")), "leave 300 MiB")
-	if runtime.GOOS == "linux" {
-		d.dataDir = "/proc" // another file system
-		check(t, put(t, d, "large", make([]byte, fsys.SyncBytes)))
+}
+
+// byPath is a file system on which the data directory and the target report their own usage.
+type byPath struct {
+	fsys.FS
+	data, target fsys.Usage
+}
+
+func (f byPath) Usage(name string) (fsys.Usage, error) {
+	if name == "/data" {
+		return f.data, nil
+	}
+	return f.target, nil
+}
+
+func TestReserveGoesByTheFreeSpace(t *testing.T) {
+	usage := func(free, total uint64) fsys.Usage { return fsys.Usage{Free: free << 20, Total: total << 20} }
+	for name, tt := range map[string]struct {
+		data, target fsys.Usage
+		refused      bool
+	}{
+		"a subvolume of btrfs with room": {usage(500, 1000), usage(500, 1000), false},
+		"a full subvolume of btrfs":      {usage(102, 1000), usage(102, 1000), true},
+		"a dataset of a full ZFS pool":   {usage(90, 1000), usage(90, 200), true},
+		"the disk of another member":     {usage(500, 1000), usage(90, 1000), true},
+		"only the member's disk is full": {usage(10, 1000), usage(500, 1000), false},
+		"a small disk for the backups":   {usage(500, 1000), usage(2, 8), false},
+		"a target of unknown size":       {usage(10, 1000), usage(0, 0), false},
+	} {
+		d := open(t, Config{Location: t.TempDir()}).(*directory)
+		d.fs, d.dataDir = byPath{fsys.OS, tt.data, tt.target}, "/data"
+		if err := put(t, d, "f", []byte("x")); errors.Is(err, syscall.ENOSPC) != tt.refused {
+			t.Errorf("%s: got %v", name, err)
+		}
 	}
 }
 

@@ -67,8 +67,8 @@ type Options struct {
 	// Folder names a folder that must exist in the directory. It detects an unmounted disk, whose mount point still
 	// exists but lacks the folder. Buckets ignore Folder.
 	Folder string
-	// DataDir is the data directory of the member that writes the backups. The target must be outside it. If the two
-	// share a file system, Put fails rather than fill the disk.
+	// DataDir is the data directory of the member that writes the backups. The target must be outside it. If DataDir
+	// is set, Put fails rather than fill a directory's disk.
 	DataDir string
 	// Unreserved, if not nil, returns the free bytes on the file system of DataDir, minus those that the member
 	// reserves for its own data.
