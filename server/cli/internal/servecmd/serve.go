@@ -87,6 +87,9 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 	if err != nil {
 		return cmdline.Usagef("%w", err)
 	}
+	if err := flags.CheckHostName(cfg.Node.DataDir); err != nil {
+		return err
+	}
 	// Unlocking the data directory restores the owner of the node's files. The server also writes files while the
 	// directory is not locked, so restore their owner here.
 	defer fsys.OwnerOf(fsys.OS, cfg.Node.DataDir).Keep(cfg.Node.DataDir, ballast.ServerDir)()

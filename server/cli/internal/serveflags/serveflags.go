@@ -421,7 +421,7 @@ func Defaults(name, dataDir string) (string, string, error) {
 		name = host
 	}
 	if dataDir == "" {
-		dataDir = name + ".muster"
+		dataDir = name + dataDirSuffix
 	}
 	return name, dataDir, nil
 }
