@@ -182,6 +182,8 @@ const (
 	CodeBackupDamaged    = "backup_damaged"
 	CodeBackupNotSet     = "backup_not_set"
 	CodeBackupNotAllowed = "backup_not_allowed"
+	CodeBackupNotShared  = "backup_not_shared"
+	CodeBackupNotResumed = "backup_not_resumed"
 
 	// Codes for a migration from etcd.
 	CodeMigrating           = "migrating"

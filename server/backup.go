@@ -17,6 +17,9 @@ type Backup struct {
 	// To is the target: the absolute path of a directory, or s3://bucket/prefix. Credentials for S3 come
 	// from the environment of each member.
 	To string
+	// SeparateDirectories says that each member may have a directory of its own at To. Each backup is then lost with
+	// the member that took it. By default, the cluster reports a problem unless all members see the same directory.
+	SeparateDirectories bool
 	// S3Endpoint is the URL of an S3-compatible server. Default: the environment, or AWS.
 	S3Endpoint string
 	// S3Region is the region of the bucket. Default: from the environment, or as reported by the S3 server.
@@ -85,7 +88,7 @@ func (b Backup) settings() *backups.Settings {
 		Config: b.target(),
 		Every:  text(b.Every), MaxLoss: text(b.MaxLoss),
 		Keep: b.Keep, MaxPending: b.MaxPendingBytes, Recipients: b.EncryptTo,
-		Grace: text(b.Grace),
+		Grace: text(b.Grace), Separate: b.SeparateDirectories,
 	}
 	if b.Grace < 0 {
 		s.Grace = "0s"

@@ -356,8 +356,8 @@ groups:
           summary: Backups fail.
           description: "{{ $labels.job }} cannot write or verify its backups."
           runbook: >-
-            Run `muster backup status` to see the error. Check that the target can be reached and has room,
-            and that the credentials of every member are valid. The cluster retries by itself.
+            Run `muster backup status` to see the error. Check that the target has room, and that every member
+            has mounted it or has valid credentials. The cluster retries by itself.
 
       # All members must agree, because a member that is cut off does not learn of new backups.
       - alert: MusterBackupOverdue
@@ -398,6 +398,31 @@ groups:
           runbook: >-
             Run `muster why` to see the cause. Correct the settings or the target, or finish the upgrade of
             all members. The member retries by itself.
+
+      - alert: MusterBackupNotShared
+        expr: |
+          group by (cluster, namespace, job) (muster_backup_problem{job=~".*muster.*", code="backup_not_shared"} > 0)
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: The members do not share the target of the backups.
+          description: "The members of {{ $labels.job }} see different files at the target, so a restore from it may lack data."
+          runbook: >-
+            Run `muster backup status` to see which members differ, and mount the same share on all. If each is
+            meant to have its own directory, run `muster backup set --separate-directories`.
+
+      - alert: MusterBackupNotResumed
+        expr: |
+          group by (cluster, namespace, job) (muster_backup_problem{job=~".*muster.*", code="backup_not_resumed"} > 0)
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: A restored cluster takes no backups.
+          description: "{{ $labels.job }} was restored from a cluster that had backups, but takes none."
+          runbook: >-
+            Run `muster backup set --to TARGET`. If this cluster needs no backups, run `muster backup off`.
 
       - alert: MusterRequestsFailing
         expr: |

@@ -14,6 +14,17 @@ var (
 	BackupFailing = reason[func(member, task, cause string) Reason](event.CodeBackupFailing,
 		"backups fail, because {member} can't {task}: {cause}; requests are still served",
 		"remove the cause, and the cluster tries again by itself; or choose another target with `muster backup set --to TARGET`")
+	BackupUnwritable = reason[func(member, cause string) Reason](event.CodeBackupFailing,
+		"{member} can't take backups, because it can't write to their target: {cause}",
+		"mount the target on that member, or correct its permissions or credentials, and the cluster checks again by itself; "+
+			"if each member is meant to have its own directory, run `muster backup set --separate-directories`")
+	BackupNotShared = reason[func(target, difference, series string) Reason](event.CodeBackupNotShared,
+		"the members don't share the backup target {target}, so a restore from it may lack data: {difference}",
+		"mount the same share on all members, and move the folder {series} to the share if it is missing there; "+
+			"if each member is meant to have its own directory, run `muster backup set --separate-directories`")
+	BackupNotResumed = reason[func() Reason](event.CodeBackupNotResumed,
+		"this cluster takes no backups, although it was restored from one that did",
+		"run `muster backup set --to TARGET`; or `muster backup off` if this cluster needs none, as in a rehearsal")
 	BackupNone = reason[func(since string) Reason](event.CodeBackupOverdue,
 		"no full backup has been taken and verified since backups were set at {since}",
 		"check with `muster backup status`; `muster backup now` takes one, or says why it can't")

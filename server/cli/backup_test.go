@@ -318,7 +318,7 @@ func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
 		kept.endpoint, _ = alone(t, "a", tmp+"/a1")
 		bumped.has("/a 1")
 		bumped.try(cmdline.ExitFailed, "get /a --rev 3", "compacted")
-		bumped.try(cmdline.ExitFailed, "backup status", "backups are off")
+		bumped.try(cmdline.ExitFailed, "backup status", "restored from one that did")
 		kept.has("/a 1")
 		kept.try(cmdline.ExitOK, "get /a --rev 1")
 		kept.try(cmdline.ExitOK, "put /a 3", "revision 3")

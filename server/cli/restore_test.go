@@ -63,7 +63,8 @@ func TestEveryRestoreReportsRevisionsAndBackups(t *testing.T) {
 	})
 }
 
-// Restored nodes found a cluster together only if their IDs are equal. An earlier release has printed these.
+// Restored nodes found a cluster together only if their IDs are equal. An earlier release has printed these, except for
+// the backups: since release 0.7.0, their restore begins with a backup record.
 func TestRestoredNodesAgreeWithThoseOfEarlierReleases(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
@@ -72,7 +73,7 @@ func TestRestoredNodesAgreeWithThoseOfEarlierReleases(t *testing.T) {
 		for source, want := range map[string]string{
 			releasedFiles + "cfc75f0/store.snapshot":                      "042b143b3e424cf5dba016ff",
 			releasedFiles + "a3e23442/store.snapshot":                     "d94d7fa514cc4163b99eb078",
-			"../../server/internal/backup/archive/testdata/format1/plain": "a2d68516b6a3a007afffeef3",
+			"../../server/internal/backup/archive/testdata/format1/plain": "07e37c0177067126d99f37c6",
 			etcd.dir: "fae42d3e6dcd67d3bec3426b",
 		} {
 			var r restore.Result

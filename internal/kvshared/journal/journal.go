@@ -69,7 +69,7 @@ type State struct {
 	OwnBytes      int64 // sum of the sizes of the entries themselves
 
 	Version uint64 // number of commands of type [Command] that were applied
-	Record  []byte // state of the backup service; the store reads it only through Encrypts
+	Record  []byte // state of the backup service; the store reads it only through Encrypts and ExpectsBackups
 }
 
 // Holds reports whether backups still need history below the given compacted revision, so that it must stay on disk.
@@ -79,6 +79,14 @@ func (s *State) Holds(compacted int64) bool { return s.On && s.StartRevision < c
 func (s *State) Encrypts() bool {
 	var r struct{ Settings map[string]any }
 	return len(s.Record) > 0 && (json.Unmarshal(s.Record, &r) != nil || r.Settings["encrypt_to"] != nil)
+}
+
+// ExpectsBackups reports whether backups are on, or have not resumed since a cluster that had them was restored.
+func (s *State) ExpectsBackups() bool {
+	var r struct {
+		NotResumed bool `json:"not_resumed"`
+	}
+	return s.On || json.Unmarshal(s.Record, &r) == nil && r.NotResumed
 }
 
 // Command changes the [State] of the backup journal. It is applied regardless of alarms, permissions and migrations.

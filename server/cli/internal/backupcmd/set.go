@@ -32,7 +32,10 @@ func setCommand(p *cmdline.Process) *cobra.Command {
 		Use:   "set --to DIR|s3://BUCKET/PREFIX",
 		Short: "Switch backups on, or change their settings",
 		Long: `Switch backups on, or change their settings. A flag that is not given keeps its current
-value, also after ` + "`muster backup off`" + `. The command fails if no member can write to the target.
+value, also after ` + "`muster backup off`" + `.
+
+The command refuses a target that a running member can't write to, or that the members don't
+share, as when one lacks a mount. With --separate-directories, one member that can write is enough.
 
 A shorter --keep shows what expires. Those files stay for --grace, and are kept again if you
 lengthen --keep in that time. --dry-run only shows them.
@@ -44,7 +47,8 @@ these flags, they refuse any S3 server but that of their environment.
 
 The first use ` + cmdline.NoDowngrade("0.3.0") + `,
 even if you switch backups off again. Using --s3-sse or another --grace than the default
-` + cmdline.NoDowngrade("0.4.0") + `.`,
+` + cmdline.NoDowngrade("0.4.0") + `. Using --separate-directories
+` + cmdline.NoDowngrade("0.7.0") + `.`,
 		Args: cmdline.NoArgs,
 	}
 	f := newSettingsFlags(cmd.Flags())
@@ -93,6 +97,10 @@ even if you switch backups off again. Using --s3-sse or another --grace than the
 		if changed.Settings.Location == "" { // a member of an earlier release
 			changed.Settings = change.Settings
 		}
+		if change.Separate && !changed.Settings.Separate {
+			return errors.New("backups are set, but the member's release has no --separate-directories; " +
+				"upgrade all members, and repeat the command")
+		}
 		result.Changed = changed
 		return s.Print(result, result.print)
 	})
@@ -115,6 +123,8 @@ func newSettingsFlags(all *pflag.FlagSet) *settingsFlags {
 	duration := config.Text("duration", units.ParseDuration)
 	size := config.Kind[int64]{Name: "size", Parse: backups.ParseMaxPending, Format: units.FormatSize}
 	flags.StringVar(&f.given.Location, "to", "", "target: a directory on the members, or s3://BUCKET/PREFIX")
+	flags.BoolVar(&f.given.Separate, "separate-directories", false,
+		"accept that the members don't share the directory; each backup is then lost with the member that took it")
 	duration.Var(flags, &f.given.Every, "every", "time between two full backups (at first "+backups.DefaultEvery+")")
 	config.Text("periods", archive.ParseKeep).Var(flags, &f.given.Keep, "keep",
 		"how long every moment is kept, and then how long one backup per day (d), week (w) or other unit is kept "+

@@ -106,6 +106,9 @@ func printProblems(w io.Writer, st backups.Status) {
 
 func printSettings(w io.Writer, s backups.Settings, series string) {
 	cmdline.Field(w, "target", "%s", strings.Join(append([]string{s.Location}, S3Arguments(s.Config)...), " "))
+	if s.Separate {
+		cmdline.Field(w, "directories", "separate: each member may have its own")
+	}
 	if series != "" {
 		cmdline.Field(w, "series", "%s", series)
 	}

@@ -21,6 +21,9 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 		"where the cluster keeps its backups: the absolute path of a directory, or s3://BUCKET/PREFIX; "+
 			"give all members the same --backup flags; removing them doesn't switch backups off; "+
 			cmdline.NoDowngrade("0.3.0"))
+	set.BoolVar(&c.SeparateDirectories, "backup-separate-directories", false,
+		"accept that the members don't share the directory of --backup-to; each backup is then lost with the member that took it; "+
+			cmdline.NoDowngrade("0.7.0"))
 	set.StringSliceVar(&c.Allow, "backup-allow", nil,
 		"the only targets that this member uses, whatever muster backup set says: directories, s3://BUCKET/PREFIX or "+
 			"https://HOST:PORT/BUCKET/PREFIX, separated by commas; or none "+

@@ -73,6 +73,9 @@ type Result struct {
 	// Backups is always "off": a restored cluster doesn't inherit the backup settings. If it did, a cluster that is
 	// restored for a test would write to the backup storage of the original cluster.
 	Backups string `json:"backups"`
+	// HadBackups is set if the old cluster is known to have had backups. The new cluster then reports a problem until
+	// backups are set or switched off.
+	HadBackups bool `json:"had_backups,omitempty"`
 	// KeyRequired is set if the old cluster's backups were encrypted. The new cluster then takes no backups until an
 	// operator sets a public key, or explicitly chooses plain text.
 	KeyRequired bool `json:"key_required,omitempty"`
@@ -101,6 +104,7 @@ type job struct {
 
 	required cluster.Features // by the restored store; set by prepare
 	origin   cluster.Origin   // prepare sets the revision
+	parent   string           // the series of [Backups]
 }
 
 // chooseRevisions sets the restore's revision bump, and whether the history is marked as compacted. defaultBump is the
@@ -131,9 +135,7 @@ func (j *job) beforeWrite() error {
 func (j *job) prepare(files string) (index uint64, err error) {
 	r, fs := &j.result, storefs.For(j.fs)
 	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
-	if r.KeyRequired { // a node restored by an earlier release can't found a cluster with this node
-		opt.BackupRecord, j.required = backups.RecordRequiringKey, cluster.Features{backups.Feature, backups.Feature2}
-	}
+	opt.BackupRecord, j.required = backups.Restored{HadBackups: r.HadBackups, KeyRequired: r.KeyRequired, Parent: j.parent}.Record()
 	image, err := snapshotv1.Open(fs, files, snapshotv1.Header{})
 	if err != nil {
 		return 0, err
@@ -160,9 +162,10 @@ func (j *job) prepare(files string) (index uint64, err error) {
 	})
 }
 
-// noteEncryption sets Result.KeyRequired if s is the store of a cluster that encrypts its backups.
-func (j *job) noteEncryption(s *kv.Store) error {
-	j.result.KeyRequired = s.Journal().State().Encrypts()
+// noteBackups sets Result.HadBackups and Result.KeyRequired from s, the store of the old cluster.
+func (j *job) noteBackups(s *kv.Store) error {
+	state := s.Journal().State()
+	j.result.HadBackups, j.result.KeyRequired = state.ExpectsBackups(), state.Encrypts()
 	return nil
 }
 

@@ -64,7 +64,7 @@ func (m Member) restore(ctx context.Context, j *job) error {
 	if to, err := j.fs.Stat(j.dir); cmp.Or(fromErr, err) == nil && fsys.SameFile(from, to) {
 		j.opt.BeforeWrite = m.retire
 	}
-	m.Save.Inspect = j.noteEncryption
+	m.Save.Inspect = j.noteBackups
 	report, err := snapshot.StreamSalvaged(ctx, m.Dir, snapshot.TempDirFor(j.fs, j.dir), m.Save, func(file io.Reader) error {
 		return Snapshot{File: file, Read: m.Read}.restore(ctx, j)
 	})

@@ -69,9 +69,11 @@ func TestConfiguredTargetIsTheDefaultList(t *testing.T) {
 		}
 
 		// A stored target stays in use, although --backup-to names another one. An upgraded cluster may have that.
-		c.stop(0)
-		c.configs[0].Backup.Allow = []string{c.dir, other}
-		c.start(0)
+		for i := range c.configs {
+			c.stop(i)
+			c.configs[i].Backup.Allow = []string{c.dir, other}
+			c.start(i)
+		}
 		s := c.settings()
 		s.Location = other
 		c.set(s)

@@ -17,6 +17,8 @@ type Settings struct {
 	MaxPending int64    `json:"max_pending,omitempty"` // bytes of compacted changes that may wait for the target
 	Recipients []string `json:"encrypt_to,omitempty"`  // public keys of age
 	Grace      string   `json:"grace,omitempty"`       // running time for which an expired file stays; may be 0s
+	// Separate is set if each member may have a directory of its own. Otherwise all must see the same files.
+	Separate bool `json:"separate_directories,omitempty"`
 }
 
 // These are the defaults of [Settings].

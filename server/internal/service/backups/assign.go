@@ -78,7 +78,7 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 	if failing && !gone && st.NowJob.pending() {
 		return nil // the uploader hands the job over or ends it; each replacement would begin it again
 	}
-	next := a.firstThatWrites(ctx, st, candidates)
+	next := a.firstThatWrites(ctx, st, candidates, gone || failing)
 	switch {
 	case next == 0 && !gone:
 		a.search.failed(minSearchPause, 10*minSearchPause)
@@ -129,14 +129,13 @@ func withoutRemote(members []cluster.MemberStatus, p cluster.Policy) []cluster.M
 	return slices.DeleteFunc(slices.Clone(members), func(m cluster.MemberStatus) bool { return p.IsRemote(m.Member) })
 }
 
-// firstThatWrites returns the first candidate that can write to the backup target, or 0.
-func (a *assigner) firstThatWrites(ctx context.Context, st *state, candidates []cluster.MemberStatus) cluster.NodeID {
-	for i, m := range candidates {
-		if a.probeAll(ctx, st.backupRecord, candidates[i:i+1], probeWrite)[0].ok() {
-			return m.ID
-		}
+// firstThatWrites probes the candidates in turn, and returns the one that should upload, or 0; see bestOf.
+func (a *assigner) firstThatWrites(ctx context.Context, st *state, candidates []cluster.MemberStatus, needed bool) cluster.NodeID {
+	var probes []probe
+	for i := 0; i < len(candidates) && st.bestOf(probes, false) == 0; i++ {
+		probes = append(probes, a.probeAll(ctx, st.backupRecord, candidates[i:i+1], probeWrite, "")...)
 	}
-	return 0
+	return st.bestOf(probes, needed)
 }
 
 // reachableOthers returns the other members, omitting followers that this member has failed to reach. The leader comes

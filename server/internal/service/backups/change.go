@@ -19,6 +19,8 @@ const None = "none"
 var (
 	// serverOptions are the settings for connecting to an S3 server.
 	serverOptions = []string{"s3_endpoint", "s3_region", "s3_path_style", "s3_ca_file"}
+	// targetOptions are the settings that describe one target, and don't apply to another.
+	targetOptions = append([]string{"separate_directories"}, serverOptions...)
 	// safeguards are the settings for retention and encryption. A request that omits one must not weaken it.
 	safeguards = []string{"keep", "grace", "encrypt_to", "s3_sse", "s3_sse_key_id"}
 )
@@ -100,6 +102,8 @@ func (c Change) apply(current Settings) (policy, error) {
 	var obsolete []string
 	if s.IsDirectory() {
 		obsolete = append(obsolete, serverOptions...)
+	} else {
+		obsolete = append(obsolete, "separate_directories")
 	}
 	if s.SSE != current.SSE {
 		obsolete = append(obsolete, "s3_sse_key_id")

@@ -31,7 +31,7 @@ func (c Client) Set(ctx context.Context, s Settings) (Changed, error) {
 	return c.Change(ctx, Change{Settings: s})
 }
 
-// Change changes the backup settings, and switches backups on. It fails if no member can write to a new target.
+// Change changes the backup settings, and switches backups on. It fails unless the members share a new target.
 func (c Client) Change(ctx context.Context, change Change) (Changed, error) {
 	return admin.Post[Changed](ctx, c.Admin, "/v1/backup", change)
 }

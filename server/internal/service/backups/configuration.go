@@ -149,14 +149,14 @@ func applicable(changed []string, previous, given, current Settings) []string {
 	names := []string{}
 	moved := current.Location != previous.Location && current.Location != given.Location // by `muster backup set`
 	if moved && slices.Contains(changed, "to") {
-		names, moved = append(names, serverOptions...), false
+		names, moved = append(names, targetOptions...), false
 	}
 	overridden := previous.withDefaults().differences(current.withDefaults())
 	for _, name := range changed {
 		removed := given.values()[name] == ""
 		switch {
-		case moved && (slices.Contains(serverOptions, name) || current.IsDirectory() && strings.HasPrefix(name, "s3_")):
-			// Skip this S3 option. It belongs to the backup target in the member's configuration, and the cluster uses
+		case moved && (slices.Contains(targetOptions, name) || current.IsDirectory() && strings.HasPrefix(name, "s3_")):
+			// Skip this option. It belongs to the backup target in the member's configuration, and the cluster uses
 			// another target.
 		case removed && (slices.Contains(overridden, name) || defaultMayWeaken(name, current)):
 		default:
@@ -214,7 +214,7 @@ func (r *backupRecord) inferConfiguration(given Settings) Settings {
 	}
 	// No combination matches, so it is unknown which settings the operator changed. Assume that only the harmless ones
 	// changed: those that can't lose or expose a backup. Omit them from the result, so that the caller applies them.
-	harmless := []string{"every", "max_loss", "max_pending"}
+	harmless := []string{"every", "max_loss", "max_pending", "separate_directories"}
 	if len(r.Settings.Recipients) == 0 {
 		harmless = append(harmless, "encrypt_to")
 	}

@@ -1,7 +1,6 @@
 package backups
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -93,34 +92,36 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 		changed.Warnings = append(changed.Warnings, fmt.Sprintf("the held restore points are not copied, and count as missing "+
 			"unless the new target has them: copy the folder %s from %s, or release the holds", series, old.Settings.Location))
 	}
-	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
-	if !sameTarget && (next.plainByDefault() || len(p.features().Without(members.Features)) > 0) {
+	// A request that chooses no target succeeds while the target is down, so that other settings can be changed then.
+	sameTarget := old.On && old.Settings.Config == p.Config
+	chooses := !sameTarget || slices.Contains(change.Only, "to") || old.Settings.Separate && !p.Separate
+	responding, _ := s.responding(ctx, members.Members)
+	if !sameTarget || chooses && !p.Separate {
 		// Test the backup target first, because enabling a cluster feature is irreversible. The test doesn't create the
 		// backup folder, which would be left behind if the request then failed.
-		probes := s.probeAll(ctx, &next, members.Members, probeBeforeUse)
-		if err := cmp.Or(refuseUnlessOneWrites(probes), refusePlain(probes)); err != nil {
+		probes := s.probeBeforeUse(ctx, &next, responding)
+		if err := refuseTarget(probes, p.Separate); err != nil {
+			return nil, err
+		}
+		if err := refusePlain(probes); err != nil && !sameTarget {
 			return nil, err
 		}
 	}
 	if err := s.require(ctx, p); err != nil {
 		return nil, err
 	}
-	probes := s.probeAll(ctx, &next, members.Members, probeOperations)
-	if err := refuseUnlessOneWrites(probes); err != nil && !sameTarget {
+	probes := s.probeAll(ctx, &next, responding, probeOperations, "")
+	if err := refuseTarget(probes, p.Separate); err != nil && chooses {
 		return nil, err
 	}
-	markers := map[cluster.NodeID]string{}
 	for _, probe := range probes {
 		if !probe.ok() {
 			changed.Warnings = append(changed.Warnings, fmt.Sprintf("%s can't take backups: %v", probe.member.Name, probe.err))
-			continue
-		}
-		markers[probe.member.ID] = probe.Marker
-		if probe.Warning != "" && !slices.Contains(changed.Warnings, probe.Warning) {
+		} else if probe.Warning != "" && !slices.Contains(changed.Warnings, probe.Warning) {
 			changed.Warnings = append(changed.Warnings, probe.Warning)
 		}
 	}
-	if !isShared(markers) {
+	if len(foldersOf(probes)) > 1 {
 		changed.Warnings = append(changed.Warnings, notShared)
 	}
 	err = s.update(ctx, func(e *edit) error {
@@ -129,8 +130,11 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 		}
 		e.set(p.Settings, keysChosen, series, members, s.Clock.Now())
 		e.Configured, e.Movable = false, s.mayMove(old.backupRecord)
-		for id, marker := range markers {
-			e.setMarker(id, marker)
+		for _, probe := range probes {
+			// The uploader needs its old marker to tell a rewritten marker file from another folder; see recordFolder.
+			if probe.ok() && (probe.member.ID != e.Uploader || e.Markers[e.Uploader] == "") {
+				e.addProbe(probe)
+			}
 		}
 		return nil
 	})
@@ -158,12 +162,25 @@ func (s *backups) require(ctx context.Context, p policy) error {
 	return nil
 }
 
-// refuseUnlessOneWrites returns an error if no member has succeeded in writing to the backup target.
-func refuseUnlessOneWrites(probes []probe) error {
-	if slices.ContainsFunc(probes, probe.ok) {
+// refuseTarget returns an error unless all members have written to the backup target, and see the same files there. With
+// separate directories, it is enough that one member has written.
+func refuseTarget(probes []probe, separate bool) error {
+	failed, folders := slices.IndexFunc(probes, func(p probe) bool { return !p.ok() }), foldersOf(probes)
+	switch {
+	case len(probes) == 0:
+		return refusal("nothing was changed, because no member is up to date and has intact data; `muster why` names the cause")
+	case len(folders) == 0:
+		return refusal(fmt.Sprintf("nothing was changed, because no member can write to the target: %v", probes[0].err))
+	case separate:
 		return nil
+	case failed >= 0:
+		return refusal(fmt.Sprintf("nothing was changed, because %s can't write to the target: %v",
+			probes[failed].member.Name, probes[failed].err))
+	case len(folders) > 1:
+		return refusal(fmt.Sprintf("nothing was changed, because the members don't share the target: %s; mount the same share "+
+			"on all members, or add --separate-directories if each is meant to have its own directory", folders))
 	}
-	return refusal(fmt.Sprintf("nothing was changed, because no member can write to the target: %v", probes[0].err))
+	return nil
 }
 
 // set enables backups with the given settings. keysChosen is true if the operator explicitly configured encryption,
@@ -179,7 +196,7 @@ func (r *backupRecord) set(settings Settings, keysChosen bool, series string, me
 	// Schedule a full backup if the encryption keys change, so that a restore needs only the new keys.
 	r.FullDue = r.FullDue || !r.On || !slices.Equal(settings.Recipients, r.Settings.Recipients)
 	if !r.On || settings.Config != r.Settings.Config {
-		r.Failures = nil
+		r.Failures, r.Unwritable = nil, nil
 	}
 	if !r.On || !settings.Equal(r.Settings) {
 		r.Epoch++
@@ -195,7 +212,7 @@ func (r *backupRecord) set(settings Settings, keysChosen bool, series string, me
 	if r.Previous != "" && (keysChosen || moved || !r.On) {
 		r.leavePrevious(!keysChosen)
 	}
-	r.On = true
+	r.On, r.NotResumed = true, false
 }
 
 // updateWhileOn changes the replicated backup state like update, but fails if backups are off. Backups can be on only
@@ -225,7 +242,13 @@ func (s *backups) serveOff(ctx context.Context, _ *http.Request) (any, error) {
 		e.VerifyJob.end(e.VerifyJob.Requested, "", errOff)
 	})
 	if errors.Is(err, errOff) {
-		return admin.Done{Done: "backups were off already"}, nil
+		if !s.current().NotResumed {
+			return admin.Done{Done: "backups were off already"}, nil
+		}
+		return admin.Done{Done: "backups stay off, which is no longer reported as a problem"}, s.update(ctx, func(e *edit) error {
+			e.NotResumed = false
+			return nil
+		})
 	}
 	if err == nil {
 		s.Log.Info("backup setting changed", "setting", "on", "old", true, "new", false, "by", "request")

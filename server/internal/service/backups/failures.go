@@ -43,6 +43,9 @@ var tasks = []taskNames{
 	{taskExpire, "delete expired backups", "delete expired backups"},
 }
 
+// writingTasks are the tasks whose failure makes the leader replace the uploader.
+var writingTasks = []task{taskOpen, taskShip, taskFull}
+
 // hasFailed reports whether the last attempt of a backup task has failed.
 func (r *backupRecord) hasFailed(t task) bool { return r.Failures[t] != failure{} }
 
@@ -50,7 +53,7 @@ func (r *backupRecord) hasFailed(t task) bool { return r.Failures[t] != failure{
 // of earlier uploaders, which stay on record until the task succeeds. Otherwise a new uploader would be replaced before
 // it could finish a long backup.
 func (r *backupRecord) uploaderFails() bool {
-	return slices.ContainsFunc([]task{taskOpen, taskShip, taskFull}, func(t task) bool {
+	return slices.ContainsFunc(writingTasks, func(t task) bool {
 		return r.hasFailed(t) && r.Failures[t].Epoch == r.Epoch
 	})
 }

@@ -18,11 +18,6 @@ import (
 // Members running release 0.4.0 also preserve it.
 const keyRequired = "required"
 
-// RecordRequiringKey is the initial backup state of a cluster restored from encrypted backups. It marks an encryption
-// key as required. The cluster must require [Feature] and [Feature2]. Never change this value, because all restored
-// nodes must agree on it.
-const RecordRequiringKey = `{"settings":{"encrypt_to":["` + keyRequired + `"]}}`
-
 // CheckKeys returns an error if the backups are waiting for an operator to set a public key or disable encryption.
 func (s Settings) CheckKeys() error {
 	if !slices.Equal(s.Recipients, []string{keyRequired}) {
@@ -94,7 +89,7 @@ func (u *uploader) checkPlain(ctx context.Context, st *state, own *archive.Serie
 func (u *uploader) guardPlain(ctx context.Context, st *state, own *archive.Series) error {
 	err := u.checkPlain(ctx, st, own)
 	if err == nil && st.plainByDefault() && st.newest() == nil && st.Settings.IsDirectory() {
-		probes := u.probeAll(ctx, st.backupRecord, reachableOthers(u.Node.Status()), probeBeforeUse)
+		probes := u.probeAll(ctx, st.backupRecord, reachableOthers(u.Node.Status()), probeUnused, "")
 		if i := slices.IndexFunc(probes, func(p probe) bool { return p.Encrypted != "" }); i >= 0 {
 			err = fmt.Errorf("%w at %s", errEncrypted, probes[i].member.Name)
 		}

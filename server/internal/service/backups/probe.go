@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -28,6 +28,8 @@ type probeRequest struct {
 	// PlainSeries, if set, is the series that the cluster would write in plain text. The member then also looks for
 	// encrypted backups on the target. Releases up to 0.5.0 ignore it.
 	PlainSeries string `json:"plain_series,omitempty"`
+	// Seek, if set, is a file that another member has written to the target. Releases up to 0.6.0 ignore it.
+	Seek string `json:"seek,omitempty"`
 }
 
 // probeKind says what a probe tests.
@@ -35,13 +37,16 @@ type probeKind int
 
 const (
 	probeWrite      probeKind = iota // writing a file to the backup folder
+	probeMarked                      // the same, if the caller has just read the folder's marker file
 	probeOperations                  // every operation that backups need, in the backup folder
-	probeBeforeUse                   // the same outside the backup folder, and whether the target permits plain text
+	probeUnused                      // the same outside the backup folder, and whether the target permits plain text
 )
 
 type probeResponse struct {
 	Marker  string `json:"marker"`
 	Warning string `json:"warning,omitempty"`
+	Missing bool   `json:"missing,omitempty"` // the member doesn't see probeRequest.Seek
+	Mounted bool   `json:"mounted,omitempty"` // see isMounted
 	// Encrypted says which series on the target has encrypted backups. Unreadable says why that is unknown. Both are
 	// empty if the search did not end in time; the uploader repeats it without a timeout.
 	Encrypted  string `json:"encrypted,omitempty"`
@@ -61,8 +66,77 @@ func (p probe) ok() bool { return p.err == nil }
 // request that configures backups.
 const probeTimeout = 5 * time.Second
 
-// probeAll asks each member to test write access to r's backup folder, and returns the results in the same order.
-func (s *backups) probeAll(ctx context.Context, r *backupRecord, members []cluster.MemberStatus, kind probeKind) []probe {
+// readiness is the response of a member that has caught up with the log, and has intact data.
+type readiness struct {
+	Run string `json:"run"` // changes when the member restarts; empty in releases up to 0.6.0
+}
+
+// responding returns those of the members that are ready for a probe, and the ID of each one's run. It omits witnesses,
+// and members that are down, lag or have wrong data. If the probe of a returned member fails, the cause is the target.
+func (s *backups) responding(
+	ctx context.Context, members []cluster.MemberStatus,
+) ([]cluster.MemberStatus, map[cluster.NodeID]string) {
+	ctx, cancel := context.WithTimeout(ctx, min(2*s.ElectionTimeout, s.RequestTimeout/4))
+	defer cancel()
+	var mu sync.Mutex
+	var group sync.WaitGroup
+	runs := map[cluster.NodeID]string{}
+	for _, m := range members {
+		group.Go(func() {
+			if r, err := ask[readiness](ctx, s, m.ID, request{Ready: true, Work: true}); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				runs[m.ID] = r.Run
+			}
+		})
+	}
+	group.Wait()
+	return slices.DeleteFunc(slices.Clone(members), func(m cluster.MemberStatus) bool {
+		_, responded := runs[m.ID]
+		return !responded
+	}), runs
+}
+
+// probeBeforeUse runs the probes of the kind probeUnused. They can't compare markers, because they create no backup folder.
+// So the members look for a file that this member has written.
+func (s *backups) probeBeforeUse(ctx context.Context, r *backupRecord, members []cluster.MemberStatus) []probe {
+	seek := ""
+	if r.Settings.IsDirectory() && len(members) > 1 {
+		ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout/8)
+		defer cancel()
+		opt := target.Options{Create: r.mayCreate(s.Node.Glance().Self), DataDir: s.DataDir}
+		if t, err := s.openTarget(ctx, r.Settings.Config, opt); err == nil { // otherwise this member's probe reports the cause
+			defer t.Close()
+			seek = writeSought(ctx, t, "")
+			defer deleteSought(ctx, t, seek)
+		}
+	}
+	return s.probeAll(ctx, r, members, probeUnused, seek)
+}
+
+// writeSought writes a new file for probeRequest.Seek to a folder, and returns its name, or "" if that fails.
+func writeSought(ctx context.Context, t target.Target, folder string) string {
+	name := path.Join(folder, probePrefix+rand.Text())
+	if t.Put(ctx, name, strings.NewReader(target.TestContent), 0) != nil {
+		return ""
+	}
+	return name
+}
+
+// deleteSought deletes the file of writeSought, even if ctx has ended.
+func deleteSought(ctx context.Context, t target.Target, name string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	if name != "" {
+		_ = t.Delete(ctx, name) // the probes warn if files can't be deleted
+	}
+}
+
+// probeAll asks each member to test write access to r's backup folder, and returns the results in the same order. For
+// seek, see probeRequest.
+func (s *backups) probeAll(
+	ctx context.Context, r *backupRecord, members []cluster.MemberStatus, kind probeKind, seek string,
+) []probe {
 	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, s.RequestTimeout*3/4))
 	defer cancel()
 	probes := make([]probe, len(members))
@@ -70,19 +144,19 @@ func (s *backups) probeAll(ctx context.Context, r *backupRecord, members []clust
 	marked := make(chan struct{})
 	setMarked := sync.OnceFunc(func() { close(marked) })
 	series, plainSeries := r.Series, ""
-	if kind == probeBeforeUse {
+	if kind == probeUnused {
 		series = ""
 		if r.plainByDefault() {
 			plainSeries = r.Series
 		}
 	}
-	if series == "" {
+	if series == "" || kind == probeMarked {
 		setMarked()
 	}
 	for i, m := range members {
 		p, done := &probes[i], make(chan struct{})
-		req := probeRequest{Target: r.Settings.Config, Series: series, Create: r.mayCreate(m.ID), PlainSeries: plainSeries}
-		if deadline, _ := ctx.Deadline(); kind != probeWrite {
+		req := probeRequest{Target: r.Settings.Config, Series: series, Create: r.mayCreate(m.ID), PlainSeries: plainSeries, Seek: seek}
+		if deadline, _ := ctx.Deadline(); kind == probeOperations || kind == probeUnused {
 			req.Exercise = time.Until(deadline) / 2 // the rest is for cleaning up
 		}
 		group.Go(func() {
@@ -125,10 +199,15 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 			return resp, err
 		}
 	}
+	if req.Seek != "" {
+		_, err := target.Read(ctx, t, req.Seek, 0, 1)
+		resp.Missing = errors.Is(err, fs.ErrNotExist) // any other error recurs below, or is found by the markers
+	}
 	name, err := s.writeProbe(ctx, t, req)
 	if err != nil {
 		return resp, err
 	}
+	resp.Mounted = s.isMounted(req.Target)
 	var warnings []string
 	if req.Exercise > 0 {
 		if req.Series != "" && archive.IsSeries(ctx, t, "") {
@@ -155,11 +234,27 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 	return resp, err
 }
 
+// isMounted reports whether the target seems to be a mounted directory: its file system differs in size from those of the
+// data directory and of the root. That is only a hint, which helps to choose between folders; see choosePreferred.
+func (s *backups) isMounted(c target.Config) bool {
+	if !c.IsDirectory() {
+		return false
+	}
+	own, err := s.Files().Usage(c.Directory())
+	return err == nil && !slices.ContainsFunc([]string{s.DataDir, string(filepath.Separator)}, func(dir string) bool {
+		other, err := s.Files().Usage(dir)
+		return err == nil && other.Total == own.Total
+	})
+}
+
+// probePrefix begins the name of each test file.
+const probePrefix = "muster-probe-"
+
 // writeProbe writes a small test file to the backup target, and returns its name. Routine tests overwrite one file if
 // the target allows that, so that they leave at most one behind. A test of all operations (req.Exercise) uses a random
 // name, so that no concurrent test deletes its file.
 func (s *backups) writeProbe(ctx context.Context, t target.Target, req *probeRequest) (string, error) {
-	name := path.Join(req.Series, "muster-probe-"+s.Node.Glance().Self.String())
+	name := path.Join(req.Series, probePrefix+s.Node.Glance().Self.String())
 	if req.Exercise <= 0 {
 		if err := t.Put(ctx, name, strings.NewReader(target.TestContent), 0); !errors.Is(err, fs.ErrPermission) {
 			return name, err
@@ -167,52 +262,4 @@ func (s *backups) writeProbe(ctx context.Context, t target.Target, req *probeReq
 	}
 	name += "-" + rand.Text()[:8]
 	return name, t.Put(ctx, name, strings.NewReader(target.TestContent), 0)
-}
-
-// learnMarkers finds out whether the members share the same backup storage. The backup folder has a marker file with a
-// random ID, so members that read the same ID see the same folder. learnMarkers asks each reachable member that has not
-// reported an ID yet, and records the responses.
-func (u *uploader) learnMarkers(ctx context.Context) error {
-	st, members := u.current(), u.Node.Status()
-	unknown := slices.DeleteFunc(withoutRemote(reachableOthers(members), members.Policy), func(m cluster.MemberStatus) bool {
-		return st.Markers[m.ID] != ""
-	})
-	if len(unknown) == 0 {
-		return nil
-	}
-	probes := u.probeAll(ctx, st.backupRecord, unknown, probeWrite)
-	return u.update(ctx, func(e *edit) {
-		for _, p := range probes {
-			if p.ok() {
-				e.setMarker(p.member.ID, p.Marker)
-			}
-		}
-	})
-}
-
-// setMarker records the ID that a member has read from the marker file on the backup target.
-func (r *backupRecord) setMarker(id cluster.NodeID, marker string) {
-	if r.Markers == nil {
-		r.Markers = map[cluster.NodeID]string{}
-	}
-	r.Markers[id] = marker
-}
-
-// isShared reports whether all members see the same backup target: they have read the same ID from its marker file.
-func isShared(markers map[cluster.NodeID]string) bool {
-	return len(slices.Compact(slices.Collect(maps.Values(markers)))) <= 1
-}
-
-const notShared = "the members don't share the target: each backup is only on the member that took it, " +
-	"and is lost with that member's disk"
-
-// mayCreate reports whether a member may create a missing backup folder and its parent. Once backups have begun, a
-// missing folder usually means an unmounted disk, so it must not be recreated.
-//
-// A member that has already seen the folder may never create it. Other members may if backups have not begun, or if
-// each member is known to use its own directory. Whether backups have begun is inferred rather than stored, because
-// release 0.4.0 would drop a new field.
-func (r *backupRecord) mayCreate(id cluster.NodeID) bool {
-	begun := len(r.Markers) > 1 || r.Verified != nil || slices.Contains(r.Used, r.Settings.address())
-	return r.Markers[id] == "" && (!begun || !isShared(r.Markers))
 }

@@ -24,6 +24,9 @@ const Feature cluster.Feature = "backup"
 // The default settings don't need it.
 const Feature2 cluster.Feature = "backup-2"
 
+// FeatureSeparate is the cluster feature that guards Settings.Separate, which a member without it would drop.
+const FeatureSeparate cluster.Feature = "backup-separate-directories"
+
 // backupRecord is the replicated state of the service. It is stored as JSON in [journal.State]. A member of an older
 // release drops unknown fields when it updates the record, so a new field that must be kept needs a new feature.
 type backupRecord struct {
@@ -42,9 +45,14 @@ type backupRecord struct {
 	// Movable is set if requests may choose another target; see mayMove. It is false once a member's configuration has
 	// had a say in the target, and in a record that release 0.6.0 or earlier has written.
 	Movable bool `json:"movable,omitempty"`
+	// NotResumed is set from the restore of a cluster that had backups until backups are set or switched off.
+	NotResumed bool `json:"not_resumed,omitempty"`
 
 	Series string `json:"series"`
 	Owner  string `json:"owner"` // ID and generation of the cluster that began the series
+	// Parent names the series that Series continues: the one that the cluster was restored from, or that it wrote before
+	// it recovered from a lost quorum or was copied. Release 0.6.0 drops this field.
+	Parent string `json:"parent,omitempty"`
 
 	Uploader cluster.NodeID `json:"uploader"`
 	Epoch    uint64         `json:"epoch"` // increases with each change of the uploader, settings or series
@@ -61,6 +69,11 @@ type progress struct {
 	// read from the backup folder's marker file. Marker is the ID read by the most recent uploader.
 	Markers map[cluster.NodeID]string `json:"markers,omitempty"`
 	Marker  string                    `json:"marker,omitempty"`
+	// Preferred is the ID of the folder that gets the backups if the members see different ones; see choosePreferred.
+	// Unwritable has the error of each member whose last probe has failed. Release 0.6.0 drops both fields, and the next
+	// probes set them again.
+	Preferred  string                    `json:"preferred,omitempty"`
+	Unwritable map[cluster.NodeID]string `json:"unwritable,omitempty"`
 
 	Shipped *point `json:"shipped,omitempty"` // the end of the last file of changes
 	Gap     *gap   `json:"gap,omitempty"`     // the last gap between two files of changes
@@ -167,6 +180,9 @@ func (r *backupRecord) startSeries(name string, st *cluster.Status, now time.Tim
 		next.Previous = cmp.Or(r.Previous, r.Series)
 	default: // a copy of the cluster
 		next = progress{}
+	}
+	if name != r.Series && r.Previous == "" { // a series has no backups until Previous is cleared
+		r.Parent = cmp.Or(r.Series, r.Parent)
 	}
 	r.Series, r.Owner, r.Since, r.progress = name, ownerOf(st), now, next
 	r.Epoch++

@@ -141,3 +141,25 @@ func TestGapsBetweenShippedFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestSeriesRecordsItsParent(t *testing.T) {
+	encoded, _ := Restored{HadBackups: true, Parent: "restored"}.Record()
+	r, err := decodeRecord([]byte(encoded))
+	if err != nil {
+		t.Fatal(err)
+	}
+	members := otherMembers{}.Status()
+	start := func(name, want string) {
+		t.Helper()
+		if r.startSeries(name, members, time.Now()); r.Parent != want {
+			t.Errorf("the parent of %s is %q, want %q", name, r.Parent, want)
+		}
+	}
+	start("first", "restored")
+	start("first", "restored") // on another target
+	start("copy", "first")
+	members.Generation++
+	start("recovered", "copy")
+	members.Generation++
+	start("recovered again", "copy") // the former series was never written
+}

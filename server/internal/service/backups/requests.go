@@ -25,6 +25,7 @@ import (
 type request struct {
 	Probe *probeRequest `json:"probe,omitempty"` // probeResponse
 	Work  bool          `json:"work,omitempty"`  // *Work
+	Ready bool          `json:"ready,omitempty"` // readiness; set Work too, to which releases up to 0.6.0 respond
 	Flush bool          `json:"flush,omitempty"` // null
 	Clock bool          `json:"clock,omitempty"` // time.Time; only releases up to 0.4.0 send it
 	Disk  bool          `json:"disk,omitempty"`  // diskID
@@ -90,6 +91,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 	case err != nil:
 	case req.Probe != nil:
 		resp, err = s.probeTarget(ctx, req.Probe)
+	case req.Ready:
+		resp, err = readiness{Run: s.runID}, cmp.Or(s.readIndex(ctx), s.CheckData())
 	case req.Work:
 		if u := s.uploader.Load(); u != nil {
 			resp = u.currentWork()

@@ -3,10 +3,8 @@ package backups
 import (
 	"cmp"
 	"context"
-	"maps"
 	"time"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/target"
@@ -52,6 +50,7 @@ func (u *uploader) open(ctx context.Context) (err error) {
 
 // checkSeries checks the marker file of the backup series s, and verifies that this cluster wrote the series. If
 // another copy of the cluster has written to it, checkSeries starts a new series and returns errReplaced.
+// It also returns errReplaced if this member sees the wrong folder, and another one takes over.
 func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
 	marker, err := archive.Mark(ctx, u.target, u.series)
 	if err == nil {
@@ -60,16 +59,27 @@ func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
 	if err != nil {
 		return err
 	}
-	return u.update(ctx, func(e *edit) {
-		if e.Marker == "" {
+	var probes []probe
+	if st := u.current(); marker != st.Marker || !u.isOpen() && !st.prefers(marker) {
+		probes = u.probeMembers(ctx, u.Node.Status().Members, marker)
+	}
+	err = u.update(ctx, func(e *edit) {
+		first := e.Marker == ""
+		if !u.recordFolder(e, marker, probes) {
+			return
+		}
+		if first {
 			e.adoptHolds(s)
 		}
 		if !u.isOpen() { // report lost holds at once, because the first scrub may take long
 			e.checkHolds(s, e.Holds)
 		}
-		u.recordMarker(e, marker)
 		e.addWriter(u.catalog.writer, s.Catalogs)
 	})
+	if err == nil && u.current().Epoch != u.epoch {
+		return errReplaced
+	}
+	return err
 }
 
 // allowingLag runs a listing of backup files, and retries it once after a pause if it is incomplete. Listings can lag
@@ -87,29 +97,3 @@ func (u *uploader) allowingLag(ctx context.Context, list func() (complete bool, 
 
 // maxListingLag is how long a new file may be absent from a listing before it counts as missing.
 const maxListingLag = 5 * time.Second
-
-// recordMarker records the backup folder's ID, which this member has read from the marker file. If the previous
-// uploader read a different ID, the two members don't share storage. This member then can't see the earlier backups, so
-// it needs a new full backup.
-func (u *uploader) recordMarker(e *edit, marker string) {
-	members := u.Node.Status()
-	old := e.Markers[u.self.ID]
-	maps.DeleteFunc(e.Markers, func(id cluster.NodeID, _ string) bool {
-		_, exists := members.Member(id)
-		return !exists
-	})
-	for id, m := range e.Markers {
-		if m == old { // the members that shared the old marker share the new one
-			e.Markers[id] = marker
-		}
-	}
-	e.setMarker(u.self.ID, marker)
-	// The marker file's ID identifies the backup storage. If this member sees a different ID than the previous
-	// uploader, it probably has different storage, so start over with a full backup. But if both used to see the same
-	// ID, the marker was just deleted and recreated. In that case keep e.Inventory, so that other deleted files get
-	// reported.
-	if marker != e.Marker && (old == "" || old != e.Marker) {
-		e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: u.Clock.Now(), Seq: e.journal.Start.Seq}
-	}
-	e.Marker = marker
-}

@@ -2,6 +2,7 @@ package backups
 
 import (
 	"context"
+	"crypto/rand"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -24,6 +25,7 @@ type backups struct {
 	lastTime clock.Reading // the last reading of Clock by recordJumps, its only user
 	journal  journal.Store
 	disk     func() admin.DiskUsage
+	runID    string // random; see readiness
 
 	allowed    *target.Allowlist // nil: see checkNewTarget
 	configured target.Config     // the target in this member's configuration, if any
@@ -42,7 +44,7 @@ type backups struct {
 // Service returns the service that takes the cluster's backups. The settings come from this member's configuration, and
 // may be nil. The allowlist restricts which targets the member may use.
 func Service(m *service.Member, configured *Settings, allowed *target.Allowlist, disk Disk) service.Service {
-	s := &backups{Member: m, journal: m.Store.Journal(), disk: disk.Usage, allowed: allowed, saving: newMutex()}
+	s := &backups{Member: m, journal: m.Store.Journal(), disk: disk.Usage, allowed: allowed, saving: newMutex(), runID: rand.Text()}
 	if configured != nil {
 		s.configured = configured.Config
 	}

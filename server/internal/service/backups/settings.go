@@ -60,7 +60,7 @@ func ParseMaxPending(text string) (int64, error) {
 // Equal reports whether s and o have the same values.
 func (s Settings) Equal(o Settings) bool {
 	return s.Config == o.Config && s.Every == o.Every && s.Keep == o.Keep && s.MaxLoss == o.MaxLoss &&
-		s.MaxPending == o.MaxPending && s.Grace == o.Grace && slices.Equal(s.Recipients, o.Recipients)
+		s.MaxPending == o.MaxPending && s.Grace == o.Grace && s.Separate == o.Separate && slices.Equal(s.Recipients, o.Recipients)
 }
 
 // HasAddressOf reports whether s and o have the same location and server. A trailing slash makes no difference.
@@ -121,6 +121,9 @@ func (s Settings) parse() (p policy, err error) {
 	if s.IsDirectory() && !filepath.IsAbs(s.Directory()) {
 		return p, fmt.Errorf("the directory %q must be an absolute path, because every member uses it", s.Location)
 	}
+	if s.Separate && !s.IsDirectory() {
+		return p, fmt.Errorf("separate directories need a directory as the target, not %s", s.Location)
+	}
 	if p.every, err = parseAtLeast("every: the time between full backups", s.Every, minEvery); err != nil {
 		return p, err
 	}
@@ -142,6 +145,9 @@ func (s Settings) parse() (p policy, err error) {
 
 // features returns the cluster features that all members must support before the backup settings p are stored.
 func (p policy) features() cluster.Features {
+	if p.Separate {
+		return cluster.Features{FeatureSeparate, Feature2, Feature}
+	}
 	if p.Grace != "" || p.SSE != "" {
 		return cluster.Features{Feature2, Feature} // if a member lacks the newer one, neither is required
 	}

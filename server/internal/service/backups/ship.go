@@ -143,6 +143,12 @@ func (s *shipper) record(ctx context.Context) error {
 	if s.paused() {
 		return nil
 	}
+	if s.policy.IsDirectory() && len(s.current().Markers) > 1 {
+		// An unmounted disk may uncover a local folder. Keep the changes pending then, for a member that has the disk.
+		if err := s.checkFolder(ctx); err != nil {
+			return err
+		}
+	}
 	return s.update(ctx, func(e *edit) {
 		e.addShipped(s.last)
 		e.trim = s.last.To.Seq

@@ -18,7 +18,7 @@ func (u *uploader) onStall(ctx context.Context) func(error) {
 			return
 		}
 		switch first := st.VerifyJob.Done + 1; {
-		case !u.probeAll(ctx, st.backupRecord, []cluster.MemberStatus{{Member: u.self}}, probeWrite)[0].ok():
+		case !u.probeAll(ctx, st.backupRecord, []cluster.MemberStatus{{Member: u.self}}, probeWrite, "")[0].ok():
 			u.recordFailure(ctx, taskFull, st, err)
 		case st.VerifyJob.pending() && stalledJob.Swap(first) == first:
 			// If this update fails, it is retried when the target next times out.

@@ -59,7 +59,7 @@ func (s *backups) status(ctx context.Context) (Status, error) {
 	} else if s.paused() {
 		out.Notes = append(out.Notes, "backups pause while a member is away, until a client writes or a change is overdue")
 	}
-	if !isShared(st.Markers) {
+	if st.Settings.Separate && !isShared(st.Markers) {
 		out.Notes = append(out.Notes, notShared)
 	}
 	if g := st.Gap; g != nil && now.Sub(g.To) < st.policy.keep.Window {
@@ -107,6 +107,9 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 		return append(reasons, diagnose.BackupFailing("this member", "read the settings", st.err.Error()))
 	}
 	if !st.On {
+		if st.NotResumed && s.configured.Location == "" { // otherwise the configuration is about to be applied
+			reasons = append(reasons, diagnose.BackupNotResumed())
+		}
 		return reasons
 	}
 	if err := s.allowed.Check(st.Settings.Config); err != nil {
@@ -125,6 +128,7 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 			break // further failures usually have the same cause
 		}
 	}
+	reasons = append(reasons, st.sharingReasons(s.Node.Status())...)
 	paused := s.paused() // nothing has changed, so nothing is overdue
 	switch {
 	case st.fullIsLate(now) && st.Verified == nil:
@@ -201,12 +205,13 @@ func formatTime(t time.Time) string { return units.FormatTime(t.UTC().Truncate(t
 func (s *backups) gauges(gauge service.Gauge) {
 	st := s.current()
 	gauge("muster_backup_enabled", "Whether the cluster takes backups: 1, or 0.", number(st.On))
-	if !st.On && s.notSet.Load() == nil {
+	if !st.On && !st.NotResumed && s.notSet.Load() == nil {
 		return
 	}
 	reasons := s.reasons(st, s.uploaderTime(st))
 	for _, code := range []string{
 		event.CodeBackupFailing, event.CodeBackupOverdue, event.CodeBackupDamaged, event.CodeBackupNotSet, event.CodeBackupNotAllowed,
+		event.CodeBackupNotShared, event.CodeBackupNotResumed,
 	} {
 		present := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == code })
 		gauge("muster_backup_problem", "Whether backups have the problem with this code: 1, or 0.", number(present), "code", code)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -69,6 +68,7 @@ func (u *uploader) run(ctx context.Context) error {
 		group.Go(func() { u.shipContinuously(ctx) })
 	}
 	group.Go(func() { u.maintain(ctx) })
+	group.Go(func() { u.watchMembers(ctx) })
 	u.takeFulls(ctx)
 	return ctx.Err()
 }
@@ -148,10 +148,8 @@ func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err
 	predecessorFailed := before.hasFailed(t) && before.Failures[t].Epoch != u.epoch
 	var successor cluster.NodeID
 	if blocksJobs && !predecessorFailed && !errors.Is(err, archive.ErrDamaged) {
-		probes := u.probeAll(ctx, before.backupRecord, reachableOthers(u.Node.Status()), probeWrite)
-		if i := slices.IndexFunc(probes, probe.ok); i >= 0 {
-			successor = probes[i].member.ID
-		}
+		probes := u.probeAll(ctx, before.backupRecord, reachableOthers(u.Node.Status()), probeWrite, "")
+		successor = before.bestOf(probes, true)
 	}
 	_ = u.update(ctx, func(e *edit) { // without a quorum, the backups become overdue instead
 		e.setFailure(t, failure{Member: u.self.Name, Epoch: u.epoch, Error: errorText(err)})

@@ -164,6 +164,9 @@ func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 	err := m.scrub(ctx, true)
 	scrubbed := err == nil
 	if scrubbed {
+		_, err = m.checkMembers(ctx, m.Node.Status().Members)
+	}
+	if err == nil {
 		result, err = m.verifyNewest(ctx, st.Verified)
 		result = m.describeScrub() + " " + result
 	}

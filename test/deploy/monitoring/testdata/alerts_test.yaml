@@ -874,8 +874,8 @@ tests:
               summary: Backups fail.
               description: muster cannot write or verify its backups.
               runbook: >-
-                Run `muster backup status` to see the error. Check that the target can be reached and has
-                room, and that the credentials of every member are valid. The cluster retries by itself.
+                Run `muster backup status` to see the error. Check that the target has room, and that every
+                member has mounted it or has valid credentials. The cluster retries by itself.
       - {alertname: MusterBackupFailing, eval_time: 61m, exp_alerts: []}
 
   - name: MusterBackupOverdue fires once for the affected cluster, and ends with the problem
@@ -952,6 +952,51 @@ tests:
                 Run `muster why` to see the cause. Correct the settings or the target, or finish the upgrade
                 of all members. The member retries by itself.
       - {alertname: MusterBackupNotSet, eval_time: 61m, exp_alerts: []}
+
+  - name: MusterBackupNotShared fires once for the affected cluster, and ends with the problem
+    interval: 1m
+    input_series:
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n1", code="backup_not_shared"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n2", code="backup_not_shared"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="b", instance="n1", code="backup_damaged"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterBackupNotShared, eval_time: 9m, exp_alerts: []}
+      - alertname: MusterBackupNotShared
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: critical}
+            exp_annotations:
+              summary: The members do not share the target of the backups.
+              description: The members of muster see different files at the target, so a restore from it may lack data.
+              runbook: >-
+                Run `muster backup status` to see which members differ, and mount the same share on all. If
+                each is meant to have its own directory, run `muster backup set --separate-directories`.
+      - {alertname: MusterBackupNotShared, eval_time: 61m, exp_alerts: []}
+
+  - name: MusterBackupNotResumed fires once for the affected cluster, and ends with the problem
+    interval: 1m
+    input_series:
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n1", code="backup_not_resumed"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n2", code="backup_not_resumed"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="b", instance="n1", code="backup_damaged"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterBackupNotResumed, eval_time: 9m, exp_alerts: []}
+      - alertname: MusterBackupNotResumed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: critical}
+            exp_annotations:
+              summary: A restored cluster takes no backups.
+              description: muster was restored from a cluster that had backups, but takes none.
+              runbook: >-
+                Run `muster backup set --to TARGET`. If this cluster needs no backups, run `muster backup off`.
+      - {alertname: MusterBackupNotResumed, eval_time: 61m, exp_alerts: []}
 
   - name: MusterAuditRecordsLost fires after a loss, also one before the first scrape
     interval: 1m
