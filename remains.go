@@ -32,6 +32,8 @@ type Remains struct {
 	OpenEnd   bool
 	// Alone is set if the node is the only member of its cluster. Otherwise other members may have more log entries.
 	Alone bool
+	// Halted is set if the node had stopped serving, because its cluster is a duplicate or the members' logs differ.
+	Halted bool
 	// BetterCopy is the name of a member that is known to hold acknowledged writes that this node lacks, or "".
 	BetterCopy string
 	// Features lists the features that the node is known to require.
@@ -79,6 +81,7 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 		LastIndex:  read.Last,
 		OpenEnd:    read.OpenEnd || read.Log.Doubt().Damaged,
 		Alone:      read.Alone,
+		Halted:     len(read.State.Diverged) > 0 || read.State.IsDuplicate(),
 		Features:   slices.Concat(read.State.Features, read.Membership.Features.Without(read.State.Features)),
 		Damage:     read.Damage(),
 		dir:        d,

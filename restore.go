@@ -19,9 +19,10 @@ type Restoration struct {
 	Name      string            `json:"name"`
 	ID        cluster.NodeID    `json:"id"`
 	Cluster   string            `json:"cluster"`
-	ClusterID cluster.ClusterID `json:"cluster_id"` // applies if no other node is restored
-	Index     uint64            `json:"index"`      // at which the log begins
-	Backup    string            `json:"backup"`     // equal on nodes that can found a cluster together
+	ClusterID cluster.ClusterID `json:"cluster_id"`      // applies if no other node is restored
+	Index     uint64            `json:"index"`           // at which the log begins
+	Backup    string            `json:"backup"`          // equal on nodes that can found a cluster together
+	Doubt     string            `json:"doubt,omitempty"` // see BackupInfo.Doubt; only RestoreFrom sets it
 }
 
 // RestoreOptions are the options of [RestoreFrom] and [RestoreWithFeatures]. The zero value is valid.

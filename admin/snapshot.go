@@ -21,12 +21,18 @@ func (c *Client) Snapshot(ctx context.Context, quorumWait time.Duration, read fu
 	return c.send(ctx, http.MethodGet, "/v1/snapshot"+query("timeout", quorumWait.String()), nil, read)
 }
 
+// ForceSnapshot is like [Client.Snapshot], for the file of [muster.Node.ForceBackup].
+func (c *Client) ForceSnapshot(ctx context.Context, read func(io.Reader) error) error {
+	return c.send(ctx, http.MethodGet, "/v1/snapshot?allow_doubtful=true", nil, read)
+}
+
 // Snapshot returns a handler for the path /v1/snapshot, from which `muster snapshot save` downloads the file of
 // [muster.Node.Backup]. No other handler of this package serves the state. Anyone who can reach this one can read all
 // of it, so put the handler behind authentication, or serve it at an address that only operators can reach.
 //
 // The member waits for a quorum as long as the parameter "timeout" says, by default 7 s. The transfer has no time
 // limit, not even the WriteTimeout of the HTTP server. After an error in the transfer, the response is aborted.
+// With the parameter "allow_doubtful=true", the handler serves the file of [muster.Node.ForceBackup].
 func (r *Routes) Snapshot(node *muster.Node) http.Handler {
 	h := &Handler{node: node}
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -56,10 +62,14 @@ func (r *Routes) Snapshot(node *muster.Node) http.Handler {
 
 // backUp calls [muster.Node.Backup], but limits the wait for a quorum.
 func backUp(node *muster.Node, req *http.Request, w io.Writer) error {
+	if req.URL.Query().Get("allow_doubtful") == "true" {
+		_, err := node.ForceBackup(req.Context(), w)
+		return err
+	}
 	timeout, _ := time.ParseDuration(req.URL.Query().Get("timeout"))
 	ctx, cancel := context.WithTimeout(req.Context(), cmp.Or(timeout, defaultTimeout))
 	defer cancel()
-	if !diagnose.Halted(node.Why()) { // a halted member has no leader, and Backup doesn't wait for one
+	if _, doubt := diagnose.Doubt(node.Status(), node.Why()); len(doubt) == 0 { // otherwise Backup refuses at once
 		if _, err := node.ReadIndex(ctx); err != nil {
 			return err
 		}

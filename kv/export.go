@@ -67,6 +67,12 @@ func (s *Store) MkdirTemp() (string, error) {
 // Otherwise it sorts only the keys, and fetches each value from the store when the caller reads the result. That is
 // slower, and ctx must then stay valid until the caller has closed the result.
 func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export, error) {
+	return s.ExportWithNote(ctx, etcdsnap.Note{}, progress)
+}
+
+// ExportWithNote is like [Store.Export], and stores a note for the restore in the copy. It adds to the note whether the
+// store has backups, and whether they are encrypted. Only muster itself can use it.
+func (s *Store) ExportWithNote(ctx context.Context, note etcdsnap.Note, progress func(percent int)) (*Export, error) {
 	select {
 	case s.exporting <- struct{}{}:
 		defer func() { <-s.exporting }()
@@ -80,18 +86,29 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 	} else if !fsys.IsFull(err) {
 		return nil, err
 	}
-	return startExport(ctx, s, versions)
+	return startExport(ctx, s, versions, noteBackups(s, note))
+}
+
+// noteBackups returns note with the store's backup settings added.
+func noteBackups(s *Store, note etcdsnap.Note) etcdsnap.Note {
+	backups := s.Journal().State()
+	note.HadBackups = note.HadBackups || backups.On
+	note.EncryptedBackups = note.EncryptedBackups || backups.Encrypts()
+	return note
 }
 
 // startExport starts the goroutine that writes an export, and waits until the export's size is known. Closing the
 // export also calls versions.Close.
-func startExport(ctx context.Context, s *Store, versions *bulk.Versions) (*Export, error) {
+func startExport(ctx context.Context, s *Store, versions *bulk.Versions, note etcdsnap.Note) (*Export, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
 	e := &Export{stream: &exportStream{r, cancel, make(chan struct{}), versions.Close}}
 	prepared := make(chan error, 2) // only the first value is read
 	go func() {
-		err := writeExport(ctx, s, w, versions, func(size, revision int64) { e.Size, e.Revision = size, revision; prepared <- nil })
+		err := writeExport(ctx, s, w, versions, note, func(size, revision int64) {
+			e.Size, e.Revision = size, revision
+			prepared <- nil
+		})
 		w.CloseWithError(err)
 		prepared <- err
 		close(e.stream.done)
@@ -104,7 +121,8 @@ func startExport(ctx context.Context, s *Store, versions *bulk.Versions) (*Expor
 
 // writeExport writes the store to out in etcd's format, after passing the export's size and revision to the callback.
 func writeExport(
-	ctx context.Context, s *Store, out *io.PipeWriter, versions *bulk.Versions, prepared func(size, revision int64),
+	ctx context.Context, s *Store, out *io.PipeWriter, versions *bulk.Versions, note etcdsnap.Note,
+	prepared func(size, revision int64),
 ) error {
 	var w *etcdsnap.Writer
 	var revision int64
@@ -120,6 +138,7 @@ func writeExport(
 		if err != nil {
 			return err
 		}
+		exported.Note = note
 		if err := versions.Sort(sn, func(visit func(mvcc.Change) error) error {
 			return eachVersion(ctx, sn, st.Current, st.Compacted, withEvents, visit)
 		}); err != nil {

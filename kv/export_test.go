@@ -141,7 +141,7 @@ func TestExportIsTheSameWithAnyFreeSpace(t *testing.T) {
 				return nil
 			})
 			scratch := bulk.Scratch{FS: disk, Dir: "/tmp", FileBytes: 10_000}
-			e, err := startExport(t.Context(), d.Store, &bulk.Versions{Scratch: scratch, MemoryBytes: c.memory})
+			e, err := startExport(t.Context(), d.Store, &bulk.Versions{Scratch: scratch, MemoryBytes: c.memory}, etcdsnap.Note{})
 			must(t, err)
 			if used, _ := disk.Used(); used > c.free/3 {
 				t.Errorf("%+v: the export uses %d bytes", c, used)
@@ -161,7 +161,7 @@ func TestUnreadExportDoesNotKeepTheStoreOpen(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	copied, err := d.Export(ctx, nil)
 	must(t, err)
-	streamed, err := startExport(ctx, d.Store, &bulk.Versions{MemoryBytes: 1 << 20})
+	streamed, err := startExport(ctx, d.Store, &bulk.Versions{MemoryBytes: 1 << 20}, etcdsnap.Note{})
 	must(t, err)
 	cancel()
 	must(t, d.Close())

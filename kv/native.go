@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/kv/internal/engine"
 )
@@ -16,9 +17,7 @@ type NativeOptions struct {
 	// those values, but anyone who has the copy can read them.
 	KeepCompacted bool
 	Progress      func(percent int) // called from time to time; may be nil
-	// EncryptedBackups records in the file that the cluster encrypts its backups. If it is false, the store's own
-	// backup settings decide.
-	EncryptedBackups bool
+	Note          etcdsnap.Note     // see [Store.ExportWithNote]
 }
 
 // ExportNative is like [Store.Export], but the copy consists of the store's verified tables, so only muster can
@@ -43,7 +42,7 @@ func (s *Store) ExportNative(ctx context.Context, opt NativeOptions) (*Export, e
 			return err
 		}
 		header := snapshotv1.Header{Applied: st.Applied, Revision: st.Current, Compacted: st.Compacted}
-		header.EncryptedBackups = opt.EncryptedBackups || d.State.Load().Journal.Encrypts()
+		header.Note = noteBackups(s, opt.Note)
 		if files, err = snapshotv1.Open(s.opt.FS, dir, header); err == nil {
 			e.Size, err = files.Size()
 		}

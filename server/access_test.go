@@ -135,7 +135,7 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 	},
 	"restored": func(c *virtualCluster) *Server {
 		file := filepath.Join(c.dir, "snapshot")
-		c.must(snapshot.SaveAs(c.t.Context(), c.servers["n1"].store, file, "snapshot", snapshot.Etcd, nil))
+		c.must(snapshot.SaveAs(c.t.Context(), c.servers["n1"].store, file, "snapshot", snapshot.SaveOptions{}))
 		c.must(Restore(file, c.dataDir("n4"), RestoreOptions{Name: "n4"}))
 		return c.start("n4", func(n *muster.Config) { n.Seeds = []string{"n4:2380", "nobody:2380"} })
 	},

@@ -83,7 +83,8 @@ func (s scene) check(t *testing.T, data byte, st *cluster.Status, why []event.Re
 	if !slices.Contains(mustertest.Reasons(why), code) {
 		t.Errorf("%s reports no difference: %v", st.Self.Name, why)
 	}
-	if wrong != (copyErr != nil) {
+	// The library also refuses a backup if nobody knows whose data is right. The call of etcd records that doubt instead.
+	if refuses := wrong || !s.decided && code == event.CodeStateDiffers; refuses != (copyErr != nil) {
 		t.Errorf("%s has the data %c, and copies it with the error %v", st.Self.Name, data, copyErr)
 	}
 	if st.Leader == 0 || wrong && st.Leader == st.Self.ID {

@@ -58,6 +58,7 @@ type member interface {
 	Err() error
 	PeerAddr() string
 	MovingToTLS() bool
+	Safeguards() cluster.Safeguards
 	Authority() *muster.Authority
 	Traffic() []cluster.Traffic
 	Inspect(ctx context.Context) (muster.Inspection, error)
@@ -272,7 +273,8 @@ func newServer(
 		MaxWatches: max(cfg.Limits.Watches, 0), MaxStreams: max(cfg.Limits.Streams, 0),
 		PeerScheme: cfg.peerScheme(), MovingToTLS: node.MovingToTLS,
 		Budget: s.budget, Intake: s.intake, Log: log, RangeWrites: cb.rangeWrites,
-		Relay: s.relay, Exempt: added.hasMethod,
+		SnapshotNote: s.snapshotNote,
+		Relay:        s.relay, Exempt: added.hasMethod,
 		Closing: func(ctx context.Context) bool { return s.gate.Closing(ctx) },
 	}
 	if !cfg.storesData() {

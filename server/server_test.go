@@ -65,6 +65,8 @@ type fakeNode struct {
 
 func (n *fakeNode) Authority() *muster.Authority { return nil }
 
+func (n *fakeNode) Safeguards() cluster.Safeguards { return cluster.Safeguards{} }
+
 func (n *fakeNode) Repairs() (found, repaired uint64) { return 0, 0 }
 
 func (n *fakeNode) ClusterTime(context.Context) cluster.Time { return cluster.Time{} }

@@ -128,14 +128,14 @@ var (
 		event.CodeConflictFoundedAgain,
 		"{node} expects this node in cluster {its cluster}, but this node was started with an empty data directory while "+
 			"it could not be reached, and has founded a second cluster; it serves nothing",
-		"run `muster snapshot save FILE` if you need what was written here, then start this node with an empty data directory "+
+		"run `muster snapshot save FILE --allow-doubtful` if you need what was written here, then start this node with an empty data directory "+
 			"while the other cluster runs; to keep this cluster instead, stop the members of the other one and this node, "+
 			"run `muster recover force-new --data-dir DIR --cluster {cluster name}` on this node, and start it")
 	ConflictFoundedAgainSeveral = reason[func(node, founder string, itsCluster cluster.ClusterID, clusterName string) Reason](
 		event.CodeConflictFoundedAgain,
 		"{node} expects {founder} in cluster {its cluster}, but that node was started with an empty data directory while "+
 			"it could not be reached, and has founded this second cluster; its members serve nothing",
-		"run `muster snapshot save FILE` on each member if you need what was written here, stop all members of this cluster, and start "+
+		"run `muster snapshot save FILE --allow-doubtful` on each member if you need what was written here, stop all members of this cluster, and start "+
 			"each with an empty data directory, {--join-only} and the other cluster's members in {--seeds}; to keep this cluster "+
 			"instead, stop the members of the other one, and run `muster recover quorum --cluster {cluster name}`")
 	RolledBack = reason[func() Reason](event.CodeRolledBack,

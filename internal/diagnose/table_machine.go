@@ -12,7 +12,7 @@ const findNondeterminism = "fix what makes Apply, Save or Load depend on more th
 
 // saveFirst begins the advice about states that differ. A state in memory is lost at a restart, which replays the log.
 const saveFirst = "don't restart any member yet, because a restart replays the log, and may lose the state that you want. " +
-	"First run `muster snapshot save FILE` on "
+	"First run `muster snapshot save FILE --allow-doubtful` on "
 
 // Diagnostic messages about the state machine.
 var (

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/event"
@@ -17,30 +18,31 @@ import (
 // writeGrace is how long a cancelled backup waits for a Write in flight.
 const writeGrace = 250 * time.Millisecond
 
-// Backup writes to w a snapshot of everything committed before the call. It returns the snapshot's metadata and size in
-// bytes; see muster.Node.Backup.
-func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, size int64, err error) {
+// confirmTimeout is how long a forced backup waits for a read index while the member knows a leader.
+const confirmTimeout = 5 * time.Second
+
+// Backup writes to w a snapshot of everything committed before the call, and returns a description of the file; see
+// muster.Node.Backup. With force, it is muster.Node.ForceBackup.
+func (n *Node) Backup(ctx context.Context, w io.Writer, force bool) (*snapshot.Saved, error) {
 	if n.callbacks.inApplier() {
-		return meta, 0, live.ErrInApplier
+		return nil, live.ErrInApplier
 	}
-	index, err := n.backupIndex(ctx)
+	index, doubt, err := n.backupIndex(ctx, force)
 	if err != nil {
-		return meta, 0, err
+		return nil, err
 	}
-	if err := n.cfg.Guard.Check(n.cfg.Self.NodeID); err != nil {
-		return meta, 0, n.cfg.RefusedError(event.CodeStateDiffers, err.Error()+"; back up another member. "+
-			"To keep this member's state instead, call Node.TakeSnapshot, stop all members, and "+reformHere+"its data directory")
-	}
+	saved := &snapshot.Saved{Doubt: doubt}
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 	snap, err := n.intactSnapshot(running, index)
 	if err == nil {
-		size, err = snap.Save(&contextWriter{running, w})
+		saved.Meta = snap.Meta
+		saved.Size, err = snap.Save(&contextWriter{running, w}, doubt...)
 	}
 	switch {
 	case err == nil:
-		return snap.Meta, size, nil
+		return saved, nil
 	case ctx.Err() != nil:
 		err = ctx.Err()
 	case n.ctx.Err() != nil:
@@ -48,37 +50,53 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, siz
 	default:
 		n.scrubber.SuspectSnapshot(err)
 	}
-	return meta, 0, fmt.Errorf("back up the state at index %d: %w", index, err)
+	return nil, fmt.Errorf("back up the state at index %d: %w", index, err)
 }
 
-// reformHere is the advice for keeping the state of a member that can't write a backup.
-const reformHere = "call muster.ForceNew or run `muster recover force-new` on "
-
-// backupIndex returns the log index that a backup must contain. A member that has halted never gets a read index, so
-// backupIndex doesn't wait for one.
-func (n *Node) backupIndex(ctx context.Context) (uint64, error) {
-	halted := func(v *member.View) bool { return diagnose.Halted(v.Why) }
+// backupIndex returns the log index that a backup must contain. With force, it also returns what the backup may lack.
+// Without force, any such doubt is an error.
+func (n *Node) backupIndex(ctx context.Context, force bool) (index uint64, doubt []string, err error) {
+	if _, err := n.backupDoubt(force); err != nil {
+		return 0, nil, err
+	}
+	// Without a read index, a member that is cut off would back up a state that lacks acknowledged commands. A member
+	// that has halted never gets one.
 	reading, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if force {
+		defer time.AfterFunc(confirmTimeout, cancel).Stop()
+	}
 	go func() {
-		_ = n.live.Wait(reading, halted)
+		_ = n.live.Wait(reading, func(v *member.View) bool { return diagnose.Halted(v.Why) || force && !live.HasLeader(v) })
 		cancel()
 	}()
-	// Without a read index, a member that is cut off would back up a state that lacks acknowledged commands.
-	index, err := n.ReadIndex(reading)
-	v := n.live.View()
-	if err == nil || ctx.Err() != nil || !halted(v) {
-		return index, err
+	index, readErr := n.ReadIndex(reading)
+	if doubt, err = n.backupDoubt(force); err != nil || readErr == nil || !force {
+		return index, doubt, cmp.Or(err, readErr)
 	}
-	code, cause := event.CodeConflictLogsDiffer, "the cluster has stopped, because the logs of its members differ"
-	if v.Duplicate != nil { // a duplicate cluster commits nothing more, so this log is complete
-		if held, err := onLoop(ctx, n, n.m.Recovered); err != nil || n.live.Committed.Load() >= held.Last {
-			return held.Last, err
-		}
-		code, cause = event.CodeConflictFoundedAgain, "this member of a duplicate cluster can't tell whether its last commands were committed"
+	if !n.live.View().InCluster() {
+		return 0, nil, live.ErrNotMember
 	}
-	return 0, n.cfg.RefusedError(code, cause+". To save this member's state, stop it, "+reformHere+
-		"a copy of its data directory, and start the program on that copy where it reaches no other member")
+	held, err := onLoop(ctx, n, n.m.Recovered)
+	index, doubt = n.live.Committed.Load(), append(doubt, diagnose.Unconfirmed)
+	if index < held.Last {
+		doubt = append(doubt, "the last entries of the member's log, which it didn't know to be committed")
+	}
+	return index, doubt, err
+}
+
+// backupDoubt returns what a backup would lack even with a read index. Without force, it returns a refusal instead.
+func (n *Node) backupDoubt(force bool) ([]string, error) {
+	why := n.Why()
+	if err := n.cfg.Guard.Check(n.cfg.Self.NodeID); err != nil {
+		why = append(why, event.Reason{Code: event.CodeStateDiffers})
+	}
+	code, doubt := diagnose.Doubt(n.Status(), why)
+	if force || len(doubt) == 0 {
+		return doubt, nil
+	}
+	return nil, n.cfg.RefusedError(code, "a snapshot of this member would be doubtful (missing: "+strings.Join(doubt, "; ")+
+		"). To save it all the same, call Node.ForceBackup or run `muster snapshot save FILE --allow-doubtful`")
 }
 
 // intactSnapshot returns a verified snapshot with at least the given index, which is kept until

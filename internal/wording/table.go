@@ -165,6 +165,6 @@ var calls = []struct{ command, call string }{
 	{"`muster cert revoke --all`", "Authority.RevokeAll or `muster cert revoke --all`"},
 	{"run `muster recover force-new ", "call muster.ForceNew or run `muster recover force-new "},
 	{"run `muster recover rejoin ", "call muster.Rejoin or run `muster recover rejoin "},
-	{"run `muster snapshot save FILE`", "call Node.Backup or run `muster snapshot save FILE`"},
+	{"run `muster snapshot save FILE --allow-doubtful`", "call Node.ForceBackup or run `muster snapshot save FILE --allow-doubtful`"},
 	{"run `muster snapshot save ", "call muster.OpenRemains or, for package server, run `muster snapshot save "},
 }

@@ -169,6 +169,12 @@ func TestSnapshotSaveNeedsAProgramsMemberWithDataAndAQuorum(t *testing.T) {
 			t.Errorf("the command has waited for %v", time.Since(began))
 		}
 		p.try(cmdline.ExitOK, "snapshot save "+dir+"/a --endpoint "+nobody(t)+witness+n1+n2)
+
+		const doubt = "no quorum confirmed"
+		p.try(cmdline.ExitFailed, "snapshot save --timeout 2s "+dir+"/b", "--allow-doubtful")
+		p.try(cmdline.ExitIncomplete, "snapshot save --allow-doubtful "+dir+"/b.gz", doubt)
+		p.try(cmdline.ExitIncomplete, "snapshot status "+dir+"/b.gz", doubt)
+		p.try(cmdline.ExitIncomplete, "restore --name n1 --data-dir "+dir+"/restored "+dir+"/b.gz", doubt)
 	})
 }
 

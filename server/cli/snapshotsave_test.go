@@ -38,7 +38,7 @@ func TestNativeSnapshotsRestoreAndConvert(t *testing.T) {
 		expectOutput(t, cmdline.ExitOK, "at revision 2", "snapshot save --format native "+dir+"stopped --data-dir "+dir+"n1")
 		expectOutput(t, cmdline.ExitOK, "at revision 2", "snapshot convert --format native "+dir+"etcd "+dir+"back")
 		want, _ := os.ReadFile(dir + "etcd")
-		for _, name := range []string{"plain", "packed.tgz", "stopped", "back"} {
+		for _, name := range []string{"plain", "packed.tgz", "back"} {
 			expectOutput(t, cmdline.ExitOK, "at revision 2", "snapshot convert --overwrite "+dir+name+" "+dir+"converted")
 			if got, err := os.ReadFile(dir + "converted"); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("the conversion of %s differs from the file that was saved in etcd's format: %v", name, err)
@@ -76,7 +76,7 @@ func TestSnapshotSaveWithoutAQuorum(t *testing.T) {
 		expectOutput(t, cmdline.ExitOK, "", "put a 1 --timeout 1m --endpoint "+a.ClientAddr())
 		b.Close()
 		c.Close()
-		expectOutput(t, cmdline.ExitOK, "could not confirm that it is current", save)
-		expectOutput(t, cmdline.ExitOK, `"current": false`, save+" -o json")
+		expectOutput(t, cmdline.ExitFailed, "add --allow-doubtful", save)
+		expectOutput(t, cmdline.ExitIncomplete, `"current": false`, save+" --allow-doubtful -o json")
 	})
 }

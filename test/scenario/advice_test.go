@@ -125,11 +125,17 @@ func (p *adder) startOnCopy(t *testing.T, from *mustertest.Cluster, name string)
 	return c
 }
 
-func backUpAtOnce(t *testing.T, m *mustertest.Member) *bytes.Buffer {
+// backUpAtOnce calls ForceBackup. It checks that the result and a restore report the doubt, or none if doubt is "".
+func backUpAtOnce(t *testing.T, m *mustertest.Member, doubt string) *bytes.Buffer {
 	t.Helper()
 	var backup bytes.Buffer
-	if _, err := m.Backup(within(t, time.Second), &backup); err != nil {
-		t.Fatal(err)
+	info, err := m.ForceBackup(within(t, time.Second), &backup)
+	if err != nil || !strings.Contains(info.Doubt, doubt) || doubt == "" && info.Doubt != "" {
+		t.Fatalf("%+v, %v; want the doubt %q", info, err, doubt)
+	}
+	r, err := muster.RestoreFrom(t.TempDir(), muster.RestoreOptions{Name: "a"}, bytes.NewReader(backup.Bytes()))
+	if err != nil || r.Doubt != info.Doubt {
+		t.Fatalf("the restore returned %+v, %v; want the doubt %q", r, err, info.Doubt)
 	}
 	return &backup
 }
@@ -161,7 +167,8 @@ func (p *adder) diverge(t *testing.T, extra map[string]int64, words string) *mus
 func TestAdviceKeepsTheChosenStateWithoutAMajority(t *testing.T) {
 	withEachAdder(t, func(t *testing.T, p *adder) {
 		c := p.diverge(t, map[string]int64{"n1": 10, "n2": 20}, "no majority")
-		backup := backUpAtOnce(t, c.Member("n2"))
+		expectRefusedBackup(t, c.Member("n2"), event.CodeStateDiffers)
+		backup := backUpAtOnce(t, c.Member("n2"), "differed")
 		c.Crash()
 		p.expect(t, p.restore(t, backup), 21)
 	})
@@ -170,7 +177,7 @@ func TestAdviceKeepsTheChosenStateWithoutAMajority(t *testing.T) {
 func TestAdviceKeepsTheStateOfTheMajority(t *testing.T) {
 	withEachAdder(t, func(t *testing.T, p *adder) {
 		c := p.diverge(t, map[string]int64{"n1": 10, "n3": 10}, "n2 differs")
-		backup := backUpAtOnce(t, c.Member("n3"))
+		backup := backUpAtOnce(t, c.Member("n3"), "")
 		c.Crash()
 		p.expect(t, p.restore(t, backup), 11)
 	})
@@ -180,18 +187,9 @@ func TestAdviceKeepsTheStateOfTheMinority(t *testing.T) {
 	withEachAdder(t, func(t *testing.T, p *adder) {
 		c := p.diverge(t, map[string]int64{"n2": 20}, "n2 differs")
 		expectRefusedBackup(t, c.Member("n2"), event.CodeStateDiffers)
-		if err := c.Member("n2").TakeSnapshot(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		c.Stop(t.Context())
-		if _, err := muster.ForceNew(c.Dir("n2"), muster.ForceNewOptions{}); err != nil {
-			t.Fatal(err)
-		}
-		p.extra = nil
-		c.Wipe("n1")
-		c.Wipe("n3")
-		c.Start()
-		p.expect(t, c, 21)
+		backup := backUpAtOnce(t, c.Member("n2"), "differed")
+		c.Crash()
+		p.expect(t, p.restore(t, backup), 21)
 	})
 }
 
@@ -209,10 +207,12 @@ func TestAdviceSavesADuplicateCluster(t *testing.T) {
 		p.add(t, c.Member("n1"))
 		c.Heal()
 		c.Until(t.Context(), "n1 halts", func() bool { return why(c.Member("n1"), event.CodeConflictFoundedAgain) })
-		first, served := backUpAtOnce(t, c.Member("n1")), httptest.NewRecorder()
-		admin.Attach(new(muster.Config)).Snapshot(c.Member("n1").Node).ServeHTTP(served, httptest.NewRequest("GET", "/", nil))
+		expectRefusedBackup(t, c.Member("n1"), event.CodeConflictFoundedAgain)
+		first, served := backUpAtOnce(t, c.Member("n1"), "duplicate"), httptest.NewRecorder()
+		request := httptest.NewRequest("GET", "/?allow_doubtful=true", nil)
+		admin.Attach(new(muster.Config)).Snapshot(c.Member("n1").Node).ServeHTTP(served, request)
 		c.Restart("n1")
-		afterRestart := backUpAtOnce(t, c.Member("n1"))
+		afterRestart := backUpAtOnce(t, c.Member("n1"), "duplicate")
 		c.Wipe("n1")
 		c.Start("n1")
 		awaitVoters(t, c, "n1", "n2", "n3")
@@ -255,6 +255,7 @@ func TestAdviceSavesTheUncommittedEndOfADuplicateCluster(t *testing.T) {
 			t.Fatalf("backup: %v\n%s", err, c.Describe())
 		}
 		expectRefusedBackup(t, n1, event.CodeConflictFoundedAgain)
+		backUpAtOnce(t, n1, "the last entries of the member's log")
 		c.Crash()
 		p.expect(t, p.startOnCopy(t, c, "n1"), 1)
 	})
@@ -279,11 +280,19 @@ func TestAdviceSavesBothSidesOfDifferentLogs(t *testing.T) {
 		c.Heal()
 		c.Until(t.Context(), "all halt", func() bool { return allSay(c, event.CodeConflictLogsDiffer) })
 		expectRefusedBackup(t, c.Member(leader), event.CodeConflictLogsDiffer)
+		running := backUpAtOnce(t, c.Member(leader), "logs of the members differed")
+		c.Restart(leader)
+		restarted := backUpAtOnce(t, c.Member(leader), "logs of the members differed")
 		c.Crash()
+		for _, backup := range []*bytes.Buffer{running, restarted} {
+			restored := p.restore(t, backup)
+			p.expect(t, restored, 1)
+			restored.Crash()
+		}
 		for name, sum := range map[string]int64{leader: 1, holder: 5} {
 			alone := p.startOnCopy(t, c, name)
 			p.expect(t, alone, sum)
-			backUpAtOnce(t, alone.Member(name))
+			backUpAtOnce(t, alone.Member(name), "")
 			alone.Crash()
 		}
 	})

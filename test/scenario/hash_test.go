@@ -157,7 +157,7 @@ func TestBackupReplacesDifferingStates(t *testing.T) {
 		propose(t, c.Member("n1"), "x")
 		c.Until(ctx, "all notice it", func() bool { return allSay(c, event.CodeStateDiffers, "no majority") })
 		var backup bytes.Buffer
-		if _, err := c.Member("n2").Backup(ctx, &backup); err != nil {
+		if _, err := c.Member("n2").ForceBackup(ctx, &backup); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range c.Founders() {

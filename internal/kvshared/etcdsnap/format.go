@@ -13,7 +13,7 @@
 // The remaining time of leases is written to a bucket that etcd ignores. etcd's own field
 // for it is unsafe: unless lease checkpoints are enabled, etcd never resets the field, and
 // each renewal then extends the lease by that time instead of its TTL.
-// The quotas of prefixes are in another such bucket.
+// The quotas of prefixes and the [Note] are in two more such buckets.
 //
 // The buckets about members are written empty and are not read, because a restored
 // cluster has its own members.
@@ -40,6 +40,7 @@ type State struct {
 	Alarms    []*pb.AlarmMember
 	Auth      Auth
 	Quotas    []Quota
+	Note      Note // only snapshot files have one
 }
 
 // MigrationAlarm is the made-up member ID ("muster" in ASCII) under which a migration
@@ -117,6 +118,7 @@ const (
 
 	remainingBucket = "musterLeaseRemaining" // lease ID → seconds (8, BE)
 	quotaBucket     = "musterQuotas"         // prefix → limits of keys and of bytes (8, BE); absent without quotas
+	noteBucket      = "musterNote"           // noteKey → Note as JSON; absent if the note is empty
 
 	scheduledCompactionKey = "scheduledCompactRev"
 	finishedCompactionKey  = "finishedCompactRev"
@@ -124,6 +126,7 @@ const (
 	appliedIndexKey        = "consistent_index" // only etcd and etcdutl write it
 	authEnabledKey         = "authEnabled"
 	authRevisionKey        = "authRevision"
+	noteKey                = "note"
 )
 
 const (

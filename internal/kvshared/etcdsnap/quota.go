@@ -31,7 +31,7 @@ func (q Quota) encodeLimits() []byte {
 // readQuotas reads the prefix quotas, unless etcd or etcdutl has written to the file. etcd preserves the quotas' bucket
 // but doesn't enforce them, so restoring them could reject writes that etcd has acknowledged.
 func (f *File) readQuotas(tx *bolt.Tx) error {
-	if f.ByMuster = get(tx, metaBucket, appliedIndexKey) == nil; !f.ByMuster {
+	if !f.ByMuster {
 		return nil
 	}
 	return each(tx, quotaBucket, func(prefix, value []byte) error {

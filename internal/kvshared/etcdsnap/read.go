@@ -68,7 +68,9 @@ func Open(ctx context.Context, path string) (*File, error) {
 		if tx.Bucket([]byte(keyBucket)) == nil || tx.Bucket([]byte(metaBucket)) == nil {
 			return ErrForeign
 		}
-		return cmp.Or(checkVersion(tx), f.readRevisions(tx), f.readLeasesAndAlarms(tx), f.Auth.read(tx), f.readQuotas(tx))
+		f.ByMuster = get(tx, metaBucket, appliedIndexKey) == nil
+		return cmp.Or(checkVersion(tx), f.readRevisions(tx), f.readLeasesAndAlarms(tx), f.Auth.read(tx),
+			f.readQuotas(tx), f.readNote(tx))
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"io"
 	"maps"
@@ -121,6 +122,10 @@ func (st State) buckets() (entries map[string]map[string][]byte, err error) {
 	}
 	if len(st.Quotas) > 0 {
 		entries[quotaBucket] = map[string][]byte{}
+	}
+	note, err := json.Marshal(st.Note)
+	if string(note) != "{}" {
+		entries[noteBucket] = map[string][]byte{noteKey: note}
 	}
 	put := func(bucket string, key, value []byte) { entries[bucket][string(key)] = value }
 	encode := func(m proto.Message) []byte {

@@ -23,7 +23,7 @@ type Header struct {
 	Compacted int64  `json:"compacted"`
 	Files     []File `json:"files"` // in the order in which they follow
 
-	EncryptedBackups bool `json:"encrypted_backups,omitempty"` // see journal.State.Encrypts
+	etcdsnap.Note
 }
 
 // File describes one file in a snapshot file.

@@ -114,10 +114,8 @@ func (rs *rounds) why(members []cluster.MemberStatus) []event.Reason {
 	switch {
 	case len(undecided) > 1 && len(missing) == 0: // an earlier majority, if there was one, no longer exists
 		return []event.Reason{diagnose.StateDiffersNoMajority(undecided, rs.undecidedAt)}
-	case len(wrong) == 1:
+	case len(wrong) > 0:
 		return []event.Reason{diagnose.About(rs.findings.Wrong[0], "", diagnose.StateDiffers(wrong, rs.majority, rs.wrongAt))}
-	case len(wrong) > 1:
-		return []event.Reason{diagnose.StateDiffers(wrong, rs.majority, rs.wrongAt)}
 	case len(undecided) > 1:
 		return []event.Reason{diagnose.StateDiffersUndecided(undecided, rs.undecidedAt, missing)}
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"strings"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -38,6 +39,7 @@ type Restored struct {
 	ClusterID cluster.ClusterID
 	Index     uint64
 	Backup    string
+	Doubt     string
 }
 
 // Restore creates a data directory from a backup, for a founder of a new cluster. The callback must write the state
@@ -97,9 +99,11 @@ func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
 	}
 	opt.Term = b.Term
 	opt.Cluster = cmp.Or(opt.Cluster, b.Membership.Cluster)
-	return Restore(dir, opt, func(files string) (uint64, cluster.Features, error) {
+	out, err := Restore(dir, opt, func(files string) (uint64, cluster.Features, error) {
 		return b.Index, b.Membership.Features, b.Extract(cmp.Or(opt.FS, fsys.OS), files)
 	})
+	out.Doubt = strings.Join(b.Doubt, "\n")
+	return out, err
 }
 
 // maxRestoredIndex is the highest index or term accepted in a backup, so that the restored log has room to grow.

@@ -105,6 +105,8 @@ type manifest struct {
 	Version int    `json:"version"`
 	Meta    Meta   `json:"meta"`
 	Files   []File `json:"files,omitempty"` // sorted by path
+
+	Doubt []string `json:"doubt,omitempty"` // only in a snapshot file; see [Saved]
 }
 
 const manifestVersion = 1

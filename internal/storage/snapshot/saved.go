@@ -28,9 +28,9 @@ const (
 // ErrBadBackup is returned if a stream is not a complete and intact snapshot file.
 var ErrBadBackup = errors.New("invalid backup")
 
-// Save writes the snapshot to w, and returns the number of bytes written. The snapshot must
-// be acquired. The error is that of w, or wraps [ErrDamaged] or [ErrStorage].
-func (s *Snapshot) Save(w io.Writer) (int64, error) {
+// Save writes the snapshot to w, with the given lines as Saved.Doubt, and returns the number of bytes written. The
+// snapshot must be acquired. The error is that of w, or wraps [ErrDamaged] or [ErrStorage].
+func (s *Snapshot) Save(w io.Writer, doubt ...string) (int64, error) {
 	described := s.manifest().portable()
 	// A snapshot file holds no secrets of its cluster, not even encrypted ones. The restored cluster creates its own, if it
 	// has a cluster token.
@@ -38,6 +38,7 @@ func (s *Snapshot) Save(w io.Writer) (int64, error) {
 	members.Keyring, members.KeyringVersion = "", 0
 	members.Features = members.Features.Without(cluster.Features{wire.FeatureToken, wire.FeatureRevocation})
 	described.Meta.Membership = members
+	described.Doubt = doubt
 	m, err := described.encode()
 	if err != nil {
 		return 0, err
@@ -58,7 +59,8 @@ func (s *Snapshot) Save(w io.Writer) (int64, error) {
 // Saved reads a snapshot file written by [Snapshot.Save].
 type Saved struct {
 	Meta
-	Size  int64 // of the whole snapshot file, in bytes
+	Doubt []string // what the state may lack, one line for each cause
+	Size  int64    // of the whole snapshot file, in bytes
 	files []File
 	r     io.Reader
 }
@@ -92,7 +94,8 @@ func ReadSaved(r io.Reader) (*Saved, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %s", ErrBadBackup, err.Error())
 	}
-	return &Saved{Meta: m.Meta, Size: int64(len(savedMagic)+1+len(encoded)) + totalSize(m.Files), files: m.Files, r: r}, nil
+	total := int64(len(savedMagic)+1+len(encoded)) + totalSize(m.Files)
+	return &Saved{Meta: m.Meta, Doubt: m.Doubt, Size: total, files: m.Files, r: r}, nil
 }
 
 // checkSavedHead returns an error unless head begins a snapshot file of a known version. head and err are the results of

@@ -3,6 +3,8 @@ package advice
 import (
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 // An operator may list the witness first in --endpoint. Commands that need data must then use a later endpoint.
@@ -16,7 +18,10 @@ func TestCommandsPreferAMemberWithDataToAWitness(t *testing.T) {
 		w.stop("n2")
 		w.cut("n1", "n3")
 		time.Sleep(5 * time.Second) // until no member has a leader
-		w.run(witnessFirst, "snapshot save "+w.path("second.db"))
+		_, err := w.try(witnessFirst, "snapshot save --allow-doubtful "+w.path("second.db"))
+		if cmdline.ExitCodeOf(err) != cmdline.ExitIncomplete {
+			w.t.Fatalf("snapshot save: %v, want a doubtful snapshot", err)
+		}
 
 		w.stop("n1")
 		w.run(witnessFirst, "why")

@@ -14,6 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/mustertest"
+
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 const three = "n1 n2 n3"
@@ -181,7 +183,13 @@ var foundingAdvice = []adviceCase{
 		"an empty data directory": startsEmpty("n1"),
 		"muster snapshot save": func(w *world) {
 			w.start("n1")
-			w.run("n1", "snapshot save "+w.path("duplicate.db"))
+			save := "snapshot save " + w.path("duplicate.db")
+			if _, err := w.try("n1", save); cmdline.ExitCodeOf(err) != cmdline.ExitFailed {
+				w.t.Fatalf("muster %s: %v, want a refusal", save, err)
+			}
+			if _, err := w.try("n1", save+" --allow-doubtful"); cmdline.ExitCodeOf(err) != cmdline.ExitIncomplete {
+				w.t.Fatalf("muster %s --allow-doubtful: %v", save, err)
+			}
 			w.startEmpty("n1")
 		},
 		"stop the members": func(w *world) {

@@ -24,7 +24,7 @@ func Etcdutl(p *cmdline.Process, locate Locator) *cobra.Command {
 		SilenceUsage:  true,
 	}
 	snapshot := &cobra.Command{Use: "snapshot", Short: root.Short}
-	snapshot.AddCommand(snapshotRestore(p, locate), snapshotStatusCommand(p, "simple"))
+	snapshot.AddCommand(snapshotRestore(p, locate), snapshotStatusCommand(p, true))
 	root.AddCommand(snapshot, &cobra.Command{
 		Use:   "version",
 		Short: "Print the version of etcd that muster implements, and that of muster",

@@ -75,9 +75,14 @@ type exportResult struct {
 // export writes the restore point that source selects to result.File as a snapshot, and fills in the rest of result.
 func export(ctx context.Context, p *cmdline.Process, source *Source, result *exportResult) error {
 	defer p.ShowElapsed("saving")()
-	return source.WithStore(ctx, nil, func(store *kv.Store, point restorePoint) (err error) {
+	return source.WithStore(ctx, nil, func(store *kv.Store, point restorePoint) error {
 		result.restorePoint = point
-		result.Bytes, err = saveSnapshotFile(ctx, p, store, result.File, snapshot.Etcd)
+		endsEncrypted, err := source.Series.EndsEncrypted(ctx, source.Target, source.Keys != nil)
+		if err != nil {
+			return err
+		}
+		note := snapshot.Note{Doubt: point.Missing, HadBackups: true, EncryptedBackups: point.Encrypted || endsEncrypted}
+		result.Bytes, err = saveSnapshotFile(ctx, p, store, result.File, snapshot.Etcd, note)
 		return err
 	})
 }

@@ -238,12 +238,12 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 	case err != nil:
 		return err
 	case c.library != nil:
-		return c.printLibrary(r.Restoration)
+		return cmp.Or(c.printLibrary(r.Restoration), cmdline.IfMissing(c.library.Missing))
 	}
 	return cmp.Or(c.out.Print(r, func(w io.Writer) {
 		cmdline.Field(w, "revision", "%d", r.Revision)
 		printRestore(w, &r, c.opt.Seeds, "")
-	}), cmdline.IfMissing(r.Missing))
+	}), reportDoubt(c.proc, r.Missing, c.locate != nil && r.Source == restore.KindSnapshot))
 }
 
 func (c *restoreCall) fromSnapshot(ctx context.Context, path string) (r restore.Result, err error) {

@@ -45,7 +45,11 @@ func (c *restoreCall) printLibrary(r muster.Restoration) error {
 	if !slices.Contains(old.Members, r.Name) {
 		cmdline.Printf(c.proc.Err, "warning: %q is a new name; the old members were %q\n", r.Name, old.Members)
 	}
-	return c.out.Print(r, func(w io.Writer) {
+	result := struct {
+		muster.Restoration
+		Missing []string `json:"missing"`
+	}{r, old.Missing}
+	return c.out.Print(result, func(w io.Writer) {
 		cmdline.Printf(w, `Restored into %s: member %s (%s) of the new cluster %q, at log index %d.
 
 Stop all members of the old cluster. Restore the same file on the other machines, or leave

@@ -20,6 +20,6 @@ library; see docs/library/backup.md.
 
 ` + cmdline.WhichCommand,
 	}
-	cmd.AddCommand(snapshotRestore(p, nil), saveCommand(p), convertCommand(p), snapshotStatusCommand(p, "table"), printCommand(p))
+	cmd.AddCommand(snapshotRestore(p, nil), saveCommand(p), convertCommand(p), snapshotStatusCommand(p, false), printCommand(p))
 	return cmd
 }

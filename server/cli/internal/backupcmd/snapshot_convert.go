@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
@@ -42,19 +43,21 @@ snapshot beside NEW-FILE, or in TMPDIR if NEW-FILE is -.
 		defer p.ShowElapsed("converting")()
 		showReading(p, &opt, "reading the snapshot")
 		err = readSnapshotFile(cmd.Context(), p, args[0], func(ctx context.Context, in io.Reader) error {
-			return snapshot.WithStore(ctx, in, opt, func(store snapshot.Loaded) (err error) {
+			return snapshot.WithStore(ctx, in, opt, func(store *kv.Store, note snapshot.Note) (err error) {
 				r.Revision, _ = store.Revision()
-				r.Bytes, err = saveSnapshotFile(ctx, p, store, r.File, format)
+				r.Missing = append([]string{}, note.Doubt...)
+				r.Bytes, err = saveSnapshotFile(ctx, p, store, r.File, format, note)
 				return err
 			})
 		})
 		if err != nil {
 			return err
 		}
-		return out.Print(r, func(w io.Writer) {
+		err = out.Print(r, func(w io.Writer) {
 			cmdline.Printf(w, "saved %s: %s at revision %d\n",
 				describeSnapshot(r.File, "to standard output"), event.Bytes(r.Bytes), r.Revision)
 		})
+		return cmp.Or(err, cmdline.IfMissing(r.Missing))
 	}
 	return cmd
 }

@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -17,8 +18,12 @@ import (
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
-// snapshotStatusCommand returns the command `snapshot status`. format is the default of --write-out.
-func snapshotStatusCommand(p *cmdline.Process, format string) *cobra.Command {
+// snapshotStatusCommand returns the command `snapshot status`. With etcdutl, it returns that of etcdutl.
+func snapshotStatusCommand(p *cmdline.Process, etcdutl bool) *cobra.Command {
+	format := "table"
+	if etcdutl {
+		format = "simple"
+	}
 	opt := snapshot.Options{Library: true}
 	var writeOut string
 	cmd := &cobra.Command{
@@ -26,7 +31,8 @@ func snapshotStatusCommand(p *cmdline.Process, format string) *cobra.Command {
 		Short: "Verify a snapshot, and show what it contains",
 		Long: `Verify a snapshot, and show what it contains. The command unpacks the snapshot into a
 temporary directory (TMPDIR), which needs as much free space as the plain snapshot has,
-or twice as much unless FILE is the plain snapshot.
+or twice as much unless FILE is the plain snapshot. If the snapshot was saved in doubt, the
+command says what it may lack.
 
 ` + snapshotFileHelp,
 		Args: cmdline.Args(1, 1),
@@ -50,15 +56,31 @@ or twice as much unless FILE is the plain snapshot.
 		case err != nil:
 			return err
 		case info.Library != nil:
-			return printLibraryStatus(out, writeOut, describeLibrary(info.Library))
+			return cmp.Or(printLibraryStatus(out, writeOut, describeLibrary(info.Library)), reportDoubt(p, info.Doubt, etcdutl))
 		}
 		s := server.SnapshotStatus{
 			Hash: info.Hash.Sum, Revision: info.Revision, Compacted: info.Compacted,
 			Keys: info.Keys, Versions: info.Versions, Bytes: info.Bytes,
 		}
-		return out.Print(s, func(w io.Writer) { printText(w, s) })
+		result := struct {
+			server.SnapshotStatus
+			Missing []string `json:"missing"`
+		}{s, append([]string{}, info.Doubt...)}
+		return cmp.Or(out.Print(result, func(w io.Writer) { printText(w, s) }), reportDoubt(p, info.Doubt, etcdutl))
 	}
 	return cmd
+}
+
+// reportDoubt is like [cmdline.IfMissing] for the doubt in a snapshot file. Under the name etcdutl it only warns:
+// scripts for etcd restore the snapshot of a last survivor, and stop at any exit code but 0.
+func reportDoubt(p *cmdline.Process, doubt []string, etcdutl bool) error {
+	if !etcdutl {
+		return cmdline.IfMissing(doubt)
+	}
+	for _, line := range doubt {
+		cmdline.Printf(p.Err, "warning: the snapshot is doubtful; missing: %s\n", line)
+	}
+	return nil
 }
 
 // libraryFile describes a file of Node.Backup.
@@ -66,10 +88,11 @@ type libraryFile struct {
 	muster.BackupInfo
 	Cluster string   `json:"cluster"`
 	Members []string `json:"members"` // names, sorted
+	Missing []string `json:"missing"` // not nil
 }
 
 func describeLibrary(s *library.Saved) *libraryFile {
-	f := &libraryFile{Cluster: s.Membership.Cluster}
+	f := &libraryFile{Cluster: s.Membership.Cluster, Missing: append([]string{}, s.Doubt...)}
 	f.Index, f.Size, f.AppVersion = s.Index, s.Size, s.Membership.Features.AppVersion()
 	for _, m := range s.Membership.Members {
 		f.Members = append(f.Members, m.Name)

@@ -3,7 +3,6 @@ package backupcmd
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 
 	"github.com/musterhq/muster/event"
@@ -38,8 +37,7 @@ func saveStopped(
 	result := struct {
 		File string `json:"file"`
 		snapshot.SalvageReport
-		Missing []string `json:"missing"`
-	}{file, r, r.Missing()}
+	}{file, r}
 	err = out.Print(result, func(w io.Writer) {
 		cmdline.Printf(w, "saved %s: %s at revision %d\n",
 			describeSnapshot(file, "to standard output"), event.Bytes(r.Bytes), r.Revision)
@@ -53,12 +51,8 @@ func saveStopped(
 			cmdline.Printf(w, "\nTo found a new cluster from the file, run: muster restore %s --data-dir NEW-DIR\n",
 				wording.ShellQuote(file))
 		}
-		if !r.Complete {
-			fmt.Fprintln(w,
-				"Add --bump-revision 1000000000 --mark-compacted, so that clients that watch read everything again.")
-		}
 	})
-	return cmp.Or(err, cmdline.IfMissing(result.Missing))
+	return cmp.Or(err, cmdline.IfMissing(r.Doubt))
 }
 
 // streamStopped writes a snapshot of the stopped member in dir to standard output.

@@ -23,10 +23,9 @@ func printSalvage(w io.Writer, r *snapshot.SalvageReport) {
 	for _, line := range r.Damage {
 		cmdline.Printf(w, "  - %s\n", line)
 	}
-	if r.Complete {
+	if len(r.Doubt) == 0 {
 		fmt.Fprintln(w, "\nNothing is missing: every write that this member had is saved.")
-	}
-	if r.OtherMembers {
-		fmt.Fprintln(w, "\nThe cluster had other members, which may have later writes.")
+	} else if r.Complete {
+		fmt.Fprintln(w, "\nEvery write that this member had is saved.")
 	}
 }

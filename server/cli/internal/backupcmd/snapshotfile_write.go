@@ -71,16 +71,18 @@ func writeWhole(file string, write func(part string) error) error {
 }
 
 // saveSnapshotFile writes a snapshot of a store to file, or to standard output if file is "-", and returns its size.
-func saveSnapshotFile(ctx context.Context, p *cmdline.Process, s snapshot.Store, file string, f snapshot.Format) (size int64, err error) {
+func saveSnapshotFile(
+	ctx context.Context, p *cmdline.Process, s snapshot.Store, file string, f snapshot.Format, note snapshot.Note,
+) (size int64, err error) {
 	step := p.NewStepProgress()
-	progress := func(percent int) { step("preparing the snapshot: %d %%", percent) }
+	opt := snapshot.SaveOptions{Format: f, Note: note, Prepared: func(n, _ int64) { size = n }}
+	opt.Progress = func(percent int) { step("preparing the snapshot: %d %%", percent) }
 	if file == "-" {
-		opt := snapshot.SaveOptions{Format: f, Progress: progress, Prepared: func(n, _ int64) { size = n }}
 		err = snapshot.Save(ctx, p.Out, s, opt)
 		return size, err
 	}
 	err = writeWhole(file, func(part string) (err error) {
-		size, err = snapshot.SaveAs(ctx, s, part, file, f, progress)
+		size, err = snapshot.SaveAs(ctx, s, part, file, opt)
 		return err
 	})
 	return size, err

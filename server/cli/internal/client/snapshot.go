@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/admin"
@@ -27,14 +28,14 @@ type Freshness struct {
 // limit. The callback must call responded() once the member accepts its request. ReadMember gives up if the member
 // takes longer than --timeout to start serving or to answer a ping.
 func (c *Client) ReadMember(
-	ctx context.Context, read func(ctx context.Context, member grpc.ClientConnInterface, responded func()) error,
-) (f Freshness, err error) {
+	ctx context.Context, read func(ctx context.Context, member grpc.ClientConnInterface, f Freshness, responded func()) error,
+) error {
 	conn := c.Conn()
 	defer conn.Close()
 	connecting, stop := c.Timeout(ctx)
 	defer stop()
 	if err := conn.retry(connecting, false, func(context.Context) error { return nil }); err != nil {
-		return f, err
+		return err
 	}
 	conn.silence = c.transferSilence()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -42,17 +43,18 @@ func (c *Client) ReadMember(
 	timedOut := &timeoutError{c.timeout, errors.New("the member does not serve requests")}
 	timer := time.AfterFunc(c.timeout, func() { cancel(timedOut) })
 	defer timer.Stop()
-	if f = c.freshness(ctx, conn.member); f.Revision > 0 {
+	f := c.freshness(ctx, conn.member)
+	if f.Revision > 0 {
 		timer.Stop() // the member serves, and an earlier release may need long for its first response
 	}
-	err = conn.whileAlive(ctx, func(ctx context.Context) error { return read(ctx, conn.member, func() { timer.Stop() }) })
+	err := conn.whileAlive(ctx, func(ctx context.Context) error { return read(ctx, conn.member, f, func() { timer.Stop() }) })
 	switch _, isStatus := status.FromError(err); {
 	case err == nil, !isStatus:
-		return f, err
+		return err
 	case errors.Is(context.Cause(ctx), timedOut):
-		return f, timedOut
+		return timedOut
 	}
-	return f, ReadError(err)
+	return ReadError(err)
 }
 
 // transferSilence returns the argument of untilSilent with which a ping may take --timeout.
@@ -63,8 +65,8 @@ const snapshotPath = "/v1/snapshot"
 
 // ReadLibrary takes the error of [Client.ReadMember]. If the endpoint is a program that embeds only the library, it
 // requests the program's snapshot, and passes it to read. Otherwise it returns readErr. Like ReadMember, it has no
-// time limit while the member responds to pings.
-func (c *Client) ReadLibrary(ctx context.Context, readErr error, read func(io.Reader) error) error {
+// time limit while the member responds to pings. With force, it requests the file of Node.ForceBackup.
+func (c *Client) ReadLibrary(ctx context.Context, readErr error, force bool, read func(io.Reader) error) error {
 	if timedOut(readErr) || errors.As(readErr, new(*unreachableError)) {
 		return readErr
 	}
@@ -78,7 +80,13 @@ func (c *Client) ReadLibrary(ctx context.Context, readErr error, read func(io.Re
 	ctx, stop := untilSilent(ctx, c.transferSilence(), func(ctx context.Context) { _, _ = one.Status(ctx) })
 	defer stop()
 	responded := false
-	err := one.Snapshot(ctx, c.timeout, func(body io.Reader) error { responded = true; return read(body) })
+	receive := func(body io.Reader) error { responded = true; return read(body) }
+	var err error
+	if force {
+		err = one.ForceSnapshot(ctx, receive)
+	} else {
+		err = one.Snapshot(ctx, c.timeout, receive)
+	}
 	switch {
 	case err == nil, errors.As(err, new(*admin.Error)):
 		return err
@@ -100,13 +108,15 @@ func (c *Client) ReadLibrary(ctx context.Context, readErr error, read func(io.Re
 // freshness checks how up to date a member's store is, which takes up to three quarters of --timeout. It uses only
 // requests that etcd and all muster releases support.
 func (c *Client) freshness(ctx context.Context, member grpc.ClientConnInterface) Freshness {
-	half, cancel := context.WithTimeout(requireLeader(ctx, nil), c.timeout/2)
+	half, cancel := context.WithTimeout(ctx, c.timeout/2) // enough for an election
 	defer cancel()
-	if r, err := pb.NewAuthClient(member).AuthStatus(half, &pb.AuthStatusRequest{}); err == nil { // it is linearizable
-		return Freshness{Current: true, Revision: r.GetHeader().GetRevision()}
+	auth, err := pb.NewAuthClient(member).AuthStatus(half, &pb.AuthStatusRequest{}) // it is linearizable
+	if err == nil {
+		return Freshness{Current: true, Revision: auth.GetHeader().GetRevision()}
 	}
+	linearizable := status.Code(err) == codes.Unimplemented // etcd 3.4
 	quarter, cancel := context.WithTimeout(ctx, c.timeout/4)
 	defer cancel()
-	r, _ := pb.NewKVClient(member).Range(quarter, &pb.RangeRequest{Key: []byte{0}, Serializable: true, CountOnly: true})
-	return Freshness{Revision: r.GetHeader().GetRevision()}
+	r, err := pb.NewKVClient(member).Range(quarter, &pb.RangeRequest{Key: []byte{0}, Serializable: !linearizable, CountOnly: true})
+	return Freshness{Current: linearizable && err == nil, Revision: r.GetHeader().GetRevision()}
 }

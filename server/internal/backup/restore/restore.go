@@ -162,13 +162,6 @@ func (j *job) prepare(files string) (index uint64, err error) {
 	})
 }
 
-// noteBackups sets Result.HadBackups and Result.KeyRequired from s, the store of the old cluster.
-func (j *job) noteBackups(s *kv.Store) error {
-	state := s.Journal().State()
-	j.result.HadBackups, j.result.KeyRequired = state.ExpectsBackups(), state.Encrypts()
-	return nil
-}
-
 // create creates the restored node's data directory. The callback must write the restored store to an empty directory
 // and return its log index.
 //

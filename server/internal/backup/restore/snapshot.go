@@ -38,6 +38,7 @@ func (o Opened) restore(ctx context.Context, j *job) error {
 		return err
 	}
 	j.result.Source, file.NoHistory = KindSnapshot, j.result.MarkCompacted
+	j.result.Missing = append(j.result.Missing, file.Doubt...)
 	// All members that restore this snapshot must compute the same ID for the result. Build it from the snapshot's
 	// checksum and the restore options, because the resulting Pebble files differ from one restore to the next.
 	id := fmt.Sprintf("%x %d %t", file.Sum, j.result.BumpRevision, j.result.MarkCompacted)
@@ -64,11 +65,10 @@ func (m Member) restore(ctx context.Context, j *job) error {
 	if to, err := j.fs.Stat(j.dir); cmp.Or(fromErr, err) == nil && fsys.SameFile(from, to) {
 		j.opt.BeforeWrite = m.retire
 	}
-	m.Save.Inspect = j.noteBackups
 	report, err := snapshot.StreamSalvaged(ctx, m.Dir, snapshot.TempDirFor(j.fs, j.dir), m.Save, func(file io.Reader) error {
 		return Snapshot{File: file, Read: m.Read}.restore(ctx, j)
 	})
-	j.result.Source, j.result.FromMember, j.result.Missing = KindMember, &report, report.Missing()
+	j.result.Source, j.result.FromMember, j.result.Missing = KindMember, &report, report.Doubt
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"path/filepath"
@@ -29,7 +30,14 @@ type Download struct {
 	Body     io.Reader // if not nil, the file of Node.Backup, which is read instead of Conn; Format must be Etcd
 	Format   Format
 	Progress func(step string, percent int) // is called for each response, with "preparing" or "receiving"; may be nil
+	// AllowDoubt asks for the snapshot even if the member is known to hold wrong data.
+	AllowDoubt bool
+	// Accept, if not nil, is called before the data is received from Conn, when Doubt and Checked are set. Its error
+	// ends the download.
+	Accept func() error
 
+	Doubt    []string       // see Note.Doubt
+	Checked  bool           // the server has reported Doubt; etcd doesn't
 	Revision int64          // of the received snapshot; 0 if the server hasn't named it
 	Library  *library.Saved // describes the file in Body
 }
@@ -132,6 +140,9 @@ func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error
 	if d.Body != nil {
 		return d.receiveBody(progress, use)
 	}
+	if d.AllowDoubt {
+		ctx = metadata.AppendToOutgoingContext(ctx, AllowDoubtKey, "1")
+	}
 	stream, err := pb.NewMaintenanceClient(d.Conn).Snapshot(ctx, &pb.SnapshotRequest{})
 	if err != nil {
 		return err
@@ -139,6 +150,9 @@ func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error
 	m, err := stream.Recv()
 	if err == nil && d.Format != Etcd && m.Version != string(d.Format) {
 		return errOnlyEtcd
+	}
+	if err == nil {
+		err = d.accept(stream)
 	}
 	for ; err == nil && len(m.Blob) == 0; m, err = stream.Recv() {
 		progress("preparing", 100-int(m.RemainingBytes))
@@ -154,12 +168,26 @@ func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error
 	return use(&blobReader{stream: stream, blob: m.Blob, size: size, progress: progress}, size)
 }
 
+// accept reads the doubt in the header of a stream that has delivered a response, and calls d.Accept.
+func (d *Download) accept(stream grpc.ClientStream) error {
+	header, err := stream.Header()
+	values := header.Get(DoubtKey)
+	if d.Checked = len(values) > 0; d.Checked {
+		err = json.Unmarshal([]byte(values[0]), &d.Doubt)
+	}
+	if err != nil || d.Accept == nil {
+		return err
+	}
+	return d.Accept()
+}
+
 // receiveBody is like receive, for d.Body.
 func (d *Download) receiveBody(progress func(string, int), use func(io.Reader, int64) error) (err error) {
 	var head bytes.Buffer
 	if d.Library, err = library.ReadSaved(io.TeeReader(d.Body, &head)); err != nil {
 		return err
 	}
+	d.Doubt, d.Checked = d.Library.Doubt, true
 	received := &counter{report: func(n int64) { progress("receiving", int(100*n/d.Library.Size)) }}
 	return use(io.TeeReader(io.MultiReader(&head, d.Body), received), d.Library.Size)
 }

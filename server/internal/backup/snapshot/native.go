@@ -22,12 +22,18 @@ const (
 // computes the SHA-256 of a native snapshot, because the CRCs in the file already protect the transfer.
 const FormatKey = "muster-snapshot-format"
 
-func (f Format) export(ctx context.Context, s Store, progress func(percent int)) (*kv.Export, error) {
-	switch f {
-	case Etcd:
-		return s.Export(ctx, progress)
-	case Native, NativeWithCompacted:
-		return s.ExportNative(ctx, kv.NativeOptions{KeepCompacted: f == NativeWithCompacted, Progress: progress})
+// export starts a copy of s with the format and the note of opt.
+func export(ctx context.Context, s Store, opt SaveOptions) (*kv.Export, error) {
+	note, err := opt.Note.encode()
+	if err != nil {
+		return nil, err
 	}
-	return nil, fmt.Errorf("this release can't save a snapshot in the format %.40q", f)
+	switch opt.Format {
+	case Etcd:
+		return s.ExportWithNote(ctx, note, opt.Progress)
+	case Native, NativeWithCompacted:
+		keep := opt.Format == NativeWithCompacted
+		return s.ExportNative(ctx, kv.NativeOptions{KeepCompacted: keep, Progress: opt.Progress, Note: note})
+	}
+	return nil, fmt.Errorf("this release can't save a snapshot in the format %.40q", opt.Format)
 }

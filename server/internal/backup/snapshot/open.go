@@ -27,6 +27,7 @@ type Options struct {
 // Info describes a snapshot.
 type Info struct {
 	kv.SnapshotInfo
+	Doubt   []string       // see Note.Doubt
 	Bytes   int64          // size of the plain snapshot
 	Library *library.Saved // see File.Library; if it is set, SnapshotInfo is zero
 }
@@ -36,7 +37,7 @@ type Info struct {
 // Options.TempDir.
 func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err error) {
 	err = withExtracted(ctx, r, opt, func(dir string, f *File) (err error) {
-		if info.Bytes, info.Library = f.digest.size, f.Library; f.Library == nil {
+		if info.Bytes, info.Doubt, info.Library = f.digest.size, f.Doubt, f.Library; f.Library == nil {
 			info.SnapshotInfo, err = kv.InspectSnapshot(ctx, storefs.For(fsys.FromContext(ctx)), dir)
 		}
 		return withName(r, err)
@@ -44,26 +45,14 @@ func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err err
 	return info, err
 }
 
-// WithStore verifies a snapshot, loads it into a temporary store, and passes that store to read. It needs as much disk
-// space as [Describe].
-func WithStore(ctx context.Context, r io.Reader, opt Options, read func(Loaded) error) error {
+// WithStore verifies a snapshot, loads it into a temporary store, and passes that store and the snapshot's note to
+// read. It needs as much disk space as [Describe].
+func WithStore(ctx context.Context, r io.Reader, opt Options, read func(*kv.Store, Note) error) error {
 	return withExtracted(ctx, r, opt, func(dir string, f *File) error {
 		return kv.ReadSnapshot(storefs.For(fsys.FromContext(ctx)), dir, func(s *kv.Store) error {
-			return read(Loaded{s, f.EncryptedBackups})
+			return read(s, f.Note)
 		})
 	})
-}
-
-// Loaded is a temporary store into which a snapshot file was loaded.
-type Loaded struct {
-	*kv.Store
-	encryptedBackups bool
-}
-
-// ExportNative implements [Store]. It preserves File.EncryptedBackups, which only the file's header records.
-func (l Loaded) ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Export, error) {
-	opt.EncryptedBackups = l.encryptedBackups
-	return l.Store.ExportNative(ctx, opt)
 }
 
 // withExtracted extracts the snapshot in r into a temporary directory, and passes that directory and the open snapshot
@@ -87,10 +76,9 @@ func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir s
 
 // File is a snapshot whose checksums have been verified.
 type File struct {
+	Note
 	Sum       []byte // SHA-256 of the whole plain snapshot
 	NoHistory bool   // if the caller sets it, Extract may leave out the history
-	// EncryptedBackups is set by Extract for a native snapshot of a cluster that encrypts its backups.
-	EncryptedBackups bool
 	// Library describes a file of Node.Backup, and is nil for a snapshot of the store. Only ReadPlain reads such a file.
 	Library *library.Saved
 
@@ -121,12 +109,16 @@ func Open(ctx context.Context, r io.Reader, opt Options) (*File, error) {
 		f.digest, err = scan(ctx, snapshot, opt.SkipHashCheck)
 		return err
 	})
+	if err == nil {
+		f.Library = f.digest.library
+		err = f.readNote(ctx)
+	}
 	if err != nil {
 		f.Close()
 		return nil, withName(r, err)
 	}
 	_, _ = f.digest.sum.Write(f.digest.tail)
-	f.Sum, f.Library = f.digest.sum.Sum(nil), f.digest.library
+	f.Sum = f.digest.sum.Sum(nil)
 	return f, nil
 }
 
@@ -161,8 +153,7 @@ func (f *File) extract(ctx context.Context, dir string) error {
 		return err
 	}
 	return f.ReadPlain(ctx, func(in io.Reader) error {
-		header, err := snapshotv1.Extract(in, storefs.For(fs), dir)
-		f.EncryptedBackups = header.EncryptedBackups
+		_, err := snapshotv1.Extract(in, storefs.For(fs), dir)
 		return err
 	})
 }

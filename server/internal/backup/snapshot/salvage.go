@@ -66,13 +66,27 @@ func Salvage(ctx context.Context, dir, path string, opt SalvageOptions) (r Salva
 				return err
 			}
 		}
-		r.Bytes, err = SaveAs(ctx, best.store, path, cmp.Or(opt.Name, path), opt.Format, opt.Progress)
+		r.Doubt = append(s.doubt(best.store), r.Missing()...)
+		save := SaveOptions{Format: opt.Format, Progress: opt.Progress, Note: Note{Doubt: r.Doubt}}
+		r.Bytes, err = SaveAs(ctx, best.store, path, cmp.Or(opt.Name, path), save)
 		return err
 	})
 	if err != nil {
 		return SalvageReport{}, err
 	}
 	return r, nil
+}
+
+// doubt returns the lines of Note.Doubt that apply even if the member's files are intact. The result is never nil.
+func (s *saver) doubt(store *kv.Store) []string {
+	doubt := append([]string{}, StoreDoubt(store)...)
+	if s.remains.Halted {
+		doubt = append(doubt, "possibly acknowledged writes: the member had stopped serving, "+
+			"because its cluster was a duplicate or the logs of the members differed")
+	} else if !s.remains.Alone && s.remains.BetterCopy == "" {
+		doubt = append(doubt, "possibly later writes that only other members have: the data is from one stopped member")
+	}
+	return doubt
 }
 
 // StreamSalvaged is like [Salvage], but saves to a temporary file and passes that file to the callback. The file is created under

@@ -16,6 +16,9 @@ type SalvageReport struct {
 	Revision int64 `json:"revision"`
 	// Complete is set if [SalvageReport.Missing] is empty.
 	Complete bool `json:"complete"`
+	// Doubt describes all that the file lacks or may lack: [SalvageReport.Missing], and the data that the member itself
+	// may never have had. It is not nil.
+	Doubt []string `json:"missing"`
 	// OtherMembers is set if the cluster had other members, which may have later writes.
 	OtherMembers bool `json:"other_members,omitempty"`
 	// BetterCopy names a member that is known to hold acknowledged writes that the file lacks.

@@ -21,6 +21,7 @@ import (
 	"crypto/sha256"
 	"io"
 
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -29,7 +30,7 @@ const ChecksumLen = sha256.Size
 
 // Store is the part of [kv.Store] that [Save] uses.
 type Store interface {
-	Export(ctx context.Context, progress func(percent int)) (*kv.Export, error)
+	ExportWithNote(ctx context.Context, note etcdsnap.Note, progress func(percent int)) (*kv.Export, error)
 	ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Export, error)
 }
 
@@ -38,13 +39,14 @@ type SaveOptions struct {
 	Progress   func(percent int)          // called from time to time while the snapshot is prepared
 	Prepared   func(size, revision int64) // called before the first write; size includes the checksum
 	Format     Format
+	Note       Note
 	NoChecksum bool // leave out the checksum; see [FormatKey]
 }
 
 // Save writes a snapshot of s to w, then the checksum in a separate Write call. The snapshot is first built in a
 // temporary file; see [kv.Store.Export] for its size.
 func Save(ctx context.Context, w io.Writer, s Store, opt SaveOptions) error {
-	db, err := opt.Format.export(ctx, s, opt.Progress)
+	db, err := export(ctx, s, opt)
 	if err != nil {
 		return err
 	}
@@ -58,14 +60,14 @@ func Save(ctx context.Context, w io.Writer, s Store, opt SaveOptions) error {
 	return contentOf(contextReader{ctx, db}).withChecksum(w)
 }
 
-// SaveAs is like [Download.SaveAs] for a store in this process. It calls progress as [Save] does.
-func SaveAs(ctx context.Context, s Store, path, name string, f Format, progress func(percent int)) (size int64, err error) {
-	db, err := f.export(ctx, s, progress)
+// SaveAs is like [Download.SaveAs] for a store in this process. It ignores opt.Prepared and opt.NoChecksum.
+func SaveAs(ctx context.Context, s Store, path, name string, opt SaveOptions) (size int64, err error) {
+	db, err := export(ctx, s, opt)
 	if err != nil {
 		return 0, err
 	}
 	defer db.Close()
-	return writeFile(ctx, path, name, f, func(write func(content, int64) error) error {
+	return writeFile(ctx, path, name, opt.Format, func(write func(content, int64) error) error {
 		return write(contentOf(contextReader{ctx, db}).withChecksum, db.Size+ChecksumLen)
 	})
 }

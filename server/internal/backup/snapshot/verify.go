@@ -44,6 +44,7 @@ func withName(r io.Reader, err error) error {
 type digest struct {
 	library *library.Saved // set for a file of Node.Backup
 	native  bool
+	note    etcdsnap.Note // of a native snapshot
 	size    int64
 	sum     hash.Hash // of all bytes before tail
 	tail    []byte
@@ -71,7 +72,9 @@ func scan(ctx context.Context, r io.Reader, skipHashCheck bool) (*digest, error)
 		}
 		return d, d.library.Verify()
 	case d.native:
-		_, err = snapshotv1.Verify(in) // its checksums tell which file is damaged
+		var header snapshotv1.Header
+		header, err = snapshotv1.Verify(in) // its checksums tell which file is damaged
+		d.note = header.Note
 	case !etcdsnap.Detect(start):
 		err = etcdsnap.ErrForeign
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 	"github.com/musterhq/muster/server/internal/service/top"
 	"github.com/musterhq/muster/statemachine"
@@ -59,8 +60,7 @@ type Store interface {
 	Alarms() []*pb.AlarmMember
 	HashContent(ctx context.Context) (sum uint32, rev int64, err error)
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
-	Export(ctx context.Context, progress func(percent int)) (*kv.Export, error)
-	ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Export, error)
+	snapshot.Store
 }
 
 const (
@@ -171,6 +171,8 @@ type Config struct {
 
 	// CheckData returns an error if this member is known to hold wrong data. It may be nil.
 	CheckData func() error
+	// SnapshotNote returns the note for a snapshot that is taken next. It may wait for a quorum, and may be nil.
+	SnapshotNote func(context.Context) snapshot.Note
 }
 
 // Server implements etcd's services. Its methods may be called concurrently.

@@ -1,6 +1,7 @@
 package etcdapi
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -43,10 +44,14 @@ func newSnapshotLimit(bytesPerSecond int64) *rate.Limiter {
 // Snapshot implements etcd's Maintenance.Snapshot. It sends this member's current state as an etcd database, followed
 // by its SHA-256. muster's own client can also request another format ([snapshot.FormatKey]) and progress reports
 // ([snapshot.ProgressKey]).
+//
+// As in etcd, the call needs no quorum. The file records any doubt, and muster's client also gets it before the data.
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
-	if s.cfg.CheckData != nil {
+	isSet := func(key string) bool { return len(metadata.ValueFromIncomingContext(out.Context(), key)) > 0 }
+	if s.cfg.CheckData != nil && !isSet(snapshot.AllowDoubtKey) {
 		if err := s.cfg.CheckData(); err != nil {
-			return status.Errorf(codes.FailedPrecondition, "muster: %v; take the snapshot from another member", err)
+			return status.Errorf(codes.FailedPrecondition, "muster: %v; take the snapshot from another member, "+
+				"or with `muster snapshot save --allow-doubtful`", err)
 		}
 	}
 	select {
@@ -62,7 +67,13 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 		defer func() { <-s.snapshots }()
 		opt := snapshot.SaveOptions{Format: format, NoChecksum: format != snapshot.Etcd}
 		opt.Prepared = func(size, _ int64) { w.left = size }
-		if len(metadata.ValueFromIncomingContext(out.Context(), snapshot.ProgressKey)) > 0 {
+		if s.cfg.SnapshotNote != nil {
+			opt.Note = s.cfg.SnapshotNote(out.Context())
+		}
+		if isSet(snapshot.ProgressKey) {
+			doubt, _ := json.Marshal(opt.Note.Doubt) // strings can always be encoded
+			// SetHeader fails only if the stream has ended.
+			_ = out.SetHeader(metadata.Pairs(snapshot.DoubtKey, string(doubt)))
 			opt.Progress = w.sendProgress
 			opt.Prepared = func(size, revision int64) { w.left, w.header = size, s.headerAt(revision) }
 			_ = w.send(&pb.SnapshotResponse{RemainingBytes: 100, Version: string(format)}) // an error ends the context

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/restore"
@@ -72,8 +73,8 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 					_, err = snapshot.StreamSalvaged(c.context(), cfg.Node.DataDir, t.TempDir(), opt, func(file io.Reader) error {
 						if how == "converted" {
 							var converted bytes.Buffer
-							c.check(snapshot.WithStore(c.context(), file, snapshot.Options{}, func(s snapshot.Loaded) error {
-								return snapshot.Save(c.context(), &converted, s, snapshot.SaveOptions{Format: snapshot.Native})
+							c.check(snapshot.WithStore(c.context(), file, snapshot.Options{}, func(s *kv.Store, note snapshot.Note) error {
+								return snapshot.Save(c.context(), &converted, s, snapshot.SaveOptions{Note: note})
 							}))
 							file = &converted
 						}
