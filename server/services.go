@@ -34,7 +34,9 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 		s.outages.Service(),
 		space.PrefixService(m),
 		{Run: s.largest.Run},
-		migration.Service(m, cfg.operatorsTLS),
+		migration.Service(m, cfg.operatorsTLS, migration.Settings{
+			QuotaBytes: cfg.Limits.QuotaBytes, Period: cfg.AutoCompaction.Period, Revisions: cfg.AutoCompaction.Revisions,
+		}),
 		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
 		outage.SurvivorService(m, s.node, s.stopThen),
 		top.Service(m, s.api.Activity()),

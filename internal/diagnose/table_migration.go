@@ -6,7 +6,7 @@ import "github.com/musterhq/muster/event"
 var (
 	Migrating = reason[func(endpoints string) Reason](event.CodeMigrating,
 		"no member takes writes: the cluster follows etcd at {endpoints}",
-		"check with `muster migrate status`, run `muster migrate finish --stop-writes`, and point the clients at this cluster")
+		"check with `muster migrate status`, run `muster migrate finish`, and point the clients at this cluster")
 	MigratingCopying = reason[func(endpoints string) Reason](event.CodeMigrating,
 		"no member serves reads or writes: the cluster is copying the data of etcd at {endpoints}",
 		"wait; `muster migrate status` shows the progress")

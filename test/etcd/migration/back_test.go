@@ -200,7 +200,7 @@ func TestLargeNumberOfLeases(t *testing.T) {
 	// A long election timeout keeps the first member from becoming the leader.
 	etcd.Members[0].Env = []string{"ETCD_ELECTION_TIMEOUT=30000", "ETCD_INITIAL_ELECTION_TICK_ADVANCE=false"}
 	began := time.Now()
-	back := muster.migrate("back", "--to="+etcd.list(), "--quiet-period=20s", "--wait=5m")
+	back := muster.migrate("back", "--to="+etcd.list(), "--stop-writes=false", "--quiet-period=20s", "--wait=5m")
 	etcd.restart()
 	back.expect(0, "same data")
 	t.Logf("took %s\n%s", time.Since(began), back.Output())

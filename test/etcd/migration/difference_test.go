@@ -65,7 +65,7 @@ func TestDifferenceIsPermanent(t *testing.T) {
 	muster.awaitStatus(differs)
 	muster.retry("migrate", "abort")
 	muster.migrate("--from="+etcd.list()).expect(1, "etcd went back")
-	muster.migrate("finish").expect(1, "etcd went back")
+	muster.migrate("finish", "--stop-writes=false").expect(1, "etcd went back")
 
 	// Follow the advice of `muster why`.
 	if out := muster.muster("why"); !strings.Contains(out, "given up") || !strings.Contains(out, "empty data directories") {
@@ -146,7 +146,7 @@ func TestStatusOnTheWayThereAndBack(t *testing.T) {
 	muster.migrate("status").expect(0, "muster has changed since", "!yes")
 	etcd.restore(muster.save())
 	muster.put("a=2")
-	muster.migrate("back", to, "--quiet-period=1ms").expect(0, "same data")
+	muster.migrate("back", to, "--stop-writes=false", "--quiet-period=1ms").expect(0, "same data")
 	muster.migrate("status").expect(0, "moved_back", "still accepts writes", "!yes", "!stop etcd")
 	muster.migrate("back", to, "--stop-writes").expect(0, "same data")
 	muster.migrate("finish").expect(1, "moved_back", "muster refuses writes", "!yes", "!stop etcd")

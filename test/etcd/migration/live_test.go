@@ -173,7 +173,7 @@ func TestLiveMoveCarriesLeasesUsersAndCompactions(t *testing.T) {
 	compacted = get(source.Put(ctx, "k/new", "2", clientv3.WithLease(get(source.Grant(ctx, 2000))(t).ID)))(t).Header.Revision
 	get(source.Compact(ctx, compacted))(t)
 	left := get(source.TimeToLive(ctx, 1))(t).TTL
-	muster.muster("migrate", "finish", "--quiet-period=3s")
+	muster.muster("migrate", "finish", "--stop-writes=false", "--quiet-period=3s")
 	same(t, muster.describe(compacted), etcd.describe(compacted))
 	muster.client("late")
 	if got := get(muster.client("root").TimeToLive(ctx, 1))(t).TTL; got > left || got < left-120 {

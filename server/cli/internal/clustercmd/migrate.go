@@ -86,10 +86,10 @@ func migrationCommand(p *cmdline.Process, cmd *cobra.Command, run client.Session
 // names the old cluster in the help text, and timeout is the default of --wait.
 func switchFlags(flags *pflag.FlagSet, source string, timeout time.Duration) *migrationstate.Switch {
 	o := &migrationstate.Switch{}
-	flags.BoolVar(&o.StopWrites, "stop-writes", false,
-		"make "+source+" refuse all writes, by raising its alarm CORRUPT, instead of waiting until they end")
+	flags.BoolVar(&o.StopWrites, "stop-writes", true,
+		"make "+source+" refuse all writes, by raising its alarm CORRUPT; false: wait until they end, and lose later ones")
 	config.DurationVar(flags, &o.Quiet, "quiet-period", migration.DefaultQuiet,
-		"time without a write after which the writes count as ended")
+		"with --stop-writes=false: time without a write after which the writes count as ended")
 	config.DurationVar(flags, &o.Timeout, "wait", timeout, "how long to try before giving up")
 	return o
 }
@@ -104,14 +104,17 @@ func checkSwitch(o *migrationstate.Switch) error {
 func finishCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "finish",
-		Short: "Wait for etcd's last write, compare both sides, and open muster for writes",
-		Long: `Wait until etcd's writes have ended, copy the remaining time of all leases, check that
+		Short: "Stop etcd's writes, compare both sides, and open muster for writes",
+		Long: `Stop etcd's writes, copy the remaining time of all leases, check that
 both sides hold the same data, and open muster for writes. Then point the clients at
 muster, and stop etcd.
 
-With --stop-writes, etcd refuses all writes of keys from then on. Without it, stop the
-clients first: a later write to etcd does not reach muster. In both cases etcd still renews
-leases, so move the clients within --lease-grace.
+An alarm makes etcd refuse all writes of keys from then on. With --stop-writes=false, stop
+the clients first: a later write to etcd does not reach muster. In both cases etcd still
+renews leases, so move the clients within --lease-grace.
+
+Before 3.5.36, etcd lets anybody change its users while it has an alarm. If such an etcd has
+authentication enabled, you must choose: give --stop-writes or --stop-writes=false.
 
 If etcd uses TLS, the command first checks that etcd's clients could connect to each member
 with the certificates and the authority that they have.
@@ -138,9 +141,11 @@ following. Until then the leader continues, even if you interrupt this command.`
 		} else {
 			hint += "\nThis command does not stop etcd's writes."
 		}
-		finish := func(ctx context.Context) error {
-			return migrationClient(s).Finish(ctx, migration.FinishOptions{Switch: *options, SkipClientCheck: *skipClientCheck})
+		request := migration.FinishOptions{Switch: *options, SkipClientCheck: *skipClientCheck}
+		if cmd.Flags().Changed("stop-writes") {
+			request.StopWrites = &options.StopWrites
 		}
+		finish := func(ctx context.Context) error { return migrationClient(s).Finish(ctx, request) }
 		st, err := changeMigration(ctx, p, s, migrationChange{send: finish, done: settled, deadline: deadline, hint: hint})
 		return cmp.Or(printMigration(s, st, err), finishError(st))
 	})

@@ -25,7 +25,7 @@ func backCommand(p *cmdline.Process) *cobra.Command {
 		Use:   "back --to ENDPOINTS",
 		Short: "Bring an etcd that was restored from a snapshot of muster up to date",
 		Long: `Repeat muster's writes, at the same revisions, on an etcd that was restored from a
-snapshot of muster. The command returns when muster's writes have ended and both sides hold
+snapshot of muster. The command stops muster's writes, and returns when both sides hold
 the same data. Then point the clients at etcd.
 
 Nothing else may write to etcd, and no lease may expire there. So start this command before

@@ -36,6 +36,10 @@ func printMigration(s *client.Session, st migration.Status, err error) error {
 		line(follows, "rate", "%d revisions/s", st.Rate)
 		line(true, "agrees", "%s", describeAgreement(st))
 		line(etcd != "", "etcd", "%s", etcd)
+		for _, difference := range st.Settings {
+			setting, text, _ := strings.Cut(difference, ": ")
+			line(true, setting, "%s", text)
+		}
 		line(!st.Deadline.IsZero(), "lapses at", "%s", st.Deadline.Local().Format("15:04:05 MST"))
 		line(st.Activity != "", "activity", "%s", st.Activity)
 		line(st.Problem != "", "problem", "%s", st.Problem)

@@ -94,6 +94,9 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 // FinishOptions is the body of POST /v1/migration/finish.
 type FinishOptions struct {
 	migrationstate.Switch
+	// StopWrites replaces the field of Switch. If it is nil, the migration stops the source's writes, but refuses to
+	// finish if that could disable the source's checks of permissions.
+	StopWrites *bool `json:"stop_writes,omitempty"`
 	// SkipClientCheck allows the switchover even if etcd's clients can't connect with their present TLS settings.
 	SkipClientCheck bool `json:"skip_client_check,omitempty"`
 }
@@ -123,10 +126,16 @@ func (m *Migrator) Finish(ctx context.Context, options FinishOptions) error {
 			return err
 		}
 	}
+	if options.StopWrites == nil && !r.Stopped {
+		if err := checkAlarmIsSafe(ctx, source); err != nil {
+			return err
+		}
+	}
 	options.Quiet, options.Timeout = cmp.Or(options.Quiet, DefaultQuiet), cmp.Or(options.Timeout, DefaultTimeout)
 	// If an earlier attempt has stopped the writes, they must stay stopped.
-	options.StopWrites = options.StopWrites || r.Stopped
-	next := migrationstate.Control{Phase: migrationstate.Finishing, Source: r.Source, Switch: options.Switch, Stopped: options.StopWrites}
+	stop := options.StopWrites == nil || *options.StopWrites || r.Stopped
+	options.Switch.StopWrites = stop
+	next := migrationstate.Control{Phase: migrationstate.Finishing, Source: r.Source, Switch: options.Switch, Stopped: stop}
 	next.Deadline = m.Clock.Now().Add(options.Timeout).UnixMilli()
 	err = m.propose(ctx, r, migrationstate.Step{Control: &next})
 	if now := m.Store.Migration(); errors.Is(err, muster.ErrRefused) && r.Source.HasSecrets() && now.Source.KeyID != "" {

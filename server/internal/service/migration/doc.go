@@ -13,6 +13,8 @@
 //   - verify.go compares everything, once for each connection to etcd.
 //   - compare.go compares the keys that change afterwards.
 //   - quotas.go checks that no prefix quota is lost if the source is a muster.
+//   - settings.go reports where etcd's quota and retention differ from muster's.
+//   - permissions.go checks that stopping etcd's writes doesn't disable its checks of permissions.
 //   - clients.go checks that etcd's clients could connect to the members over TLS.
 //   - finish.go waits for the last write and opens the cluster for writes.
 //   - observe.go looks for writes that etcd takes after the switch.

@@ -140,7 +140,7 @@ func (s switchover) endWrites(ctx context.Context) (int64, error) {
 		if err != nil || time.Since(since) >= s.Quiet {
 			return revision, err
 		}
-		s.report(fmt.Sprintf("waiting for %s without a write; stop the clients, or use --stop-writes", s.Quiet))
+		s.report(fmt.Sprintf("waiting for %s without a write; stop the clients, or leave out --stop-writes=false", s.Quiet))
 		_ = wait.Sleep(ctx, checkInterval) // the next request returns the error
 	}
 }

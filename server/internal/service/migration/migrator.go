@@ -27,6 +27,9 @@ const Feature cluster.Feature = "migration"
 type Migrator struct {
 	*service.Member
 	clientPort func() (*tls.Config, error) // see Service
+	settings   Settings                    // of this member
+
+	sourceSettings atomic.Pointer[sourceSettings] // as last read while this member led; may be nil
 
 	mu       sync.Mutex
 	progress Progress
@@ -208,6 +211,7 @@ func (s *session) run(ctx context.Context, attempt int) (err error) {
 	case r.Stopped:
 		return s.resumeWrites(ctx)
 	}
+	s.sourceSettings.Store(new(s.source.readSettings(ctx)))
 	return runTogether(ctx, s.poll, s.measure, s.follow)
 }
 

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/service/space"
@@ -27,26 +25,12 @@ var errQuotas = errors.New("the source has prefix quotas that the new cluster la
 func (r *remote) listQuotas(ctx context.Context) (quotas []etcdsnap.Quota, err error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	client := &admin.Client{Addr: r.addr, User: r.cluster.User, Password: r.cluster.Password}
-	if r.tls != nil {
-		client.Addr = "https://" + r.addr
-	}
-	transport := &http.Transport{TLSClientConfig: r.tls.Clone(), DisableKeepAlives: true}
-	client.Do = func(req *http.Request) (*http.Response, error) {
-		resp, err := transport.RoundTrip(req) // unlike a client, it doesn't take the credentials along a redirect
-		if err == nil && resp.StatusCode == http.StatusNotFound {
-			return nil, errors.Join(errNoRoute, resp.Body.Close())
-		}
-		return resp, err
-	}
-	list, err := space.QuotaClient{Admin: client}.Quotas(ctx)
+	list, err := space.QuotaClient{Admin: r.httpClient()}.Quotas(ctx)
 	for _, q := range list.Quotas {
 		quotas = append(quotas, etcdsnap.Quota{Prefix: string(q.Raw), MaxKeys: q.MaxKeys, MaxBytes: q.MaxBytes})
 	}
 	return quotas, err
 }
-
-var errNoRoute = errors.New("no such route")
 
 // quotas returns the remote cluster's current prefix quotas. The caller must have downloaded a snapshot through r.
 func (r *remote) quotas(ctx context.Context) ([]etcdsnap.Quota, error) {

@@ -9,6 +9,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -23,6 +24,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 )
@@ -209,6 +211,30 @@ func (r *remote) revision(ctx context.Context) (int64, error) {
 	resp, err := r.Range(ctx, &pb.RangeRequest{Key: allKeys, CountOnly: true})
 	return resp.GetHeader().GetRevision(), err
 }
+
+// status returns the status of the remote member.
+func (r *remote) status(ctx context.Context) (*pb.StatusResponse, error) {
+	return pb.NewMaintenanceClient(r.conn).Status(ctx, &pb.StatusRequest{})
+}
+
+// httpClient returns a client for the HTTP routes of the remote member. A missing route gives errNoRoute.
+func (r *remote) httpClient() *admin.Client {
+	client := &admin.Client{Addr: r.addr, User: r.cluster.User, Password: r.cluster.Password}
+	if r.tls != nil {
+		client.Addr = "https://" + r.addr
+	}
+	transport := &http.Transport{TLSClientConfig: r.tls.Clone(), DisableKeepAlives: true}
+	client.Do = func(req *http.Request) (*http.Response, error) {
+		resp, err := transport.RoundTrip(req) // unlike a client, it doesn't take the credentials along a redirect
+		if err == nil && resp.StatusCode == http.StatusNotFound {
+			return nil, errors.Join(errNoRoute, resp.Body.Close())
+		}
+		return resp, err
+	}
+	return client
+}
+
+var errNoRoute = errors.New("no such route")
 
 // leases returns the IDs of all leases.
 func (r *remote) leases(ctx context.Context) (map[int64]bool, error) {

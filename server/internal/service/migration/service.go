@@ -17,8 +17,10 @@ import (
 
 // Service returns the service that migrates data from etcd into the member's cluster. clientPort returns the current
 // TLS configuration of the client port, or an error that says why the port has no certificate from the operator.
-func Service(member *service.Member, clientPort func() (*tls.Config, error)) service.Service {
-	m := &Migrator{Member: member, clientPort: clientPort, keys: keyFile{fs: member.Files(), path: filepath.Join(member.DataDir, keyFileName)}}
+// settings are the member's own.
+func Service(member *service.Member, clientPort func() (*tls.Config, error), settings Settings) service.Service {
+	m := &Migrator{Member: member, clientPort: clientPort, settings: settings}
+	m.keys = keyFile{fs: member.Files(), path: filepath.Join(member.DataDir, keyFileName)}
 	return service.Service{
 		Run:  m.keepKey,
 		Lead: m.lead,

@@ -53,6 +53,9 @@ type Progress struct {
 	Problem        string `json:"problem,omitempty"`      // the last error, until a retry makes progress
 	Verified       bool   `json:"verified,omitempty"`     // everything was compared over the current connection to etcd
 	Alarm          *bool  `json:"source_alarm,omitempty"` // whether etcd has the migration's alarm now; nil: not known
+
+	// Settings describes each of etcd's [Settings] that differs from the leader's, or is unknown.
+	Settings []string `json:"settings,omitempty"`
 }
 
 // respond answers a member's status request to the leader with the [Status] as JSON.
@@ -61,7 +64,9 @@ func (m *Migrator) respond(ctx context.Context, _ cluster.NodeID, _ []byte) ([]b
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(m.statusWith(r, m.check(ctx, r)))
+	p := m.check(ctx, r)
+	p.Settings = m.settingsDifferences()
+	return json.Marshal(m.statusWith(r, p))
 }
 
 // Status returns the migration's status. It asks the leader for etcd's current state if necessary.
