@@ -10,7 +10,8 @@ import (
 // Unconfirmed describes what a snapshot may lack if its member got no read index.
 const Unconfirmed = "possibly acknowledged writes: no quorum confirmed that the member was up to date"
 
-const statesDiffer = "possibly correct values: the data of the members differed, and the snapshot is not known to have that of the majority"
+const statesDiffer = "possibly correct values: the data of the members differed, " +
+	"and the snapshot is not known to have that of the majority"
 
 // doubts maps the code of a reason to what a snapshot may lack while the member reports that reason.
 var doubts = map[string]string{

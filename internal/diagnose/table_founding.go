@@ -135,7 +135,8 @@ var (
 		event.CodeConflictFoundedAgain,
 		"{node} expects {founder} in cluster {its cluster}, but that node was started with an empty data directory while "+
 			"it could not be reached, and has founded this second cluster; its members serve nothing",
-		"run `muster snapshot save FILE --allow-doubtful` on each member if you need what was written here, stop all members of this cluster, and start "+
+		"run `muster snapshot save FILE --allow-doubtful` on each member if you need what was written here, "+
+			"stop all members of this cluster, and start "+
 			"each with an empty data directory, {--join-only} and the other cluster's members in {--seeds}; to keep this cluster "+
 			"instead, stop the members of the other one, and run `muster recover quorum --cluster {cluster name}`")
 	RolledBack = reason[func() Reason](event.CodeRolledBack,

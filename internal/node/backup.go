@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/node/live"
@@ -22,8 +23,10 @@ const writeGrace = 250 * time.Millisecond
 const confirmTimeout = 5 * time.Second
 
 // Backup writes to w a snapshot of everything committed before the call, and returns a description of the file; see
-// muster.Node.Backup. With force, it is muster.Node.ForceBackup.
-func (n *Node) Backup(ctx context.Context, w io.Writer, force bool) (*snapshot.Saved, error) {
+// muster.Node.Backup. With force, it is muster.Node.ForceBackup. It calls safeguards once the member has caught up.
+func (n *Node) Backup(
+	ctx context.Context, w io.Writer, force bool, safeguards func() cluster.Safeguards,
+) (*snapshot.Saved, error) {
 	if n.callbacks.inApplier() {
 		return nil, live.ErrInApplier
 	}
@@ -31,14 +34,14 @@ func (n *Node) Backup(ctx context.Context, w io.Writer, force bool) (*snapshot.S
 	if err != nil {
 		return nil, err
 	}
-	saved := &snapshot.Saved{Doubt: doubt}
+	saved := &snapshot.Saved{Note: snapshot.Note{Doubt: doubt, Safeguards: new(safeguards())}}
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 	snap, err := n.intactSnapshot(running, index)
 	if err == nil {
 		saved.Meta = snap.Meta
-		saved.Size, err = snap.Save(&contextWriter{running, w}, doubt...)
+		saved.Size, err = snap.Save(&contextWriter{running, w}, saved.Note)
 	}
 	switch {
 	case err == nil:

@@ -106,7 +106,7 @@ type manifest struct {
 	Meta    Meta   `json:"meta"`
 	Files   []File `json:"files,omitempty"` // sorted by path
 
-	Doubt []string `json:"doubt,omitempty"` // only in a snapshot file; see [Saved]
+	Note // only in a snapshot file
 }
 
 const manifestVersion = 1

@@ -28,17 +28,22 @@ const (
 // ErrBadBackup is returned if a stream is not a complete and intact snapshot file.
 var ErrBadBackup = errors.New("invalid backup")
 
-// Save writes the snapshot to w, with the given lines as Saved.Doubt, and returns the number of bytes written. The
-// snapshot must be acquired. The error is that of w, or wraps [ErrDamaged] or [ErrStorage].
-func (s *Snapshot) Save(w io.Writer, doubt ...string) (int64, error) {
+// Note is what a snapshot file tells a restore besides the state.
+type Note struct {
+	Doubt      []string            `json:"doubt,omitempty"`      // what the state may lack, one line for each cause
+	Safeguards *cluster.Safeguards `json:"safeguards,omitempty"` // nil in a file of release 0.6.0 or earlier
+}
+
+// Save writes the snapshot and the note to w, and returns the number of bytes written. The snapshot must be acquired.
+// The error is that of w, or wraps [ErrDamaged] or [ErrStorage].
+func (s *Snapshot) Save(w io.Writer, note Note) (int64, error) {
 	described := s.manifest().portable()
-	// A snapshot file holds no secrets of its cluster, not even encrypted ones. The restored cluster creates its own, if it
-	// has a cluster token.
+	// The membership's keyring is only for members. The note has the form that a restore may get.
 	members := described.Meta.Membership.Clone()
 	members.Keyring, members.KeyringVersion = "", 0
 	members.Features = members.Features.Without(cluster.Features{wire.FeatureToken, wire.FeatureRevocation})
 	described.Meta.Membership = members
-	described.Doubt = doubt
+	described.Note = note
 	m, err := described.encode()
 	if err != nil {
 		return 0, err
@@ -59,8 +64,8 @@ func (s *Snapshot) Save(w io.Writer, doubt ...string) (int64, error) {
 // Saved reads a snapshot file written by [Snapshot.Save].
 type Saved struct {
 	Meta
-	Doubt []string // what the state may lack, one line for each cause
-	Size  int64    // of the whole snapshot file, in bytes
+	Note
+	Size  int64 // of the whole snapshot file, in bytes
 	files []File
 	r     io.Reader
 }
@@ -95,7 +100,7 @@ func ReadSaved(r io.Reader) (*Saved, error) {
 		return nil, fmt.Errorf("%w: %s", ErrBadBackup, err.Error())
 	}
 	total := int64(len(savedMagic)+1+len(encoded)) + totalSize(m.Files)
-	return &Saved{Meta: m.Meta, Doubt: m.Doubt, Size: total, files: m.Files, r: r}, nil
+	return &Saved{Meta: m.Meta, Note: m.Note, Size: total, files: m.Files, r: r}, nil
 }
 
 // checkSavedHead returns an error unless head begins a snapshot file of a known version. head and err are the results of

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
@@ -19,7 +21,7 @@ import (
 func backupOf(t testing.TB, c contents) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	n, err := mustCommit(t, openStore(t, crashfs.New(), "/s"), 5, c).Save(&b)
+	n, err := mustCommit(t, openStore(t, crashfs.New(), "/s"), 5, c).Save(&b, Note{})
 	if err != nil || n != int64(b.Len()) {
 		t.Fatalf("wrote %d of %d bytes: %v", n, b.Len(), err)
 	}
@@ -107,7 +109,7 @@ func TestDamagedSnapshotIsNoBackup(t *testing.T) {
 	snap := mustCommit(t, openStore(t, fs, "/s"), 5, someContents(1))
 	flip(t, fs, snap.Dir()+"/sub/deep/x.blob", 100)
 	var b bytes.Buffer
-	if _, err := snap.Save(&b); !errors.Is(err, ErrDamaged) || snap.Damage() == nil {
+	if _, err := snap.Save(&b, Note{}); !errors.Is(err, ErrDamaged) || snap.Damage() == nil {
 		t.Errorf("write: %v", err)
 	}
 	if _, err := extract(crashfs.New(), &b); !errors.Is(err, ErrBadBackup) {
@@ -145,4 +147,15 @@ func FuzzBackup(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestSavedKeepsItsNote(t *testing.T) {
+	note := Note{Doubt: []string{"a"}, Safeguards: &cluster.Safeguards{Voters: 2, Keyring: "sealed"}}
+	var b bytes.Buffer
+	if _, err := mustCommit(t, openStore(t, crashfs.New(), "/s"), 5, nil).Save(&b, note); err != nil {
+		t.Fatal(err)
+	}
+	if saved, err := ReadSaved(&b); err != nil || !reflect.DeepEqual(saved.Note, note) {
+		t.Errorf("got %+v, %v", saved, err)
+	}
 }

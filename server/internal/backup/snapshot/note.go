@@ -37,8 +37,8 @@ func (n Note) encode() (out etcdsnap.Note, err error) {
 
 // readNote sets f.Note. The file must have been scanned.
 func (f *File) readNote(ctx context.Context) error {
-	if f.Library != nil { // muster.RestoreFrom reads the safeguards by itself
-		f.Doubt = f.Library.Doubt
+	if f.Library != nil {
+		f.Doubt, f.Safeguards = f.Library.Doubt, f.Library.Safeguards
 		return nil
 	}
 	stored := f.digest.note
