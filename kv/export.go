@@ -92,7 +92,7 @@ func (s *Store) ExportWithNote(ctx context.Context, note etcdsnap.Note, progress
 // noteBackups returns note with the store's backup settings added.
 func noteBackups(s *Store, note etcdsnap.Note) etcdsnap.Note {
 	backups := s.Journal().State()
-	note.HadBackups = note.HadBackups || backups.On
+	note.HadBackups = note.HadBackups || backups.ExpectsBackups()
 	note.EncryptedBackups = note.EncryptedBackups || backups.Encrypts()
 	return note
 }

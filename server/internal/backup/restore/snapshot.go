@@ -46,7 +46,7 @@ func (o Opened) restore(ctx context.Context, j *job) error {
 		if err := file.Extract(ctx, files); err != nil {
 			return 0, err
 		}
-		j.result.KeyRequired = j.result.KeyRequired || file.EncryptedBackups
+		j.result.HadBackups, j.result.KeyRequired = file.HadBackups, file.EncryptedBackups
 		return j.prepare(files)
 	})
 }
