@@ -281,6 +281,7 @@ func (s *starting) nodeConfig() node.Config {
 		PeersTrusted:     cfg.JoinToken != "" || cfg.PeerTLS.mutual() && !cfg.PeerTLS.SharedAuthority,
 		AdoptClusterName: cfg.AdoptClusterName && cfg.KeepClusterName,
 		Confidential:     cfg.Confidential,
+		Hold:             s.Hold,
 		Policy:           cfg.Policy,
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,
 	},

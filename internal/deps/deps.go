@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
@@ -25,6 +26,7 @@ type Dependencies struct {
 	Guard    *compare.Guard     // keeps the node from spreading data that the server has found to be wrong
 	Monitor  *fair.Monitor      // shows the server which requests wait in the node
 	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
+	Hold     *Hold              // keeps the node from founding an empty cluster while it has backups
 	// OpenClientAddrs lists the addresses outside loopback at which the server accepts clients without a certificate.
 	// Those for which the operator has asked are left out, and set OpenClientsWanted.
 	OpenClientAddrs   []string
@@ -40,6 +42,9 @@ type Dependencies struct {
 	MemTableBytes int64                                           // see kv.Options
 	WrapStore     func(statemachine.Machine) statemachine.Machine // wraps the *kv.Store that the node runs
 }
+
+// Hold is [member.Hold], for the server, which doesn't import the runtime.
+type Hold = member.Hold
 
 // Of returns the dependencies in a configuration's field Internal, or the zero value if the field holds none.
 func Of(internal any) Dependencies {

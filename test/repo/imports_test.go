@@ -27,7 +27,7 @@ var allowed = map[string]string{
 	"discovery":            small,
 	"internal/address":     "",
 	"internal/clock":       "",
-	"internal/deps":        small + "statemachine internal/compare internal/storage/fsys",
+	"internal/deps":        small + "statemachine internal/compare internal/node/member internal/storage/fsys",
 	"internal/descriptors": "internal/wait",
 	"internal/elements":    "",
 	"internal/fair":        "",
@@ -71,8 +71,9 @@ var allowed = map[string]string{
 		"internal/setting server/internal/backup/archive server/internal/backup/snapshot server/internal/backup/target",
 
 	// The commands for snapshots read the library's own files.
-	"server/internal/backup":        small + public + files + "kv server internal/kvshared internal/storage/snapshot",
-	"server/cli/internal/backupcmd": small + public + files + "kv server internal/kvshared internal/storage/snapshot",
+	"server/internal/backup":          small + public + files + "kv server internal/kvshared internal/storage/snapshot",
+	"server/internal/backup/founding": small + public + files + "server internal/diagnose",
+	"server/cli/internal/backupcmd":   small + public + files + "kv server internal/kvshared internal/storage/snapshot",
 
 	"server/internal/testkit": public + "kv server internal",
 	"server/test":             "server/internal/testkit",

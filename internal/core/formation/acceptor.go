@@ -28,6 +28,7 @@ const (
 	codePinned            = "pinned"
 	codeRestored          = "restored"
 	codeOpenPort          = "open_port"
+	codeHeld              = "held"
 )
 
 // handlePrepare responds to a Prepare request. A new promise is durable before the response
@@ -129,6 +130,8 @@ func (f *Formation) checkMayFound() (code, why string) {
 		return codeJoinOnly, "this node was told that the cluster exists, and too few of its seeds are new"
 	case f.Forbidden():
 		return codeOpenPort, diagnose.OpenPortFounder(f.cfg.OpenPorts).Text
+	case f.held():
+		return codeHeld, f.cfg.Hold.Text
 	case f.genesisUnreadable():
 		return codeMalformed, "this node can't read the genesis that it accepted"
 	}

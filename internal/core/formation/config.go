@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -44,7 +45,7 @@ func (m Mode) String() string {
 }
 
 // Config is the configuration of a node when it starts. Only [Formation.Rename]
-// changes it afterwards.
+// and [Formation.SetHold] change it afterwards.
 type Config struct {
 	Self    wire.Identity
 	Cluster string // name of the cluster
@@ -61,6 +62,8 @@ type Config struct {
 	Existing bool
 	// OpenPorts names the ports of this node that accept anyone. Such a node founds no cluster; see forbidden.go.
 	OpenPorts []string
+	// Hold is why the node must not found an empty cluster at its start, or nil; see held.go.
+	Hold *event.Reason
 	// Pin is the ID of this node's former cluster, or zero. It comes from the pin file,
 	// which is kept outside the data directory. See pin.go.
 	Pin     cluster.ClusterID

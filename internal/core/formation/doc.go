@@ -36,6 +36,7 @@
 //     neither founds nor promises (see evidence.go).
 //   - A node with an unauthenticated port outside loopback neither founds nor
 //     promises, unless the operator wants that port (see forbidden.go).
+//   - A node founds no empty cluster while its program holds the founding (see held.go).
 //   - An accepted genesis is given up only if it can't have been committed (see
 //     blockingFounders and acceptedIsDead), or if an operator confirms that its
 //     missing founders are gone for good (see [Formation.Abandon]).

@@ -277,6 +277,8 @@ func (f *Formation) proceed() {
 		f.idleTicks = 0 // otherwise several founders would begin an attempt at the same tick
 	case f.Forbidden():
 		f.refuseToFound()
+	case f.held():
+		f.attempt, f.idleTicks = nil, 0
 	case f.cfg.Mode == Single:
 		f.foundAlone()
 	case f.cfg.Mode == Static, f.cfg.Mode == Dynamic, f.cfg.Mode == fromBackup:

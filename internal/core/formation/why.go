@@ -54,17 +54,14 @@ func (f *Formation) reasons() []event.Reason {
 		return []event.Reason{f.explainRestored(*f.awaitedRestored())}
 	case f.AboutToFound():
 		return []event.Reason{f.explainListening()}
+	case f.Held():
+		return append(f.explainFounders(), *f.cfg.Hold)
 	case f.cfg.Mode == Single:
 		return []event.Reason{diagnose.SingleAfterAccept(f.coFounders())}
 	case f.joinsOnly():
 		return f.explainNoCluster()
 	case f.Forbidden():
-		reasons := []event.Reason{diagnose.OpenPortFounder(f.cfg.OpenPorts)}
-		_, problems := f.founders()
-		for _, x := range problems {
-			reasons = append(reasons, f.explain(x))
-		}
-		return reasons
+		return append(f.explainFounders(), diagnose.OpenPortFounder(f.cfg.OpenPorts))
 	}
 	return f.explainNotFounded()
 }

@@ -45,6 +45,7 @@ type Config struct {
 	Discovers    bool             // discovery may find addresses besides the seeds
 	Confidential func() bool      // see muster.Config; may be nil
 	Open         OpenPorts
+	Hold         *Hold // may be nil
 
 	Heartbeat     time.Duration // time between two calls of Tick
 	ElectionTicks int
@@ -160,6 +161,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat),
 			Existing:    cfg.Existing, HasHostName: cfg.HasHostName, Aliases: cfg.Aliases, OpenPorts: m.approvals.openPorts(),
 			ListedByRestore: m.state.Restored != nil && len(m.state.Restored.Seeds) > 0, Origin: m.state.origin(),
+			Hold: cfg.Hold.reason(),
 		}, m.state.Durable)
 	}
 	// Check the ports only now that the state machine has previewed the log. After a crash, the command that has enabled
@@ -216,6 +218,7 @@ func (m *Member) Tick() {
 			m.divergence.spreadEvidence()
 		}
 	case m.formation != nil:
+		m.formation.SetHold(m.cfg.Hold.reason())
 		m.formation.Tick()
 	}
 }

@@ -75,6 +75,7 @@ func (m *Member) newView() *View {
 	v.Status = cluster.Status{Self: m.cfg.Self.Member(0), State: "forming"}
 	v.Membership = m.Membership()
 	v.Membership.Outcomes = nil
+	m.cfg.Hold.update(m.formation)
 	if m.formation != nil {
 		v.Stage = m.formation.Stage()
 		v.Why, v.pinned, v.AboutToFound = m.formation.Why(), m.formation.Pinned(), m.formation.AboutToFound()
