@@ -80,13 +80,12 @@ func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) error
 	if err := errors.Join(fill(d), d.Close()); err != nil {
 		return errors.Join(err, removeAssembled(fs, path))
 	}
-	return moveUp(fs, path)
+	return moveUp(fs, path, within)
 }
 
-// moveUp moves the content of Assemble's staging subdirectory into path. It moves the
+// moveUp moves the content of the staging subdirectory within into path. It moves the
 // identity file last, because that file marks the directory as complete.
-func moveUp(fs fsys.FS, path string) error {
-	within := filepath.Join(path, assemblyDir)
+func moveUp(fs fsys.FS, path, within string) error {
 	names, err := fs.List(within)
 	if err != nil {
 		return fmt.Errorf("list data directory: %w", err)
