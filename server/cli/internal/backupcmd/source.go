@@ -196,9 +196,12 @@ func (b *Source) openTarget(ctx context.Context) error {
 		return err
 	}
 	// Ignore empty backup folders, such as that of a cluster whose first backup failed.
-	isEmpty := func(s *archive.Series) bool { return len(s.Fulls)+len(s.Changes) == 0 }
-	if filled := slices.DeleteFunc(slices.Clone(all), isEmpty); len(filled) > 0 {
+	if filled := archive.Lineage(all).Filled(); len(filled) > 0 {
 		all = filled
+	}
+	// An earlier moment may be in any series, but the newest state is in the one that has replaced all others.
+	if newest, err := archive.Lineage(all).Newest(); err == nil && len(b.MomentFlags()) == 0 {
+		all = []*archive.Series{newest}
 	}
 	if len(all) > 1 && all[0].Name != "" {
 		return b.errSeveralSeries(all)

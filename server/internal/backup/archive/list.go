@@ -67,7 +67,7 @@ func (s *Series) readFolders(ctx context.Context, t target.Target, trusted Catal
 		files = append(files, page.Files...)
 	}
 	listed := newSeries(s.Name, files)
-	listed.Catalogs, listed.partial = s.Catalogs, partial
+	listed.Catalogs, listed.Origin, listed.partial = s.Catalogs, s.Origin, partial
 	listed.SetCatalog(s.Catalog)
 	return listed, nil
 }
@@ -127,11 +127,18 @@ func FindFull(ctx context.Context, t target.Target, name string) (f File, found 
 // FindSeries returns the backups of each cluster on t, sorted by name. t may also be the folder of a single cluster. If
 // some folders can't be read, it returns the others together with an error.
 func FindSeries(ctx context.Context, t target.Target) ([]*Series, error) {
+	return findSeries(ctx, t, func(string) bool { return true }, func(string, error) bool { return false })
+}
+
+// findSeries is like [FindSeries], but reads only the wanted folders, and leaves out the errors that are harmless.
+func findSeries(
+	ctx context.Context, t target.Target, wanted func(folder string) bool, harmless func(folder string, err error) bool,
+) ([]*Series, error) {
 	top, err := t.ReadDir(ctx, "", "", 0)
 	if err != nil {
 		return nil, err
 	}
-	names := slices.DeleteFunc(append([]string{""}, top.Folders...), func(name string) bool { return !mayBeSeries(name) })
+	names := slices.DeleteFunc(append([]string{""}, top.Folders...), func(name string) bool { return !mayBeSeries(name) || !wanted(name) })
 	slices.Sort(names)
 	found, errs := make([]*Series, len(names)), make([]error, len(names))
 	var group errgroup.Group
@@ -144,6 +151,9 @@ func FindSeries(ctx context.Context, t target.Target) ([]*Series, error) {
 			}
 			if errs[i] == nil {
 				found[i], errs[i] = readIfSeries(ctx, t, name, page)
+			}
+			if harmless(name, errs[i]) {
+				errs[i] = nil
 			}
 			return nil
 		})
@@ -162,6 +172,11 @@ func readIfSeries(ctx context.Context, t target.Target, name string, content tar
 	s, err := ReadSeries(ctx, t, name)
 	if err != nil || !marked && len(s.Fulls)+len(s.Changes) == 0 {
 		return nil, err
+	}
+	if slices.ContainsFunc(content.Files, func(f target.File) bool { return path.Base(f.Name) == originName }) {
+		if s.Origin, err = ReadOrigin(ctx, t, name); err != nil {
+			return nil, err
+		}
 	}
 	for _, folder := range content.Folders {
 		if name != "" && mayBeSeries(path.Base(folder)) && IsSeries(ctx, t, folder) {

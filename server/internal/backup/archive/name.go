@@ -84,12 +84,15 @@ func parsePosition(text string) (p journal.Position) {
 
 // SeriesName returns a new, random name for a backup series of the cluster with this name and ID.
 func SeriesName(cluster, id string) string {
-	name := cmp.Or(plainName(cluster, 40), "muster")
+	name := folderPrefix(cluster)
 	if id = plainName(id, 32); id != "" {
 		name += "-" + id
 	}
 	return name + "-" + randomHex(4)
 }
+
+// folderPrefix returns the form of a cluster's name with which its folders begin. Several names may have the same.
+func folderPrefix(cluster string) string { return cmp.Or(plainName(cluster, 40), "muster") }
 
 // plainName reduces text to at most limit lower-case letters, digits and hyphens.
 func plainName(text string, limit int) string {

@@ -17,6 +17,7 @@ type Series struct {
 	Catalogs []CatalogID // the catalogs on the target, the newest first
 	Missing  []File      // the files that Catalog keeps, but the target lacks
 
+	Origin *Origin  // nil if the series has none; only FindSeries and FindLineage set it
 	Nested []string // folders of other series in this one's folder; only FindSeries sets it, if Name is not empty
 
 	partial bool   // some files come from the catalog, and not from a listing

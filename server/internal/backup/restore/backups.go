@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,7 +50,7 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	}
 	r, got := &j.result, &archive.Extracted{}
 	r.Source, r.FromBackups = KindBackups, got
-	r.HadBackups, j.parent = true, path.Base(path.Join(filepath.ToSlash(b.Target.String()), b.Series.Name)) // the target may be the series
+	r.HadBackups, j.parent = true, cmp.Or(b.Series.ID(), path.Base(filepath.ToSlash(b.Target.String()))) // the target may be the series
 	for {
 		// All members that restore this state must compute the same ID for it, even if they read different backup
 		// files. So build the ID from the position in the store's history and from the restore options.

@@ -20,6 +20,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
+// ErrNoDirectory means that the directory of a target doesn't exist.
+var ErrNoDirectory = errors.New("the directory does not exist: create it, or mount its disk")
+
 var temporaryPattern = regexp.MustCompile(`^\.muster-[A-Z2-7]{26,}\.tmp$`)
 
 func temporaryName() string { return ".muster-" + rand.Text() + ".tmp" }
@@ -106,7 +109,7 @@ func (d *directory) checkRoot() error {
 	info, err := d.fs.Stat(d.root)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return unavailable{errors.New("the directory does not exist: create it, or mount its disk")}
+		return unavailable{ErrNoDirectory}
 	case err == nil && !info.IsDir():
 		return errors.New("it is a file, not a directory")
 	case err != nil || d.folder == "" && fsys.SameFile(info, d.opened):

@@ -130,6 +130,9 @@ func (s *backups) serveSave(_ context.Context, r *http.Request) (any, error) {
 	}
 	response := Saved{Done: got.full.describe(), Full: got.full, Missing: []string{}}
 	if !got.current {
+		if err := s.recordUnconfirmed(r.Context()); err != nil {
+			return nil, refusal("the backup may lack writes, and the target doesn't record that: " + err.Error())
+		}
 		response.Missing = append(response.Missing, fmt.Sprintf("writes after revision %d: %s can't confirm that its data "+
 			"is current, so repeat the command on each other member that runs", got.full.Revision, got.full.Member))
 	}

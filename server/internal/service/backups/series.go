@@ -76,10 +76,12 @@ func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
 		}
 		e.addWriter(u.catalog.writer, s.Catalogs)
 	})
-	if err == nil && u.current().Epoch != u.epoch {
+	if err != nil {
+		return err
+	} else if u.current().Epoch != u.epoch {
 		return errReplaced
 	}
-	return err
+	return u.writeOrigin(ctx, u.current())
 }
 
 // allowingLag runs a listing of backup files, and retries it once after a pause if it is incomplete. Listings can lag

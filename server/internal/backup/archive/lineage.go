@@ -1,0 +1,169 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/server/internal/backup/target"
+)
+
+// A restore or a quorum recovery begins a new series, so the backups of one cluster name are a tree of series. This
+// file finds the series with the newest data, from what each [Origin] says. It never decides by times or revisions.
+
+// Lineage is the series on a target that belong, or may belong, to one cluster name. They are sorted by name.
+type Lineage []*Series
+
+// generatedName matches the result of [SeriesName]. The group is derived from the name of the cluster.
+var generatedName = regexp.MustCompile(`^(.+)-[0-9a-f]{32}-[0-9a-f]{8}$`)
+
+// FindLineage returns the series of the cluster with the given name. A series without an origin counts, unless the name
+// of its folder shows that it is another cluster's, or it has no backups.
+func FindLineage(ctx context.Context, t target.Target, cluster string) (Lineage, error) {
+	all, err := findSeries(ctx, t, func(folder string) bool {
+		m := generatedName.FindStringSubmatch(folder)
+		return m == nil || m[1] == folderPrefix(cluster)
+	}, func(folder string, err error) bool { // such as the recycle bin of a file server
+		return folder != "" && !generatedName.MatchString(folder) && errors.Is(err, fs.ErrPermission)
+	})
+	return slices.DeleteFunc(all, func(s *Series) bool {
+		return s.Origin == nil && s.isEmpty() || s.Origin != nil && s.Origin.Cluster != cluster
+	}), err
+}
+
+// Filled returns the series of l that have backups, or are known to have had some.
+func (l Lineage) Filled() Lineage { return slices.DeleteFunc(slices.Clone(l), (*Series).isEmpty) }
+
+func (s *Series) isEmpty() bool { return len(s.Fulls)+len(s.Changes)+len(s.Missing) == 0 }
+
+// ID returns the name under which other series refer to s, even if its folder was renamed.
+func (s *Series) ID() string { return cmp.Or(s.Origin, &Origin{Series: s.Name}).Series }
+
+// end returns the newest position for which s has a file.
+func (s *Series) end() (seq uint64) {
+	for f := range s.All {
+		seq = max(seq, f.To.Seq)
+	}
+	return seq
+}
+
+// Names returns the folders of the series, as text for a message.
+func (l Lineage) Names() string {
+	var names []string
+	for _, s := range l {
+		names = append(names, cmp.Or(s.Name, "."))
+	}
+	return strings.Join(names, ", ")
+}
+
+// Newest returns the series that descends from all others in l, which must not be empty. It returns an error if the
+// history forks: if two series have no descendant, or if a series has continued after it was replaced.
+func (l Lineage) Newest() (*Series, error) {
+	last := slices.DeleteFunc(slices.Clone(l), func(s *Series) bool {
+		return slices.ContainsFunc(l, func(o *Series) bool {
+			if o.Origin == nil {
+				return false
+			}
+			end, replaced := o.Origin.Ancestors[s.ID()]
+			return replaced && s.end() <= end
+		})
+	})
+	if len(last) == 1 {
+		return last[0], nil
+	}
+	if len(last) == 0 { // the origins contradict each other
+		last = l
+	}
+	return nil, fmt.Errorf("the history forks: none of the series %s continues all others", last.Names())
+}
+
+// Ancestors returns the value of [Origin.Ancestors] for a new series that replaces the named ones.
+func (l Lineage) Ancestors(parents ...string) map[string]uint64 {
+	all := map[string]uint64{}
+	replaced := slices.DeleteFunc(slices.Clone(l), func(s *Series) bool { return !slices.Contains(parents, s.ID()) })
+	for _, s := range replaced {
+		if s.Origin != nil {
+			maps.Copy(all, s.Origin.Ancestors)
+		}
+	}
+	for _, s := range replaced {
+		all[s.ID()] = s.end()
+	}
+	return all
+}
+
+// CheckNewest returns an error if the files of s may not lead to the last state that its cluster has backed up.
+func (s *Series) CheckNewest() error {
+	switch {
+	case s.Origin == nil:
+		return fmt.Errorf("the series %s doesn't say whose it is: its file %s is missing or damaged", s.Name, originName)
+	case s.Origin.Doubt != "":
+		return fmt.Errorf("the series %s may lack newer data: %s", s.Name, s.Origin.Doubt)
+	case s.unconfirmedEnd() != "":
+		return fmt.Errorf("the series %s is doubtful. Missing: %s", s.Name, s.unconfirmedEnd())
+	case len(s.Fulls) == 0:
+		return fmt.Errorf("the series %s is incomplete: it has no full backup", s.Name)
+	}
+	sums := map[uint64]uint64{}
+	for f := range s.All {
+		if sum, seen := sums[f.To.Seq]; seen && sum != f.To.Sum {
+			return fmt.Errorf("the history forks: two copies of the cluster have written to the series %s", s.Name)
+		}
+		sums[f.To.Seq] = f.To.Sum
+	}
+	return nil
+}
+
+// LastWritten returns the file of s with the latest time. s must have a full backup.
+func (s *Series) LastWritten() File {
+	return slices.MaxFunc(slices.Concat(s.Fulls, s.Changes), func(a, b File) int { return a.Time.Compare(b.Time) })
+}
+
+// Order is an operator's permission to found an empty cluster. It is a file on the target, so every founder that finds
+// it knows that it sees the right target.
+type Order struct {
+	Format int       `json:"format"`
+	Time   time.Time `json:"time"`
+	// Replaces lists the series of the cluster name that the target had. The order ends when there is another.
+	Replaces []string `json:"replaces"`
+}
+
+// OrderLifetime is how long an order permits a founding. An order that was never used must not cause an empty cluster
+// after a later loss.
+const OrderLifetime = time.Hour
+
+func orderName(cluster string) string {
+	return fmt.Sprintf("%s-%.4x.start-empty", folderPrefix(cluster), sha256.Sum256([]byte(cluster)))
+}
+
+// WriteOrder permits the founding of an empty cluster in place of the series of l.
+func (l Lineage) WriteOrder(ctx context.Context, t target.Target, cluster string, now time.Time) error {
+	o := Order{Format: originVersion, Time: now.UTC(), Replaces: []string{}}
+	for _, s := range l {
+		o.Replaces = append(o.Replaces, s.ID())
+	}
+	return writeJSON(ctx, t, orderName(cluster), o)
+}
+
+// ReadOrder returns the order for a cluster name, whatever its age. It returns nil if there is none, or if l has a
+// series that the order doesn't replace.
+func (l Lineage) ReadOrder(ctx context.Context, t target.Target, cluster string) (*Order, error) {
+	o, err := readJSON[Order](ctx, t, orderName(cluster))
+	if o == nil || slices.ContainsFunc(l, func(s *Series) bool { return !slices.Contains(o.Replaces, s.ID()) }) {
+		return nil, err
+	}
+	return o, nil
+}
+
+// DeleteOrder deletes the order for a cluster name.
+func DeleteOrder(ctx context.Context, t target.Target, cluster string) error {
+	return t.Delete(ctx, orderName(cluster))
+}

@@ -1,0 +1,86 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"time"
+
+	"github.com/musterhq/muster/server/internal/backup/target"
+)
+
+const (
+	originName    = "origin.json"
+	originVersion = 1
+	// maxJSONBytes limits the size of an origin or an order that is read.
+	maxJSONBytes = 4 << 20
+)
+
+// Origin says whose backups a series has, and which series it continues. It is a file in the folder of the series.
+type Origin struct {
+	Format  int    `json:"format"`
+	Cluster string `json:"cluster"` // name of the cluster
+	Series  string `json:"series"`  // name of the folder when it was created
+	// Ancestors has the series that this one replaces: the one that it was restored from, and that one's ancestors.
+	// Each has its newest position at the time when it was replaced.
+	Ancestors map[string]uint64 `json:"ancestors,omitempty"`
+
+	// Quiet is the longest time between two files while the cluster runs and has changes, and IdleQuiet while it has none.
+	Quiet     time.Duration `json:"quiet_ns"`
+	IdleQuiet time.Duration `json:"idle_quiet_ns"`
+	// Doubt says why the cluster may have newer data than this folder, or is empty.
+	Doubt string `json:"doubt,omitempty"`
+	// Unconfirmed is when an operator has last saved a backup at a member that no quorum confirmed to be current.
+	Unconfirmed time.Time `json:"unconfirmed,omitzero"`
+}
+
+// unconfirmedEnd describes the writes that the newest state of s may lack. It returns "" unless that state comes from a
+// member without a quorum, and the cluster has not written a file since.
+func (s *Series) unconfirmedEnd() string {
+	if s.Origin == nil || len(s.Fulls) == 0 || s.Origin.Unconfirmed.IsZero() || s.LastWritten().Time.After(s.Origin.Unconfirmed) {
+		return ""
+	}
+	return "possibly the last writes: the newest backup was taken at a member that no quorum confirmed to be current"
+}
+
+// ReadOrigin returns the origin of the series in a folder. It returns nil if the file is missing or damaged.
+func ReadOrigin(ctx context.Context, t target.Target, folder string) (*Origin, error) {
+	return readJSON[Origin](ctx, t, path.Join(folder, originName))
+}
+
+// WriteOrigin writes the origin of the series o.Series.
+func WriteOrigin(ctx context.Context, t target.Target, o Origin) error {
+	o.Format = originVersion
+	return writeJSON(ctx, t, path.Join(o.Series, originName), o)
+}
+
+// readJSON decodes a file that has the field "format". It returns nil if the file is missing or damaged.
+func readJSON[T any](ctx context.Context, t target.Target, name string) (*T, error) {
+	text, err := target.Read(ctx, t, name, 0, maxJSONBytes)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	var header struct{ Format int }
+	v := new(T)
+	switch valid := json.Unmarshal(text, &header) == nil; {
+	case header.Format > originVersion:
+		return nil, newerFormat(name, header.Format)
+	case valid && header.Format == originVersion && json.Unmarshal(text, v) == nil:
+		return v, nil
+	}
+	return nil, nil
+}
+
+func writeJSON(ctx context.Context, t target.Target, name string, v any) error {
+	text, err := json.MarshalIndent(v, "", "\t")
+	if err != nil {
+		return fmt.Errorf("encode %s: %w", name, err)
+	}
+	return t.Put(ctx, name, bytes.NewReader(append(text, '\n')), 0)
+}

@@ -1,0 +1,84 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// writeOrigin records on the target whose series this is, and which series it replaces, unless the target already says
+// so. It comes before the first backup, so that a later founding can't mistake the series for another cluster's.
+func (u *uploader) writeOrigin(ctx context.Context, st *state) error {
+	stored, err := archive.ReadOrigin(ctx, u.target, u.series)
+	if err != nil {
+		return err
+	}
+	o := *cmp.Or(stored, &archive.Origin{})
+	o.Cluster, o.Series, o.Doubt = u.Node.Status().Cluster, u.series, ""
+	// Allow twice the regular interval, which leaves time for another member to take over.
+	o.Quiet = 2 * cmp.Or(st.policy.maxLoss, st.policy.every/2+st.policy.every/20)
+	if o.IdleQuiet = o.Quiet; !st.policy.IsDirectory() {
+		o.IdleQuiet += idleInterval(st.policy.maxLoss)
+	}
+	if st.Settings.Separate {
+		o.Doubt = "each member has written to a directory of its own"
+	}
+	if stored != nil && reflect.DeepEqual(*stored, o) {
+		return nil
+	}
+	var order *archive.Order
+	if stored == nil {
+		all, err := archive.FindLineage(ctx, u.target, o.Cluster)
+		if err != nil && ctx.Err() == nil {
+			// Another series must not prevent backups. Without the ancestor, an automatic restore sees a fork.
+			u.Log.Warn("can't read the earlier backups on the target", "err", err)
+		}
+		all = slices.DeleteFunc(all, func(s *archive.Series) bool { return s.Name == u.series })
+		if order, err = all.ReadOrder(ctx, u.target, o.Cluster); err != nil {
+			return err
+		}
+		if o.Ancestors = all.Ancestors(st.Parent); order != nil && st.Parent == "" {
+			o.Ancestors = all.Ancestors(order.Replaces...)
+		}
+	}
+	if err = archive.WriteOrigin(ctx, u.target, o); err == nil && order != nil {
+		_ = archive.DeleteOrder(ctx, u.target, o.Cluster) // the new series has already ended it
+	}
+	return err
+}
+
+// recordUnconfirmed records on the target that its newest backup may lack acknowledged writes, so that a restore says so.
+func (s *backups) recordUnconfirmed(ctx context.Context) error {
+	st := s.current()
+	t, err := s.openTarget(ctx, st.policy.Config, target.Options{Folder: st.Series})
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	o, err := archive.ReadOrigin(ctx, t, st.Series)
+	if err != nil {
+		return err
+	}
+	o = cmp.Or(o, &archive.Origin{Cluster: s.Node.Status().Cluster, Series: st.Series})
+	o.Unconfirmed = s.Clock.Now().UTC()
+	return archive.WriteOrigin(ctx, t, *o)
+}
+
+// Progress says how far the backups of a cluster have come in the folder that one member sees on a target.
+type Progress struct {
+	Series   string // "" if backups were never set
+	Here     bool   // backups are on, and go to that folder
+	Verified bool   // the series has a verified full backup
+}
+
+// ProgressAt returns the state of the backups that m has applied, as far as they concern the target c.
+func ProgressAt(m *service.Member, c target.Config) Progress {
+	r, _ := decodeRecord(m.Store.Journal().State().Record) // the service reports an invalid record
+	sameFolder := cmp.Or(r.Markers[m.Node.Glance().Self], r.Marker) == r.Marker
+	return Progress{Series: r.Series, Here: r.On && r.Settings.HasAddressOf(Settings{Config: c}) && sameFolder, Verified: r.Verified != nil}
+}
