@@ -176,6 +176,16 @@ const (
 	// The audit log.
 	CodeAuditFailing = "audit_failing"
 
+	// Codes for a node that founds no empty cluster because of backups, and for automatic restores.
+	CodeCheckingTarget       = "checking_target"
+	CodeTargetUnknown        = "target_unknown"
+	CodeBackupsExist         = "backups_exist"
+	CodeFoundingNeedsOrder   = "founding_needs_order"
+	CodeAutoRestoreWaits     = "auto_restore_waits"
+	CodeAutoRestoring        = "auto_restoring"
+	CodeAutoRestoreRefused   = "auto_restore_refused"
+	CodeAutoRestoreWouldFail = "auto_restore_would_fail"
+
 	// Backups.
 	CodeBackupFailing    = "backup_failing"
 	CodeBackupOverdue    = "backup_overdue"

@@ -61,6 +61,13 @@ type Backup struct {
 	// everything below it. An s3:// entry refers to the server in S3Endpoint, or else in the environment. If Allow is
 	// set, S3CAFile is the only permitted CA file, and the S3 fields may be set even if To is empty.
 	Allow []string
+
+	// AutoRestore makes the founders restore the newest backups from To if none of them has data. It needs a name in
+	// Node.Cluster. The first founding then needs `muster backup start-empty`. A server that has restored the backups
+	// stops with [muster.ErrNeedsRepair], and must be started again. The field applies to this member only.
+	AutoRestore bool
+	// Identities lists files with the private keys that AutoRestore needs for encrypted backups.
+	Identities []string
 }
 
 func (b Backup) target() target.Config {

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
@@ -30,6 +31,7 @@ type callbacks struct {
 	events      admin.Recorder
 	metrics     *telemetry.Metrics
 	guard       *compare.Guard
+	hold        *deps.Hold
 	backlog     fair.Monitor
 	rangeWrites *etcdapi.RangeWrites
 	nodeMetrics *nodemetrics.Recorder

@@ -317,7 +317,7 @@ func (c Config) validate() error {
 		return invalid("a 32-bit build of muster runs only a witness: a member with data needs a 64-bit system")
 	}
 	clients, _, err := c.endpoints()
-	if err := cmp.Or(c.TLS.validate(), c.Tracing.validate(), c.Backup.validate(), err); err != nil {
+	if err := cmp.Or(c.TLS.validate(), c.Tracing.validate(), c.Backup.validate(), c.checkAutoRestore(), err); err != nil {
 		return err
 	}
 	if len(c.TLS.Names) > 0 && c.Node.Token == "" && !c.TLS.Auto {

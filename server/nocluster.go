@@ -99,7 +99,7 @@ func (s *Server) silentSeeds() (n int, ok bool) {
 		switch why.Code {
 		case event.CodeSeedUnreachable:
 			n++
-		case event.CodeWaitingForCoordinator, event.CodeWaitingForPromises, event.CodeWaitingForAcceptance:
+		case event.CodeWaitingForCoordinator, event.CodeWaitingForPromises, event.CodeWaitingForAcceptance, event.CodeCheckingTarget:
 		default:
 			return 0, false
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -24,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/kv"
@@ -138,6 +140,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := datadir.FinishReplace(cfg.fs(), cfg.Node.DataDir); err != nil {
+		return nil, fmt.Errorf("%w: finish the automatic restore: %w", muster.ErrDisk, err)
+	}
 	if err := snapshot.CheckServer(fsys.NewContext(ctx, cfg.fs()), cfg.Node.DataDir); err != nil {
 		return nil, err
 	}
@@ -158,7 +163,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 
 	m := telemetry.NewMetrics(cfg.Metrics == "extensive")
-	cb := &callbacks{metrics: m, guard: compare.NewGuard(), rangeWrites: etcdapi.NewRangeWrites(cfg.Node.Logger)}
+	cb := &callbacks{metrics: m, guard: compare.NewGuard(), hold: cfg.newHold(), rangeWrites: etcdapi.NewRangeWrites(cfg.Node.Logger)}
 	cb.requests.Handle(service.FormatRequest, maintenance.AnswerFormat(cfg.fs(), cfg.Node.DataDir, cfg.StoreFormat))
 	store := kv.New(kv.Options{
 		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
@@ -181,7 +186,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cb.addTo(&nc)
 	cfg.markNewCluster(cfg.fs(), &nc)
 	nodeDeps := deps.Edit(&nc.Internal)
-	nodeDeps.Server, nodeDeps.Guard, nodeDeps.Monitor = true, cb.guard, &cb.backlog
+	nodeDeps.Server, nodeDeps.Guard, nodeDeps.Monitor, nodeDeps.Hold = true, cb.guard, &cb.backlog, cb.hold
 	nodeDeps.OpenClientAddrs, nodeDeps.OpenClientsWanted = cfg.openClientAddrs(clients)
 	if cfg.Tracing.Enabled {
 		nodeDeps.Timeline = new(timeline.Timeline)

@@ -38,6 +38,7 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 			QuotaBytes: cfg.Limits.QuotaBytes, Period: cfg.AutoCompaction.Period, Revisions: cfg.AutoCompaction.Revisions,
 		}),
 		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
+		s.foundingService(),
 		outage.SurvivorService(m, s.node, s.stopThen),
 		top.Service(m, s.api.Activity()),
 		s.tracer.Service(),

@@ -52,6 +52,13 @@ initial-auto-compaction-retention: 1h
 # backup-max-pending: 1GiB
 # backup-encrypt-to: age1...
 #
+# To restore the newest backups after all machines were lost, add these keys. The name must be
+# this cluster's alone. Before the first founding, run `muster backup start-empty` once.
+#
+# cluster: prod
+# backup-auto-restore: true
+# backup-identity: /etc/muster/backup.key
+#
 # For S3, put the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... into
 # /etc/muster/environment, with mode 600. The last four keys are for servers other than AWS.
 #

@@ -24,6 +24,7 @@ const page = "../../docs/reference/why.md"
 // sections maps each source file to its heading in docs/reference/why.md.
 var sections = map[string]string{
 	"table_founding.go":     "Before there is a cluster",
+	"table_empty.go":        "No empty cluster beside its backups",
 	"table_joining.go":      "Joining",
 	"table_members.go":      "Members: who votes, who leaves",
 	"table_planned.go":      "Planned changes",

@@ -231,7 +231,14 @@ func TestAllAdviceIsFollowed(t *testing.T) {
 var followedElsewhere = map[string]string{
 	"internal/core/membership TestAdviceEndsShortWaits": "Next Stopping AwaitVoters NoQuorum NoLeaderMembership " +
 		"ChangePending NoStandbyStop WouldLoseQuorumStop IsLeader",
-	"server/internal/testkit/sim TestRepairEndsVoterStuck":             "VoterStuck RepairStuck",
+	"server/internal/testkit/sim TestRepairEndsVoterStuck":        "VoterStuck RepairStuck",
+	"server/test/virtual TestNoEmptyClusterBesideItsBackups":      "CheckingTarget BackupsExist",
+	"server/test/virtual TestOnlyFoundingWaitsForTheTarget":       "TargetUnknown",
+	"server/test/virtual TestClusterRestoresItselfTwice":          "FoundingNeedsOrder AutoRestoring",
+	"server/test/virtual TestAutoRestoreWaitsForEveryFounder":     "AutoRestoreAwaitsFounders",
+	"server/test/virtual TestAutoRestoreWaitsWhileTheSeriesGrows": "AutoRestoreAwaitsQuiet",
+	"server/test/virtual TestForkEndsWhenASeriesIsMovedAway":      "AutoRestoreRefused AutoRestoreWouldFail",
+
 	"server/internal/service/backups TestOutageOfTheTargetLeavesNoGap": "BackupFailing BackupNone BackupFullOverdue BackupChangesOverdue",
 	"server/internal/service/backups TestNoPlainTextBesideEncrypted":   "BackupNeedsKey",
 	"server/internal/service/backups TestPendingChangesAreBounded":     "BackupGap",

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -114,6 +115,10 @@ type Member struct {
 
 	// StampTime returns the timestamp for a proposed command while backups are on. The service for backups sets it.
 	StampTime func(context.Context) time.Time
+
+	// AutoRestoreProblem is why this member could not restore the cluster by itself after a loss, or nil. Package
+	// founding sets it, and the service for backups reports it.
+	AutoRestoreProblem atomic.Pointer[event.Reason]
 
 	// Services lists the member's services. It must be complete before any method is called.
 	Services []Service

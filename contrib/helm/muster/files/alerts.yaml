@@ -424,6 +424,18 @@ groups:
           runbook: >-
             Run `muster backup set --to TARGET`. If this cluster needs no backups, run `muster backup off`.
 
+      - alert: MusterAutoRestoreWouldFail
+        expr: |
+          group by (cluster, namespace, job) (muster_backup_problem{job=~".*muster.*", code="auto_restore_would_fail"} > 0)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster would not restore itself after a loss.
+          description: "A member of {{ $labels.job }} could not restore the backups by itself."
+          runbook: >-
+            Run `muster why` for the cause, such as a missing key or a second series on the target.
+
       - alert: MusterRequestsFailing
         expr: |
           sum by (cluster, namespace, job) (rate(grpc_server_handled_total{

@@ -14,7 +14,7 @@ func Backup(p *cmdline.Process) *cobra.Command {
 	cmd := cmdline.Group("backup", "Let the cluster back itself up, check the backups, or undo a mistake",
 		setCommand(p), offCommand(p), keygenCommand(p), statusCommand(p),
 		nowCommand(p), listCommand(p), verifyCommand(p), dismissCommand(p),
-		holdCommand(p), releaseCommand(p),
+		holdCommand(p), releaseCommand(p), startEmptyCommand(p),
 		exportCommand(p), logCommand(p), diffCommand(p), undoCommand(p))
 	cmd.Long = `Backups are a setting of the cluster. One member writes full backups to a target, which is
 a directory or an S3 bucket, verifies them, and ships all changes between them.

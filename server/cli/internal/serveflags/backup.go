@@ -43,6 +43,11 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 	set.StringSliceVar(&c.EncryptTo, "backup-encrypt-to", nil,
 		"public keys of age (age1...) to which backups are encrypted; separate several by commas; "+
 			"only none ends encryption (default: no encryption)")
+	set.BoolVar(&c.AutoRestore, "backup-auto-restore", false,
+		"restore the newest backups from --backup-to if all founders have lost their data; needs --cluster, "+
+			"and the first founding needs muster backup start-empty")
+	set.StringSliceVar(&c.Identities, "backup-identity", nil,
+		"files with the private keys with which --backup-auto-restore decrypts the backups; separate several by commas")
 	set.StringVar(&c.S3Endpoint, "backup-s3-endpoint", "", "URL of the S3 server (default: from the environment, or AWS)")
 	set.StringVar(&c.S3Region, "backup-s3-region", "", "region of the bucket (default: from the environment or the S3 server)")
 	set.BoolVar(&c.S3PathStyle, "backup-s3-path-style", false, "put the bucket in the path of each URL, instead of in the host name")

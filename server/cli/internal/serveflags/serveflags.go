@@ -326,6 +326,9 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	case cfg.Limits.ResponseBytes < 1<<20:
 		return cfg, wording.Errorf("{--response-memory-bytes} %d: must be at least 1048576 (1 MiB)", cfg.Limits.ResponseBytes)
 	}
+	if cfg.Backup.AutoRestore && (!f.set.Changed("cluster") || f.EtcdFlags && n.Cluster == "etcd-cluster") { // a default
+		n.Cluster = "" // the server then says that it needs a name
+	}
 	err := f.checkBackup()
 	if err != nil {
 		return cfg, err

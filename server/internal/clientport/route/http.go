@@ -139,6 +139,8 @@ var Sections = []Section{
 			Doc: "`to`, and optionally the settings below"},
 		{Pattern: "POST /v1/backup/off", Command: "`backup off`",
 			Doc: "none"},
+		{Pattern: "POST /v1/backup/start-empty", Rule: Rule{Root, LocalOrNoCluster, Change, Keep}, Command: "`backup start-empty`",
+			Doc: "optionally `ignore_backups`. It lets nodes that wait because of backups found an empty cluster."},
 		{Pattern: "POST /v1/backup/now", Command: "`backup now`",
 			Doc: "none. The backup has ended when `now_job.done` in the status reaches `request` in the response."},
 		{Pattern: "POST /v1/backup/save", Rule: Rule{Root, SinceJoin, Change, Keep}, Command: "`backup now`",

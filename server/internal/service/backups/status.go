@@ -103,6 +103,9 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	if cause := s.notSet.Load(); cause != nil {
 		reasons = append(reasons, diagnose.BackupNotSet(*cause))
 	}
+	if r := s.AutoRestoreProblem.Load(); r != nil {
+		reasons = append(reasons, *r)
+	}
 	if st.err != nil {
 		return append(reasons, diagnose.BackupFailing("this member", "read the settings", st.err.Error()))
 	}
@@ -205,13 +208,13 @@ func formatTime(t time.Time) string { return units.FormatTime(t.UTC().Truncate(t
 func (s *backups) gauges(gauge service.Gauge) {
 	st := s.current()
 	gauge("muster_backup_enabled", "Whether the cluster takes backups: 1, or 0.", number(st.On))
-	if !st.On && !st.NotResumed && s.notSet.Load() == nil {
+	if !st.On && !st.NotResumed && s.notSet.Load() == nil && s.AutoRestoreProblem.Load() == nil {
 		return
 	}
 	reasons := s.reasons(st, s.uploaderTime(st))
 	for _, code := range []string{
 		event.CodeBackupFailing, event.CodeBackupOverdue, event.CodeBackupDamaged, event.CodeBackupNotSet, event.CodeBackupNotAllowed,
-		event.CodeBackupNotShared, event.CodeBackupNotResumed,
+		event.CodeBackupNotShared, event.CodeBackupNotResumed, event.CodeAutoRestoreWouldFail,
 	} {
 		present := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == code })
 		gauge("muster_backup_problem", "Whether backups have the problem with this code: 1, or 0.", number(present), "code", code)

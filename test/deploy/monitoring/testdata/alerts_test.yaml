@@ -998,6 +998,26 @@ tests:
                 Run `muster backup set --to TARGET`. If this cluster needs no backups, run `muster backup off`.
       - {alertname: MusterBackupNotResumed, eval_time: 61m, exp_alerts: []}
 
+  - name: MusterAutoRestoreWouldFail fires if one member has the problem, and ends with it
+    interval: 1m
+    input_series:
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n1", code="auto_restore_would_fail"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n2", code="auto_restore_would_fail"}
+        values: 0x90
+    alert_rule_test:
+      - {alertname: MusterAutoRestoreWouldFail, eval_time: 9m, exp_alerts: []}
+      - alertname: MusterAutoRestoreWouldFail
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: warning}
+            exp_annotations:
+              summary: The cluster would not restore itself after a loss.
+              description: A member of muster could not restore the backups by itself.
+              runbook: >-
+                Run `muster why` for the cause, such as a missing key or a second series on the target.
+      - {alertname: MusterAutoRestoreWouldFail, eval_time: 61m, exp_alerts: []}
+
   - name: MusterAuditRecordsLost fires after a loss, also one before the first scrape
     interval: 1m
     input_series:

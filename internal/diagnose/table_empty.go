@@ -1,0 +1,47 @@
+package diagnose
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/event"
+)
+
+// Advice for nodes that found no empty cluster because of backups.
+const (
+	restoreByHand = "stop the nodes, delete their empty data directories, run " +
+		"`muster restore --from {target} --name NAME --data-dir DIR` on one of them, and start them again"
+	startEmpty = "To start without that data, run `muster backup start-empty --ignore-backups`"
+)
+
+// Diagnostic messages about nodes that found no empty cluster because of backups, and about automatic restores.
+var (
+	CheckingTarget = reason[func(target string) Reason](event.CodeCheckingTarget,
+		"before it founds an empty cluster, this node looks for earlier backups in {target}", "wait a moment")
+	TargetUnknown = reason[func(target, cause string) Reason](event.CodeTargetUnknown,
+		"this node founds no empty cluster, because it can't tell whether {target} has the backups of an earlier one: {cause}",
+		"remove the cause, and the node tries again by itself; to found a cluster without that target, start the nodes "+
+			"without {--backup-to}")
+	BackupsExist = reason[func(target, clusterName, series string) Reason](event.CodeBackupsExist,
+		"this node founds no empty cluster, because {target} has backups of the cluster {cluster name}, in {series}",
+		"to restore them, restart the nodes with {--backup-auto-restore}; or "+restoreByHand+". "+startEmpty+
+			". If the backups are another cluster's, give this one its own name with {--cluster}")
+	FoundingNeedsOrder = reason[func(target, clusterName string) Reason](event.CodeFoundingNeedsOrder,
+		"{target} has no backups of the cluster {cluster name}; either the cluster is new, or this is not the right target",
+		"if the cluster is new, run `muster backup start-empty` once; otherwise mount the target on each node, or correct "+
+			"{--backup-to} or {--cluster}")
+	AutoRestoreAwaitsQuiet = reason[func(series string, duration time.Duration) Reason](event.CodeAutoRestoreWaits,
+		"the cluster of the series {series} may still be running; this node restores the series if it gets no new file "+
+			"for another {duration}",
+		"wait; if that cluster does run, put its members into {--seeds} to join it, or give this one its own name with {--cluster}")
+	AutoRestoreAwaitsFounders = reason[func(series string) Reason](event.CodeAutoRestoreWaits,
+		"this node restores the series {series} as soon as all founders respond, and none of them has data",
+		"start the other nodes")
+	AutoRestoring = reason[func(series string, percent int) Reason](event.CodeAutoRestoring,
+		"this node restores the series {series}, and has read {percent}% of it", "wait")
+	AutoRestoreRefused = reason[func(target, cause string) Reason](event.CodeAutoRestoreRefused,
+		"this node doesn't restore the backups in {target} by itself: {cause}",
+		"remove the cause, and the node tries again; or "+restoreByHand+". "+startEmpty)
+	AutoRestoreWouldFail = reason[func(target, cause string) Reason](event.CodeAutoRestoreWouldFail,
+		"after a loss of all disks, this member would not restore the cluster from {target} by itself: {cause}",
+		"remove the cause, or remove {--backup-auto-restore}; the member checks again within a minute")
+)

@@ -1,0 +1,46 @@
+package server
+
+import (
+	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/server/internal/backup/founding"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// newHold returns the hold with which the node starts. A node with a backup target founds no empty cluster before it
+// has looked there.
+func (c Config) newHold() *deps.Hold {
+	h := new(deps.Hold)
+	if c.Backup.To != "" && c.storesData() {
+		h.Set(new(diagnose.CheckingTarget(c.Backup.To)))
+	}
+	return h
+}
+
+// checkAutoRestore returns an error if the settings don't allow an automatic restore.
+func (c Config) checkAutoRestore() error {
+	switch b := c.Backup; {
+	case !b.AutoRestore && len(b.Identities) > 0:
+		return invalid("{--backup-identity} has no effect without {--backup-auto-restore}")
+	case !b.AutoRestore:
+	case b.To == "":
+		return invalid("{--backup-auto-restore} needs {--backup-to}")
+	case c.Node.Cluster == "":
+		return invalid("{--backup-auto-restore} needs a name in {--cluster} that no other cluster on the target has, " +
+			"so that no cluster restores another's data")
+	case c.Node.PinFile != "":
+		return invalid("{--pin-file} would prevent {--backup-auto-restore}; remove the pin, because these nodes found " +
+			"no empty cluster without it either")
+	case b.SeparateDirectories:
+		return invalid("{--backup-auto-restore} needs a target that all members share; remove {--backup-separate-directories}")
+	}
+	return nil
+}
+
+func (s *Server) foundingService() service.Service {
+	b := s.cfg.Backup
+	return founding.Service(s.services, founding.Config{
+		Target: b.target(), Allowed: b.allowlist(), AutoRestore: b.AutoRestore, Identities: b.Identities,
+		Hold: s.callbacks.hold, StopThen: s.stopThen,
+	})
+}

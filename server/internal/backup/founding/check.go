@@ -1,0 +1,97 @@
+package founding
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/backup/target"
+	"github.com/musterhq/muster/server/internal/service/backups"
+)
+
+// This file finds out while the cluster runs whether an automatic restore would work, so that a fork or a wrong key is
+// not first noticed after a loss.
+
+const (
+	// checkInterval is the time between two checks that succeed, and recheckInterval the longest after one that fails.
+	checkInterval, recheckInterval = 5 * time.Minute, 30 * time.Second
+	// progressPoll is the time between two looks at the settings of the backups.
+	progressPoll = time.Second
+)
+
+// keepChecking keeps AutoRestoreProblem up to date until ctx ends.
+func (f *founding) keepChecking(ctx context.Context) {
+	var checked backups.Progress
+	var due time.Time
+	var pause time.Duration // 0 unless the last check has failed
+	for f.Node.Ready(ctx) == nil && wait.Sleep(ctx, progressPoll) == nil {
+		now := backups.ProgressAt(f.Member, f.Target)
+		if now == checked && time.Now().Before(due) {
+			continue
+		}
+		checked = now
+		err := f.check(ctx, now)
+		if err == nil || !f.AutoRestore {
+			f.AutoRestoreProblem.Store(nil)
+			due, pause = time.Now().Add(checkInterval), 0
+			continue
+		}
+		if pause > 0 { // a single check may fail because the uploader merges or deletes files
+			f.AutoRestoreProblem.Store(new(diagnose.AutoRestoreWouldFail(f.Target.Location, explain(err))))
+		}
+		pause = wait.Backoff(pause, progressPoll, recheckInterval)
+		due = time.Now().Add(pause)
+	}
+}
+
+// check returns why this node could not restore the cluster by itself. The backup service reports backups that fail.
+func (f *founding) check(ctx context.Context, p backups.Progress) error {
+	switch {
+	case p.Series != "" && !p.Here:
+		return errors.Join(errors.New("backups are off, or go to another target or folder"), f.markOutdated(ctx, p))
+	case !p.Verified || !f.AutoRestore:
+		return nil
+	}
+	t, all, err := f.find(ctx, false)
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	if len(all) == 0 {
+		return errors.New("it has no backups of this cluster")
+	}
+	s, read, err := f.newest(all)
+	if err != nil {
+		return err
+	}
+	if s.ID() != p.Series {
+		return fmt.Errorf("it would restore the series %s, and not this cluster's %s", s.Name, p.Series)
+	}
+	_, err = archive.Predict(ctx, t, s, archive.Moment{}, read) // also tries the keys
+	return err
+}
+
+// markOutdated records in the folder that this member sees that it gets no more backups. Otherwise a later loss would
+// restore its old data. An uploader that uses the folder again removes the mark.
+func (f *founding) markOutdated(ctx context.Context, p backups.Progress) error {
+	t, err := target.Open(ctx, f.Target, target.Options{FS: f.Files(), Allowed: f.Allowed})
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	o, err := archive.ReadOrigin(ctx, t, p.Series)
+	if o == nil || o.Doubt != "" {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, f.RequestTimeout)
+	defer cancel()
+	if _, err := f.Node.ReadIndex(ctx); err != nil || backups.ProgressAt(f.Member, f.Target) != p { // this member may lag
+		return err
+	}
+	o.Doubt = "its cluster has switched backups off, or has written them elsewhere"
+	return archive.WriteOrigin(ctx, t, *o)
+}
