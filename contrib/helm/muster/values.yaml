@@ -72,6 +72,10 @@ backup:
   # s3://BUCKET/PREFIX or https://HOST:PORT/BUCKET/PREFIX; or [none]. Default: backup.to if it
   # is set, and otherwise any target.
   allow: []
+  # Restore the newest backups after all volumes were lost. It needs fullnameOverride, and the
+  # first installation needs `muster backup start-empty`.
+  autoRestore: false
+  identitySecret: ""  # for autoRestore: a Secret whose key "backup.key" holds the private key
   # For a directory: a PersistentVolumeClaim with the access mode ReadWriteMany. All pods mount
   # it at backup.to.
   existingClaim: ""

@@ -31,6 +31,10 @@ func TestBackupValuesAreRendered(t *testing.T) {
 		`backup: {to: "s3://bucket", grace: 0s, encryptTo: [none], s3: {sse: "aws:kms", sseKeyId: alias/a}}`: {
 			`"--backup-grace=0s"`, `"--backup-encrypt-to=none"`, `"--backup-s3-sse=aws:kms"`, `"--backup-s3-sse-key-id=alias/a"`,
 		},
+		"fullnameOverride: prod\nbackup: {to: 's3://bucket', autoRestore: true, identitySecret: key}": {
+			`--cluster=prod`, `"--backup-auto-restore=true"`, `"--backup-identity=/etc/muster/backup-identity/backup.key"`,
+			`secret: {secretName: "key", optional: true}`,
+		},
 		`backup: {to: /backups, existingClaim: shared, s3: {sse: none}}`: {`"--backup-s3-sse=none"`},
 		`backup: {to: "s3://bucket", grace: 1mo, every: 2 hours, maxPendingBytes: 2GiB}`: {
 			`"--backup-grace=1mo"`, `"--backup-every=2 hours"`, `"--backup-max-pending=2GiB"`,
@@ -64,6 +68,8 @@ func TestWrongBackupValuesAreRefused(t *testing.T) {
 		`backup: {every: 1h}`:                                          "without backup.to",
 		`backup: {maxLoss: off}`:                                       "without backup.to",
 		`backup: {existingClaim: a}`:                                   "without backup.to",
+		`backup: {to: "s3://b", autoRestore: true}`:                    "needs fullnameOverride",
+		`backup: {to: "s3://b", identitySecret: a}`:                    "without backup.autoRestore",
 		`backup: {to: backups}`:                                        "/backup/to",
 		`backup: {to: "s3://b", every: hourly}`:                        "/backup/every",
 		`backup: {to: "s3://b", maxLoss: true}`:                        "/backup/maxLoss",

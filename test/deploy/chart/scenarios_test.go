@@ -27,6 +27,7 @@ func TestInKubernetes(t *testing.T) {
 		{"HelmScalesByTheNumberAlone", "scale", helmScales},
 		{"KubectlScalesTheManifests", "muster", kubectlScales},
 		{"WipedPodsFoundNoSecondCluster", "wipe", wipedPods},
+		{"LostVolumesAreRestored", "restore", lostVolumes},
 		{"OneMemberGrowsAndNeedsNoAPI", "single", oneMember},
 		{"RenewalAndUpgradeWithTLS", "tls", upgradeWithTLS},
 		{"UnsafeUpgradesOfTheReleasedChartAreRefused", "refuse", unsafeUpgrades},
@@ -207,6 +208,25 @@ func wipedPods(t *testing.T, r *release) {
 	r.kubectl(`patch secret muster-cluster -p {"data":{"cluster-id":null}}`)
 	r.id, r.written = cluster.ClusterID{}, nil
 	r.settle(3, 3)
+}
+
+// lostVolumes deletes all volumes twice. settle checks that the pods have all acknowledged writes.
+func lostVolumes(t *testing.T, r *release) {
+	const claim = `{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: backups},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`
+	run(t, claim, "kubectl", "-n", r.namespace, "create", "-f", "-")
+	r.helm(open + ",fullnameOverride=muster,backup.to=/backups,backup.existingClaim=backups,backup.maxLoss=1s,backup.autoRestore=true")
+	r.awaitReason("muster-0", "founding_needs_order")
+	r.muster("backup", "start-empty")
+	for range 2 {
+		r.settle(3, 3)
+		r.awaitRecord()
+		r.muster("backup", "now")
+		r.wipe("muster-0", "muster-1", "muster-2")
+		r.id = cluster.ClusterID{}
+	}
+	r.settle(3, 3)
+	r.awaitRecord()
 }
 
 func oneMember(t *testing.T, r *release) {

@@ -12,6 +12,8 @@
   "backup-max-loss" $backup.maxLoss
   "backup-max-pending" $backup.maxPendingBytes
   "backup-encrypt-to" $backup.encryptTo
+  "backup-auto-restore" $backup.autoRestore
+  "backup-identity" (empty $backup.identitySecret | ternary "" "/etc/muster/backup-identity/backup.key")
   "backup-s3-endpoint" $s3.endpoint
   "backup-s3-region" $s3.region
   "backup-s3-sse" $s3.sse
@@ -41,6 +43,14 @@
 {{- define "muster.checkBackup" }}
 {{- $backup := .Values.backup | default dict }}
 {{- $s3 := $backup.s3 | default dict }}
+{{- if and $backup.autoRestore (not .Values.fullnameOverride) }}
+  {{- fail (cat "backup.autoRestore needs fullnameOverride, the name of the cluster, which no other cluster on the target may have;"
+    "for a release that is installed, use its present name," (include "muster.name" .)) }}
+{{- else if and $backup.identitySecret (not $backup.autoRestore) }}
+  {{- fail "backup.identitySecret has no effect without backup.autoRestore" }}
+{{- else if and $backup.autoRestore (without ($backup.encryptTo | default list) "none") (not $backup.identitySecret) }}
+  {{- fail "backup.autoRestore needs the private key of encrypted backups; name its Secret in backup.identitySecret" }}
+{{- end }}
 {{- if not $backup.to }}
   {{- $flags := omit (include "muster.backupFlags" . | fromYaml) "backup-allow" }}
   {{- if $backup.allow }}

@@ -194,6 +194,9 @@ spec:
         {{- if $backup.existingClaim }}
         - {name: backups, mountPath: {{ clean $backup.to | quote }}}
         {{- end }}
+        {{- if $backup.identitySecret }}
+        - {name: backup-identity, mountPath: /etc/muster/backup-identity, readOnly: true}
+        {{- end }}
         {{- if or $s3.caSecret $s3.caConfigMap }}
         - {name: backup-ca, mountPath: /etc/muster/backup-ca, readOnly: true}
         {{- end }}
@@ -229,6 +232,10 @@ spec:
     {{- with $backup.existingClaim }}
     - name: backups
       persistentVolumeClaim: {claimName: {{ quote . }}}
+    {{- end }}
+    {{- with $backup.identitySecret }}
+    - name: backup-identity
+      secret: {secretName: {{ quote . }}, optional: true}
     {{- end }}
     {{- with $s3.caSecret }}
     - name: backup-ca

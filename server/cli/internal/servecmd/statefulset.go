@@ -33,7 +33,7 @@ func serveStatefulSet(ctx context.Context, p *cmdline.Process, cfg server.Config
 	if err != nil {
 		return cmdline.Usagef("%s: %w", wording.Name("{--statefulset}"), err)
 	}
-	pod.ClusterTokenCopy = flags.StatefulSetTokenFile()
+	pod.ClusterTokenCopy, pod.AutoRestore = flags.StatefulSetTokenFile(), cfg.Backup.AutoRestore
 	signals, ignoreSignals := stopSignals(p, nil)
 	defer ignoreSignals()
 	untilSignal, cancel := context.WithCancel(ctx)

@@ -5,7 +5,7 @@
 //     the leader removes the surplus members, whose pods keep running until then.
 //   - The Secret NAME-cluster, where NAME is the name of the StatefulSet. The pods store the
 //     join token, the cluster ID and, if asked to, the cluster token in it. Once it has an ID,
-//     no pod founds a cluster.
+//     no pod founds a cluster, except from its backups.
 //   - The state of the other pods. A pod that is deleted keeps running while the quorum needs it.
 //   - The zone, from a label of the Kubernetes node.
 //
@@ -51,6 +51,9 @@ type Pod struct {
 	// ClusterTokenCopy is the path of a copy of the cluster token ([muster.Config.Token]) on the pod's volume. If it is
 	// set, the pods share the token through a Kubernetes Secret. Otherwise the token comes from the flags.
 	ClusterTokenCopy string
+	// AutoRestore says that the pods restore the backups after all volumes were lost. The cluster then gets a new ID, so
+	// the ID in the Secret is ignored. The target of the backups keeps the pods from founding an empty cluster instead.
+	AutoRestore bool
 }
 
 // New returns the Pod for the muster node configured by cfg and the environment variables in env. If zoneLabel is not

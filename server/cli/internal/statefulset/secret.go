@@ -37,9 +37,10 @@ func (p *Pod) localJoinToken() string {
 	return cmp.Or(p.base.JoinToken, string(mounted))
 }
 
-// fillSecret adds clusterID and this pod's tokens to the shared Kubernetes Secret, without overwriting existing values.
-// It takes the pod's settings and returns them updated with the values now in effect. An empty clusterID is skipped,
-// and a missing token is generated at random. A token set by a flag takes precedence and is never stored.
+// fillSecret adds clusterID and this pod's tokens to the shared Kubernetes Secret. It overwrites no value, except the ID
+// after an automatic restore. It takes the pod's settings and returns them updated with the values now in effect. An
+// empty clusterID is skipped, and a missing token is generated at random. A token set by a flag takes precedence and is
+// never stored.
 func (p *Pod) fillSecret(ctx context.Context, clusterID string, own Settings) (Settings, error) {
 	path := "/api/v1/namespaces/" + p.api.namespace + "/secrets/" + p.secretName()
 	for {
@@ -49,7 +50,7 @@ func (p *Pod) fillSecret(ctx context.Context, clusterID string, own Settings) (S
 			return own, err
 		}
 		missing := map[string][]byte{}
-		if len(s.Data[clusterIDKey]) == 0 && clusterID != "" {
+		if stored := string(s.Data[clusterIDKey]); clusterID != "" && (stored == "" || p.AutoRestore && stored != clusterID) {
 			missing[clusterIDKey] = []byte(clusterID)
 		}
 		if len(s.Data[joinTokenKey]) == 0 && p.base.JoinToken == "" {
@@ -66,6 +67,9 @@ func (p *Pod) fillSecret(ctx context.Context, clusterID string, own Settings) (S
 			continue
 		}
 		own.clusterID, own.joinToken = string(s.Data[clusterIDKey]), cmp.Or(p.base.JoinToken, string(s.Data[joinTokenKey]))
+		if p.AutoRestore {
+			own.clusterID = ""
+		}
 		if p.ClusterTokenCopy != "" {
 			own.clusterToken = string(s.Data[clusterTokenKey])
 		}
