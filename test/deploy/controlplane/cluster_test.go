@@ -57,11 +57,15 @@ func (c *cluster) start(m *testproc.Member, flags ...string) {
 
 // startControlPlane waits for the members in c.store, and starts a control plane that uses them.
 func (c *cluster) startControlPlane(port string, onlyAPIServer bool) {
-	t, dir := c.t, c.t.TempDir()
 	for _, url := range c.store {
-		eventually.NoError(t, url+" is healthy", func() error { return errorOf(c.get(url + "/health")) })
+		eventually.NoError(c.t, url+" is healthy", func() error { return errorOf(c.get(url + "/health")) })
 	}
+	c.startAPIServer(port, onlyAPIServer)
+}
 
+// startAPIServer starts a control plane whose API server has further flags.
+func (c *cluster) startAPIServer(port string, onlyAPIServer bool, flags ...string) {
+	t, dir := c.t, c.t.TempDir()
 	ctx, cancel := context.WithTimeout(t.Context(), eventually.Timeout)
 	defer cancel()
 	var err error
@@ -72,7 +76,7 @@ func (c *cluster) startControlPlane(port string, onlyAPIServer bool) {
 		Store:      c.store,
 		Env:        []string{testkube.LessGC},
 		// The reconciler refuses a loopback address. A reserved port can only be bound with SO_REUSEADDR.
-		APIServer:         []string{"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--permit-address-sharing"},
+		APIServer:         append(flags, "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--permit-address-sharing"),
 		ControllerManager: []string{"--controllers=nodelifecycle,serviceaccount"},
 		OnlyAPIServer:     onlyAPIServer,
 	})
