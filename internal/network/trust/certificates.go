@@ -274,7 +274,8 @@ func (r *Record) RevokeSerial(n *big.Int, unlisted bool, now time.Time) (info pk
 	// Reject an unknown serial number. Otherwise a typo would report success and leave the certificate valid.
 	if c == nil && !unlisted && !r.ancestors(now)[credential{family: s.family()}] {
 		return info, false, wording.Errorf("no listed certificate has this serial number: it is mistyped, has ended already, " +
-			"or was issued by release 0.3.0. In the last case, name the certificate's file, or add {revoke --unlisted}")
+			"or was issued by release 0.3.0 or shortly before a restore. " +
+			"In the last two cases, name the certificate's file, or add {revoke --unlisted}")
 	}
 	if c == nil {
 		// The certificate's expiry is unknown, so keep its entry until the current certificate authority is retired.
@@ -307,7 +308,7 @@ func (r *Record) RevokeAll(own string, now time.Time) (changed bool) {
 	_, tokens := r.revokeDescendants(own, now, func(o pki.Origin) bool { return parentOf(o).family != family{} || o.Via != "" })
 	changed = !r.OnlyListed || len(r.Certificates)+len(tokens) > 0
 	// Clear the list and accept only listed certificates from now on. That also revokes those that were never listed.
-	r.Certificates, r.OnlyListed = nil, true
+	r.Certificates, r.OnlyListed, r.RevokedAll = nil, true, max(r.RevokedAll+1, now.UnixNano())
 	return changed
 }
 
@@ -327,7 +328,7 @@ func (k *Keyring) HasRevoked() bool { return k.current.Load().hasRevoked }
 
 // incomplete reports whether the trust record may lack an entry for a valid client certificate.
 func (r *Record) incomplete() bool {
-	return !r.OnlyListed && slices.ContainsFunc(r.Authorities, func(a authority) bool { return !a.Listed })
+	return !r.OnlyListed && slices.ContainsFunc(r.Authorities, func(a authority) bool { return !a.allListed() })
 }
 
 // Certificates returns the client certificates that have not expired.
@@ -375,7 +376,8 @@ func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 	return false, true
 }
 
-// list adds a missing client certificate to the trust record. Certificates are missing if release 0.3.0 issued them.
+// list adds a missing client certificate to the trust record. Certificates are missing if release 0.3.0 issued them,
+// or if they are newer than the backup from which the cluster was restored.
 func (r *Record) list(leaf *x509.Certificate, now time.Time) (changed bool) {
 	// RevokeAll may have run since this edit was queued. Listing the certificate then would make it valid again.
 	if r.revokes(leaf) || r.certificate(serialOf(leaf.SerialNumber)) != nil || now.After(leaf.NotAfter) {

@@ -27,4 +27,7 @@
 // entry names the credential that has obtained it, so that a revocation reaches everything that a thief has obtained.
 //
 // A [Keyring] holds a node's cluster token, the cluster key and the newest trust record.
+//
+// Snapshot files and backups hold an export of the trust record, from which a restored cluster gets its first one; see
+// [Keyring.Restore].
 package trust

@@ -1,7 +1,6 @@
 package trust
 
 import (
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -29,14 +28,16 @@ type Keyring struct {
 	current   atomic.Pointer[keys]
 	adopting  sync.Mutex // held while current is replaced and saved
 
-	queue chan queuedEdit // see Submit
+	queue    chan queuedEdit // see Submit
+	exported atomic.Pointer[cachedExport]
 }
 
 // keys is one version of the trust record, with the signing keys that are derived from it. It is immutable, except
 // for the fields below mu.
 type keys struct {
 	stored  Stored
-	record  *Record  // empty before the first record
+	record  *Record  // empty before the first record, unless it comes from Keyring.Restore
+	first   string   // record, encrypted, if it comes from Keyring.Restore
 	issuers []issuer // in the order of preference: authorities, the node's own token, other tokens
 
 	certificates map[family]*certificate // those of record
@@ -69,6 +70,9 @@ type Stored struct {
 	Version    uint64            `json:"version"`
 	Key        []byte            `json:"key"`    // the cluster key
 	Sealed     string            `json:"record"` // see [cluster.Membership]
+
+	// Restored is the only field that a restore writes; see [Keyring.Restore]. The first trust record replaces it.
+	Restored []string `json:"restored,omitempty"`
 }
 
 // NewKeyring returns the keyring of a node that has only its cluster token. The node's own certificates are valid for
@@ -162,13 +166,14 @@ func (k *Keyring) With(version uint64, sealed string) *Keyring {
 func (k *Keyring) Version() uint64 { return k.current.Load().stored.Version }
 
 // First returns the first trust record of a cluster, encrypted. It has a new certificate authority and the node's
-// cluster token.
+// cluster token, unless [Keyring.Restore] has succeeded.
 func (k *Keyring) First() string {
-	key := make(secret, 32)
-	_, _ = rand.Read(key) // never fails
+	if restored := k.current.Load().first; restored != "" {
+		return restored
+	}
 	// Pass startOfTime instead of the current time, so that seal treats the cluster token as unexpired. The other
 	// founders need that token to decrypt the trust record, even if it has just expired.
-	return newRecord(k.own, k.Clock.Now()).seal(key, startOfTime)
+	return newRecord(k.own, k.Clock.Now()).seal(newClusterKey(), startOfTime)
 }
 
 // Edit passes a copy of the trust record to the callback, and returns the edited record, encrypted, with its new

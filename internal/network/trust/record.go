@@ -4,7 +4,9 @@ import (
 	"crypto"
 	"crypto/aes"
 	"crypto/cipher"
+	"crypto/hmac"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -39,6 +41,15 @@ type Record struct {
 	// Exposed lists the IDs of the authorities and cluster tokens whose secrets a witness has received. Only a witness
 	// that joined with a cluster token receives secrets.
 	Exposed []string `json:"exposed,omitempty"`
+
+	// Release 0.6.0 ignores and drops the following fields, as well as authority.Restored. See restore.go.
+
+	// Lineage is the ID of the cluster that created the first authority. It is set only in a restored cluster.
+	Lineage string `json:"lineage,omitempty"`
+	// Retired lists the IDs of the authorities that were retired.
+	Retired []string `json:"retired,omitempty"`
+	// RevokedAll is the Unix time in nanoseconds at which all client certificates were last revoked.
+	RevokedAll int64 `json:"revoked_all,omitempty"`
 }
 
 // authority is a certificate authority of the cluster, with its private keys.
@@ -53,7 +64,12 @@ type authority struct {
 
 	// Listed is set if the trust record has listed every client certificate that this authority has issued.
 	Listed bool `json:"listed,omitempty"`
+	// Restored is set if the authority comes from a backup. It may have issued certificates after that backup.
+	Restored bool `json:"restored,omitempty"`
 }
+
+// allListed reports whether the trust record is known to list every client certificate of a.
+func (a authority) allListed() bool { return a.Listed && !a.Restored }
 
 // knownToken is the trust record's entry for a cluster token.
 type knownToken struct {
@@ -206,13 +222,17 @@ type sealedRecord struct {
 	// Revoked lists the IDs of revoked cluster tokens. It is unencrypted, so that a member can learn that its own token
 	// was revoked even if it can't decrypt the trust record.
 	Revoked []string `json:"revoked,omitempty"`
+	Lineage string   `json:"lineage,omitempty"` // see Record
 }
 
 // seal encrypts the trust record with key for replication, and adds a copy of key for each valid cluster token.
+// The cluster key never changes, so the holder of a revoked token can still get it from an earlier version.
 func (r *Record) seal(key secret, now time.Time) string {
-	s := sealedRecord{Keys: map[string][]byte{}, Record: key.encrypt(must(json.Marshal(r)))}
-	// Encrypt a copy of key for each valid cluster token, but not for expired or revoked ones. Note that key never
-	// changes, so the holder of a revoked token can still get it from an earlier version of the trust record.
+	return string(must(json.Marshal(r.sealed(key, now))))
+}
+
+func (r *Record) sealed(key secret, now time.Time) sealedRecord {
+	s := sealedRecord{Keys: map[string][]byte{}, Record: key.encrypt(must(json.Marshal(r))), Lineage: r.Lineage}
 	for _, t := range r.Tokens {
 		if t.Revoked {
 			s.Revoked = append(s.Revoked, t.ID)
@@ -220,7 +240,7 @@ func (r *Record) seal(key secret, now time.Time) string {
 			s.Keys[t.ID] = t.Secret.encrypt(key)
 		}
 	}
-	return string(must(json.Marshal(s)))
+	return s
 }
 
 // errLocked means that a node can decrypt the trust record with neither its stored key nor its cluster token.
@@ -237,34 +257,47 @@ func openRecord(sealed string, key secret, t Token) (*Record, secret, error) {
 		return nil, nil, err
 	}
 	// Try the stored key first, so that a member keeps working after its cluster token has expired or was revoked.
-	plain, err := key.decrypt(s.Record)
-	if err != nil {
-		if key, err = t.secret.decrypt(s.Keys[t.ID()]); err == nil {
-			plain, err = key.decrypt(s.Record)
+	r, err := s.open(key)
+	if errors.Is(err, errLocked) {
+		if own, locked := t.secret.decrypt(s.Keys[t.ID()]); locked == nil {
+			key = own
+			r, err = s.open(key)
 		}
 	}
-	if err != nil && slices.Contains(s.Revoked, t.ID()) {
-		return nil, nil, errRevoked
+	if errors.Is(err, errLocked) && slices.Contains(s.Revoked, t.ID()) {
+		err = errRevoked
 	}
+	return r, key, err
+}
+
+// open decrypts the trust record. It returns errLocked if key is wrong.
+func (s sealedRecord) open(key secret) (*Record, error) {
+	plain, err := key.decrypt(s.Record)
 	if err != nil {
-		return nil, nil, errLocked
+		return nil, errLocked
 	}
 	r := new(Record)
 	if err := json.Unmarshal(plain, r); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if len(r.Authorities) == 0 {
-		return nil, nil, errors.New("the record has no authority")
+		return nil, errors.New("the record has no authority")
 	}
-	return r, key, nil
+	return r, nil
 }
 
-func (s secret) cipher() cipher.AEAD {
-	return must(cipher.NewGCMWithRandomNonce(must(aes.NewCipher(s.derive("encryption")))))
-}
+func (s secret) block() cipher.Block { return must(aes.NewCipher(s.derive("encryption"))) }
 
-func (s secret) encrypt(plain []byte) []byte { return s.cipher().Seal(nil, nil, plain, nil) }
+// encrypt returns a nonce, followed by plain encrypted with AES-GCM. The nonce is an HMAC of plain, so it repeats only
+// for the same text. All members thus get the same result, and nodes that are restored from the backups of different
+// members can tell that they have the same trust record.
+func (s secret) encrypt(plain []byte) []byte {
+	gcm, mac := must(cipher.NewGCM(s.block())), hmac.New(sha256.New, s.derive("nonces"))
+	mac.Write(plain)
+	nonce := mac.Sum(nil)[:gcm.NonceSize()]
+	return gcm.Seal(slices.Clone(nonce), nonce, plain, nil)
+}
 
 func (s secret) decrypt(encrypted []byte) ([]byte, error) {
-	return s.cipher().Open(nil, nil, encrypted, nil)
+	return must(cipher.NewGCMWithRandomNonce(s.block())).Open(nil, nil, encrypted, nil) // it expects the nonce first
 }

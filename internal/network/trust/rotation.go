@@ -114,13 +114,16 @@ func (r *Record) ForceRetire(now time.Time) (changed bool) {
 
 // dropPrevious drops the previous authority, and the client certificates that have not been renewed under the new one.
 func (r *Record) dropPrevious(now time.Time) {
+	for _, a := range r.Authorities[1:] {
+		r.Retired = append(slices.Clip(r.Retired), a.Secret.id())
+	}
 	r.Authorities = slices.Clip(r.Authorities[:1])
 	newest := r.NewestIssuer()
 	for i, c := range r.Certificates {
 		// Let dropExpired remove the old CA's certificates, but keep the revoked ones if the new CA may have issued
-		// unlisted certificates, as it does under release 0.3.0. An unlisted renewal of a revoked certificate must
-		// still be refused.
-		r.Certificates[i].Retired = c.Authority != newest && (c.Revoked == 0 || r.Authorities[0].Listed)
+		// unlisted certificates, as it does under release 0.3.0 and before a restore. An unlisted renewal of a revoked
+		// certificate must still be refused.
+		r.Certificates[i].Retired = c.Authority != newest && (c.Revoked == 0 || r.Authorities[0].allListed())
 	}
 	r.dropExpired(now)
 }
