@@ -86,8 +86,12 @@ func (n *Node) backup(ctx context.Context, w io.Writer, force bool) (BackupInfo,
 // refused. Its terms are above those of the old one; see [Node.Lead].
 //
 // The new cluster requires the same features and application version as the old one did, so a
-// program that is too old can't open dir. The members of the old cluster and the settings of
-// [Node.SetPolicy] are not restored. The default of opt.Cluster is the name of the old cluster.
+// program that is too old can't open dir. The default of opt.Cluster is the name of the old cluster.
+//
+// The new cluster has the settings of [Node.SetPolicy], and promotes the nodes that join until it has
+// as many voters as the old one. If only one of several nodes is restored, and the old cluster had
+// several voters, no command is accepted until a second node votes. If Config.Token was valid in the old
+// cluster when the file was written, the new cluster keeps the [Authority], with its tokens and revocations.
 //
 // Errors: [ErrBadBackup], ErrData, ErrDisk, ErrConfig, and those of r. After an error or a crash, call RestoreFrom
 // again. Don't start the node then: it gets no part of the backup, and may found an empty cluster.

@@ -149,7 +149,7 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 func (n *Node) Status() *cluster.Status { return n.node().Status() }
 
 // Safeguards returns what a cluster that is restored from this one must keep; see [RestoreOptions]. It never blocks.
-func (n *Node) Safeguards() cluster.Safeguards { return cluster.Safeguards{Voters: n.Status().Size} }
+func (n *Node) Safeguards() cluster.Safeguards { return n.node().Safeguards() }
 
 // LastContact returns the last time this member was the leader, or received entries or a heartbeat from one. It returns
 // the current time on the leader, and the zero time if there has been no contact since startup. It never blocks.

@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/offline"
@@ -42,7 +43,7 @@ type RestoreOptions struct {
 	// may fill it in.
 	Origin *cluster.Origin
 	// Safeguards, if not nil, are those of the old cluster; see [Node.Safeguards]. Like Origin, they are read when the
-	// callback has returned. [RestoreFrom] takes them from the file instead.
+	// callback has returned. All founders need the same ones. [RestoreFrom] takes them from the file instead.
 	Safeguards *cluster.Safeguards
 }
 
@@ -82,8 +83,15 @@ func RestoreWithFeatures(
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return Restoration{}, err
 	}
-	checked.FS = fsys.FromContext(ctx)
-	r, err := offline.Restore(dir, checked, write)
+	checked.FS, checked.Safeguards = fsys.FromContext(ctx), new(cluster.Safeguards)
+	r, err := offline.Restore(dir, checked, func(files string) (uint64, cluster.Features, error) {
+		index, required, err := write(files)
+		if s := opt.Safeguards; s != nil {
+			*checked.Safeguards = *s
+			checked.Safeguards.OtherKeyrings = trust.Related(s.Keyring, s.OtherKeyrings)
+		}
+		return index, required, err
+	})
 	return Restoration(r), classify(err)
 }
 

@@ -119,6 +119,9 @@ func (c Config) checkToken(fault func(string, ...any)) {
 // nil if the node has no cluster token.
 func (s *starting) openKeyring() (*trust.Keyring, error) {
 	if s.cfg.Token == "" {
+		if restored := s.state.Restored; restored != nil && restored.Keyring {
+			s.cfg.Logger.Warn("the restored cluster doesn't keep the old authority, because this node has no cluster token")
+		}
 		return nil, nil
 	}
 	token, err := parseToken(s.cfg.Token)
@@ -139,7 +142,9 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	if found && s.state.Stage == wire.InCluster && stored.Cluster == s.state.ClusterID {
 		err = keyring.Load(stored)
 	}
-	switch {
+	switch restored := s.state.Restored; {
+	case restored != nil && restored.Keyring && stored.Restored == nil && (err == nil || errors.Is(err, datadir.ErrDamaged)):
+		return nil, fmt.Errorf("%w: the restored keyring is missing or damaged; delete the directory and restore it again", ErrData)
 	case errors.Is(err, datadir.ErrDamaged):
 		s.cfg.Logger.Warn("the keyring is damaged; the member gets it from the cluster again, with its token", "err", err)
 	case err != nil:
@@ -155,5 +160,23 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	if err := token.CheckExpiry(s.Clock.Now()); err != nil && keyring.Version() == 0 && !s.state.Features.Has(wire.FeatureToken) {
 		return nil, configError([]error{wording.Errorf("{--token-file}: %w", err)})
 	}
+	if s.state.Restored != nil || s.state.RestoredKeyring && stored.Restored != nil {
+		s.restoreAuthority(keyring, stored.Restored)
+	}
 	return keyring, nil
+}
+
+// restoreAuthority gives a restored node the old cluster's authority if its token permits that, and logs the outcome.
+func (s *starting) restoreAuthority(keyring *trust.Keyring, exports []string) {
+	err := errors.New("the backup has no authority")
+	if len(exports) > 0 {
+		err = keyring.Restore(exports, s.disk.Identity.Incarnation.NodeID())
+	}
+	if err != nil {
+		s.cfg.Logger.Warn("the restored cluster gets a new authority, and trusts no earlier certificate or token; "+
+			"its clients need new certificates", "reason", err)
+		return
+	}
+	s.cfg.Logger.Info("the restored cluster keeps the authority and the tokens of the old cluster",
+		"authority", keyring.Trust().Authorities[0].Subject.CommonName)
 }

@@ -27,6 +27,9 @@ var (
 			"not known to be on {min copies:disk}", unblock)
 	WritesRefusedAlone = reason[func(copies, minCopies int) Reason](event.CodeWritesRefused,
 		"writes are refused: they would be on only {copies:disk}, and the policy wants {min copies}", addData+allowFewer)
+	WritesAwaitVoter = reason[func(voters int) Reason](event.CodeWritesRefused,
+		"no write is accepted until a second member votes: the cluster was restored on one node, and had {voters:voter} before",
+		addData+"; to accept writes on one disk until then, run `muster policy set floor=1`")
 )
 
 // Degraded returns the diagnostic for a cluster that keeps fewer copies of each write than usual, or refuses writes for

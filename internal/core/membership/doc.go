@@ -26,6 +26,7 @@
 //     (witness.go).
 //   - It promotes only members in [Policy.VoterZones], except in place of a failed
 //     voter that is outside them too.
+//   - A restored cluster grows back to the original's number of voters (restored.go).
 //   - It never demotes the leader.
 //   - It never leaves fewer voters than the operator has asked for (the cluster's
 //     size), or fewer voters with data than [Policy.MinCopies] (size.go).
@@ -44,8 +45,8 @@
 //     (voter_count.go).
 //  4. Replace dead voters by learners (replace_voter.go). Without a learner that
 //     is ready, a dead voter keeps its vote, unless the cluster is larger than
-//     its size. For [Policy.AllVote] or [Policy.MinCopies], a standby that
-//     replaces nobody is promoted before that demotion.
+//     its size. For [Policy.AllVote], [Policy.MinCopies] or a restore, a standby
+//     that replaces nobody is promoted before that demotion.
 //  5. Move votes from crowded zones to emptier ones, and from a voter without data
 //     to a learner with data (zones.go).
 //  6. Remove learners that have been silent for long, if all voters work

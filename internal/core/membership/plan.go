@@ -45,7 +45,7 @@ func Plan(s State, p Policy) (Change, Why) {
 		return Change{}, Why{*r}
 	}
 	c, why := v.nextChange()
-	if v.Paused != "" {
+	if v.Paused != "" && !v.completesRestore(c) {
 		return Change{}, append(v.whyPaused(c), v.whyUnchanged(c)...).sorted()
 	}
 	return c, append(why, v.whyUnchanged(c)...).sorted()

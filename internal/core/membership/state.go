@@ -14,6 +14,7 @@ type State struct {
 	Members   []MemberState  // sorted by ID, no duplicates
 	Removed   []cluster.NodeID
 	Size      int    // see [cluster.Membership.Size]
+	Restored  bool   // the cluster began with the data of another one, and was not re-formed since
 	Joint     bool   // a joint configuration is in use
 	Pending   bool   // another change is in flight
 	Paused    string // why an operator paused automatic changes, or ""; requested changes are still made

@@ -24,12 +24,12 @@ func (v *view) promoteMissing() (Change, Why) {
 	})
 }
 
-// promoteLast promotes one more learner if Policy.MinCopies or [Policy.AllVote] calls for it, even if that makes the
-// voter count even. This includes going from one voter to two. The quorum then needs both, but with these settings the
-// operator expects every write on both disks.
+// promoteLast promotes one more learner if Policy.MinCopies, [Policy.AllVote] or a restore calls for it, even if that
+// makes the voter count even. This includes going from one voter to two. The quorum then needs both, but the operator
+// expects every write on both disks.
 func (v *view) promoteLast() (Change, Why) {
 	standbys := where(v.standbys, hasData)
-	wanted := v.policy.AllVote && !v.moving() || v.copiesAfter(Change{}) < v.policy.MinCopies
+	wanted := (v.policy.AllVote || v.regrowing()) && !v.moving() || v.copiesAfter(Change{}) < v.policy.MinCopies
 	if !wanted || len(standbys) == 0 || len(v.voters) > 1 && !keepsQuorum(v.voters, 1) {
 		return Change{}, nil
 	}

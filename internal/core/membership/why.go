@@ -62,7 +62,7 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 		return diagnose.WitnessOnStandby(who)
 	case keptLearner && !tooFew && !paired:
 		return diagnose.AnnouncedLearner(who, v.nameOrID(m))
-	case unready != "" && (tooFew || paired || len(v.dead()) > len(c.Demote)):
+	case unready != "" && (tooFew || v.regrowing() || paired || len(v.dead()) > len(c.Demote)):
 		return v.whyNotReady(m)
 	case paired && v.awaitsDeadAfter(m):
 		return diagnose.ReplacesLivingSilent(who, m.Member.Replaces)

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -178,11 +179,19 @@ func (c *copies) copied(n int) uint64 {
 }
 
 // uncertain reports whether this leader must delay new commands, because it doesn't know yet whether enough members
-// would store them. That is the case at the start of its term, and while the voters or the policy change.
+// would store them. That is the case at the start of its term, while the voters or the policy change, and after a
+// restore.
 func (c *copies) uncertain(q *changes) bool {
 	n, changeInFlight := c.minCopies.latest(), q.index > 0
 	if changeInFlight { // a change that was proposed just now is not in the outline yet
 		n = max(n, c.minCopies.setBy(q.queue[0].c))
 	}
-	return n > 1 && (c.copied(n) < c.termStart || changeInFlight || c.joint())
+	return n > 1 && (c.copied(n) < c.termStart || changeInFlight || c.joint()) || c.awaitsSecondVoter()
+}
+
+// awaitsSecondVoter reports whether this member must not commit commands, because a backup was restored only here, and
+// the cluster's other nodes don't vote yet. The original cluster stored each write on more than one disk.
+func (s *shared) awaitsSecondVoter() bool {
+	return s.cfg.ExpectsOthers && len(s.conf.GetVoters()) == 1 && s.membership.Generation == 0 &&
+		membership.LacksSecondVoter(&s.membership, s.policy())
 }

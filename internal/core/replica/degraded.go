@@ -48,6 +48,9 @@ const (
 	crashTicks = 2
 	// lateLimits is how long a voter may take to store the entries that it lacks, in multiples of StallLimit.
 	lateLimits = 2
+	// joinTimeouts is the number of election timeouts for which a restored leader delays writes while it awaits a second
+	// voter. After that it refuses them.
+	joinTimeouts = 5
 )
 
 // update decides which voters are down or lagging, and whether commits need the witness in their place. It runs on
@@ -95,12 +98,16 @@ func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.De
 	least := d.minCopies.needed()
 	copies, needed, possible := d.countCopies(d.skipped)
 	d.needsWitness = needed && possible
+	// A restored cluster probably had more voters, unless it is known to have had one, and no other node has joined.
+	hadMore := d.cfg.Restored && (d.membership.Size != 1 || len(d.membership.Members) > 1)
 	switch working := voters - len(d.skipped); {
 	case d.needsWitness:
 		return &cluster.Degraded{Copies: copies, Lacking: d.skipped, Refused: copies < least}
 	case working < least && (possible || voters < least): // without a quorum, this member will soon stop leading
 		return &cluster.Degraded{Copies: working, Lacking: d.skipped, Refused: true}
-	case voters == 1 && membership.ExpectsCopies(&d.membership, d.effectivePolicy(), d.cfg.Restored):
+	case d.awaitsSecondVoter() && d.tick-d.peers.began > uint64(joinTimeouts*d.cfg.ElectionTicks):
+		return &cluster.Degraded{Copies: 1, Refused: true}
+	case voters == 1 && membership.ExpectsCopies(&d.membership, d.effectivePolicy(), hadMore):
 		// No learner counts as a copy, however current it is, because commits don't wait for it.
 		return &cluster.Degraded{Copies: 1}
 	}
@@ -246,6 +253,9 @@ func (d *degraded) why(blocked bool) []event.Reason {
 	s := d.status
 	if s == nil || d.termStart == 0 {
 		return nil
+	}
+	if d.awaitsSecondVoter() {
+		return []event.Reason{diagnose.WritesAwaitVoter(d.membership.Size)}
 	}
 	least := d.minCopies.needed()
 	why := []event.Reason{diagnose.Degraded(s.Copies, d.names(s.Lacking), s.Refused, least)}

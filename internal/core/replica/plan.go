@@ -99,7 +99,7 @@ func (r *Replica) stateWithQueue() membership.State {
 func (pl *planner) state() membership.State {
 	s := membership.State{
 		Leader: pl.cfg.Self.ID, Joint: pl.joint(), LastIndex: pl.last, Paused: pl.membership.Policy.Paused,
-		Size: pl.membership.Size,
+		Size: pl.membership.Size, Restored: pl.cfg.Restored && pl.membership.Generation == 0,
 	}
 	for _, t := range pl.membership.Removed {
 		s.Removed = append(s.Removed, t.ID)

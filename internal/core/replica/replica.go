@@ -26,6 +26,7 @@ type Config struct {
 	StaleMachine   bool             // the state machine holds data that the empty first snapshot of a cluster can't replace
 	Generation     uint64           // the replica wins no election until it has applied the start of this generation
 	Restored       bool             // the cluster began with the data of another one
+	ExpectsOthers  bool             // the cluster was restored for more nodes than this one; see shared.awaitsSecondVoter
 	FirstSeq       uint64           // first request number of this run; no earlier run has used it or a higher one
 	Policy         cluster.Policy   // for settings that the cluster's policy leaves at their default
 	Tick           cluster.Duration // length of a tick; only the durations of the policy depend on it. Default 100 ms

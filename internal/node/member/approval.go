@@ -71,7 +71,7 @@ func (a *approvals) admitsUnapproved(all *cluster.Membership, j wire.Join) bool 
 // mayJoin reports whether the policy admits a node that the leader has reached at its
 // advertised address.
 func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
-	node, seeds := j.Self, a.cfg.Seeds
+	node, seeds := j.Self, slices.Concat(a.cfg.Seeds, a.state.RestoreSeeds)
 	if node.WitnessToken != "" { // an administrator has issued the token for this name and address
 		return true
 	}
@@ -122,6 +122,11 @@ func (a *approvals) check(j wire.Join) *wire.JoinReply {
 		return reply
 	}
 	all, node := a.Membership(), j.Self
+	// Only the restored founders have the old authority. A new member that led first would create another.
+	if a.state.RestoredKeyring && all.KeyringVersion == 0 {
+		reply.Code, reply.Reason = event.CodeChangePending, "the restored cluster is storing its authority"
+		return reply
+	}
 	if a.mayJoin(&all, j) {
 		return nil
 	}

@@ -27,9 +27,13 @@ func (s *State) isMember() bool { return s.Stage == wire.InCluster && s.Restored
 func (s *State) TokenOnly() bool { return !s.isMember() || s.Features.Has(wire.FeatureToken) }
 
 // Format returns the format version of the state file. It is 2 if State.Features or State.Restored is set, so that
-// releases that would ignore these fields refuse the file.
+// releases that would ignore these fields refuse the file. It is 3 if Restored.Safeguards is set, because an earlier
+// release would drop them, and begin with another membership than the other founders.
 func (s State) Format() int {
-	if len(s.Features) > 0 || s.Restored != nil {
+	switch {
+	case s.Restored != nil && s.Restored.Safeguards:
+		return 3
+	case len(s.Features) > 0 || s.Restored != nil:
 		return 2
 	}
 	return 1

@@ -33,6 +33,9 @@ func (m *Member) driveFormation() {
 				return
 			}
 		}
+		if eff.Done && next.Founded && next.Restored != nil {
+			next.RestoreSeeds = m.formation.RestoreSeeds()
+		}
 		// Write the pin file, which names the cluster, before the state file. Otherwise a crash could leave the member
 		// unpinned, free to found a second cluster if it later loses its disk.
 		if eff.Done && !m.pin.writeBefore(next) {

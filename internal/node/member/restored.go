@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -26,14 +27,18 @@ type Restored struct {
 	Term    uint64   `json:"term,omitempty"`  // of the backup's last entry; 0 if unknown. Earlier releases ignore it.
 
 	Origin cluster.Origin `json:"origin,omitzero"` // earlier releases ignore it
+
+	Safeguards bool `json:"safeguards,omitempty"` // the snapshot's membership has the old cluster's policy and size
+	Keyring    bool `json:"keyring,omitempty"`    // the old cluster had a token, and the keyring file has its authority
 }
 
 // origin returns how recent the backup of a restored node is, or the zero value.
 func (s *State) origin() cluster.Origin { return cmp.Or(s.Restored, &Restored{}).Origin }
 
 // BackupID returns a fingerprint of a restored snapshot, for use as [formation.Durable.Backup]. The source string
-// identifies the snapshot's content; if it is empty, BackupID hashes the snapshot's files instead.
-func BackupID(snap *snapshot.Snapshot, source string) (string, error) {
+// identifies the snapshot's content; if it is empty, BackupID hashes the snapshot's files instead. kept is zero if the
+// backup has no safeguards.
+func BackupID(snap *snapshot.Snapshot, source string, kept cluster.Safeguards) (string, error) {
 	if source == "" {
 		digest, err := snap.Digest()
 		if err != nil {
@@ -43,6 +48,17 @@ func BackupID(snap *snapshot.Snapshot, source string) (string, error) {
 	}
 	if required := snap.Membership.Features; len(required) > 0 {
 		source += fmt.Sprintf(" %q", required) // founders must agree on them
+	}
+	if kept.Voters > 0 {
+		// Founders must agree on the safeguards too. They begin with the policy and the size without exchanging them, and
+		// any of them may propose the keyring. The other keyrings change once the new cluster takes backups, and must not
+		// keep a node that is restored late from joining it.
+		kept.Index, kept.OtherKeyrings = 0, nil
+		encoded, err := json.Marshal(kept)
+		if err != nil {
+			return "", err
+		}
+		source += " " + string(encoded)
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", snap.Index, source))
 	return hex.EncodeToString(sum[:12]), nil
@@ -73,12 +89,20 @@ func (m *Member) loadRestored() error {
 }
 
 // loadBackup loads a restored node's snapshot into the state machine. Doing so at startup makes an unusable snapshot
-// fail early, before the node has promised anything to other nodes.
+// fail early, before the node has promised anything to other nodes. It returns [ErrConfig] if the node would serve
+// the data of a cluster that had a token at an open port.
 func (m *Member) loadBackup() error {
 	if m.state.Restored == nil || m.state.DropsBackup() {
 		return nil
 	}
-	return m.disk.loadSnapshot(m.disk.Snapshots.Newest())
+	if err := m.disk.loadSnapshot(m.disk.Snapshots.Newest()); err != nil {
+		return err
+	}
+	// Check the ports only now, because the restored data may require a login.
+	if ports := m.approvals.openPorts(); len(ports) > 0 && m.state.Restored.Keyring && !m.cfg.Features.Has(wire.FeatureToken) {
+		return m.openPortError("the restored data had a cluster token, and is not served without one", ports)
+	}
+	return nil
 }
 
 // DropsBackup reports whether this node is discarding its restored data because it has joined a running cluster. Until
@@ -99,7 +123,7 @@ func (s *State) recognizeEarlierRestore(disk Disk) (err error) {
 		return nil
 	}
 	s.Restored = &Restored{Genesis: s.Genesis}
-	s.Backup, err = BackupID(snap, "")
+	s.Backup, err = BackupID(snap, "", cluster.Safeguards{})
 	return err
 }
 
@@ -129,7 +153,7 @@ func (m *Member) finishRestore() error {
 	next := m.state
 	next.Restored, next.Begun = nil, next.Founded
 	if next.Founded {
-		next.RestoreSeeds = m.cfg.Seeds
+		next.RestoredKeyring = m.state.Restored.Keyring && m.cfg.Features.Has(wire.FeatureToken)
 		next.ApprovalByDefault = next.ApprovalByDefault || m.cfg.Confidential != nil // the cluster is new
 	}
 	return m.store(next)
@@ -142,8 +166,12 @@ func (m *Member) recordFounders() error {
 		return err
 	}
 	snap := m.disk.Snapshots.Newest()
-	// Keep the backup's required features, on which the restored data may depend.
-	meta.Membership.Features = snap.Membership.Features
+	// Keep the backup's required features, on which the restored data may depend, and its safeguards. More founders than
+	// the old cluster had voters set the size themselves, as in a new cluster.
+	old, all := snap.Membership, &meta.Membership
+	if all.Features, all.Policy = old.Features, old.Policy; old.Size >= len(all.Voters()) {
+		all.Size = old.Size
+	}
 	if err := m.disk.Snapshots.SetMembers(snap, meta.ConfState, meta.Membership); err != nil {
 		return err
 	}

@@ -206,6 +206,7 @@ func (m *Member) startReplica() error {
 	if m.disk.Log.Doubt() == (raftlog.Doubt{}) {
 		known = m.disk.Opened
 	}
+	restored := m.state.Backup != "" && !m.cfg.Policy.AllVote // etcd's flags list the members that are wanted
 	rep, err := replica.New(replica.Config{
 		Self:            m.cfg.Self.Member(cluster.Learner),
 		Admitted:        admitted,
@@ -216,7 +217,8 @@ func (m *Member) startReplica() error {
 		Committed:       known,
 		Generation:      m.state.Successor.Generation,
 		StaleMachine:    m.disk.Stale,
-		Restored:        m.state.Backup != "" && !m.cfg.Policy.AllVote, // etcd's flags list the members that are wanted
+		Restored:        restored,
+		ExpectsOthers:   restored && len(m.state.RestoreSeeds) > 1,
 		FirstSeq:        m.cfg.Epoch<<bootBits | 1,
 		Policy:          m.cfg.Policy,
 		Tick:            cluster.Duration(m.cfg.Heartbeat),

@@ -53,9 +53,11 @@ type State struct {
 	Begun bool `json:"begun,omitempty"`
 	// Restored is set by a restore, and cleared when the node first starts as a member.
 	Restored *Restored `json:"restored,omitempty"`
-	// RestoreSeeds are the seed addresses with which a cluster was founded from a backup. Nodes at these addresses that
-	// were not restored may join later. Earlier releases ignore the field.
+	// RestoreSeeds are the addresses of the nodes that were expected when a cluster was founded from a backup. Nodes at
+	// these addresses that were not restored may join later. Earlier releases ignore the field.
 	RestoreSeeds []string `json:"restore_seeds,omitempty"`
+	// RestoredKeyring is set on a founder that has a cluster token, if its backup had a keyring. Earlier releases ignore it.
+	RestoredKeyring bool `json:"restored_keyring,omitempty"`
 	// Hint is the cluster's membership at the time when the node was added to its cluster. It is used until the node
 	// has applied its own addition.
 	Hint *cluster.Membership `json:"hint,omitempty"`

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -28,6 +29,8 @@ type View struct {
 	AboutToFound  bool               // see [formation.Formation.AboutToFound]
 	TokenOnly     bool               // see [State.TokenOnly]
 	Unlisted      bool               // see [replica.Replica.Unlisted]; Membership is then from the response to the join
+
+	Safeguards cluster.Safeguards // of Membership, without the keyring
 
 	cfg        *Config
 	pinned     cluster.ClusterID // see [formation.Formation.Pinned]
@@ -74,6 +77,7 @@ func (m *Member) newView() *View {
 	v := &View{cfg: &m.cfg, Stage: cmp.Or(m.state.Stage, wire.Blank), SnapshotErr: m.Snapshots.err}
 	v.Status = cluster.Status{Self: m.cfg.Self.Member(0), State: "forming"}
 	v.Membership = m.Membership()
+	v.Safeguards = membership.Safeguards(&v.Membership)
 	v.Membership.Outcomes = nil
 	m.cfg.Hold.update(m.formation)
 	if m.formation != nil {

@@ -334,7 +334,7 @@ func TestGolden(t *testing.T) {
 	if b, _ := fs.ReadFile(path + "/state"); string(b) != saved {
 		t.Errorf("wrote %s want %s", b, saved)
 	}
-	newer := strings.NewReplacer(`"format":1`, `"format":3`, "3db3cc36", sum(3, []byte(`{"Ballot":7}`))).Replace(saved)
+	newer := strings.NewReplacer(`"format":1`, `"format":4`, "3db3cc36", sum(4, []byte(`{"Ballot":7}`))).Replace(saved)
 	_ = fs.WriteFile(path+"/state", []byte(newer))
 	if _, err := d.LoadState(&s); err == nil || !strings.Contains(err.Error(), "newer") {
 		t.Errorf("newer format: %v", err)

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	maxFormat   = 2        // highest format version that this build reads
+	maxFormat   = 3        // highest format version that this build reads
 	maxDocument = 16 << 20 // size limit of a file in bytes
 )
 

@@ -5,12 +5,14 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"reflect"
 	"strings"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
@@ -29,6 +31,8 @@ type Founder struct {
 
 	Term   uint64          // see [member.Restored]
 	Origin *cluster.Origin // read after the callback has returned; may be nil
+	// Safeguards is read like Origin. Its OtherKeyrings must be related to its Keyring; see package trust.
+	Safeguards *cluster.Safeguards
 }
 
 // Restored is the result of [Restore]. It is converted to muster.Restoration, which documents the fields.
@@ -62,12 +66,20 @@ func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Fe
 		_, _ = rand.Read(nonce) // never fails
 		raw := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: opt.Cluster, Founders: []wire.Identity{self}, Nonce: nonce}.Encode()
 		out.ID, out.ClusterID = self.NodeID, wire.GenesisID(raw)
-		snap, err := found(d, raw, write)
+		kept := cmp.Or(opt.Safeguards, &cluster.Safeguards{})
+		snap, err := found(d, raw, kept, write)
 		if err != nil {
 			return err
 		}
+		if kept.Keyring != "" {
+			// This is the field Restored of trust.Stored. Only the started node has a token that opens the keyrings.
+			keyrings := map[string][]string{"restored": append([]string{kept.Keyring}, kept.OtherKeyrings...)}
+			if err := d.SaveKeyring(keyrings); err != nil {
+				return err
+			}
+		}
 		out.Index = snap.Index
-		if out.Backup, err = member.BackupID(snap, opt.Source); err != nil {
+		if out.Backup, err = member.BackupID(snap, opt.Source, *kept); err != nil {
 			return err
 		}
 		origin := *cmp.Or(opt.Origin, &cluster.Origin{})
@@ -75,7 +87,10 @@ func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Fe
 			Durable: formation.Durable{
 				Stage: wire.InCluster, Genesis: raw, ClusterID: out.ClusterID, Founded: true, Backup: out.Backup,
 			},
-			Restored: &member.Restored{Genesis: raw, Seeds: opt.Seeds, Term: opt.Term, Origin: origin},
+			Restored: &member.Restored{
+				Genesis: raw, Seeds: opt.Seeds, Term: opt.Term, Origin: origin,
+				Safeguards: kept.Voters > 0, Keyring: kept.Keyring != "",
+			},
 			Begun:    true,
 			Features: snap.Membership.Features,
 		})
@@ -84,7 +99,7 @@ func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Fe
 }
 
 // RestoreFrom is like [Restore] for a snapshot file that [snapshot.Snapshot.Save] has written. It
-// takes the required features from the backup, and the name of the cluster too if opt has none.
+// takes the required features and the safeguards from the backup, and the name of the cluster too if opt has none.
 // It also returns [snapshot.ErrBadBackup] and the errors of r.
 func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
 	b, err := snapshot.ReadSaved(r)
@@ -97,6 +112,7 @@ func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
 	if b.Term > maxRestoredIndex {
 		return Restored{}, fmt.Errorf("%w: it has the term %d", snapshot.ErrBadBackup, b.Term)
 	}
+	opt.Safeguards = cmp.Or(b.Safeguards, new(membership.Safeguards(&b.Membership)))
 	opt.Term = b.Term
 	opt.Cluster = cmp.Or(opt.Cluster, b.Membership.Cluster)
 	out, err := Restore(dir, opt, func(files string) (uint64, cluster.Features, error) {
@@ -109,9 +125,19 @@ func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
 // maxRestoredIndex is the highest index or term accepted in a backup, so that the restored log has room to grow.
 const maxRestoredIndex = 1 << 62
 
+// checkSafeguards returns an error if s is neither zero nor a possible result of muster.Node.Safeguards.
+func checkSafeguards(s cluster.Safeguards) error {
+	if s.Voters < 0 || s.Voters == 0 && (s.Keyring != "" || !reflect.ValueOf(s.Policy).IsZero()) {
+		return fmt.Errorf("the number of voters is %d", s.Voters)
+	}
+	return s.Policy.Validate()
+}
+
 // found creates a new cluster by writing its first snapshot and log, and returns the snapshot. raw is the encoded
-// genesis record, which names the first member. The callback is the one passed to [Restore].
-func found(d *datadir.Dir, raw []byte, write func(string) (uint64, cluster.Features, error)) (*snapshot.Snapshot, error) {
+// genesis record, which names the first member. The callback is the one passed to [Restore], and may fill in kept.
+func found(
+	d *datadir.Dir, raw []byte, kept *cluster.Safeguards, write func(string) (uint64, cluster.Features, error),
+) (*snapshot.Snapshot, error) {
 	meta, err := member.GenesisMeta(raw, wire.GenesisID(raw))
 	if err != nil {
 		return nil, err
@@ -132,7 +158,16 @@ func found(d *datadir.Dir, raw []byte, write func(string) (uint64, cluster.Featu
 	case index <= member.GenesisIndex:
 		return nil, fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", index)
 	}
-	meta.Index, meta.Membership.Features = index, required
+	if err := checkSafeguards(*kept); err != nil {
+		return nil, fmt.Errorf("the safeguards of the old cluster are invalid: %w", err)
+	}
+	for _, key := range cluster.PolicyKeys() {
+		if kept.Policy.Get(key) != "" {
+			required = wire.WithFeatures(required, wire.SettingFeatures[key])
+		}
+	}
+	all := &meta.Membership
+	meta.Index, all.Features, all.Policy, all.Size = index, required, kept.Policy, kept.Voters
 	snap, err := draft.Commit(meta)
 	if err != nil {
 		return nil, err

@@ -229,6 +229,7 @@ func TestAllAdviceIsFollowed(t *testing.T) {
 
 // followedElsewhere maps the directory and name of a test to the advice that it follows.
 var followedElsewhere = map[string]string{
+	"test/scenario TestRestoredNodeAwaitsASecondVoter": "WritesAwaitVoter",
 	"internal/core/membership TestAdviceEndsShortWaits": "Next Stopping AwaitVoters NoQuorum NoLeaderMembership " +
 		"ChangePending NoStandbyStop WouldLoseQuorumStop IsLeader",
 	"server/internal/testkit/sim TestRepairEndsVoterStuck":        "VoterStuck RepairStuck",
