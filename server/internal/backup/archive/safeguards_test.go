@@ -1,0 +1,59 @@
+package archive
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	clusterapi "github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server/internal/backup/target"
+)
+
+func TestOlderSafeguardsReplaceNoNewerOnes(t *testing.T) {
+	ctx, dir := t.Context(), t.TempDir()
+	to := must(target.Open(ctx, target.Config{Location: dir}, target.Options{}))
+	for _, step := range []struct {
+		index         uint64
+		keyring, want string
+	}{{9, "first", "first"}, {10, "second", "second"}, {9, "first", "second"}, {10, "expired", "expired"}, {10, "expired", "expired"}} {
+		err := WriteSafeguards(ctx, to, "s", clusterapi.Safeguards{Index: step.index, Voters: 1, Keyring: step.keyring})
+		if got := must(NewestSafeguards(ctx, to, "s")); err != nil || got.Keyring != step.want || len(must(to.List(ctx, ""))) != 1 {
+			t.Fatalf("after %+v: %+v in %v, %v", step, got, must(to.List(ctx, "")), err)
+		}
+	}
+}
+
+func TestRestoreReadsTheSafeguardsOfNeighbors(t *testing.T) {
+	ctx, dir := t.Context(), t.TempDir()
+	top := must(target.Open(ctx, target.Config{Location: dir}, target.Options{}))
+	for _, series := range []string{"own", "beside", "own/inside"} {
+		if err := WriteSafeguards(ctx, top, series, clusterapi.Safeguards{Voters: 1, Keyring: series}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	os.MkdirAll(filepath.Join(dir, "foreign"), 0o700)
+	os.WriteFile(filepath.Join(dir, "foreign", safeguardsFolder), nil, 0o600)
+	read := func(location, series string) (*clusterapi.Safeguards, error) {
+		c := target.Config{Location: location}
+		return ReadSafeguards(ctx, must(target.Open(ctx, c, target.Options{})), series, c, target.Options{}, func(err error) { t.Error(err) })
+	}
+	for location, series := range map[string]string{dir: "own", filepath.Join(dir, "own") + "/": ""} {
+		s := must(read(location, series))
+		if slices.Sort(s.OtherKeyrings); s.Keyring != "own" || !slices.Equal(s.OtherKeyrings, []string{"beside", "own/inside"}) {
+			t.Errorf("from %s: %+v", location, s)
+		}
+	}
+	if s, err := read(dir, "earlier-release"); s != nil || err != nil {
+		t.Errorf("without a file: %+v, %v", s, err)
+	}
+	for _, series := range []string{"beside", "own"} {
+		name := filepath.Join(dir, must(listSafeguards(ctx, top, series))[0])
+		os.WriteFile(name, []byte(`{"format":1,"safeguards":{"voters":1}}`), 0o600)
+		if _, err := read(dir, "own"); !errors.Is(err, ErrDamaged) {
+			t.Errorf("with damage in %s: %v", series, err)
+		}
+		os.Remove(name)
+	}
+}
