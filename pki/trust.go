@@ -45,7 +45,7 @@ type Certificates struct {
 	Certificates []CertificateInfo `json:"certificates"` // oldest first
 	// Incomplete is set if the list may be missing certificates because release 0.3.0 created a CA or changed the
 	// cluster tokens. That release doesn't record the certificates it issues, so they are listed only after their first
-	// use.
+	// use. The same holds for the certificates that are newer than the backup from which the cluster was restored.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 

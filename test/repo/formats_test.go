@@ -21,8 +21,10 @@ type format struct{ name, version, release, commit, pkg, constant, note string }
 // formats has the history that the constants don't show.
 var formats = []format{
 	{"`identity`, `state` and `peers`", "1", "0.1.0", "0cab7e0", "internal/storage/datadir", "", ""},
-	{"`state`", "2", "0.3.0", "fc3954c", "internal/storage/datadir", "maxFormat",
+	{"`state`", "2", "0.3.0", "fc3954c", "internal/storage/datadir", "",
 		"while a feature is required, and from a restore until the node is a member"},
+	{"`state`", "3", "0.7.0", "21ea7917", "internal/storage/datadir", "maxFormat",
+		"from a restore with the old cluster's policy until the node is a member"},
 	{"`repairs`", "1", "0.3.0", "68cd938", "internal/storage/datadir", "", "earlier releases ignore it"},
 	{"`state-hashes`", "1", "0.4.0", "2010a73d", "internal/node/statehash", "", "earlier releases ignore it"},
 	{"`state-hashes`", "2", "0.5.0", "e1105812", "internal/node/statehash", "", "0.4.0 finds no hash in it"},
@@ -69,6 +71,8 @@ var formats = []format{
 	{"backups on a target", "2", "0.4.0", "99587708", "server/internal/backup/archive", "quotaVersion", "only files with quotas"},
 	{"merged files on a target", "1", "0.4.0", "64251af0", "server/internal/backup/archive", "", "0.3.0 ignores them"},
 	{"catalog on a target", "1", "0.4.0", "64251af0", "server/internal/backup/archive", "catalogVersion", "0.3.0 ignores it"},
+	{"safeguards on a target", "1", "0.7.0", "21ea7917", "server/internal/backup/archive", "safeguardsVersion",
+		"0.6.0 ignores them"},
 	{"snapshot of `statemachine.InMemory`", "1", "0.1.0", "757751c9", "statemachine", "memoryMagic", ""},
 	{"commands and snapshots of `typed`", "1", "0.3.0", "37e417d", "typed", "format1", ""},
 	{"commands and snapshots of `typed`", "2", "0.4.0", "c5366b17", "typed", "format2",

@@ -91,6 +91,7 @@ type Node interface {
 	Ready(ctx context.Context) error
 	Status() *cluster.Status
 	Glance() cluster.Glance
+	Safeguards() cluster.Safeguards
 	ClusterTime(ctx context.Context) cluster.Time
 	Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)

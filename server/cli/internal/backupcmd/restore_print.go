@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/restore"
@@ -21,6 +22,7 @@ func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
 	} else {
 		cmdline.Field(w, "alarms", "none")
 	}
+	printSafeguards(w, r)
 	cmdline.Field(w, "backups", "%s, unless the new cluster's configuration sets them: run `muster backup set`", r.Backups)
 	cmdline.Field(w, "", "the earlier settings, such as --encrypt-to and --keep, are not restored")
 	if r.KeyRequired {
@@ -55,11 +57,28 @@ func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
   muster serve --join-only --cluster %s --seeds PEER-ADDRESS-OF-%s
 `, r.ClusterID, wording.ShellQuote(r.Cluster), strings.ToUpper(r.Name))
 	}
+	if r.Authority {
+		fmt.Fprintln(w, "\nThe old cluster had a cluster token: add --token-file FILE on every node.")
+		return
+	}
 	fmt.Fprint(w, `
 No TLS settings are restored. If the old cluster had a cluster token, add --token-file FILE
 on every node, or the data is served in plain text. Its clients then need new certificates.
 Without a token, nodes outside loopback that are not among the seeds need `+"`muster approve`"+`.
 `)
+}
+
+// printSafeguards prints whether the new cluster keeps the policy, the number of voters and the authority.
+func printSafeguards(w io.Writer, r *restore.Result) {
+	switch {
+	case r.Voters > 0:
+		cmdline.Field(w, "policy", "as in the old cluster, which had %s", event.Count(r.Voters, "voter"))
+	case r.Source != restore.KindEtcd:
+		cmdline.Field(w, "policy", "the default: the source lacks the old policy, number of voters and authority")
+	}
+	if r.Authority {
+		cmdline.Field(w, "authority", "kept if the nodes start with a token that is valid in the old cluster; their log says so")
+	}
 }
 
 // printRevisions prints the restored cluster's starting revision, and how it affects clients of the old cluster.

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
-const incompleteList = "Release 0.3.0 has kept no list. A certificate that it has issued is shown only once it has been used.\n" +
+const incompleteList = "A certificate from release 0.3.0, or newer than a restored backup, is shown only once it has been used.\n" +
 	"`muster cert revoke --all` ends those too."
 
 func certListCommand(p *cmdline.Process) *cobra.Command {
@@ -83,7 +83,7 @@ func certRevokeCommand(p *cmdline.Process) *cobra.Command {
 	}
 	all := cmd.Flags().Bool("all", false, "revoke all client certificates, even those that are not listed")
 	unlisted := cmd.Flags().Bool("unlisted", false,
-		"revoke SERIAL even if it is not listed, because release 0.3.0 has issued it")
+		"revoke SERIAL even if it is not listed, because it is from release 0.3.0 or newer than a restored backup")
 	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
 		switch {
 		case *all == (len(args) == 1):

@@ -45,6 +45,11 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	if err != nil {
 		return err
 	}
+	kept, err := archive.ReadSafeguards(ctx, b.Target, b.Series.Name, b.Config, target.Options{FS: j.fs}, b.Warn)
+	if err != nil {
+		return err
+	}
+	j.keep(kept)
 	if err := j.beforeWrite(); err != nil {
 		return err
 	}

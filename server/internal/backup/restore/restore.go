@@ -79,6 +79,10 @@ type Result struct {
 	// KeyRequired is set if the old cluster's backups were encrypted. The new cluster then takes no backups until an
 	// operator sets a public key, or explicitly chooses plain text.
 	KeyRequired bool `json:"key_required,omitempty"`
+	// Voters is the number of voters to which the new cluster grows. It is 0 if the source has no safeguards, so that the
+	// new cluster has the default policy. Authority is set if a cluster token of the old cluster restores its authority.
+	Voters    int  `json:"voters"`
+	Authority bool `json:"authority"`
 
 	FromBackups *archive.Extracted      `json:"-"` // set for [Backups]
 	FromMember  *snapshot.SalvageReport `json:"-"` // set for [Member]
@@ -105,6 +109,15 @@ type job struct {
 	required cluster.Features // by the restored store; set by prepare
 	origin   cluster.Origin   // prepare sets the revision
 	parent   string           // the series of [Backups]
+
+	safeguards cluster.Safeguards // see keep
+}
+
+// keep makes the new cluster keep the safeguards of the old one. s is nil if the source has none.
+func (j *job) keep(s *cluster.Safeguards) {
+	if s != nil {
+		j.safeguards, j.result.Voters, j.result.Authority = *s, s.Voters, s.Keyring != ""
+	}
 }
 
 // chooseRevisions sets the restore's revision bump, and whether the history is marked as compacted. defaultBump is the
@@ -169,6 +182,7 @@ func (j *job) prepare(files string) (index uint64, err error) {
 // [Source] must never change how it computes those two values.
 func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) (err error) {
 	node := muster.RestoreOptions{Name: j.opt.Name, Cluster: j.opt.Cluster, Seeds: j.opt.Seeds, Source: id, Origin: &j.origin}
+	node.Safeguards = &j.safeguards
 	j.result.Restoration, err = muster.RestoreWithFeatures(ctx, j.dir, node, func(files string) (uint64, cluster.Features, error) {
 		index, err := write(files)
 		return index, j.required, err

@@ -99,6 +99,7 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 // can't rely on the other members, because they may be about to stop too.
 func (s *backups) saveAtStop(ctx context.Context) {
 	defer s.storeLastCatalog(ctx)
+	defer s.saveSafeguardsAtStop(ctx)
 	st, end := s.current(), s.journal.State().End.Seq
 	if st.policy.maxLoss == 0 {
 		return
@@ -174,6 +175,11 @@ func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool)
 					return err
 				}
 				if until, err = lastKnownCurrent(ctx, v, r, until); err != nil {
+					return err
+				}
+			}
+			if now := s.Node.Safeguards(); r.lacks(now) {
+				if err := archive.WriteSafeguards(ctx, u.target, u.series, now); err != nil {
 					return err
 				}
 			}

@@ -16,6 +16,8 @@ const (
 	taskCatalog task = "catalog"
 	taskMerge   task = "merge"
 	taskExpire  task = "expire"
+
+	taskSafeguards task = "safeguards"
 )
 
 // String returns the words that complete the message "MEMBER can't …".
@@ -35,6 +37,7 @@ type taskNames struct {
 var tasks = []taskNames{
 	{taskOpen, "use the target", "use the target"},
 	{taskShip, "ship changes", "ship changes"},
+	{taskSafeguards, "store the policy and the authority", ""},
 	{taskFull, "take a full backup", "take a full backup"},
 	{taskVerify, "verify a backup", "verify a backup"},
 	{taskScrub, "check the files on the target", "check the files on the target"},
@@ -44,7 +47,7 @@ var tasks = []taskNames{
 }
 
 // writingTasks are the tasks whose failure makes the leader replace the uploader.
-var writingTasks = []task{taskOpen, taskShip, taskFull}
+var writingTasks = []task{taskOpen, taskShip, taskSafeguards, taskFull}
 
 // hasFailed reports whether the last attempt of a backup task has failed.
 func (r *backupRecord) hasFailed(t task) bool { return r.Failures[t] != failure{} }

@@ -24,6 +24,9 @@ func (u *uploader) takeFull(ctx context.Context) error {
 		return err
 	}
 	_ = u.target.Clean(ctx, u.series, leftoverAge) // interrupted uploads may fill the target
+	if err := u.storeSafeguards(ctx); err != nil { // no backup counts without them
+		return err
+	}
 	st := u.current()
 	file, reusable := u.findCurrentFull(ctx, st, now)
 	if reusable && st.NowJob.pending() { // otherwise a later scrub verifies the file

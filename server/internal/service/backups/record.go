@@ -111,6 +111,9 @@ type progress struct {
 	Writers map[string][]string       `json:"writers,omitempty"` // of the last catalogs, by the marker of their folder
 	Left    string                    `json:"left,omitempty"`    // why the cluster stopped using its previous series
 
+	// Safeguards is the lowest [cluster.Safeguards.Index] that may not be on the target. An older release may drop it.
+	Safeguards uint64 `json:"safeguards,omitempty"`
+
 	Inventory inventory        `json:"inventory"`
 	Damage    []damage         `json:"damage,omitempty"`
 	Failures  map[task]failure `json:"failed_tasks,omitempty"`

@@ -58,6 +58,7 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 			group.Go(func() { s.limitPending(ctx) })
 			group.Go(func() { s.trackHeld(ctx) })
 			group.Go(func() { s.saveWhileStuck(ctx) })
+			group.Go(func() { s.saveSafeguardsWhileStuck(ctx) })
 			if configured != nil {
 				// Apply this member's configuration first, because it may change the backup target or the encryption
 				// keys.

@@ -67,6 +67,7 @@ func (u *uploader) run(ctx context.Context) error {
 	if u.policy.maxLoss > 0 {
 		group.Go(func() { u.shipContinuously(ctx) })
 	}
+	group.Go(func() { u.keepSafeguards(ctx) })
 	group.Go(func() { u.maintain(ctx) })
 	group.Go(func() { u.watchMembers(ctx) })
 	u.takeFulls(ctx)
@@ -123,7 +124,7 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 		return u.update(ctx, func(e *edit) { delete(e.Failures, t) })
 	}
 	switch took := time.Since(began); {
-	case t == taskShip || t == taskOpen:
+	case t == taskShip || t == taskOpen || t == taskSafeguards:
 		retry.failed(minPause, max(u.policy.maxLoss/4, time.Second))
 	case errors.Is(err, archive.ErrDamaged): // each attempt leaves another damaged backup on the target
 		retry.failed(max(time.Second, took), max(u.policy.every, took))

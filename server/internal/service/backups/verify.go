@@ -162,6 +162,9 @@ func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 	var result string
 	m.rewriteCatalog = true // the stored catalog may be damaged
 	err := m.scrub(ctx, true)
+	if err == nil {
+		err = m.storeSafeguards(ctx)
+	}
 	scrubbed := err == nil
 	if scrubbed {
 		_, err = m.checkMembers(ctx, m.Node.Status().Members)
