@@ -38,7 +38,7 @@ func TestNativeSnapshotsRestoreAndConvert(t *testing.T) {
 		expectOutput(t, cmdline.ExitOK, "at revision 2", "snapshot save --format native "+dir+"stopped --data-dir "+dir+"n1")
 		expectOutput(t, cmdline.ExitOK, "at revision 2", "snapshot convert --format native "+dir+"etcd "+dir+"back")
 		want, _ := os.ReadFile(dir + "etcd")
-		for _, name := range []string{"plain", "packed.tgz", "back"} {
+		for _, name := range []string{"plain", "packed.tgz", "stopped", "back"} {
 			expectOutput(t, cmdline.ExitOK, "at revision 2", "snapshot convert --overwrite "+dir+name+" "+dir+"converted")
 			if got, err := os.ReadFile(dir + "converted"); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("the conversion of %s differs from the file that was saved in etcd's format: %v", name, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
@@ -82,6 +83,11 @@ func export(ctx context.Context, p *cmdline.Process, source *Source, result *exp
 			return err
 		}
 		note := snapshot.Note{Doubt: point.Missing, HadBackups: true, EncryptedBackups: point.Encrypted || endsEncrypted}
+		warn := func(err error) { cmdline.Printf(p.Err, "warning: %v\n", err) }
+		note.Safeguards, err = archive.ReadSafeguards(ctx, source.Target, source.Series.Name, source.Config, readOptions(p), warn)
+		if err != nil {
+			return err
+		}
 		result.Bytes, err = saveSnapshotFile(ctx, p, store, result.File, snapshot.Etcd, note)
 		return err
 	})

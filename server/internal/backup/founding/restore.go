@@ -136,13 +136,16 @@ func (f *founding) prepare(ctx context.Context, t target.Target, s *archive.Seri
 	if s, err = s.Complete(ctx, t); err != nil { // a restore must not depend on the catalog
 		return err
 	}
-	from := restore.Backups{Target: t, Series: s, Read: read}
+	from := restore.Backups{Target: t, Series: s, Read: read, Warn: func(err error) { f.Log.Warn(err.Error()) }}
 	r, err := restore.Run(ctx, from, dir, restore.Options{Name: self.Self.Name, Cluster: self.Cluster})
 	if err != nil {
 		return err
 	}
 	if len(r.Missing) > 0 {
 		return fmt.Errorf("the series %s is incomplete. Missing: %s", s.Name, strings.Join(r.Missing, "; "))
+	}
+	if r.Voters == 0 {
+		return fmt.Errorf("the series %s is incomplete: it lacks the cluster's policy and authority", s.Name)
 	}
 	// A restore can take long. If the old cluster has written meanwhile, it is alive.
 	all, err := archive.FindLineage(ctx, t, self.Cluster)

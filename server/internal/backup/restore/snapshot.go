@@ -39,6 +39,7 @@ func (o Opened) restore(ctx context.Context, j *job) error {
 	}
 	j.result.Source, file.NoHistory = KindSnapshot, j.result.MarkCompacted
 	j.result.Missing = append(j.result.Missing, file.Doubt...)
+	j.keep(file.Safeguards)
 	// All members that restore this snapshot must compute the same ID for the result. Build it from the snapshot's
 	// checksum and the restore options, because the resulting Pebble files differ from one restore to the next.
 	id := fmt.Sprintf("%x %d %t", file.Sum, j.result.BumpRevision, j.result.MarkCompacted)

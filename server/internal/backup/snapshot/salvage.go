@@ -68,6 +68,9 @@ func Salvage(ctx context.Context, dir, path string, opt SalvageOptions) (r Salva
 		}
 		r.Doubt = append(s.doubt(best.store), r.Missing()...)
 		save := SaveOptions{Format: opt.Format, Progress: opt.Progress, Note: Note{Doubt: r.Doubt}}
+		if kept := remains.Safeguards(); kept.Voters > 0 { // otherwise the membership is lost
+			save.Note.Safeguards = &kept
+		}
 		r.Bytes, err = SaveAs(ctx, best.store, path, cmp.Or(opt.Name, path), save)
 		return err
 	})
