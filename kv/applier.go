@@ -76,8 +76,11 @@ func (a *applier) attach(d *engine.Database) error {
 	if a.quotas.Quotas, err = readQuotas(d.DB); err != nil {
 		return err
 	}
+	if a.cached.founding, err = engine.ReadFounding(d.DB); err != nil {
+		return err
+	}
 	st := *d.State.Load()
-	st.Journal, st.Quotas = a.journal.State(), a.quotas.publish()
+	st.Journal, st.Quotas, st.Founding = a.journal.State(), a.quotas.publish(), a.cached.founding
 	st.Auth, st.Migration, a.cached.migration = a.cached.auth, migration, migration
 	d.State.Store(&st)
 	// Find the newest stored revision. During a migration from etcd, it can be above the store's current revision.
@@ -208,14 +211,20 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 		return nil, err
 	}
 	a.beginEntry(c.stamp)
-	if c.journal != nil {
+	switch {
+	case c.op == opBump:
+		return a.header(), a.bump(c.revisions)
+	case c.op == opJump:
+		return a.header(), a.jump(c.revisions)
+	case c.initialRetention:
+		a.recordInitialRetention()
+		return a.header(), nil
+	case a.cached.founding.JumpAbove != 0:
+		return nil, ErrJumpDue
+	case c.journal != nil:
 		return a.header(), a.journal.Apply(c.journal, a.baseRevision)
-	}
-	if c.step != nil {
+	case c.step != nil:
 		return &pb.ResponseHeader{}, a.migrate(c.step)
-	}
-	if c.op == opBump {
-		return a.header(), a.bump(c.bump)
 	}
 	if err := a.checkMigration(&c); err != nil {
 		return nil, err
@@ -311,23 +320,4 @@ func (a *applier) compact(r *pb.CompactionRequest) (*pb.CompactionResponse, erro
 		a.Compacted, a.entry.Compacted, a.entry.compaction = rev, rev, true
 	}
 	return &pb.CompactionResponse{Header: a.header()}, nil
-}
-
-// bump raises the revision after a recovery that may have lost writes, so that their revisions are not reused. It also
-// marks all history as compacted. During a migration from etcd it does nothing, because the lost writes are copied from
-// etcd again, with their original revisions.
-func (a *applier) bump(by int64) error {
-	if by <= 0 {
-		return ErrBadCommand
-	}
-	if a.cached.migration.ReadOnly() {
-		return nil
-	}
-	a.baseRevision += max(0, min(by, maxBumpedRevision-a.baseRevision))
-	a.Compacted = a.baseRevision
-	a.spansCalls = true // watches that are up to date must read from disk, where they notice the compaction
-	if a.journal.On {   // entries can't describe this change
-		a.journal.Restart(a.entry.Stamp, a.baseRevision)
-	}
-	return nil
 }

@@ -105,7 +105,7 @@ func (a *applier) commit(st *engine.State) error {
 		return fmt.Errorf("write revisions up to %d: %w", st.Current, err)
 	}
 	st.Auth, st.Migration, st.Journal = a.cached.auth, a.cached.migration, a.journal.State()
-	st.Quotas, st.KeyGrowth = a.quotas.publish(), a.keyGrowth
+	st.Quotas, st.KeyGrowth, st.Founding = a.quotas.publish(), a.keyGrowth, a.cached.founding
 	a.cacheUnshipped()
 	a.database.Publish(st)
 	a.cached.leases.publish()

@@ -43,6 +43,7 @@ const (
 	opQuotaCount      = 15 // followed by a mvcc.QuotaRecord; see addQuotaCount
 	opBump            = 16 // header: the number to add to the revision (8, BE); no request
 	opCompressed      = 17 // see compress.go
+	opJump            = 18 // header: the new revision (8, BE); no request
 )
 
 // requestTypes lists the type of request for each op.
@@ -99,7 +100,7 @@ func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) { return AppendCo
 
 // EncodeBump encodes a command that raises the revision by the given amount and marks all history as compacted, like
 // the option in [FoundingOptions]. The command bypasses permissions and alarms, so use it only for
-// muster.RecoverOptions.Command. EncodeBump returns nil if by is 0.
+// muster.RecoverOptions.Command. [JumpRevision] helps to choose the amount. EncodeBump returns nil if by is 0.
 func EncodeBump(by int64) ([]byte, error) {
 	if by < 0 || by > maxBumpedRevision/2 {
 		return nil, fmt.Errorf("can't bump the revision by %d: want a number from 0 to %d", by, maxBumpedRevision/2)
@@ -231,9 +232,11 @@ type command struct {
 	step      *migrationstate.Step // the request, if op is opMigration
 	journal   *journal.Command     // the request, if op is opJournal
 	quota     *mvcc.QuotaRecord    // the request, if op is opQuota or opQuotaCount
-	bump      int64                // the request, if op is opBump
+	revisions int64                // the header, if op is opBump or opJump
 	request   proto.Message        // the request, for all other ops
 	term, seq uint64               // of the leader that sent a lease command; 0: a client sent it
+
+	initialRetention bool // the command is initialRetentionCommand
 }
 
 // decodeCommand decodes the command of a log entry. It returns [ErrBadCommand] if the
@@ -250,12 +253,16 @@ func decodeCommand(e statemachine.Entry, alloc func(n int) []byte) (c command, e
 			return c, ErrBadCommand
 		}
 	}
+	c.initialRetention = string(b) == initialRetentionCommand
 	c.stamp, c.caller, c.op, b = stamp, caller, b[0], b[1:]
-	if c.op == opBump {
+	if c.initialRetention {
+		return c, nil
+	}
+	if c.op == opBump || c.op == opJump {
 		if len(b) != 8 {
 			return c, ErrBadCommand
 		}
-		c.bump = int64(binary.BigEndian.Uint64(b))
+		c.revisions = int64(binary.BigEndian.Uint64(b))
 		return c, nil
 	}
 	if c.op == opMigration {

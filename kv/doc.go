@@ -52,6 +52,7 @@
 //
 //   - The revision starts at 1. Every command that changes keys increases it by one;
 //     this is the main revision of its changes. The sub-revision numbers them from 0.
+//     After a restore or a recovery, the revision may jump; see [JumpRevision].
 //   - The state depends only on the applied commands. It does not depend on how they
 //     were divided into Apply calls, on which replies are needed, on time or on random
 //     numbers. Members can compare their state with [Store.Hash].

@@ -80,6 +80,11 @@ var (
 		"`muster migrate status` shows the progress")
 )
 
+// ErrJumpDue rejects a request to a restored cluster that has not raised its revision yet; see [Store.JumpDue]. The
+// request changed nothing.
+var ErrJumpDue = status.Error(codes.Unavailable, "muster: this cluster was restored, and has not raised its revision yet; "+
+	"`muster why` shows what it waits for")
+
 var (
 	// ErrBadCommand is the reply to a command that this package did not encode. The
 	// command changed nothing on any member.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -22,6 +23,10 @@ type FoundingOptions struct {
 	// cluster then end with the error "compacted", and the clients read everything
 	// again. The history is removed from the files.
 	MarkCompacted bool
+	// JumpAbove, if not 0, makes the new cluster begin with a jump of its revision, far above this one and above the
+	// snapshot's; see [Store.JumpDue]. Unlike BumpRevision, a jump is also safe if the snapshot was restored before.
+	// MarkCompacted then also covers the revisions that the jump skips. The cluster must require [FeatureJump].
+	JumpAbove int64
 	// KeepAlarms keeps the raised alarms, as etcd does. By default they are cleared.
 	KeepAlarms bool
 	// BackupRecord is the encoded state with which the new cluster's backup service starts. If it is empty, the
@@ -104,6 +109,8 @@ func prepareFounding(s *Store, d *engine.Database, opt FoundingOptions) (uint64,
 	switch {
 	case opt.BumpRevision < 0:
 		return 0, fmt.Errorf("can't bump the revision by %d: revisions never decrease", opt.BumpRevision)
+	case opt.JumpAbove < 0 || opt.JumpAbove > maxBumpedRevision:
+		return 0, fmt.Errorf("can't jump above revision %d: want a revision from 0 to %d", opt.JumpAbove, maxBumpedRevision)
 	case opt.BumpRevision > maxBumpedRevision-st.Current:
 		return 0, fmt.Errorf("can't bump revision %d by %d: too few revisions would be left for future writes; the maximum is %d",
 			st.Current, opt.BumpRevision, max(0, maxBumpedRevision-st.Current))
@@ -117,6 +124,14 @@ func prepareFounding(s *Store, d *engine.Database, opt FoundingOptions) (uint64,
 		return 0, err
 	}
 	deleted := [][]byte{leaseTermKey()}
+	if opt.JumpAbove == 0 {
+		deleted = append(deleted, engine.FoundingKey())
+	} else {
+		f := engine.Founding{JumpAbove: opt.JumpAbove, KeepHistory: !opt.MarkCompacted}
+		if err := d.DB.Set(engine.FoundingKey(), f.Encode(), pebble.NoSync); err != nil {
+			return 0, err
+		}
+	}
 	if !opt.KeepAlarms {
 		deleted = append(deleted, mvcc.AlarmsKey())
 	}

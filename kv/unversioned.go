@@ -35,6 +35,7 @@ type cachedState struct {
 	written   atomic.Int64           // see Store.Written
 	auth      *Auth                  // as the current command sees it; readers use the published state
 	migration *migrationstate.Record // likewise
+	founding  engine.Founding        // likewise
 	tokens    Tokens
 }
 

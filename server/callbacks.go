@@ -74,7 +74,7 @@ func (c *callbacks) addTo(cfg *muster.Config) {
 }
 
 // markNewCluster adds an event hook that records the defaults of a new cluster when the node founds one: the store
-// format, and for an empty cluster the initial history retention.
+// format, and the initial history retention.
 func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
 	next := node.OnEvent
 	node.OnEvent = func(e event.Event) {
@@ -82,8 +82,8 @@ func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
 		if founded && c.StoreFormat != 1 {
 			_ = maintenance.MarkNewFormat(fs, node.DataDir, f.Cluster) // the service says so if the cluster keeps format 1
 		}
-		if founded && !f.Restored && c.AutoCompaction.Initial {
-			if err := maintenance.MarkCompacting(fs, node.DataDir, f.Cluster); err != nil && node.Logger != nil {
+		if founded && c.AutoCompaction.Initial {
+			if err := maintenance.NoteInitialRetention(fs, node.DataDir, f.Cluster); err != nil && node.Logger != nil {
 				node.Logger.Warn("can't record the initial retention, so the cluster may keep all history", "err", err)
 			}
 		}

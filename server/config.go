@@ -228,9 +228,9 @@ type AutoCompaction struct {
 	// Revisions is the number of revisions that are kept. As in etcd, compaction runs
 	// every five minutes.
 	Revisions int64
-	// Initial limits auto-compaction to clusters that started out empty with this setting already in place. Older,
-	// restored, imported and migrated clusters keep their history. Use it to ship a default without affecting existing
-	// installations.
+	// Initial limits auto-compaction to clusters that were created with this setting already in place, whether they
+	// were founded empty, restored or imported. Older clusters keep their history. Use it to ship a default without
+	// affecting existing installations.
 	Initial bool
 }
 

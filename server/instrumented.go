@@ -40,6 +40,14 @@ func (n instrumentedNode) Why() []event.Reason {
 	return slices.Concat(own, n.services.Why())
 }
 
+// Ready is like [muster.Node.Ready], but after a restore it also waits for the jump of the revision.
+func (n instrumentedNode) Ready(ctx context.Context) error {
+	if err := n.member.Ready(ctx); err != nil {
+		return err
+	}
+	return n.services.AwaitJump(ctx)
+}
+
 // checkData returns an error if this member is known to hold wrong data, or to lack acknowledged writes.
 func (n instrumentedNode) checkData() error {
 	for _, r := range n.member.Why() {

@@ -17,7 +17,14 @@ type RestoreOptions struct {
 	Name, Cluster string // see muster.RestoreOptions
 	Seeds         string // see muster.RestoreOptions
 
-	// BumpRevision and MarkCompacted have the same meaning as in kv.FoundingOptions.
+	// By default the revision of the new cluster jumps above all that clients may have seen, and its history counts as
+	// compacted; see kv.JumpRevision. The import of a stopped etcd keeps the revisions, because it loses no writes.
+	//
+	// KeepRevisions keeps them for a snapshot file too, as etcdutl does. If the file lacks writes, clients that watch
+	// then miss changes without an error.
+	KeepRevisions bool
+	// BumpRevision, if not 0, is added to the revision in place of the jump. With it or with KeepRevisions, only
+	// MarkCompacted marks the history as compacted. See kv.FoundingOptions.
 	BumpRevision  int64
 	MarkCompacted bool
 
@@ -50,15 +57,13 @@ func (o RestoreOptions) finish(r restore.Result, err error) (muster.Restoration,
 // several members, stop them all and call Restore on each, listing every peer address in Seeds. The members serve only
 // if their data matches. Restore fails if dir holds a muster member that has already served clients.
 func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
-	options := restore.Options{
-		Name:          opt.Name,
-		Cluster:       opt.Cluster,
-		Seeds:         opt.Seeds,
-		BumpRevision:  &opt.BumpRevision,
-		MarkCompacted: &opt.MarkCompacted,
+	options := restore.Options{Name: opt.Name, Cluster: opt.Cluster, Seeds: opt.Seeds}
+	isEtcd := takeover.IsDirectory(file)
+	if opt.KeepRevisions || opt.BumpRevision != 0 || isEtcd {
+		options.BumpRevision, options.MarkCompacted = &opt.BumpRevision, &opt.MarkCompacted
 	}
 	log := slog.New(slog.DiscardHandler)
-	if takeover.IsDirectory(file) {
+	if isEtcd {
 		if takeover.HasServed(dir) {
 			return muster.Restoration{}, fmt.Errorf("%w: %s has a member that may have received writes", muster.ErrData, dir)
 		}

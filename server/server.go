@@ -176,6 +176,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc.Features = append(cluster.Features{
 		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, space.QuotaFeature, kv.FeatureFormat2,
 		backups.FeatureSeparate,
+		kv.FeatureJump,
 	}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	if !cfg.storesData() {

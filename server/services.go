@@ -24,6 +24,7 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 	}
 	s.largest = space.NewLargest(m, cfg.Limits.QuotaBytes, s.reserve)
 	return []service.Service{
+		maintenance.JumpService(m),
 		leases.Service(),
 		storeQuota.Service(m),
 		s.reserve.Service(),

@@ -129,6 +129,11 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 		err := fmt.Errorf("it has just started, and has applied the log up to index %d of %d", st.Applied, st.Committed)
 		add(obstacle{check: checkLinearizable, err: err, unexplained: true})
 	}
+	if s.store.JumpDue() && !st.ClusterID.IsZero() {
+		err := errors.New("the cluster was restored, and its leader has not committed the jump of the revision yet")
+		add(obstacle{check: checkSerializable, err: err})
+		add(obstacle{check: checkLinearizable, err: err, unexplained: st.Leader != 0})
+	}
 	if due := s.redirect.due.Load(); st.Applied < due {
 		err := fmt.Errorf("it has applied the log up to index %d, and another member had applied index %d more than %s ago",
 			st.Applied, due, event.Span(s.redirect.maxLag().Milliseconds()))

@@ -28,6 +28,7 @@ var OfFeature = map[string]string{
 	"muster/witness-token":            "0.5.0",
 	"store-format-2":                  "0.5.0",
 	"backup-separate-directories":     "0.7.0",
+	"revision-jump":                   "0.7.0",
 }
 
 // Oldest returns the oldest release of muster that can run a member which requires these features.

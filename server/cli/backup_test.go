@@ -363,8 +363,6 @@ func TestRestoreFromS3(t *testing.T) {
 	if o.decode(cmdline.ExitOK, again+" --data-dir "+t.TempDir(), &second); first.Revision != 2 || first.Backup != second.Backup {
 		t.Errorf("restored %+v, and then %+v", first, second)
 	}
-	s3.Write("a/restored/full/20991201T100000.104233017Z_r1000000009_731-9c1d52e07ab3f604.full", make([]byte, 200))
-	o.try(cmdline.ExitUsage, strings.Replace(again, "--bump-revision 1000000000", "--data-dir "+t.TempDir(), 1), "--bump-revision 2000000000")
 }
 
 func TestOfSeveralSeriesNoneIsGuessed(t *testing.T) {

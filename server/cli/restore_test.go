@@ -5,13 +5,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/cli/internal/backupcmd"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/restore"
 )
@@ -41,24 +42,49 @@ func TestEveryRestoreReportsRevisionsAndBackups(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		o, in := newRestoreInputs(t)
 		for _, c := range []struct {
-			command        string
-			kind           restore.Kind
-			revision, bump int64
+			command   string
+			kind      restore.Kind
+			revision  int64
+			continues string
 		}{
-			{"restore " + in.snapshot, restore.KindSnapshot, 2, 0},
-			{"snapshot restore " + in.snapshot, restore.KindSnapshot, 2, 0},
-			{"restore " + in.member, restore.KindMember, 2, 0},
-			{"restore " + in.etcd, restore.KindEtcd, 1, 0},
-			{"restore --from " + in.target, restore.KindBackups, 2, 1e9},
+			{"restore " + in.snapshot, restore.KindSnapshot, 2, "above all earlier revisions"},
+			{"snapshot restore " + in.snapshot, restore.KindSnapshot, 2, "from revision 2 with history"},
+			{"restore " + in.member, restore.KindMember, 2, "above all earlier revisions"},
+			{"restore " + in.etcd, restore.KindEtcd, 1, "from revision 1 with history"},
+			{"restore --from " + in.target, restore.KindBackups, 2, "above all earlier revisions"},
 		} {
-			o.try(cmdline.ExitOK, c.command+" --data-dir "+t.TempDir(),
-				fmt.Sprintf("from revision %d with", c.revision+c.bump), "muster backup set", "alarms")
+			o.try(cmdline.ExitOK, c.command+" --data-dir "+t.TempDir(), c.continues, "muster backup set", "alarms")
+			o.try(cmdline.ExitOK, c.command+" --bump-revision 0 --data-dir "+t.TempDir(), fmt.Sprintf("from revision %d with history", c.revision))
 			var r restore.Result
 			o.decode(cmdline.ExitOK, c.command+" --bump-revision 7 --data-dir "+t.TempDir(), &r)
-			if r.Source != c.kind || r.Revision != c.revision || r.StartRevision != c.revision+7 ||
-				r.MarkCompacted != (c.bump > 0) || r.Backups != "off" {
+			if r.Source != c.kind || r.Revision != c.revision || r.StartRevision != c.revision+7 || r.Jump ||
+				r.MarkCompacted == strings.HasPrefix(c.command, "snapshot") || r.Backups != "off" {
 				t.Errorf("%s: %+v", c.command, r)
 			}
+		}
+	})
+}
+
+// A watcher that has seen a revision of one restored cluster must not find it again in the next one.
+func TestEachRestoreBeginsAboveTheLast(t *testing.T) {
+	depth.NoRace(t)
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		_, in := newRestoreInputs(t)
+		seen := int64(2)
+		for _, source := range []string{in.snapshot, in.snapshot, "--from " + in.target, "--from " + in.target, in.member} {
+			time.Sleep(time.Second)
+			o, dir := backupUser{TB: t}, t.TempDir()
+			o.try(cmdline.ExitOK, "restore "+source+" --name a --data-dir "+dir)
+			var stop func()
+			o.endpoint, stop = alone(t, "a", dir)
+			o.try(cmdline.ExitFailed, fmt.Sprint("get /a --rev ", seen), "compacted")
+			revision, _ := strconv.ParseInt(o.find(`revision (\d+)`, o.try(cmdline.ExitOK, "put /a 1")), 10, 64)
+			if revision < seen+10_000 {
+				t.Errorf("after restore %s, a write has revision %d; clients have seen %d", source, revision, seen)
+			}
+			seen = revision
+			stop()
 		}
 	})
 }
@@ -137,24 +163,6 @@ func TestEveryReaderNamesEveryFormat(t *testing.T) {
 			if !strings.Contains(c.readBy, "print") && (!errors.Is(err, muster.ErrBadBackup) || !strings.Contains(err.Error(), c.says)) {
 				t.Errorf("RestoreFrom %s: %v, want %q", c.path, err, c.says)
 			}
-		}
-	})
-}
-
-func TestASecondRestoreSeesASeriesInsideTheOriginal(t *testing.T) {
-	t.Parallel()
-	bubble.Loopback(t, func(t testing.TB) {
-		o, in := newRestoreInputs(t)
-		var first backupcmd.BackupResult
-		o.decode(cmdline.ExitOK, "restore --name a --from "+in.target+" --data-dir "+t.TempDir(), &first)
-		original := filepath.Join(in.target, first.Series)
-		var stop func()
-		o.endpoint, stop = alone(t, "a", first.Dir)
-		o.try(cmdline.ExitOK, "backup set --to "+original)
-		o.try(cmdline.ExitOK, "backup now")
-		stop()
-		for _, from := range []string{original, in.target} {
-			o.try(cmdline.ExitOK, "restore --from "+from+" --data-dir "+t.TempDir(), "restored to the same state")
 		}
 	})
 }

@@ -285,25 +285,29 @@ func TestInspectLeavesNoIncompleteRecord(t *testing.T) {
 	})
 }
 
-// A restore must not delete history, even if the previous cluster in the directory was founded with a retention.
-func TestRestoreInPlaceEndsTheInitialRetention(t *testing.T) {
+// The initial retention belongs to the cluster, not to its directory.
+func TestInitialRetentionDependsOnTheImport(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		m := newEtcdMember(t, "a")
-		compacts := func() bool {
+		compacts := func(retention string) bool {
 			m.running = start(t, "serve", "--single", "--name", m.name, "--data-dir", m.dir, "--listen", m.client, "--peer-listen", m.peer,
-				"--initial-auto-compaction-retention=1h")
+				"--initial-auto-compaction-retention="+retention)
 			m.await("written", "put", "key", "value")
 			time.Sleep(time.Second)
 			m.stop()
 			return strings.Contains(m.running.stderr.String(), "so it compacts its history")
 		}
-		if !compacts() {
+		if !compacts("1h") {
 			t.Fatal("the new cluster keeps all history")
 		}
 		m.importInPlace(cmdline.ExitOK)
-		if compacts() {
-			t.Fatal("the restored cluster compacts")
+		if compacts("0") || compacts("1h") {
+			t.Fatal("a cluster that was imported without the setting compacts")
+		}
+		m.importInPlace(cmdline.ExitOK)
+		if !compacts("1h") {
+			t.Fatal("a cluster that was imported with the setting keeps all history")
 		}
 	})
 }

@@ -95,7 +95,7 @@ func TestSnapshotAndRestore(t *testing.T) {
 
 		addr, _ = alone(t, "r1", r1)
 		try(cmdline.ExitOK, `"value": "2"`, "get a --output json --endpoint "+addr)
-		try(cmdline.ExitOK, `"revision": 4`, "put b 1 --output json --endpoint "+addr)
+		try(cmdline.ExitFailed, "compacted", "get a --rev 4 --endpoint "+addr)
 	})
 }
 

@@ -63,7 +63,7 @@ func TestSnapshotUnderLoadThenRestore(t *testing.T) {
 	<-done
 
 	first := newMember(t, "r1")
-	if out, code := muster(t, "restore", file, "--name", first.Name, "--data-dir", first.Dir); code != 0 {
+	if out, code := muster(t, "restore", file, keepRevisions, "--name", first.Name, "--data-dir", first.Dir); code != 0 {
 		t.Fatalf("restore: %d\n%s", code, out)
 	}
 	all := []*member{first}

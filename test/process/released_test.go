@@ -68,7 +68,7 @@ func TestReleasedSnapshotFile(t *testing.T) {
 	t.Parallel()
 	for _, release := range releases() {
 		m := newMember(t, "n1")
-		if out, code := muster(t, "restore", filepath.Join(release, "store.snapshot"), "--data-dir", m.Dir, "--name", m.Name); code != 0 {
+		if out, code := muster(t, "restore", filepath.Join(release, "store.snapshot"), keepRevisions, "--data-dir", m.Dir, "--name", m.Name); code != 0 {
 			t.Fatalf("exit code %d: %s", code, out)
 		}
 		m.start()
@@ -83,8 +83,8 @@ func TestReleasedNativeSnapshotFile(t *testing.T) {
 		today, native := testproc.Muster(t), filepath.Join(release, "native.snapshot")
 		converted := filepath.Join(t.TempDir(), "converted")
 		runProgram(t, today, "snapshot", "convert", native, converted)
-		sameContent(t, restoreWith(t, today, converted), release)
-		m := restoreWith(t, today, native)
+		sameContent(t, restoreWith(t, today, converted, keepRevisions), release)
+		m := restoreWith(t, today, native, keepRevisions)
 		sameContent(t, m, release)
 		m.expectBlobFiles(true)
 	}

@@ -16,6 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
+// keepRevisions makes a restore keep the history. Without the jump, the last release can also run in the cluster.
+const keepRevisions = "--bump-revision=0"
+
 // snapshotsOf returns a snapshot file for each value, in which the key "day" has that value.
 func snapshotsOf(t *testing.T, values ...string) (files []string) {
 	t.Helper()
@@ -96,7 +99,7 @@ func TestRestoreOnEveryMachine(t *testing.T) {
 	t.Parallel()
 	files, ms := snapshotsOf(t, "monday", "tuesday"), founders(t, 3)
 	for _, m := range ms {
-		m.restore(files[0])
+		m.restore(files[0], keepRevisions)
 	}
 	for _, m := range ms[:2] {
 		m.start()
@@ -116,7 +119,7 @@ func TestRestoreOnEveryMachine(t *testing.T) {
 
 	// With the cluster's own snapshot, the node joins and gets the later writes.
 	put(t, dial(t, ms[1]), "day", "friday")
-	ms[0].restore(files[0])
+	ms[0].restore(files[0], keepRevisions)
 	ms[0].start()
 	serveOneHistory(t, "friday", ms...)
 	for _, m := range ms {
@@ -151,7 +154,7 @@ func TestRestoreOfDifferentData(t *testing.T) {
 		m.restore(files[0])
 		m.start()
 	}
-	for _, other := range [][]string{{files[1]}, {files[0], "--bump-revision=1000"}, {files[0], "--mark-compacted"}} {
+	for _, other := range [][]string{{files[1]}, {files[0], "--bump-revision=1000"}, {files[0], "--mark-compacted=false"}} {
 		ms[2].restore(other[0], other[1:]...)
 		ms[2].start()
 		for _, m := range ms {
@@ -170,7 +173,7 @@ func TestRestoreOnOneSeed(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
-	id := ms[0].restore(snapshotsOf(t, "monday")[0])
+	id := ms[0].restore(snapshotsOf(t, "monday")[0], keepRevisions)
 	ms[1].Program = testproc.LastRelease.Muster(t)
 	ms[1].start()
 	says(t, "seed_unreachable", ms[1])
@@ -197,23 +200,6 @@ func TestRestoreWithExpect(t *testing.T) {
 		}
 	}
 	serveOneHistory(t, "monday", ms...)
-}
-
-// A restore must not delete history, even if the new machines have a package's default retention.
-func TestRestoredClusterHasNoInitialRetention(t *testing.T) {
-	t.Parallel()
-	file, ms := snapshotsOf(t, "monday")[0], founders(t, 2)
-	for _, m := range ms {
-		m.restore(file)
-		m.Flags = append(m.Flags, "--initial-auto-compaction-retention=1h")
-		m.start()
-	}
-	serveOneHistory(t, "monday", ms...)
-	for _, m := range ms {
-		if marks, _ := filepath.Glob(filepath.Join(m.Dir, "compacts*")); len(marks) > 0 {
-			t.Errorf("%s compacts the restored history", m.Name)
-		}
-	}
 }
 
 // As in etcd, a member that was restored with --initial-cluster needs no such flag at its start.

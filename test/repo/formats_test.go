@@ -110,6 +110,7 @@ var requiredBy = map[string]string{
 	"backup-separate-directories":     "`muster backup set --separate-directories`, or `--backup-separate-directories`",
 	"prefix-quota":                    "the first `muster quota set`; a restore of data with quotas",
 	"store-format-2":                  "the first value of 512 bytes or more in a new cluster; `--store-format=2`; a restore of a native snapshot with blob files",
+	"revision-jump":                   "`muster restore` or `server.Restore`, unless they keep the revisions or add a given number",
 	"muster/token":                    "founding or joining with a cluster token; in a running cluster, the leader, once all members have the token",
 	"muster/certificate-revocation":   "the first revocation of a client certificate",
 	"muster/join-policy":              "the policy setting `join`",

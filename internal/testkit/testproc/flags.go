@@ -62,11 +62,11 @@ func (f *TLSFiles) etcdFlags(prefix string) []string {
 }
 
 // RestoreArgs returns the arguments that restore a snapshot file into the member's data directory. They are for
-// etcdutl if the member is of [KindEtcd], and otherwise for muster.
+// etcdutl if the member is of [KindEtcd], and otherwise for muster. Both keep the revisions.
 func (m *Member) RestoreArgs(file string) []string {
 	args := []string{"restore", file, "--name=" + m.Name, "--data-dir=" + m.Dir}
 	if m.Kind != KindEtcd {
-		return args
+		return append(args, "--bump-revision=0")
 	}
 	args = append(args, "--initial-cluster="+InitialCluster(m.Founders), "--initial-advertise-peer-urls="+m.PeerURL())
 	return append([]string{"snapshot"}, args...)

@@ -31,6 +31,7 @@ type State struct {
 	// These fields are not part of the encoding. They are set only in the in-memory State that readers see.
 	Auth      *auth.State
 	Migration *migrationstate.Record
+	Founding  Founding
 	Journal   journal.State
 	Quotas    mvcc.Quotas
 	KeyGrowth int64 // keys created minus keys deleted since the database was opened

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service/outage"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -83,7 +83,7 @@ func TestPromotionWipesNoMember(t *testing.T) {
 		}
 		w.repairNetwork()
 		w.checkServing()
-		if r := w.watchFrom("n6", 4); r.GetCompactRevision() != 3+archive.BumpUnit {
+		if r := w.watchFrom("n6", 4); r.GetCompactRevision() < 3+kv.MinJump {
 			w.t.Errorf("the watch got %v", r)
 		}
 
@@ -187,13 +187,14 @@ func TestPromotionAfterAMissedOneRaisesTheRevisionFurther(t *testing.T) {
 		w.stop(eastHosts + " n5 n6")
 		w.run("n4", "recover quorum --yes")
 		w.run("n4", "put west 1")
+		west := w.watchFrom("n4", 1).GetCompactRevision() + 1
 		w.block("n4", eastHosts)
 		w.start(eastHosts)
 		w.await(func() { time.Sleep(6 * time.Second) })
 		w.stop("n4")
 		w.run("n1", "recover quorum --yes")
 		w.awaitVoters(eastHosts)
-		if r := w.watchFrom("n1", 4+archive.BumpUnit); r.GetCompactRevision() != 2+2*archive.BumpUnit {
+		if r := w.watchFrom("n1", west+1); r.GetCompactRevision() < west+kv.MinJump/2 {
 			w.t.Errorf("a client of the west got %v", r)
 		}
 	})

@@ -61,7 +61,7 @@ func reformApart(w *world, how string) {
 	w.stop(three)
 	for _, hosts := range []string{"n2 n6 n7", "n1 n4 n5"} {
 		name, others, _ := strings.Cut(hosts, " ")
-		w.run(name, "recover force-new --yes --data-dir "+w.path(name))
+		w.run(name, "recover force-new --yes --bump-revision 0 --data-dir "+w.path(name)) // the history stays complete
 		w.start(name)
 		w.retry(name, "put only-"+name+" v")
 		w.join(others, seeds(name))

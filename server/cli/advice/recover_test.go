@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/kv"
 )
 
 const recoverQuorum = "muster recover quorum"
@@ -208,10 +208,8 @@ func TestWatchNoticesLostWrites(t *testing.T) {
 		"stopped": func(w *world) { w.followRecovery(w.run("n1", "recover quorum --yes --data-dir "+w.path("n1"))) },
 		"force-new": func(w *world) {
 			force := "recover force-new --yes --data-dir " + w.path("n1")
-			_, rest, _ := strings.Cut(w.run("n1", force), "repeat this command with ")
-			flag, _, _ := strings.Cut(rest, " before")
-			w.run("n1", force+" "+flag)
-			w.run("n1", force+" "+flag) // changes nothing
+			w.run("n1", force)
+			w.checkSays(w.run("n1", force), "nothing was changed")
 			w.start("n1")
 		},
 	} {
@@ -228,7 +226,7 @@ func TestWatchNoticesLostWrites(t *testing.T) {
 				w.rejoin("n2")
 				w.checkServing()
 				for _, at := range w.running() {
-					if r := w.watchFrom(at, 8); r.GetCompactRevision() != 2+archive.BumpUnit {
+					if r := w.watchFrom(at, 8); r.GetCompactRevision() < 2+kv.MinJump {
 						w.t.Errorf("the watch at %s got %v", at, r)
 					}
 				}
@@ -282,6 +280,20 @@ func TestRecoveryWithoutLossKeepsTheRevision(t *testing.T) {
 	})
 }
 
+// The only member has all writes, so clients keep their history.
+func TestForceNewOfTheOnlyMemberKeepsTheRevision(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.found("n1")
+		w.stop("n1")
+		w.run("n1", "recover force-new --yes --data-dir "+w.path("n1"))
+		w.start("n1")
+		w.ready("n1")
+		if r := w.watchFrom("n1", 1); len(r.GetEvents()) != 1 {
+			w.t.Errorf("the watch got %v", r)
+		}
+	})
+}
+
 // Each write of two voters is on both, but the disk of the survivor was put back. Only the lost voter could tell.
 func TestRecoveryFromAnOldCopyRaisesTheRevision(t *testing.T) {
 	inWorld(t, func(w *world) {
@@ -293,7 +305,7 @@ func TestRecoveryFromAnOldCopyRaisesTheRevision(t *testing.T) {
 		w.stop("n1 n2")
 		w.startOld("n1")
 		w.retry("n1", "recover quorum --yes")
-		if r := w.watchFrom("n1", 4); r.GetCompactRevision() != 2+archive.BumpUnit {
+		if r := w.watchFrom("n1", 4); r.GetCompactRevision() < 2+kv.MinJump {
 			w.t.Errorf("the watch got %v", r)
 		}
 	})

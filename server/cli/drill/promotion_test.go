@@ -21,7 +21,6 @@ import (
 	"github.com/musterhq/muster/internal/testkit/history"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
-	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service/outage"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -122,7 +121,7 @@ func (p *promotion) promote() error {
 		return err
 	}
 	if p.best = p.named(s.Best().Name); s.MayLoseWrites() {
-		p.bump = archive.BumpUnit
+		p.bump = kv.JumpRevision(s.Best().Revision+kv.MinJump, time.Now()) - s.Best().Revision
 	}
 	p.say("the operator promotes the %s from %s at revision %d", p.best.region(), p.best.Name, s.Best().Revision)
 	p.reformed.Store(true)

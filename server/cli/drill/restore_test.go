@@ -95,7 +95,8 @@ func (r *run) checkSnapshotFile() error {
 	return r.checkRestored(func(h *servertest.Host) (int64, error) {
 		info, err := snapshot.Describe(h.Context(), bytes.NewReader(file.Bytes()), snapshot.Options{})
 		if err == nil {
-			_, err = restore.Run(h.Context(), restore.Snapshot{File: file}, servertest.DataDir, restore.Options{Name: h.Name})
+			_, err = restore.Run(h.Context(), restore.Snapshot{File: file}, servertest.DataDir,
+				restore.Options{Name: h.Name, BumpRevision: new(int64)})
 		}
 		return info.Revision, err
 	})
@@ -232,7 +233,7 @@ func (e *episode) salvage(m *member) {
 		m.replaceDisk(nil)
 	}
 	m.restored()
-	opt := restore.Options{Name: m.Name, Cluster: m.Config.Node.Cluster}
+	opt := restore.Options{Name: m.Name, Cluster: m.Config.Node.Cluster, BumpRevision: new(int64)} // nothing is missing
 	if _, err := restore.Run(m.Context(), restore.Snapshot{File: bytes.NewReader(file)}, servertest.DataDir, opt); err != nil {
 		e.fail("restore: %v", err)
 	}

@@ -33,7 +33,7 @@ const (
 	AdminRequest            = 'v' // status, disk usage and plan; see package admin
 	BackupRequest           = 'b'
 	CertificateUseRequest   = 'u' // which certificates the member's clients use
-	CompactionRequest       = 'C' // fails unless the cluster was founded with an initial retention
+	CompactionRequest       = 'C' // fails unless the cluster was created with an initial retention
 	CredentialsRequest      = 'c'
 	FormatRequest           = 'f' // whether the operator has asked for store format 1
 	HashRequest             = 'h'
@@ -56,7 +56,7 @@ const (
 type Service struct {
 	// Run runs on every member until ctx ends.
 	Run func(ctx context.Context)
-	// Lead runs in each term in which this member leads; see [muster.Node.Lead].
+	// Lead runs in each term in which this member leads, after [Member.AwaitJump]; see [muster.Node.Lead].
 	Lead func(ctx context.Context, term uint64)
 	// Flush is called when the member stops in an orderly way, after the requests of clients have ended.
 	// The node still runs, but may have no quorum. Flush must return within a few seconds.
@@ -149,9 +149,29 @@ func (m *Member) Start(requests *muster.RequestMux) {
 			m.running.Go(func() { s.Run(m.Context) })
 		}
 		if s.Lead != nil {
-			m.running.Go(func() { _ = m.Node.Lead(m.Context, s.Lead) }) // it returns when the node stops
+			lead := func(ctx context.Context, term uint64) {
+				if m.AwaitJump(ctx) == nil {
+					s.Lead(ctx, term)
+				}
+			}
+			m.running.Go(func() { _ = m.Node.Lead(m.Context, lead) }) // it returns when the node stops
 		}
 	}
+}
+
+// AwaitJump waits until a restored cluster has raised its revision; see [kv.Store.JumpDue]. It returns an error if ctx
+// ends or the node stops first.
+func (m *Member) AwaitJump(ctx context.Context) error {
+	if !m.Store.JumpDue() {
+		return nil
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(m.Context, func() { cancel(muster.ErrStopped) })()
+	if !m.Changes.Await(ctx, wait.NoTimeout, func() bool { return !m.Store.JumpDue() }) {
+		return fmt.Errorf("%w: the restored cluster has not raised its revision yet", context.Cause(ctx))
+	}
+	return nil
 }
 
 // Flush calls the Flush function of each service.

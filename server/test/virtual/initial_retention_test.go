@@ -8,8 +8,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -72,6 +74,40 @@ func TestInitialRetentionSparesAnOlderCluster(t *testing.T) {
 		}
 		if compactsNewWrites(t, leadFromNewMember(t, c, founder)) {
 			t.Error("the members that have joined compact")
+		}
+	})
+}
+
+func TestInitialRetentionAppliesToARestoredClusterOnlyIfItHasTheSetting(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		file := saveWithFormat2(t, c, snapshot.Native)
+		for _, created := range []bool{true, false} {
+			h := c.AddFounders(1)[0]
+			if restoreFile(t, file, h); created {
+				initialRetention(h)
+			}
+			start(t, h)
+			initialRetention(h)
+			if start(t, restarted(h)); compactsNewWrites(t, h) != created {
+				t.Errorf("created with the setting: %t; compacts: %t", created, !created)
+			}
+			h.Kill()
+		}
+	})
+}
+
+// Releases before 0.7.0 have only a marker file. A member takes it over even if it lacks the setting at that time.
+func TestInitialRetentionIsTakenOverFromAMarkerFile(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, nil)[0]
+		files, marker := fsys.FromContext(h.Context()), servertest.DataDir+"/compacts-"+h.Server().Status().ClusterID.String()
+		check(t, fsys.WriteFile(files, marker, func(fsys.File) error { return nil }))
+		start(t, restarted(h))
+		time.Sleep(time.Second)
+		check(t, fsys.FromContext(h.Context()).Remove(marker))
+		initialRetention(h)
+		if start(t, restarted(h)); !compactsNewWrites(t, h) {
+			t.Error("the cluster keeps all history")
 		}
 	})
 }

@@ -83,8 +83,7 @@ func export(ctx context.Context, p *cmdline.Process, source *Source, result *exp
 			return err
 		}
 		note := snapshot.Note{Doubt: point.Missing, HadBackups: true, EncryptedBackups: point.Encrypted || endsEncrypted}
-		warn := func(err error) { cmdline.Printf(p.Err, "warning: %v\n", err) }
-		note.Safeguards, err = archive.ReadSafeguards(ctx, source.Target, source.Series.Name, source.Config, readOptions(p), warn)
+		note.Safeguards, err = archive.ReadSafeguards(ctx, source.Target, source.Series.Name, source.Config, readOptions(p), source.warn)
 		if err != nil {
 			return err
 		}

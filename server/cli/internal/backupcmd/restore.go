@@ -58,15 +58,14 @@ it moves the member's files to a subdirectory.
 If the source is known to lack data, the command restores the rest and exits with 8.
 
 The new cluster has a new ID, so members of the old cluster can't connect to it.
-Keys, their history, leases, users, roles, quotas and alarms are restored; backups record no
-alarms. The settings for backups are not restored.
+Keys, leases, users, roles, quotas and alarms are restored; backups record no alarms.
+The settings for backups are not restored.
 
-Clients that keep a copy of the data by watching, as Kubernetes does, may have seen
-newer revisions than the snapshot has. Use --bump-revision with a number that is
-larger than the number of writes since the snapshot, such as 1000000000, and
---mark-compacted, so that these clients read everything again. With --from, both are the
-default; --bump-revision 0 keeps the revisions and their history. A second restore from the
-same backups needs a higher --bump-revision, which the first one prints.
+Clients may have seen newer revisions than the source has. So when the new cluster starts,
+its revision jumps above them, to a number from the clock, and its history counts as
+compacted. Clients that watch, as Kubernetes does, then read everything again.
+The jump ` + cmdline.NoDowngrade("0.7.0") + `.
+--bump-revision 0 keeps the revisions and their history, and so does the import of a stopped etcd.
 
 DIR must have no files of muster. If a member with etcd's flags has used DIR, it is enough
 to remove DIR/member: the command then moves muster's files to a subdirectory.
@@ -87,7 +86,8 @@ func snapshotRestore(p *cmdline.Process, locate Locator) *cobra.Command {
 		Use:   "restore FILE",
 		Short: "Create a new cluster from a snapshot, with the flags and defaults of etcdutl",
 		Long: "Create a data directory from a snapshot. The command is `muster restore` with the defaults of\n" +
-			"`etcdutl snapshot restore`, whose command lines it accepts. `muster help restore` has the details.\n\n" + snapshotFileHelp,
+			"`etcdutl snapshot restore`, whose command lines it accepts. So it keeps the revisions, and clients\n" +
+			"that saw later ones may miss changes. `muster help restore` has the details.\n\n" + snapshotFileHelp,
 	}
 	addRestore(p, cmd, true).locate = locate
 	for name, text := range map[string]string{
@@ -128,8 +128,14 @@ func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool) *resto
 		"data directory to create (default: NAME.muster, or NAME.etcd if --initial-cluster lists several members)")
 	flags.StringVar(&c.opt.Name, "name", "", "name of the member (default: the host name)")
 	flags.StringVar(&c.opt.Cluster, "cluster", "muster", "name of the new cluster")
-	flags.Int64Var(&c.bump, "bump-revision", 0, "number to add to the revision of the store")
-	flags.BoolVar(&c.markCompacted, "mark-compacted", false, "mark all history as compacted, which ends the watches of old clients")
+	bumpUsage := "number to add to the revision of the store"
+	compactedUsage := "mark all history as compacted, which ends the watches of old clients"
+	if !likeEtcdutl {
+		bumpUsage += "; 0 keeps the revisions (default: jump above all that clients may have seen)"
+		compactedUsage += " (default: true if the revision is raised)"
+	}
+	flags.Int64Var(&c.bump, "bump-revision", 0, bumpUsage)
+	flags.BoolVar(&c.markCompacted, "mark-compacted", false, compactedUsage)
 	flags.StringVar(&c.initialCluster, "initial-cluster", "",
 		"all members as NAME=URL,... as for etcdutl; they are the seeds if the node is started without any")
 	addReadFlags(flags, &c.read)
@@ -172,10 +178,10 @@ func (c *restoreCall) parse() (err error) {
 	if c.bump < 0 {
 		return cmdline.Usagef("--bump-revision %d: revisions can't decrease", c.bump)
 	}
-	if c.flags.Changed("bump-revision") || c.flags.Changed("revision-bump") {
+	if c.likeEtcdutl || c.flags.Changed("bump-revision") || c.flags.Changed("revision-bump") {
 		opt.BumpRevision = &c.bump
 	}
-	if c.flags.Changed("mark-compacted") {
+	if c.likeEtcdutl || c.flags.Changed("mark-compacted") {
 		opt.MarkCompacted = &c.markCompacted
 	}
 	name, cluster, dir := opt.Name, c.token, c.dir

@@ -87,12 +87,16 @@ func printRevisions(w io.Writer, r *restore.Result) {
 	if r.MarkCompacted {
 		history = "without history"
 	}
-	if r.BumpRevision > 0 && r.MarkCompacted {
-		cmdline.Field(w, "continues", "from revision %d %s, so that clients read everything again", r.StartRevision, history)
-		cmdline.Field(w, "", "if clients use this cluster and you then restore again, add --bump-revision %d", r.NextBump)
-		return
+	switch {
+	case r.Jump && r.MarkCompacted:
+		cmdline.Field(w, "continues", "above all earlier revisions and without history, so that clients read everything again")
+	case r.Jump:
+		cmdline.Field(w, "continues", "above all earlier revisions with history; clients that watch may not notice lost writes")
+	case r.Source == restore.KindEtcd:
+		cmdline.Field(w, "continues", "from revision %d %s", r.StartRevision, history)
+	default:
+		cmdline.Field(w, "continues", "from revision %d %s; clients that saw later revisions may not notice",
+			r.StartRevision, history)
+		cmdline.Field(w, "", "to begin above all earlier revisions, use `muster restore` without --bump-revision")
 	}
-	cmdline.Field(w, "continues", "from revision %d %s; clients that saw later revisions may not notice",
-		r.StartRevision, history)
-	cmdline.Field(w, "", "if there are such clients, restore with --bump-revision %d --mark-compacted instead", r.NextBump)
 }

@@ -228,6 +228,8 @@ func (b *Source) ListAll(ctx context.Context) error {
 	return err
 }
 
+func (b *Source) warn(err error) { cmdline.Printf(b.Process.Err, "warning: %v\n", err) }
+
 // Close closes the backup storage, if it was opened.
 func (b *Source) Close() {
 	if b.Target != nil {

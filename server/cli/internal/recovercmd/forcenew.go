@@ -12,9 +12,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
@@ -23,7 +21,8 @@ func forceNewCommand(p *cmdline.Process) *cobra.Command {
 	var bump int64
 	var yes bool
 	var check *backupCheck
-	cmd := offlineCommand(p, &cobra.Command{
+	var cmd *cobra.Command
+	cmd = offlineCommand(p, &cobra.Command{
 		Use:   "force-new --data-dir DIR (--cluster NAME | --yes)",
 		Short: "Re-form the cluster from one stopped member; all other members are given up",
 		Long: `Re-form the cluster from the stopped member with this data directory, after the
@@ -32,8 +31,9 @@ and becomes the only voter. All other members are given up, even if they still
 work: writes that are not in this member's log are lost. ` + "`muster recover quorum`" + `
 compares the survivors first, and leaves less to do afterwards.
 
-The revisions of lost writes are used again, so a client that resumes a watch misses
-changes without an error. Unless this member has all writes, add --bump-revision.
+Unless the member was the only one and its log is intact, writes may be lost. The revision
+then jumps above all that clients may have seen, and the history counts as compacted, so
+that clients that watch read everything again.
 That ` + cmdline.NoDowngrade("0.5.0") + `.
 
 Make sure that no other member runs before this one is started: they could still
@@ -53,6 +53,11 @@ failure, run it again or start the member: both complete the change.
 		}
 		if opt.Cluster == "" && !yes {
 			return proposeForceNew(ctx, p, dir, program, check)
+		}
+		if !cmd.Flags().Changed("bump-revision") {
+			if bump, err = forceNewBump(ctx, dir, program, &opt); err != nil {
+				return err
+			}
 		}
 		var backups BackupReport
 		r, err := snapshot.Recover(ctx, dir, opt, func(member *muster.Inspection) (err error) {
@@ -79,22 +84,31 @@ failure, run it again or start the member: both complete the change.
 		"use this member although its disk was put back, or the cluster was re-formed from another one; that one is given up")
 	cmd.Flags().StringVar(&opt.Cluster, "cluster", "", "name of the cluster, to confirm the change and the directory")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the change without the name of the cluster")
-	cmd.Flags().Int64Var(&bump, "bump-revision", 0,
-		"number to add to the revision, which is also marked as compacted, so that clients that watch read everything again")
+	cmd.Flags().Int64Var(&bump, "bump-revision", 0, bumpUsage)
 	return cmd
 }
 
-// bumpCommand returns the command that adds bump to the revision, or nil for 0. It refuses a program whose state machine
-// doesn't know that command.
-func bumpCommand(bump int64, program filekind.Program) ([]byte, error) {
-	command, err := kv.EncodeBump(bump)
+// forceNewBump returns the default of --bump-revision for the member in dir, and completes opt accordingly.
+func forceNewBump(ctx context.Context, dir string, program filekind.Program, opt *muster.RecoverOptions) (bump int64, err error) {
+	r, err := muster.Inspect(dir)
 	if err != nil {
-		return nil, cmdline.Usagef("--bump-revision: %w", err)
+		return 0, snapshot.ExplainDirectory(ctx, dir, err)
 	}
-	if bump != 0 && program.IsForeign() {
-		return nil, cmdline.Usagef("nothing was changed: the directory is that of a program that embeds the library; drop --bump-revision")
+	refused := r.Unfit != "" && !(r.NeedsOutdated() && opt.Outdated)
+	alone := len(r.Members) == 1 && !r.Joint && r.MissedGenerations == 0
+	if refused || alone && !r.LogInDoubt && !r.NeedsOutdated() {
+		return 0, nil
 	}
-	return command, nil
+	missed := r.MissedGenerations
+	if r.NeedsOutdated() { // the cluster may have been re-formed from another member
+		missed = max(missed, 1)
+	}
+	opt.Revision = snapshot.CommittedRevision(ctx, &r)
+	if bump, err = defaultBump(dir, program, opt.Revision, missed); err != nil {
+		return 0, err
+	}
+	opt.Command, err = bumpCommand(bump, program)
+	return bump, err
 }
 
 // proposeForceNew shows what force-new would do, and how to confirm it.
@@ -114,40 +128,21 @@ func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, progra
 	return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+
 			"with the other survivors first. To confirm, add %s",
-			event.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r, program)))
+			event.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r)))
 }
 
 // forceNewFlags returns the flags that `muster recover force-new` needs to run on the member that r describes.
-func forceNewFlags(r *muster.Inspection, program filekind.Program) string {
+func forceNewFlags(r *muster.Inspection) string {
 	flags := "--cluster " + wording.ShellQuote(r.Cluster)
 	if r.NeedsOutdated() {
 		flags += " --outdated"
-	}
-	switch {
-	case program.IsForeign():
-	case r.NeedsOutdated(): // the cluster that is given up may have been bumped already
-		flags += fmt.Sprint(" --bump-revision ", 2*archive.BumpUnit)
-	case len(r.Members) > 1 || r.LogInDoubt:
-		flags += fmt.Sprint(" --bump-revision ", archive.BumpUnit*(1+r.MissedGenerations))
 	}
 	return flags
 }
 
 // forceNewLine returns the command line that rebuilds the cluster from the single member that r describes.
-func forceNewLine(r *muster.Inspection, program filekind.Program) string {
-	return fmt.Sprintf("muster recover force-new --data-dir %s %s", wording.ShellQuote(r.Dir), forceNewFlags(r, program))
-}
-
-// describeBump returns text that explains how lost writes affect clients if the revision is raised by bump.
-func describeBump(bump int64, program filekind.Program) string {
-	if program.IsForeign() {
-		return ""
-	}
-	if bump == 0 {
-		return "The revisions of lost writes are used again: restart clients that watch or cache keys.\n"
-	}
-	return fmt.Sprintf("The revision is raised by %d and marked as compacted: clients that watch read everything again.\n"+
-		"From then on, each member needs release 0.5.0 or later.\n", bump)
+func forceNewLine(r *muster.Inspection) string {
+	return fmt.Sprintf("muster recover force-new --data-dir %s %s", wording.ShellQuote(r.Dir), forceNewFlags(r))
 }
 
 // printJoin says how new nodes join the member with the given name and peer address.
@@ -195,12 +190,8 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *BackupReport,
 		}
 		cmdline.Printf(w, "If %s then doesn't start, keep all data directories, and %s\n", r.Name, save)
 	}
-	if bump > 0 {
+	if bump > 0 || !r.Before && (len(r.Lost) > 0 || r.LostEnd) {
 		fmt.Fprint(w, describeBump(bump, program))
-	} else if (len(r.Lost) > 0 || r.LostEnd) && !program.IsForeign() {
-		fmt.Fprint(w, describeBump(0, program))
-		cmdline.Printf(w, "To avoid that, repeat this command with --bump-revision %d before you start %s.\n",
-			archive.BumpUnit, r.Name)
 	}
 	if len(r.Lost) == 0 {
 		cmdline.Printf(w, "\nNext: start %s with the same flags as before.\n", r.Name)

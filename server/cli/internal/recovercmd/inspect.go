@@ -100,7 +100,7 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport, p
 	if r.BestCopy {
 		fmt.Fprintln(w,
 			"\nKeep this member, whatever the last terms of the others are: it holds acknowledged writes that they have lost.")
-		cmdline.Printf(w, "Run: %s\n", forceNewLine(r, program))
+		cmdline.Printf(w, "Run: %s\n", forceNewLine(r))
 		return
 	}
 	cmdline.Printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
@@ -123,7 +123,7 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport, p
 	if backups.Verdict == Newer {
 		condition += ", and you don't need the newer state in the backups"
 	}
-	command := forceNewLine(r, program)
+	command := forceNewLine(r)
 	if program.IsLibrary() && r.Unfit == "" { // unlike force-new, it lets the other members join again with their data
 		command = "muster recover quorum --data-dir " + wording.ShellQuote(r.Dir)
 	}

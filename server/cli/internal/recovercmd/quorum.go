@@ -14,12 +14,10 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service/outage"
 )
@@ -80,8 +78,7 @@ would see, except that it raises the revision of a kv.Store.
 	cmd.Flags().StringArrayVar(&c.dirs, "data-dir", nil, "data directory of a stopped survivor; may be repeated")
 	cmd.Flags().StringVar(&c.cluster, "cluster", "", "name of the cluster, to confirm the change")
 	cmd.Flags().BoolVar(&c.yes, "yes", false, "confirm the change without the name of the cluster")
-	cmd.Flags().Int64Var(&c.BumpRevision, "bump-revision", 0,
-		fmt.Sprintf("number to add to the revision; 0 keeps the history (default: %d if writes may be lost)", archive.BumpUnit))
+	cmd.Flags().Int64Var(&c.BumpRevision, "bump-revision", 0, bumpUsage)
 	cmd.Flags().StringSliceVar(&c.VoterZones, "voter-zones", nil,
 		"zones that vote afterwards, if the cluster has that setting (default: the region of the survivors)")
 	c.check = newBackupCheck(p, cmd.Flags())
@@ -104,12 +101,9 @@ func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []st
 	if best.Endpoint == "" {
 		best.Revision = snapshot.CommittedRevision(ctx, &best.Inspection)
 	}
-	if !bumpGiven && c.MayLoseWrites() && !best.Program.IsForeign() {
-		c.BumpRevision = archive.BumpUnit * int64(1+c.MissedGenerations()) // each of those may have raised the revision too
-		if best.Program == filekind.UnknownProgram {
-			return cmdline.WithHint(cmdline.Usagef("nothing was changed: %s doesn't record whether it is a server's", best.Dir),
-				fmt.Sprintf("For a server, add --bump-revision %d. For a program that embeds the library, add --bump-revision 0.",
-					c.BumpRevision))
+	if !bumpGiven && c.MayLoseWrites() {
+		if c.BumpRevision, err = defaultBump(best.Dir, best.Program, best.Revision, c.MissedGenerations()); err != nil {
+			return err
 		}
 	}
 	command, err := bumpCommand(c.BumpRevision, best.Program)
@@ -182,7 +176,7 @@ func (c *quorumCall) checkBest() error {
 	switch {
 	case best.NeedsOutdated():
 		return cmdline.WithHint(snapshot.UnfitError(&best.Inspection), fmt.Sprintf("%s\nTo use it all the same, stop it and run: %s",
-			without, forceNewLine(&best.Inspection, best.Program)))
+			without, forceNewLine(&best.Inspection)))
 	case best.Unfit != "":
 		return cmdline.WithHint(snapshot.UnfitError(&best.Inspection), without)
 	case best.MustStop:

@@ -224,7 +224,7 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 		"how much history to keep: a duration such as 30m or 7d (without a unit: hours) or a number of revisions; "+
 			"0 keeps everything until a client compacts it")
 	config.DurationVar(set, &f.initialRetention, "initial-auto-compaction-retention", 0,
-		"the default of --auto-compaction-retention, but only in a cluster that had this flag when it was founded empty")
+		"the default of --auto-compaction-retention, but only in a cluster that had this flag when it was founded, restored or imported")
 	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "",
 		"directory in which snapshots for clients are prepared; fastest with room for three times the data "+
 			"(default: inside the data directory)")

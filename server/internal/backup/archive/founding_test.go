@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/restore"
 )
@@ -42,6 +44,15 @@ func TestRestoresOfOneStateCanFoundAClusterTogether(t *testing.T) {
 	}
 	if slices.Sort(ids); len(slices.Compact(ids)) != 4 {
 		t.Errorf("different states have the same ID: %q", ids)
+	}
+}
+
+func TestRestoreOfAnEarlierMomentBeginsAboveTheWholeSeries(t *testing.T) {
+	to, all, want, _ := archive.SeriesWithTwoWays(t)
+	all.Fulls = append(all.Fulls, archive.File{Name: "lost", Full: true, Revision: 7e13, From: journal.Position{Seq: 1e6}, To: journal.Position{Seq: 1e6}})
+	r := mustRestore(t, restore.Backups{Target: to, Series: all, At: archive.Moment{Seq: want.Position.Seq}}, restore.Options{})
+	if !r.Jump || r.Revision != want.Revision || r.StartRevision != 7e13+kv.MinJump {
+		t.Errorf("got %+v", r)
 	}
 }
 

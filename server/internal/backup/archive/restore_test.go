@@ -56,7 +56,7 @@ func TestARestoredClusterCanBeBackedUpAndRestored(t *testing.T) {
 		old.ship()
 		image := t.TempDir()
 		must(Extract(t.Context(), old, old.series(), Moment{}, image, ReadOptions{}))
-		founding := kv.FoundingOptions{BumpRevision: old.series().Bump(), MarkCompacted: markCompacted}
+		founding := kv.FoundingOptions{BumpRevision: kv.JumpLimit / 2, MarkCompacted: markCompacted}
 
 		c := newCluster(t, newFolder(t), 2)
 		c.index, c.history = must(kv.PrepareFounding(vfs.Default, image, founding)), nil

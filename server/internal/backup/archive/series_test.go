@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
 )
@@ -139,40 +138,4 @@ func TestMembersThatShareATargetGetOneID(t *testing.T) {
 	wantError(t, err, "version 2", "newer release")
 	_, err = FindSeries(t.Context(), d)
 	wantError(t, err, name, "newer release")
-}
-
-func TestBumpRaisesTheOldestRevisionFarAboveTheNewest(t *testing.T) {
-	for _, tt := range []struct{ oldest, newest, want int64 }{
-		{1, 1, 1e9}, {1, 4e8, 1e9}, {1, 1e9 - 1, 2e9}, {5, 7e9, 8e9}, {1e12, 1e12 + 5, 1e9},
-	} {
-		s := Series{Fulls: []File{{Revision: tt.oldest}}, Changes: []File{{Revision: tt.newest}}}
-		if got := s.Bump(); got != tt.want {
-			t.Errorf("%+v: got %d", tt, got)
-		}
-	}
-}
-
-func TestOnlyASeriesWithBumpedRevisionsOvertakes(t *testing.T) {
-	series := func(revision int64, at time.Time) *Series {
-		return &Series{Fulls: []File{{Revision: revision, Time: at}}}
-	}
-	source := series(100, minute(0))
-	for _, tt := range []struct {
-		name  string
-		other *Series
-		bump  int64
-		want  bool
-	}{
-		{"the source itself", source, 1000, false},
-		{"after force-new", series(5000, minute(1)), 1e9, false},
-		{"restored to an earlier moment", series(1e9+5, minute(1)), 1e9, true},
-		{"restored to a later moment", series(1e9+500, minute(1)), 1e9, true},
-		{"restored once, and the bump is higher", series(1e9+500, minute(1)), 2e9, false},
-		{"restored twice", series(2e9+5, minute(1)), 2e9, true},
-		{"ended before the source began", series(1e9+500, minute(-1)), 1e9, false},
-	} {
-		if got := tt.other.Overtakes(source, tt.bump); got != tt.want {
-			t.Errorf("%s: got %t", tt.name, got)
-		}
-	}
 }

@@ -8,7 +8,6 @@ import (
 	"path"
 	"path/filepath"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
@@ -20,24 +19,21 @@ type Backups struct {
 	At     archive.Moment
 	Read   archive.ReadOptions // must have no Prefix
 
-	// Config is the configuration of Target. If it is set, the restore checks whether another cluster was restored from
-	// these backups before; see [EarlierRestoreError].
+	// Config is the configuration of Target. With it, the restore finds later revocations even if Target is the folder
+	// of the series. Warn is called for a folder that may have revocations, but may not be read. It must not be nil.
 	Config target.Config
-	// Warn receives non-fatal errors: an *EarlierRestoreError, or a failure to search for earlier restores. It is
-	// required if Config is set.
-	Warn func(error)
+	Warn   func(error)
 }
 
 var errMispredicted = errors.New("the restore has ended at another position than expected")
 
 func (b Backups) restore(ctx context.Context, j *job) error {
-	j.chooseRevisions(b.Series.Bump())
+	for f := range b.Series.All { // clients have seen these revisions, even if an earlier moment is restored
+		j.newest = max(j.newest, f.Revision)
+	}
 	b.Read.NoHistory = j.result.MarkCompacted
 	expected, err := archive.Predict(ctx, b.Target, b.Series, b.At, b.Read)
 	if err != nil {
-		return err
-	}
-	if err := b.checkNeighbors(ctx, j, expected); err != nil {
 		return err
 	}
 	// Also check whether the newest backups are encrypted, because the restored files may predate encryption.
@@ -58,9 +54,10 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	r.HadBackups, j.parent = true, cmp.Or(b.Series.ID(), path.Base(filepath.ToSlash(b.Target.String()))) // the target may be the series
 	for {
 		// All members that restore this state must compute the same ID for it, even if they read different backup
-		// files. So build the ID from the position in the store's history and from the restore options.
+		// files. So build the ID from the position in the store's history, the restore options and the series, whose
+		// name the store records.
 		at := expected.Position
-		id := fmt.Sprintf("position %d-%016x %d %t", at.Seq, at.Sum, r.BumpRevision, r.MarkCompacted)
+		id := fmt.Sprintf("position %d-%016x %s %s", at.Seq, at.Sum, j.revisionsID(), j.parent)
 		err := j.create(ctx, id, func(files string) (_ uint64, err error) {
 			if *got, err = archive.Extract(ctx, b.Target, b.Series, b.At, files, b.Read); err != nil {
 				return 0, err
@@ -72,13 +69,9 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 			r.Missing = got.Missing
 			return j.prepare(files)
 		})
-		switch {
-		case errors.Is(err, errMispredicted):
-			expected = got.Point
-		case errors.Is(err, muster.ErrData):
-			return b.explainOccupied(j, expected, err)
-		default:
+		if !errors.Is(err, errMispredicted) {
 			return err
 		}
+		expected = got.Point
 	}
 }

@@ -9,6 +9,7 @@ package restore
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/musterhq/muster"
@@ -43,9 +44,10 @@ const (
 type Options struct {
 	Name, Cluster, Seeds string // see muster.RestoreOptions
 
-	// BumpRevision and MarkCompacted are as in kv.FoundingOptions. If they are nil, a restore from [Backups] raises the
-	// revision and compacts. Other restores do neither, like etcdutl.
-	BumpRevision  *int64
+	// BumpRevision is added to the revision; 0 keeps the revisions. If it is nil, the new cluster begins with a jump of
+	// the revision instead (see kv.JumpRevision), unless the source is an [Etcd], which lacks no writes.
+	BumpRevision *int64
+	// MarkCompacted is as in kv.FoundingOptions. If it is nil, the history is compacted if the revision is raised.
 	MarkCompacted *bool
 
 	// BeforeWrite, if not nil, is called after the source has been checked, and before the node's files are written.
@@ -61,13 +63,13 @@ type Result struct {
 	// Missing describes the data that the source is known to lack. It is not nil.
 	Missing []string `json:"missing"`
 
-	Revision      int64 `json:"revision"` // of the state in the source
+	Revision int64 `json:"revision"` // of the state in the source
+	// Jump is set if the new cluster takes its first revision from the clock when it starts. BumpRevision and
+	// StartRevision are then lower bounds.
+	Jump          bool  `json:"jump"`
 	BumpRevision  int64 `json:"bump_revision"`
 	MarkCompacted bool  `json:"mark_compacted"`
 	StartRevision int64 `json:"start_revision"` // of the new cluster
-	// NextBump is the value of BumpRevision to use if this source is restored again after clients have used the new
-	// cluster.
-	NextBump int64 `json:"next_bump_revision"`
 
 	Alarms []string `json:"alarms"` // the kinds of alarms that are raised in the new cluster
 	// Backups is always "off": a restored cluster doesn't inherit the backup settings. If it did, a cluster that is
@@ -92,7 +94,7 @@ type Result struct {
 // called again; see [muster.RestoreFrom].
 func Run(ctx context.Context, from Source, dir string, opt Options) (Result, error) {
 	j := &job{dir: dir, opt: opt, fs: fsys.FromContext(ctx), result: Result{Backups: "off", Missing: []string{}}}
-	j.chooseRevisions(0)
+	j.chooseRevisions(from)
 	if err := from.restore(ctx, j); err != nil {
 		return Result{}, err
 	}
@@ -106,6 +108,7 @@ type job struct {
 	fs     fsys.FS
 	result Result
 
+	newest   int64            // the highest revision that the source knows of, if it may be later than the restored one
 	required cluster.Features // by the restored store; set by prepare
 	origin   cluster.Origin   // prepare sets the revision
 	parent   string           // the series of [Backups]
@@ -120,13 +123,21 @@ func (j *job) keep(s *cluster.Safeguards) {
 	}
 }
 
-// chooseRevisions sets the restore's revision bump, and whether the history is marked as compacted. defaultBump is the
-// source's default, which the options can override.
-func (j *job) chooseRevisions(defaultBump int64) {
+// chooseRevisions decides how the restore raises the revision, and whether it marks the history as compacted.
+func (j *job) chooseRevisions(from Source) {
 	r := &j.result
-	r.BumpRevision = valueOr(j.opt.BumpRevision, defaultBump)
-	r.MarkCompacted = valueOr(j.opt.MarkCompacted, defaultBump > 0 && r.BumpRevision > 0)
-	r.NextBump = r.BumpRevision + max(defaultBump, archive.BumpUnit)
+	_, lossless := from.(Etcd)
+	r.Jump, r.BumpRevision = j.opt.BumpRevision == nil && !lossless, valueOr(j.opt.BumpRevision, 0)
+	r.MarkCompacted = valueOr(j.opt.MarkCompacted, r.Jump || r.BumpRevision > 0)
+}
+
+// revisionsID returns the part of the ID for [job.create] that covers the choices of chooseRevisions. It omits
+// j.newest: one node may list more backups than another, and only the leader's value has an effect.
+func (j *job) revisionsID() string {
+	if r := &j.result; !r.Jump {
+		return fmt.Sprintf("%d %t", r.BumpRevision, r.MarkCompacted)
+	}
+	return fmt.Sprintf("jump %t", j.result.MarkCompacted)
 }
 
 func valueOr[T any](p *T, otherwise T) T {
@@ -149,6 +160,9 @@ func (j *job) prepare(files string) (index uint64, err error) {
 	r, fs := &j.result, storefs.For(j.fs)
 	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
 	opt.BackupRecord, j.required = backups.Restored{HadBackups: r.HadBackups, KeyRequired: r.KeyRequired, Parent: j.parent}.Record()
+	if r.Jump {
+		opt.JumpAbove, j.required = max(j.newest, 1), append(j.required, kv.FeatureJump)
+	}
 	image, err := snapshotv1.Open(fs, files, snapshotv1.Header{})
 	if err != nil {
 		return 0, err
@@ -163,6 +177,10 @@ func (j *job) prepare(files string) (index uint64, err error) {
 		r.StartRevision, _ = s.Revision()
 		r.Revision, r.Alarms = r.StartRevision-r.BumpRevision, []string{}
 		j.origin.Revision = r.Revision
+		if r.Jump {
+			r.StartRevision = max(r.Revision, j.newest) + kv.MinJump
+			r.BumpRevision = r.StartRevision - r.Revision
+		}
 		if len(s.Quotas()) > 0 {
 			j.required = append(j.required, space.QuotaFeature)
 		}

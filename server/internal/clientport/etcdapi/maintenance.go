@@ -51,6 +51,9 @@ func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.Sta
 			resp.Errors = append(resp.Errors, r.Text)
 		}
 	}
+	if s.cfg.Store.JumpDue() {
+		resp.Errors = append(resp.Errors, status.Convert(kv.ErrJumpDue).Message())
+	}
 	for _, a := range s.cfg.Store.Alarms() {
 		resp.Errors = append(resp.Errors, a.String())
 	}

@@ -75,6 +75,9 @@ func (s readmittedStream) RecvMsg(m any) error {
 func (s *Server) admit(ctx context.Context, method string, req any) error {
 	rule := route.OfRPC(method, req)
 	if rule.State == route.Predicted {
+		if err := s.awaitJump(ctx, rule.State); err != nil {
+			return err
+		}
 		return s.admitAhead(ctx, rule)
 	}
 	if err := s.awaitAuth(ctx); err != nil {
@@ -87,6 +90,9 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 	}
 	if err := s.catchUp(ctx, rule.State); err != nil {
 		return s.toGRPC(err)
+	}
+	if err := s.awaitJump(ctx, rule.State); err != nil {
+		return err
 	}
 	if rule.State <= route.SinceJoin && s.cfg.Store.Migration().Incomplete() {
 		return kv.ErrMigrationIncomplete
@@ -131,6 +137,9 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	}
 	if err := s.catchUp(ctx, required); err != nil {
 		return s.toGRPC(err)
+	}
+	if err := s.awaitJump(ctx, required); err != nil {
+		return err
 	}
 	name, _, basic := r.BasicAuth()
 	auth, err := s.usersForPassword(ctx, name)

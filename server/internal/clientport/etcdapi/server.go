@@ -56,6 +56,7 @@ type Store interface {
 	EachLeaseKey(ctx context.Context, id int64, visit func(key []byte) error) error
 	Auth() *kv.Auth
 	AuthOutlook(through uint64) kv.AuthOutlook
+	JumpDue() bool
 	Migration() *migrationstate.Record
 	Alarms() []*pb.AlarmMember
 	HashContent(ctx context.Context) (sum uint32, rev int64, err error)
@@ -324,13 +325,13 @@ func (s *Server) withClientDeadline(ctx context.Context) (context.Context, conte
 	return s.withRequestTimeout(ctx)
 }
 
-// fill completes a response header. It keeps a revision that is already set.
+// fill completes a response header. It keeps a revision that is already set, and reveals none before a jump.
 func (s *Server) fill(h *pb.ResponseHeader) {
 	st := s.cfg.Node.Glance()
 	h.ClusterId = st.ClusterID.Uint64()
 	h.MemberId = uint64(st.KnownAs())
 	h.RaftTerm = st.Term
-	if h.Revision == 0 {
+	if h.Revision == 0 && !s.cfg.Store.JumpDue() {
 		h.Revision, _ = s.cfg.Store.Revision()
 	}
 }

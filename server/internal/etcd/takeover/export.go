@@ -237,6 +237,10 @@ func stageDatabase(ctx context.Context, dir, staging string, opt ExportOptions) 
 			return refuse(errors.New("the alarm CORRUPT is raised, so this member's data may be wrong"),
 				"Start the cluster, and do what `muster why` says.")
 		}
+		if s.JumpDue() {
+			return refuse(errors.New("the restored cluster has not raised its revision yet, so etcd would reuse revisions"),
+				"Start the cluster once, and repeat the command.")
+		}
 		sum, revision, err = s.HashContent(ctx)
 		return err
 	}})

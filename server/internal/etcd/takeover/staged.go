@@ -35,9 +35,9 @@ The next start of muster 0.6.0 or later restores that snapshot.
 type staged struct {
 	Sum           string `json:"sum"` // SHA-256 of stagedSnapshot
 	Seeds         string `json:"seeds,omitempty"`
-	Alone         string `json:"alone,omitempty"` // see [Stage]
-	BumpRevision  *int64 `json:"bump_revision,omitempty"`
-	MarkCompacted *bool  `json:"mark_compacted,omitempty"`
+	Alone         string `json:"alone,omitempty"`         // see [Stage]
+	BumpRevision  int64  `json:"bump_revision,omitempty"` // as in etcdutl, there is no jump of the revision
+	MarkCompacted bool   `json:"mark_compacted,omitempty"`
 }
 
 // isStaged reports whether dir has files from [Stage] that no start has restored yet. They may be incomplete.
@@ -69,6 +69,7 @@ func CanStage(dir string) bool {
 // Stage creates the subdirectory "member" in dir, with a snapshot that [Prepare] restores. As after etcd's own etcdutl,
 // the node takes its name and the name of its cluster from its first start, so the result has no IDs. alone is the name
 // of the only member in etcdutl's --initial-cluster, or "". A node with that name ignores its configured seeds.
+// opt.BumpRevision must not be nil.
 func Stage(ctx context.Context, file *snapshot.File, dir string, opt restore.Options, alone string) (out restore.Result, err error) {
 	defer keepOwner(dir)()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -82,7 +83,7 @@ func Stage(ctx context.Context, file *snapshot.File, dir string, opt restore.Opt
 		}
 		settings, _ := json.Marshal(staged{
 			Sum: hex.EncodeToString(file.Sum), Seeds: opt.Seeds, Alone: alone,
-			BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted,
+			BumpRevision: out.BumpRevision, MarkCompacted: out.MarkCompacted,
 		})
 		err := cmp.Or(os.RemoveAll(trial), createStub(scratch, stagedStubText), etcddir.WriteFile(filepath.Join(scratch, stagedFile), settings))
 		if err != nil {
@@ -122,7 +123,7 @@ func (s Start) restoreStaged(ctx context.Context, r *memberRecord) error {
 	defer file.Close()
 	out, err := restore.Run(ctx, restore.Opened{File: file}, dir, restore.Options{
 		Name: s.Node.Name, Cluster: s.Node.Cluster, Seeds: settings.Seeds,
-		BumpRevision: settings.BumpRevision, MarkCompacted: settings.MarkCompacted,
+		BumpRevision: &settings.BumpRevision, MarkCompacted: &settings.MarkCompacted,
 		BeforeWrite: func() error {
 			// Fail early if the files are read-only. The snapshot would stay, and each start would move another node away.
 			if err := cmp.Or(writeText(s.path(placeholderFile), placeholderText), createStub(dir, stagedStubText)); err != nil {

@@ -68,7 +68,7 @@ func (w *world) start(names ...string) {
 			Node: m.Node, Store: store(m), CheckpointInterval: noteEvery,
 		})
 		ctx, cancel := context.WithCancel(w.ctx)
-		member := &service.Member{Context: ctx, Node: m.Node, Services: []service.Service{k.Service()}}
+		member := &service.Member{Context: ctx, Node: m.Node, Store: store(m), Services: []service.Service{k.Service()}}
 		member.Start(w.muxes[name])
 		w.stops[name] = func() { cancel(); member.Close() }
 		w.mu.Lock()

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
@@ -18,30 +18,47 @@ import (
 
 // CompactionService returns the auto-compaction service, which follows etcd's schedule. It retains history for the given period
 // or, if period is 0, for the given number of revisions. If both are 0, it compacts nothing. If initial is true, it
-// compacts only if the cluster opted in at creation (see [MarkCompacting]) and holds no migrated data.
+// compacts only if the cluster was created with such a setting; see [NoteInitialRetention].
 func CompactionService(m *service.Member, period time.Duration, revisions int64, initial bool) service.Service {
-	requests := map[byte]muster.RequestHandler{
-		service.CompactionRequest: func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return nil, checkMark(m) },
-	}
-	if period == 0 && revisions == 0 {
-		return service.Service{Requests: requests}
-	}
 	c := &compactor{period: period, revisions: revisions, node: m.Node, store: m.Store, timeout: m.RequestTimeout, log: m.Log}
-	c.initial = initial
 	c.avoidWrites = func() bool { return m.Node.Status().AvoidWrites }
-	s := c.service()
-	s.Requests, s.Run = requests, func(ctx context.Context) {
-		if !initial || awaitMark(ctx, m) {
-			c.sample(ctx)
+	var s service.Service
+	if period != 0 || revisions != 0 {
+		s = c.service()
+	}
+	created, sample := initialRetention{m}, s.Run
+	s.Requests = map[byte]muster.RequestHandler{service.CompactionRequest: created.answer}
+	s.Run = func(ctx context.Context) {
+		if sample != nil && initial {
+			if created.await(ctx, true) {
+				c.logInitial()
+				sample(ctx)
+			}
+			return
+		}
+		// Record the fact all the same, because the initial retention applies again if this member's own is removed.
+		var recording sync.WaitGroup
+		defer recording.Wait()
+		recording.Go(func() { created.await(ctx, false) })
+		if sample != nil {
+			sample(ctx)
 		}
 	}
 	return s
 }
 
+// logInitial logs that the initial retention applies.
+func (c *compactor) logInitial() {
+	if c.store.Migration().ReadOnly() {
+		c.log.Info("the cluster was created with an initial retention, which applies once the migration has finished")
+	} else {
+		c.log.Info("the cluster was created with an initial retention, so it compacts its history")
+	}
+}
+
 type compactor struct {
 	period    time.Duration
 	revisions int64
-	initial   bool // see Service
 
 	node  service.Proposer
 	store interface {
@@ -56,6 +73,7 @@ type compactor struct {
 	interval time.Duration // between two samples of the revision
 	cycle    time.Duration // between two compactions
 	due      chan due      // from sample to lead
+	paused   bool          // the log has said that a migration holds compactions up
 }
 
 // due is a scheduled compaction: a revision, and the earliest time at which to compact up to it.
@@ -121,9 +139,10 @@ func (c *compactor) compact(ctx context.Context, rev int64) bool {
 		return true
 	}
 	if c.store.Migration().ReadOnly() { // only etcd may compact, and the migration copies that
-		return false
-	}
-	if c.initial && c.store.Migration().Phase != "" { // the history is from an older cluster
+		if !c.paused {
+			c.log.Info("automatic compaction waits until the migration has finished")
+		}
+		c.paused = true
 		return false
 	}
 	if c.avoidWrites != nil && c.avoidWrites() {

@@ -146,13 +146,3 @@ func TestNoCompactionDuringMigration(t *testing.T) {
 		t.Errorf("proposed %s, want one compaction, after the migration", got)
 	}
 }
-
-// A default for new clusters must not delete the history that a migration has copied from an older one.
-func TestInitialRetentionSparesMigratedHistory(t *testing.T) {
-	for initial, want := range map[bool]int{false: 1, true: 0} {
-		got := running(t, compactor{period: time.Hour, initial: initial}, &keyspace{migration: migrationstate.Finished}, pass(time.Hour))
-		if len(got) != want {
-			t.Errorf("initial %v: proposed %v, want %d compactions", initial, got, want)
-		}
-	}
-}
