@@ -7,8 +7,6 @@ import (
 	"io"
 	"strings"
 	"time"
-
-	"github.com/minio/minio-go/v7"
 )
 
 // TestContent is the content of the test file for [Exercise].
@@ -40,7 +38,7 @@ func Exercise(ctx context.Context, t Target, name string, deadline time.Time) (w
 	if !ok {
 		return warnings, nil
 	}
-	if b.encryption != nil && !b.encrypts.Load() {
+	if b.encryptionUnconfirmed() {
 		warnings = append(warnings, "the server does not confirm server-side encryption, and may store the files as they are")
 	}
 	large := name + "-large"
@@ -69,18 +67,4 @@ func compareContent(ctx context.Context, t Target, name string, offset int64, wa
 		err = fmt.Errorf("target %s: %s differs from what was written", t, name)
 	}
 	return err
-}
-
-// tryAbort tests the operations that Clean needs, by listing multipart uploads, and starting and aborting one.
-func (b *bucket) tryAbort(ctx context.Context, key string) error {
-	if _, err := b.listUploads(ctx, key, ""); err != nil {
-		return err
-	}
-	return b.do(ctx, func(c *call) error {
-		id, err := c.client.NewMultipartUpload(c.ctx, b.name, key, minio.PutObjectOptions{ServerSideEncryption: b.encryption})
-		if err != nil {
-			return err
-		}
-		return ignoreDeleted(c.client.AbortMultipartUpload(c.ctx, b.name, key, id))
-	})
 }

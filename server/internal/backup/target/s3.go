@@ -199,3 +199,20 @@ func (b *bucket) listUploads(ctx context.Context, prefix, delimiter string) ([]m
 	}
 	return nil, errEndlessListing
 }
+
+// tryAbort tests the operations that Clean needs, by listing multipart uploads, and starting and aborting one.
+func (b *bucket) tryAbort(ctx context.Context, key string) error {
+	if _, err := b.listUploads(ctx, key, ""); err != nil {
+		return err
+	}
+	return b.do(ctx, func(c *call) error {
+		id, err := c.client.NewMultipartUpload(c.ctx, b.name, key, minio.PutObjectOptions{ServerSideEncryption: b.encryption})
+		if err != nil {
+			return err
+		}
+		return ignoreDeleted(c.client.AbortMultipartUpload(c.ctx, b.name, key, id))
+	})
+}
+
+// encryptionUnconfirmed reports whether b asks for server-side encryption, but no response has confirmed it.
+func (b *bucket) encryptionUnconfirmed() bool { return b.encryption != nil && !b.encrypts.Load() }
