@@ -26,6 +26,9 @@ type Backup struct {
 	S3Region string
 	// S3PathStyle puts the bucket in the path of requests, not in the host name.
 	S3PathStyle bool
+	// S3VirtualHosted puts the bucket in the host name, unless S3PathStyle is set. Without either, the bucket is in the
+	// host name for AWS, Google and Alibaba, and in the path for other servers.
+	S3VirtualHosted bool
 	// S3CAFile is a PEM file with the CA that signed the S3 server's certificate. It must exist on every member.
 	S3CAFile string
 	// S3SSE is the server-side encryption: "AES256" or "aws:kms". "none" clears it. Default: the bucket's setting.
@@ -71,7 +74,11 @@ type Backup struct {
 }
 
 func (b Backup) target() target.Config {
-	return target.Config{Location: b.To, Endpoint: b.S3Endpoint, Region: b.S3Region, PathStyle: b.S3PathStyle, CAFile: b.S3CAFile}
+	c := target.Config{Location: b.To, Endpoint: b.S3Endpoint, Region: b.S3Region, CAFile: b.S3CAFile}
+	if b.S3PathStyle || b.S3VirtualHosted {
+		c.PathStyle = target.PathStyleOf(b.S3PathStyle)
+	}
+	return c
 }
 
 // allowlist returns b.Allow in the form that the backup service takes. b must be valid.

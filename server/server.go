@@ -175,8 +175,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc.MaxCommandBytes, nc.MaxPendingBytes = cfg.commandBytes(), cfg.waitingBytes()
 	nc.Features = append(cluster.Features{
 		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, space.QuotaFeature, kv.FeatureFormat2,
-		backups.FeatureSeparate,
-		kv.FeatureJump,
+		backups.Feature3, kv.FeatureJump,
 	}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	if !cfg.storesData() {

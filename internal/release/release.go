@@ -27,7 +27,7 @@ var OfFeature = map[string]string{
 	"muster/voter-zones":              "0.5.0",
 	"muster/witness-token":            "0.5.0",
 	"store-format-2":                  "0.5.0",
-	"backup-separate-directories":     "0.7.0",
+	"backup-3":                        "0.7.0",
 	"revision-jump":                   "0.7.0",
 }
 

@@ -187,7 +187,7 @@ func TestBackupSetKeepsTheSettingsThatAreNotGiven(t *testing.T) {
 		})}
 		o.try(cmdline.ExitUsage, "backup set --every 1h", "--to is missing")
 		want := backups.Settings{
-			Config: target.Config{Location: "s3://bucket/p", Region: "north", PathStyle: true},
+			Config: target.Config{Location: "s3://bucket/p", Region: "north", PathStyle: target.BucketInPath},
 			Every:  "1h", Keep: "2d", MaxLoss: "10s", MaxPending: 1 << 20, Recipients: []string{public},
 		}
 		set := func(flags string, says ...string) {
@@ -198,8 +198,10 @@ func TestBackupSetKeepsTheSettingsThatAreNotGiven(t *testing.T) {
 		}
 		set("--to s3://bucket/p --s3-region north --s3-path-style --keep 2d --max-pending 1MiB --encrypt-to "+keys,
 			public, `warning: b\x1b can't write`)
-		want.MaxLoss, want.PathStyle = "off", false
-		set("--max-loss off --s3-path-style=false")
+		want.MaxLoss, want.PathStyle = "off", target.BucketInHost
+		set("--max-loss off --s3-path-style=false", "--s3-path-style=false")
+		want.PathStyle = 0
+		set("--s3-path-style=auto")
 		absolute, _ := filepath.Abs("relative")
 		want.Config = target.Config{Location: absolute}
 		set("--to relative", absolute)

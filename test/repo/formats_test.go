@@ -107,7 +107,7 @@ var requiredBy = map[string]string{
 	"migration-encrypted-credentials": "`muster migrate` with a password or a private key; the leader, for such a migration of an earlier release",
 	"backup":                          "the first `muster backup set`, or `--backup-to`",
 	"backup-2":                        "a hold, a grace period other than 24 hours, or server-side encryption; a restore of a cluster that had backups",
-	"backup-separate-directories":     "`muster backup set --separate-directories`, or `--backup-separate-directories`",
+	"backup-3":                        "backups in separate directories, or in S3 with `s3-path-style` set to false",
 	"prefix-quota":                    "the first `muster quota set`; a restore of data with quotas",
 	"store-format-2":                  "the first value of 512 bytes or more in a new cluster; `--store-format=2`; a restore of a native snapshot with blob files",
 	"revision-jump":                   "`muster restore` or `server.Restore`, unless they keep the revisions or add a given number",

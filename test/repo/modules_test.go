@@ -28,8 +28,8 @@ func TestLinkedModules(t *testing.T) {
 func TestOnlyBackupsLinkTheirClients(t *testing.T) {
 	t.Chdir(root)
 	importers := map[string]string{
-		"github.com/minio/minio-go": "server/internal/backup/target",
-		"filippo.io/age":            "server/internal/backup/archive",
+		"github.com/aws": "server/internal/backup/target",
+		"filippo.io/age": "server/internal/backup/archive",
 	}
 	args := []string{"list", "-deps"}
 	for _, p := range parseTree(t) {

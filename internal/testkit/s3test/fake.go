@@ -20,8 +20,9 @@ import (
 )
 
 // Fake is an S3 server in this process, with its objects in memory. It implements the requests that
-// backups use, with the bucket in the path. Like S3, it checks signatures, checksums and the sizes
-// of parts. Its faults don't affect the methods of [Server]. It is safe for concurrent use.
+// backups use, with the bucket in the path or in the host name. Like S3, it checks signatures,
+// checksums and the sizes of parts. Its faults don't affect the methods of [Server]. It is safe
+// for concurrent use.
 type Fake struct {
 	*Server
 	CAFile string // the authority of the server's certificate, if it uses TLS

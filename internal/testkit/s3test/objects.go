@@ -79,6 +79,9 @@ func readBody(r *http.Request) (*object, *failure) {
 // execute returns the result of a request, for writeResult. The caller holds f.mu.
 func (f *Fake) execute(r *http.Request, body *object) any {
 	bucket, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	if strings.HasPrefix(r.Host, Bucket+".") {
+		bucket, key = Bucket, strings.TrimPrefix(r.URL.Path, "/")
+	}
 	query := r.URL.Query()
 	switch {
 	case bucket != Bucket:

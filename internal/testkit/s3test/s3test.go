@@ -56,12 +56,13 @@ func (s *Server) Stop() { s.stop() }
 func (s *Server) Start() { s.start() }
 
 // Env returns the environment variables that point a process at this server. They also clear other AWS credential
-// settings, so that the developer's environment can't affect the test.
+// settings, so that the developer's environment can't affect the test. Requests for STS and for the metadata service of
+// EC2 go to this server too, so that no test reaches the real ones.
 func (s *Server) Env() []string {
 	env := []string{"AWS_ACCESS_KEY_ID=" + AccessKey, "AWS_SECRET_ACCESS_KEY=" + SecretKey, "AWS_ENDPOINT_URL_S3=" + s.Endpoint}
-	env = append(env, "AWS_CONFIG_FILE="+os.DevNull)
+	env = append(env, "AWS_CONFIG_FILE="+os.DevNull, "AWS_ENDPOINT_URL_STS="+s.Endpoint, "AWS_EC2_METADATA_SERVICE_ENDPOINT="+s.Endpoint)
 	for name := range strings.FieldsSeq(`SESSION_TOKEN PROFILE DEFAULT_PROFILE SHARED_CREDENTIALS_FILE REGION DEFAULT_REGION
-		CA_BUNDLE ENDPOINT_URL ENDPOINT_URL_STS WEB_IDENTITY_TOKEN_FILE ROLE_ARN EC2_METADATA_DISABLED EC2_METADATA_SERVICE_ENDPOINT
+		CA_BUNDLE ENDPOINT_URL WEB_IDENTITY_TOKEN_FILE ROLE_ARN ROLE_SESSION_NAME EC2_METADATA_DISABLED ACCESS_KEY SECRET_KEY
 		CONTAINER_CREDENTIALS_RELATIVE_URI CONTAINER_CREDENTIALS_FULL_URI
 		CONTAINER_AUTHORIZATION_TOKEN CONTAINER_AUTHORIZATION_TOKEN_FILE`) {
 		env = append(env, "AWS_"+name+"=")

@@ -49,8 +49,8 @@ func firstRelease(s backups.Settings) string {
 	switch {
 	case s.Location == "":
 		return ""
-	case s.Separate:
-		return "0.7.0" // for backups.FeatureSeparate
+	case s.Separate || s.IsVirtualHosted():
+		return "0.7.0" // for backups.Feature3
 	case s.SSE != "" || cmp.Or(s.Grace, backups.DefaultGrace) != backups.DefaultGrace:
 		return "0.4.0" // for backups.Feature2
 	}

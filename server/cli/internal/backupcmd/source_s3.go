@@ -1,6 +1,9 @@
 package backupcmd
 
 import (
+	"errors"
+	"strconv"
+
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/wording"
@@ -11,8 +14,28 @@ import (
 func addS3Flags(flags *pflag.FlagSet, c *target.Config) {
 	flags.StringVar(&c.Endpoint, "s3-endpoint", "", "URL of the S3 server (default: AWS_ENDPOINT_URL, or AWS)")
 	flags.StringVar(&c.Region, "s3-region", "", "region of the bucket (default: AWS_REGION, or what the server says)")
-	flags.BoolVar(&c.PathStyle, "s3-path-style", false, "put the bucket in the path of requests, not in the host name")
+	flags.VarPF(pathStyleFlag{&c.PathStyle}, "s3-path-style", "", "true puts the bucket in the path of requests, false in the "+
+		"host name (default, or auto: the host name for AWS, Google and Alibaba, otherwise the path)").NoOptDefVal = "true"
 	flags.StringVar(&c.CAFile, "s3-ca-file", "", "file with the certificates of the S3 server's authority")
+}
+
+// pathStyleFlag is a boolean flag for which false differs from the default.
+type pathStyleFlag struct{ style *target.PathStyle }
+
+func (pathStyleFlag) Type() string { return "bool" }
+
+func (f pathStyleFlag) String() string { return strconv.FormatBool(*f.style == target.BucketInPath) }
+
+func (f pathStyleFlag) Set(value string) error {
+	switch inPath, err := strconv.ParseBool(value); {
+	case value == "auto":
+		*f.style = 0
+	case err != nil:
+		return errors.New("want true, false or auto")
+	default:
+		*f.style = target.PathStyleOf(inPath)
+	}
+	return nil
 }
 
 // S3Arguments returns the flags for the S3 options of c, quoted for a shell.
@@ -22,8 +45,11 @@ func S3Arguments(c target.Config) (args []string) {
 			args = append(args, flag[0], wording.ShellQuote(flag[1]))
 		}
 	}
-	if c.PathStyle {
+	switch {
+	case c.PathStyle == target.BucketInPath:
 		args = append(args, "--s3-path-style")
+	case c.IsVirtualHosted():
+		args = append(args, "--s3-path-style=false")
 	}
 	return args
 }

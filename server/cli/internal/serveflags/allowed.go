@@ -11,7 +11,11 @@ func (f *Flags) AllowedTargets() (*target.Allowlist, error) {
 	if f.set.Changed("backup-allow") && len(b.Allow) == 0 {
 		return nil, wording.Errorf("{--backup-allow}: the list is empty")
 	}
-	list, err := target.ParseAllowlist(b.Allow, target.Config{Endpoint: b.S3Endpoint, Region: b.S3Region, CAFile: b.S3CAFile})
+	own := target.Config{Endpoint: b.S3Endpoint, Region: b.S3Region, CAFile: b.S3CAFile}
+	if f.virtualHosted() {
+		own.PathStyle = target.BucketInHost
+	}
+	list, err := target.ParseAllowlist(b.Allow, own)
 	if err != nil {
 		return nil, wording.Errorf("{--backup-allow}: %w", err)
 	}

@@ -50,12 +50,18 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 		"files with the private keys with which --backup-auto-restore decrypts the backups; separate several by commas")
 	set.StringVar(&c.S3Endpoint, "backup-s3-endpoint", "", "URL of the S3 server (default: from the environment, or AWS)")
 	set.StringVar(&c.S3Region, "backup-s3-region", "", "region of the bucket (default: from the environment or the S3 server)")
-	set.BoolVar(&c.S3PathStyle, "backup-s3-path-style", false, "put the bucket in the path of each URL, instead of in the host name")
+	set.BoolVar(&c.S3PathStyle, "backup-s3-path-style", false, "true puts the bucket in the path of requests, false in the "+
+		"host name (default: the host name for AWS, Google and Alibaba, otherwise the path); false "+cmdline.NoDowngrade("0.7.0"))
 	set.StringVar(&c.S3CAFile, "backup-s3-ca-file", "",
 		"file with the certificate (PEM) of a private authority that signs the certificate of the S3 server")
 	set.StringVar(&c.S3SSE, "backup-s3-sse", "", "server-side encryption: AES256 or aws:kms; only none ends it; "+
 		"using it "+cmdline.NoDowngrade("0.4.0"))
 	set.StringVar(&c.S3SSEKeyID, "backup-s3-sse-key-id", "", "KMS key for aws:kms, or none (default: the server's own key)")
+}
+
+// virtualHosted reports whether --backup-s3-path-style is explicitly false.
+func (f *Flags) virtualHosted() bool {
+	return f.set.Changed("backup-s3-path-style") && !f.server.Backup.S3PathStyle
 }
 
 // checkBackup returns an error if a backup flag is empty, or is given without --backup-to. Package server can't check

@@ -65,6 +65,7 @@ func TestBackupSettingsFromEverySource(t *testing.T) {
 	check(nil, nil, yaml, want)
 	check(nil, nil, "", server.Backup{})
 	check(nil, nil, "backup-to: /b\nbackup-separate-directories: true", server.Backup{To: "/b", SeparateDirectories: true})
+	check(nil, nil, "backup-to: s3://bucket\nbackup-s3-path-style: false", server.Backup{To: "s3://bucket", S3VirtualHosted: true})
 	check(nil, nil, "backup-to: /b\nbackup-max-pending: 2GiB", server.Backup{To: "/b", MaxPendingBytes: 2 << 30})
 	check([]string{"--backup-max-loss=2s"}, nil, "backup-to: /b\nbackup-max-loss: off", server.Backup{To: "/b", MaxLoss: 2 * time.Second})
 }

@@ -309,6 +309,7 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	n.Logger = log
 	cfg.HTTP.NoGateway = !f.gateway
 	cfg.TLS.NoClientAuth = f.set.Changed("tls-client-auth") && !cfg.TLS.ClientAuth
+	cfg.Backup.S3VirtualHosted = f.virtualHosted()
 	cfg.Audit.NoReads = !f.auditReads
 	switch { // package server takes zero for the default
 	case cfg.Limits.TxnOps < 1:

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/url"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -23,7 +24,7 @@ const AllowNone = "none"
 type Allowlist struct {
 	entries     []string // for messages
 	own         Config
-	profiles    profiles // as they were when the list was made
+	profile     profile // as it was when the list was made
 	directories []string
 	buckets     []allowedBucket
 }
@@ -62,7 +63,7 @@ func ParseAllowlist(entries []string, own Config) (*Allowlist, error) {
 		a.entries = append(a.entries, entry)
 	}
 	if len(a.buckets) > 0 {
-		a.profiles, _ = readProfiles(context.Background()) // Open reports the error
+		a.profile, _ = readProfile(context.Background()) // Open reports the error
 	}
 	return a, nil
 }
@@ -74,7 +75,7 @@ func AllowOnly(c Config, name string) *Allowlist {
 	if !c.IsDirectory() {
 		bucket, prefix, _ := c.bucketAndPrefix()
 		a.directories, a.buckets = nil, []allowedBucket{{"", bucket, prefix}}
-		a.profiles, _ = readProfiles(context.Background()) // Open reports the error
+		a.profile, _ = readProfile(context.Background()) // Open reports the error
 	}
 	return a
 }
@@ -131,6 +132,9 @@ func (a *Allowlist) CheckOnDisk(c Config) error {
 	return a.checkLinks(c.Directory())
 }
 
+// shortHostPattern matches an origin whose host name has no dot.
+var shortHostPattern = regexp.MustCompile(`//[^.\[]+$`)
+
 func (a *Allowlist) checkBucket(c Config) error {
 	name, prefix, _ := c.bucketAndPrefix() // the caller has checked c
 	server := a.origin(c.Endpoint)
@@ -150,6 +154,11 @@ func (a *Allowlist) checkBucket(c Config) error {
 		// with "s3" could therefore send the member's web identity token to another host.
 		return wording.Errorf("the region %s is not allowed: such a name must be the member's own "+
 			"{--backup-s3-region}", c.Region)
+	case c.PathStyle == BucketInHost && a.own.PathStyle != BucketInHost && shortHostPattern.MatchString(server) &&
+		!strings.Contains(server, "//localhost:"):
+		// A short host name may also be a top-level domain. With the bucket before it, it would name another host.
+		return wording.Errorf("the bucket can't be put before the short host name of %s, "+
+			"unless the member has {--backup-s3-path-style} set to false", server)
 	}
 	return nil
 }
@@ -174,17 +183,19 @@ func isSamePath(a, b string) bool {
 	return err == nil && a == b
 }
 
+var defaultPorts = map[string]string{"http": "80", "https": "443"}
+
 // origin returns the scheme, host and port to which the requests for an endpoint go, or "" if it is invalid.
 func (a *Allowlist) origin(endpoint string) string {
-	u, err := resolveEndpoint(endpoint, a.profiles)
+	u, err := resolveEndpoint(endpoint, a.profile)
 	if err != nil {
 		return ""
 	}
-	port := cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
+	port := cmp.Or(u.Port(), defaultPorts[u.Scheme])
 	return u.Scheme + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), port)
 }
 
 // resolveEndpoint parses endpoint or, if it is empty, the endpoint of the environment, of the profile or of AWS.
-func resolveEndpoint(endpoint string, all profiles) (*url.URL, error) {
-	return parseEndpoint(cmp.Or(endpoint, all.endpoint("s3"), "s3.amazonaws.com"))
+func resolveEndpoint(endpoint string, p profile) (*url.URL, error) {
+	return parseEndpoint(cmp.Or(endpoint, p.endpoint("s3"), "s3.amazonaws.com"))
 }

@@ -51,6 +51,24 @@ func TestAllowlistComparesWholeNames(t *testing.T) {
 	}
 }
 
+func TestBucketDoesNotMakeADomainOfAShortHostName(t *testing.T) {
+	for _, tt := range []struct {
+		own  Config
+		want bool
+	}{
+		{Config{Endpoint: "http://storage:9000"}, false},
+		{Config{Endpoint: "http://storage:9000", PathStyle: BucketInHost}, true},
+		{Config{Endpoint: "http://localhost:9000"}, true},
+		{Config{Endpoint: "s3.example"}, true},
+	} {
+		list, err := ParseAllowlist([]string{bucketURL}, tt.own)
+		check(t, err)
+		if err := list.Check(Config{Location: bucketURL, Endpoint: tt.own.Endpoint, PathStyle: BucketInHost}); (err == nil) != tt.want {
+			t.Errorf("%+v: %v", tt.own, err)
+		}
+	}
+}
+
 func TestWrongAllowlistIsRefused(t *testing.T) {
 	for _, list := range []string{"", "backups", "none,/a", "s3://bucket/*", "https://host", "https://id:secret@host/bucket", "s3://"} {
 		if _, err := ParseAllowlist(strings.Split(list, ","), Config{}); err == nil || strings.Contains(err.Error(), "secret") {

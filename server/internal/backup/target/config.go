@@ -1,6 +1,7 @@
 package target
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -14,13 +15,47 @@ import (
 
 // Config says where a backup target is. It holds no secrets, because it is replicated in the Raft log.
 type Config struct {
-	Location  string `json:"to"`                      // a directory, or s3://bucket/prefix
-	Endpoint  string `json:"s3_endpoint,omitempty"`   // URL of the server; default: the environment, or AWS
-	Region    string `json:"s3_region,omitempty"`     // default: the environment, or what the server says
-	PathStyle bool   `json:"s3_path_style,omitempty"` // the bucket is in the path, not in the host name
-	CAFile    string `json:"s3_ca_file,omitempty"`    // certificates of a private authority, in PEM
-	SSE       string `json:"s3_sse,omitempty"`        // server-side encryption: AES256 or aws:kms; default: the bucket's
-	SSEKeyID  string `json:"s3_sse_key_id,omitempty"` // the key for aws:kms; default: the account's
+	Location  string    `json:"to"`                      // a directory, or s3://bucket/prefix
+	Endpoint  string    `json:"s3_endpoint,omitempty"`   // URL of the server; default: the environment, or AWS
+	Region    string    `json:"s3_region,omitempty"`     // default: the environment, or what the server says
+	PathStyle PathStyle `json:"s3_path_style,omitempty"` // default: the profile's, or by the server
+	CAFile    string    `json:"s3_ca_file,omitempty"`    // certificates of a private authority, in PEM
+	SSE       string    `json:"s3_sse,omitempty"`        // server-side encryption: AES256 or aws:kms; default: the bucket's
+	SSEKeyID  string    `json:"s3_sse_key_id,omitempty"` // the key for aws:kms; default: the account's
+}
+
+// PathStyle says where the URL of a request names the bucket. In JSON it is true, false or absent. Releases up to 0.6.0
+// never stored false.
+type PathStyle int8
+
+const (
+	// BucketInPath is the path style: https://host/bucket/key.
+	BucketInPath PathStyle = 1 + iota
+	// BucketInHost is the virtual-hosted style: https://bucket.host/key. The path style is still used if the host is an
+	// IP address, or if the bucket's name is no valid host name. With HTTPS, that includes a name with a dot, which no
+	// wildcard certificate covers.
+	BucketInHost
+)
+
+// PathStyleOf returns the style for an explicit value of the setting s3-path-style.
+func PathStyleOf(inPath bool) PathStyle {
+	if inPath {
+		return BucketInPath
+	}
+	return BucketInHost
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (s PathStyle) MarshalJSON() ([]byte, error) { return json.Marshal(s == BucketInPath) }
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (s *PathStyle) UnmarshalJSON(data []byte) error {
+	var inPath *bool
+	err := json.Unmarshal(data, &inPath)
+	if err == nil && inPath != nil {
+		*s = PathStyleOf(*inPath)
+	}
+	return err
 }
 
 var (
@@ -48,6 +83,9 @@ func (c Config) scheme() string {
 
 // IsDirectory reports whether the target is a directory.
 func (c Config) IsDirectory() bool { return c.scheme() == "" || c.scheme() == "file" }
+
+// IsVirtualHosted reports whether the target is a bucket, and c asks for its name in the host name.
+func (c Config) IsVirtualHosted() bool { return c.PathStyle == BucketInHost && !c.IsDirectory() }
 
 // Directory returns the target's directory path, whether given as a path or as a file:// URL. It returns "" if the
 // location is not a valid directory.
@@ -123,7 +161,7 @@ func (c Config) checkDirectory() error {
 		return errors.New("the target is neither a directory nor s3://bucket/prefix")
 	case c.Location == "~" || strings.HasPrefix(c.Location, "~/"):
 		return fmt.Errorf("the target %s begins with ~, which only a shell expands: give the full path", c.Location)
-	case c != Config{Location: c.Location}:
+	case c != Config{Location: c.Location} && c != Config{Location: c.Location, PathStyle: BucketInHost}:
 		return fmt.Errorf("the target %s is a directory, but has settings for S3: write a bucket as s3://bucket/prefix",
 			c.Directory())
 	}

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"encoding/json"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -112,4 +113,21 @@ func FuzzConfig(f *testing.F) {
 			t.Fatalf("%q, %q are printed as %s, which is %q, %q, %v", name, prefix, printed.Location, n, p, err)
 		}
 	})
+}
+
+func TestPathStyleInJSON(t *testing.T) {
+	for text, want := range map[string]PathStyle{
+		`{"to":"/a"}`:                       0,
+		`{"to":"/a","s3_path_style":true}`:  BucketInPath,
+		`{"to":"/a","s3_path_style":false}`: BucketInHost,
+	} {
+		var c Config
+		check(t, json.Unmarshal([]byte(text), &c))
+		if again, _ := json.Marshal(c); c.PathStyle != want || string(again) != text {
+			t.Errorf("%s: got %+v, and then %s", text, c, again)
+		}
+		if err := c.Check(); (err != nil) != (want == BucketInPath) { // a template may say false for any target
+			t.Errorf("%s: %v", text, err)
+		}
+	}
 }

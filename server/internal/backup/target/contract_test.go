@@ -16,7 +16,6 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/minio/minio-go/v7"
 	"go.uber.org/goleak"
 	"golang.org/x/sync/errgroup"
 
@@ -26,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) {
 	ramdisk.Use()
-	minio.DefaultRetryUnit = time.Millisecond
+	retryPause = func(attempt int) time.Duration { return time.Millisecond << attempt }
 	goleak.VerifyTestMain(m)
 }
 

@@ -6,166 +6,225 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
+	"net/url"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 	"unicode"
 
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/aws/ratelimit"
+	awsretry "github.com/aws/aws-sdk-go-v2/aws/retry"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
+	"github.com/aws/aws-sdk-go-v2/service/sts"
+	"github.com/aws/smithy-go/logging"
 )
 
-const (
-	// fetchTimeout limits the time to obtain temporary credentials, whether from a server or from a helper program.
-	fetchTimeout = 20 * time.Second
-	// maxRoles limits the length of a chain of source_profile references in AWS's config files.
-	maxRoles = 8
-)
-
-// A fetchFunc returns credentials, as the providers of minio-go do.
-type fetchFunc func(*credentials.CredContext) (credentials.Value, error)
+// fetchTimeout limits the time to obtain temporary credentials, whether from a server or from a helper program.
+const fetchTimeout = 20 * time.Second
 
 // keys are the credentials with which requests are signed.
 type keys struct {
-	credentials.Value
-	origin string    // where they come from, for messages
-	fetch  fetchFunc // nil if the credentials are static
+	aws.Credentials
+	origin string // where they come from, for messages
 }
 
-// A keySource chooses where the credentials for S3 come from. minio-go sends every request for them: to STS, to SSO
-// and to the metadata services. This package reads the profiles and picks the source, because as of minio-go 7.4:
-//
-//   - Chain drops the errors of its providers. A broken source silently leads to another identity, or to none.
-//   - FileAWSCredentials ignores a profile's role_arn, region and endpoint_url. It can't read UTF-16, and its error
-//     for a malformed line quotes the line, which may hold a secret.
-//   - FileAWSCredentials runs a credential_process without a timeout, splits quoted arguments at spaces, and refuses a
-//     command that has no arguments.
-//   - Credentials fails when an early renewal fails, although the old keys are still valid.
-//
-// Package config of aws-sdk-go-v2 has the whole chain, but would add 14 modules and 80,000 lines to the build. By
-// default it also runs a credential_process with sh, which muster's container image lacks.
+// A keySource gets credentials from the chain of AWS's SDK, which finds, caches and renews them.
 type keySource struct {
 	transport *http.Transport
-	region    string   // for STS
-	cache     sync.Map // temporary *credentials.Credentials, by the content of the profiles
+	region    string // for STS
+	current   atomic.Pointer[chain]
 }
 
-// get returns the current credentials. It reads the files each time, so that a change takes effect at once.
+// A chain is the source of credentials that one content of the profile files selects.
+type chain struct {
+	files    profileFiles
+	provider aws.CredentialsProvider
+	origin   string
+	token    stscreds.IdentityTokenRetriever // nil without a web identity
+}
+
+// get returns the current credentials. It reads the files each time, so that a change takes effect at once. If the
+// source of the credentials is down or throttles requests, the error wraps [ErrUnavailable].
 func (s *keySource) get(ctx context.Context) (keys, error) {
-	k, all, err := s.find(ctx)
-	if err != nil || k.fetch == nil {
-		return k, err
+	c, err := s.chain(ctx)
+	if err != nil {
+		return keys{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	entry, _ := s.cache.LoadOrStore(fmt.Sprint(all), credentials.New(&renewing{fetch: k.fetch}))
-	cached, _ := entry.(*credentials.Credentials)
-	k.Value, err = cached.GetWithContext(&credentials.CredContext{Context: ctx, Client: &http.Client{Transport: s.transport}})
+	v, err := c.provider.Retrieve(ctx)
+	if err = cmp.Or(err, checkKeys(v)); err == nil {
+		return keys{v, c.origin}, nil
+	}
+	var token []byte // STS may quote it
+	if c.token != nil {
+		token, _ = c.token.GetIdentityToken()
+	}
+	reason := err
+	if attempt, ok := errors.AsType[*awshttp.ResponseError](err); ok {
+		reason = attempt.Err // without the long trail of the SDK's operations
+	}
+	text := "get S3 credentials from " + c.origin + ": " + sanitize(reason.Error(), string(token))
+	if ctx.Err() != nil || newRetryer().IsErrorRetryable(err) && isTransient(connectionError{err}) {
+		return keys{}, unavailable{reworded{text, err}}
+	}
+	s.current.Store(nil)            // the SDK would remember the failure after the cause is gone
+	return keys{}, errors.New(text) // must not wrap fs.ErrNotExist
+}
+
+// chain returns the source of the credentials, or an error if there is none. It sends no request.
+func (s *keySource) chain(ctx context.Context) (*chain, error) {
+	files, err := readProfileFiles(ctx)
+	if c := s.current.Load(); err == nil && c != nil && c.files == files {
+		return c, nil
+	}
+	p, profileErr := files.profile(ctx)
+	c := &chain{files: files, origin: "the environment"}
+	// The SDK doesn't trim the keys in the environment, and goes on to another identity if one of them is missing.
+	static := credentials.NewStaticCredentialsProvider(
+		env("AWS_ACCESS_KEY_ID"), env("AWS_SECRET_ACCESS_KEY"), env("AWS_SESSION_TOKEN"))
+	if static.Value.AccessKeyID+static.Value.SecretAccessKey != "" && p.CredentialSource != "Environment" {
+		c.provider, err = static, checkKeys(static.Value)
+	} else if err = cmp.Or(err, profileErr); err == nil {
+		err = s.load(ctx, c, p)
+	}
 	if err != nil {
-		return k, fmt.Errorf("get S3 credentials from %s: %s", k.origin, sanitize(cause(ctx, err).Error()))
+		return nil, fmt.Errorf("no S3 credentials: %s", err.Error())
 	}
-	return k, nil
+	s.current.Store(c)
+	return c, nil
 }
 
-// find searches for credentials in the same order as the AWS tools. It returns the first source it finds, or an error
-// if that source is broken. It makes no network requests, and selects a metadata service only if configured to.
-func (s *keySource) find(ctx context.Context) (keys, profiles, error) {
-	if env("AWS_ACCESS_KEY_ID") != "" || env("AWS_SECRET_ACCESS_KEY") != "" {
-		k, err := staticKeys("the environment", env, strings.ToUpper)
-		if name := profileName(); err == nil && name != "default" {
-			if all, _ := readProfiles(ctx); all[name].get("credential_source") == "Environment" {
-				k, err = s.fromProfile(all, name, 0)
-				return k, all, err
-			}
+// load sets the provider of c to the one that the SDK selects.
+func (s *keySource) load(ctx context.Context, c *chain, p profile) error {
+	// STS is never at the target's endpoint. That is a setting of the cluster, and only this machine's own settings may
+	// decide where its credentials are sent.
+	var endpoint *string
+	if address := p.endpoint("sts"); address != "" {
+		u, err := parseEndpoint(address)
+		if err != nil {
+			return fmt.Errorf("AWS_ENDPOINT_URL_STS, AWS_ENDPOINT_URL or the profile's endpoint_url: %w", err)
 		}
-		return k, nil, err
+		endpoint = new(u.String())
 	}
-	all, err := readProfiles(ctx)
-	if file := env("AWS_WEB_IDENTITY_TOKEN_FILE"); file != "" {
-		k, err := s.webIdentity(all, file, env("AWS_ROLE_ARN"))
-		return k, all, err
+	adjust := func(client *sts.Client) *sts.Client {
+		o := client.Options()
+		o.BaseEndpoint, o.Credentials = endpoint, p.withoutShell(o.Credentials) // the chain ignores AWS_ENDPOINT_URL
+		return sts.New(o)
 	}
+	session, name := cmp.Or(env("AWS_ROLE_SESSION_NAME"), "muster"), p.Profile
+	c.origin = fmt.Sprintf("profile [%s] of %s or %s", profileName(), c.files[1].path, c.files[0].path)
+	if env("AWS_WEB_IDENTITY_TOKEN_FILE") != "" {
+		name, c.origin = "", "the web identity" // a profile that is named here would come first
+	} else if name == "" && (profileName() != "default" || env("AWS_SHARED_CREDENTIALS_FILE") != "") {
+		return errors.New("found no " + c.origin)
+	}
+	var cfg aws.Config
+	err := c.files.load(func(paths []string) (err error) {
+		cfg, err = config.LoadDefaultConfig(ctx,
+			config.WithSharedConfigFiles(paths),
+			config.WithSharedCredentialsFiles(paths),
+			config.WithSharedConfigProfile(name),
+			config.WithRegion(s.region),
+			config.WithHTTPClient(s.httpClient()),
+			config.WithRetryer(newRetryer),
+			config.WithLogger(logging.Nop{}),
+			config.WithDefaultsMode(aws.DefaultsModeLegacy), // the mode auto asks the metadata service
+			config.WithAssumeRoleCredentialOptions(func(o *stscreds.AssumeRoleOptions) {
+				if client, ok := o.Client.(*sts.Client); ok {
+					o.Client, o.RoleSessionName = adjust(client), cmp.Or(o.RoleSessionName, session)
+				}
+			}),
+			config.WithWebIdentityRoleCredentialOptions(func(o *stscreds.WebIdentityRoleOptions) {
+				if client, ok := o.Client.(*sts.Client); ok {
+					o.Client, o.RoleSessionName = adjust(client), cmp.Or(o.RoleSessionName, session)
+					c.token = tokenFile{o.TokenRetriever}
+					o.TokenRetriever = c.token
+				} else {
+					o.RoleARN = "optional" // only for the SDK's check of the options: MinIO's STS needs no role
+				}
+			}))
+		return err
+	})
 	if err != nil {
-		return keys{}, nil, err
+		return err
 	}
-	k, err := s.fromProfile(all, profileName(), 0)
-	misnamed := all.selected().values == nil && (profileName() != "default" || env("AWS_SHARED_CREDENTIALS_FILE") != "")
+	c.provider = p.withoutShell(cfg.Credentials)
+
+	// The chain ends with the metadata service of EC2, which muster uses only on request.
+	var sources []aws.CredentialSource
+	if provider, ok := cfg.Credentials.(aws.CredentialProviderSource); ok {
+		sources = provider.ProviderSources()
+	}
 	switch {
-	case !errors.Is(err, errNoKeys) || misnamed:
-		return k, all, err
-	case inContainer() || strings.EqualFold(env("AWS_EC2_METADATA_DISABLED"), "false"):
-		return metadataKeys(), nil, nil
+	case len(sources) == 0 || sources[0] != aws.CredentialSourceIMDS && sources[0] != aws.CredentialSourceHTTP:
+	case p.RoleARN != "":
+		return fmt.Errorf("the role_arn in %s needs a source_profile or a credential_source", c.origin)
+	case sources[0] == aws.CredentialSourceHTTP:
+		c.origin = "the role of the container"
+	case strings.EqualFold(env("AWS_EC2_METADATA_DISABLED"), "false"):
+		c.origin = "the role of the instance"
+	default:
+		return fmt.Errorf("there are none in the environment, or in %s. Set AWS_ACCESS_KEY_ID and "+
+			"AWS_SECRET_ACCESS_KEY, or AWS_PROFILE, or AWS_EC2_METADATA_DISABLED=false for the role of an EC2 instance", c.origin)
 	}
-	return k, nil, fmt.Errorf("%w. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE, "+
-		"or AWS_EC2_METADATA_DISABLED=false for the role of an EC2 instance", err)
+	return nil
 }
 
-var errNoKeys = errors.New("no S3 credentials")
-
-// fromProfile returns the credentials of an AWS profile. A profile may get its credentials from another one through
-// source_profile; depth is the number of such references that were followed so far.
-func (s *keySource) fromProfile(all profiles, name string, depth int) (keys, error) {
-	p := all[name]
-	static := p.get("aws_access_key_id") != "" || p.get("aws_secret_access_key") != ""
-	switch {
-	case p.values == nil:
-		return keys{}, fmt.Errorf("%w: found no profile [%s] in %s", errNoKeys, name, strings.Join(profileFiles(), " or "))
-	case p.err != nil:
-		return keys{}, p.err
-	case p.get("web_identity_token_file") != "":
-		return s.webIdentity(all, p.get("web_identity_token_file"), p.get("role_arn"))
-	case p.get("role_arn") != "" && (!static || depth == 0 && p.get("source_profile")+p.get("credential_source") != ""):
-		return s.assumeRole(all, p, depth)
-	case static:
-		return staticKeys(p.origin, p.get, strings.ToLower)
-	case p.get("credential_process") != "":
-		return keys{origin: "the credential_process in " + p.origin, fetch: runProcess(p.values["credential_process"])}, nil
-	case p.get("sso_session") != "" || p.get("sso_start_url") != "":
-		return keys{origin: p.origin, fetch: (&credentials.FileAWSCredentials{Profile: name}).RetrieveWithCredContext}, nil
-	case p.get("login_session") != "":
-		return keys{}, errUnsupported(p, "login_session")
-	}
-	return keys{}, fmt.Errorf("%w: %s has no aws_access_key_id", errNoKeys, p.origin)
-}
-
-func errUnsupported(p profile, name string) error {
-	return fmt.Errorf("%s in %s is not supported: set the variables that `aws configure export-credentials --format env` prints",
-		name, p.origin)
-}
-
-// staticKeys reads and validates the access key ID, secret key and session token. The get function looks up a setting
-// in the environment or a profile, and spell converts the setting's name to the case used there.
-func staticKeys(origin string, get, spell func(string) string) (keys, error) {
-	var values [3]string
-	for i, name := range []string{"aws_access_key_id", "aws_secret_access_key", "aws_session_token"} {
-		switch values[i] = get(spell(name)); {
-		case values[i] == "" && name != "aws_session_token":
-			return keys{}, fmt.Errorf("%s has no %s", origin, spell(name))
-		case strings.ContainsFunc(values[i], unicode.IsControl):
-			return keys{}, fmt.Errorf("%s in %s contains a line break or another control character", spell(name), origin)
-		case name != "aws_secret_access_key" && !isWord(values[i]):
-			return keys{}, fmt.Errorf("%s in %s contains a space or a character that is not ASCII", spell(name), origin)
+// httpClient returns the client for STS and the metadata services. It trusts the same authorities as that for S3.
+func (s *keySource) httpClient() aws.HTTPClient {
+	return awshttp.NewBuildableClient().WithTimeout(fetchTimeout / 2).WithTransportOptions(func(t *http.Transport) {
+		t.DialContext, t.DisableKeepAlives = s.transport.DialContext, true
+		if roots := s.transport.TLSClientConfig.RootCAs; roots != nil {
+			t.TLSClientConfig.RootCAs = roots.Clone()
 		}
-	}
-	v := credentials.Value{AccessKeyID: values[0], SecretAccessKey: values[1], SessionToken: values[2]}
-	return keys{Value: v, origin: origin}, nil
+		t.Proxy = proxyForKeys
+	})
 }
 
-// renewing provides temporary credentials. If a renewal fails, it keeps using the old credentials until they expire.
-type renewing struct {
-	credentials.Expiry
-	fetch fetchFunc
-	last  credentials.Value
+// proxyForKeys is like [http.ProxyFromEnvironment], but uses no proxy for the addresses of metadata services.
+func proxyForKeys(r *http.Request) (*url.URL, error) {
+	if ip, _ := netip.ParseAddr(r.URL.Hostname()); ip.IsLinkLocalUnicast() || netip.MustParsePrefix("fd00:ec2::/32").Contains(ip) {
+		return nil, nil
+	}
+	return http.ProxyFromEnvironment(r)
 }
 
-func (r *renewing) Retrieve() (credentials.Value, error) { return r.last, errors.ErrUnsupported }
+// newRetryer returns the policy for repeating requests for credentials.
+func newRetryer() aws.Retryer {
+	return awsretry.NewStandard(func(o *awsretry.StandardOptions) {
+		o.MaxAttempts, o.RateLimiter = maxAttempts, ratelimit.None
+		o.Backoff = awsretry.BackoffDelayerFunc(func(attempt int, _ error) (time.Duration, error) { return retryPause(attempt), nil })
+		o.Retryables = append(o.Retryables,
+			awsretry.RetryableHTTPStatusCode{Codes: map[int]struct{}{http.StatusTooManyRequests: {}}},
+			awsretry.RetryableErrorCode{Codes: map[string]struct{}{"IDPCommunicationError": {}}})
+	})
+}
 
-func (r *renewing) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
-	v, err := r.fetch(cc)
-	if err == nil && v.AccessKeyID != "" && v.SecretAccessKey != "" {
-		r.last = v
-	} else if !time.Now().Before(r.last.Expiration) {
-		return v, cmp.Or(err, errors.New("the response has no keys"))
+// checkKeys returns an error unless v is complete, and fit for an HTTP header.
+func checkKeys(v aws.Credentials) error {
+	switch {
+	case !v.HasKeys():
+		return errors.New("AWS_ACCESS_KEY_ID or AWS_SECRET_ACCESS_KEY is missing")
+	case strings.ContainsFunc(v.SecretAccessKey, unicode.IsControl):
+		return errors.New("AWS_SECRET_ACCESS_KEY contains a line break or another control character")
+	case !isWord(v.AccessKeyID + v.SessionToken):
+		return errors.New("AWS_ACCESS_KEY_ID or AWS_SESSION_TOKEN contains a space, a line break or a character that is not ASCII")
 	}
-	r.SetExpiration(cmp.Or(r.last.Expiration, time.Now().Add(5*time.Minute)), credentials.DefaultExpiryWindow)
-	return r.last, nil
+	return nil
+}
+
+// tokenFile trims the token of a web identity.
+type tokenFile struct {
+	stscreds.IdentityTokenRetriever
+}
+
+func (f tokenFile) GetIdentityToken() ([]byte, error) {
+	token, err := f.IdentityTokenRetriever.GetIdentityToken()
+	return []byte(trim(string(token))), err
 }

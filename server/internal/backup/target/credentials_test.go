@@ -11,11 +11,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 	"unicode/utf16"
-
-	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/musterhq/muster/internal/testkit/s3test"
 )
@@ -52,7 +49,7 @@ func TestKeysFromTheEnvironment(t *testing.T) {
 	wantError(t, openError(t), "no S3 credentials", "AWS_ACCESS_KEY_ID")
 	writeText(t, file, "[default]\naws_access_key_id = not\naws_secret_access_key = used\n")
 	t.Setenv("AWS_ACCESS_KEY_ID", "\ufeff"+s3test.AccessKey+"\r\n")
-	wantError(t, openError(t), "no AWS_SECRET_ACCESS_KEY")
+	wantError(t, openError(t), "AWS_SECRET_ACCESS_KEY is missing")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", s3test.SecretKey+"\nmore")
 	wantError(t, openError(t), "AWS_SECRET_ACCESS_KEY", "line break")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", ` "`+s3test.SecretKey+`" `)
@@ -80,14 +77,14 @@ func TestCredentialsFileInAnyUsualForm(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		inUTF16(plain):            "UTF-16",
-		keyLines:                  "no profile [default]",
-		"[default]\nregion = x\n": "has no aws_access_key_id",
-		plain + s3test.SecretKey:  "credentials:4",
-		strings.Replace(plain, "-access", " ", 1): "contains a space",
+		keyLines:                  "there are none",
+		"[default]\nregion = x\n": "there are none",
 	} {
 		writeText(t, file, text)
 		wantError(t, openError(t), file, want)
 	}
+	writeText(t, file, strings.Replace(plain, "-access", " ", 1))
+	wantError(t, listError(t, open(t, Config{Location: bucketURL})), file, "contains a space")
 }
 
 func TestCredentialsFileIsReadAgain(t *testing.T) {
@@ -114,31 +111,39 @@ func TestCredentialsFileIsReadAgain(t *testing.T) {
 // roleServer stands in for STS and for the metadata services, on loopback.
 type roleServer struct {
 	*httptest.Server
-	issued atomic.Int32 // the session token is this number
+	issued    atomic.Int32 // the session token is this number
+	throttled atomic.Int32 // the number of requests that are still to be refused
+	session   atomic.Value // the last RoleSessionName
 }
 
 func startRoleServer(t *testing.T) *roleServer {
 	s := &roleServer{}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		expires := time.Now().Add(time.Hour).Format(time.RFC3339)
+		s.session.Store(r.PostFormValue("RoleSessionName"))
 		switch token := r.PostFormValue("WebIdentityToken"); {
+		case s.throttled.Add(-1) >= 0:
+			w.WriteHeader(http.StatusBadRequest)
+			io.WriteString(w, "<ErrorResponse><Error><Code>Throttling</Code><Message>Rate exceeded</Message></Error></ErrorResponse>")
 		case r.PostFormValue("Action") == "AssumeRole" && r.PostFormValue("RoleArn") == "role" &&
 			strings.Contains(r.Header.Get("Authorization"), "Credential=source/"):
 			fmt.Fprintf(w, `<AssumeRoleResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleResult>
 				<Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey><Expiration>%s</Expiration>
 				</Credentials></AssumeRoleResult></AssumeRoleResponse>`, s3test.AccessKey, s3test.SecretKey, expires)
-		case token == "identity" && r.PostFormValue("RoleArn") == "role":
+		case token == "identity" && r.PostFormValue("RoleArn") == os.Getenv("AWS_ROLE_ARN"):
 			fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">
 				<AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey>
 				<SessionToken>%d</SessionToken><Expiration>%s</Expiration></Credentials></AssumeRoleWithWebIdentityResult>
 				</AssumeRoleWithWebIdentityResponse>`, s3test.AccessKey, s3test.SecretKey, s.issued.Add(1), expires)
 		case r.Method == http.MethodPost:
 			w.WriteHeader(http.StatusBadRequest)
-			fmt.Fprintf(w, "<Error><Code>InvalidIdentityToken</Code><Message>invalid token %s</Message></Error>", token)
+			fmt.Fprintf(w, "<ErrorResponse><Error><Code>InvalidIdentityToken</Code><Message>invalid token %s</Message></Error></ErrorResponse>",
+				token)
 		case strings.HasSuffix(r.URL.Path, "/role"):
 			fmt.Fprintf(w, `{"Code": "Success", "AccessKeyId": %q, "SecretAccessKey": %q, "Token": "%d", "Expiration": %q}`,
 				s3test.AccessKey, s3test.SecretKey, s.issued.Add(1), expires)
 		default:
+			w.Header().Set("X-Aws-Ec2-Metadata-Token-Ttl-Seconds", "60")
 			io.WriteString(w, "role")
 		}
 	}))
@@ -168,37 +173,101 @@ func TestWebIdentityIsRenewed(t *testing.T) {
 	wantToken("2") // the server says that the first has expired
 }
 
-func TestCredentialsAreRenewedEarlyAndKeptWhileValid(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var failure error
-		issued := 0
-		cached := credentials.New(&renewing{fetch: func(*credentials.CredContext) (credentials.Value, error) {
-			issued++
-			return credentials.Value{AccessKeyID: fmt.Sprint(issued), SecretAccessKey: "s", Expiration: time.Now().Add(time.Hour)}, failure
-		}})
-		wantAfter := func(d time.Duration, want string) {
-			t.Helper()
-			time.Sleep(d)
-			if v, err := cached.GetWithContext(nil); v.AccessKeyID != want {
-				t.Errorf("got the key %q, %v; want %q", v.AccessKeyID, err, want)
-			}
+// withWebIdentity starts a server and an STS, and gives the process a valid web identity and no other credentials.
+func withWebIdentity(t *testing.T) *roleServer {
+	f, _ := withoutKeys(t)
+	f.Configure(s3test.Settings{SessionToken: "1"})
+	sts, file := startRoleServer(t), filepath.Join(t.TempDir(), "token")
+	writeText(t, file, "identity")
+	t.Setenv("AWS_ENDPOINT_URL_STS", sts.URL)
+	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", file)
+	t.Setenv("AWS_ROLE_ARN", "role")
+	return sts
+}
+
+func TestThrottledSTSIsAskedAgain(t *testing.T) {
+	withWebIdentity(t).throttled.Store(maxAttempts - 1)
+	wantNames(t, open(t, Config{Location: bucketURL}), "")
+}
+
+func TestThrottledSTSIsAnOutage(t *testing.T) {
+	withWebIdentity(t).throttled.Store(maxAttempts + 1)
+	var messages string
+	_, err := Waiting(open(t, Config{Location: bucketURL}), func(m string) { messages += m }).ReadDir(t.Context(), "", "", 0)
+	if err != nil || !strings.Contains(messages, "Rate exceeded") {
+		t.Errorf("got %v, and the messages %q", err, messages)
+	}
+}
+
+func TestRoleSessionName(t *testing.T) {
+	sts := withWebIdentity(t)
+	t.Setenv("AWS_ROLE_SESSION_NAME", "nightly")
+	wantSession := func(want string) {
+		t.Helper()
+		_, err := open(t, Config{Location: bucketURL}).(*bucket).keys.get(t.Context())
+		if got := sts.session.Load(); err != nil || got != want {
+			t.Errorf("got the session %q, %v; want %q", got, err, want)
 		}
-		wantAfter(0, "1")
-		wantAfter(30*time.Minute, "1")
-		wantAfter(20*time.Minute, "2")
-		failure = io.ErrClosedPipe
-		wantAfter(55*time.Minute, "2")
-		wantAfter(10*time.Minute, "")
-	})
+	}
+	wantSession("nightly")
+
+	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", "")
+	file := filepath.Join(t.TempDir(), "config")
+	t.Setenv("AWS_CONFIG_FILE", file)
+	const role = "[profile s]\naws_access_key_id = source\naws_secret_access_key = s\n[default]\nrole_arn = role\nsource_profile = s\n"
+	writeText(t, file, role)
+	wantSession("nightly")
+	writeText(t, file, role+"role_session_name = own")
+	wantSession("own")
+}
+
+// MinIO serves STS and S3 at one address, and needs no role.
+func TestWebIdentityAtTheCommonEndpoint(t *testing.T) {
+	sts := withWebIdentity(t)
+	t.Setenv("AWS_ENDPOINT_URL", sts.URL)
+	t.Setenv("AWS_ENDPOINT_URL_STS", "")
+	t.Setenv("AWS_ROLE_ARN", "")
+	wantNames(t, open(t, Config{Location: bucketURL}), "")
+}
+
+func TestOrderOfSources(t *testing.T) {
+	sts := withWebIdentity(t)
+	file := filepath.Join(t.TempDir(), "config")
+	writeText(t, file, "[default]\n"+keyLines)
+	t.Setenv("AWS_CONFIG_FILE", file)
+	t.Setenv("AWS_ACCESS_KEY_ID", "id")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", sts.URL+"/role")
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", sts.URL)
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
+	for _, source := range [][]string{
+		{"the environment", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"},
+		{"the web identity", "AWS_WEB_IDENTITY_TOKEN_FILE"},
+		{"profile [default]", "AWS_CONFIG_FILE"},
+		{"the role of the container", "AWS_CONTAINER_CREDENTIALS_FULL_URI"},
+		{"the role of the instance"},
+	} {
+		k, err := open(t, Config{Location: bucketURL}).(*bucket).keys.get(t.Context())
+		if err != nil || !strings.HasPrefix(k.origin, source[0]) || source[0] == "the web identity" && k.SessionToken == "" {
+			t.Errorf("got keys from %s, %v; want those from %s", k.origin, err, source[0])
+		}
+		for _, name := range source[1:] {
+			t.Setenv(name, "")
+		}
+	}
 }
 
 func TestMetadataIsUsedOnlyOnRequest(t *testing.T) {
-	f, _ := withoutKeys(t)
+	f, file := withoutKeys(t)
+	writeText(t, file, "[default]\ndefaults_mode = auto")
 	metadata := startRoleServer(t)
 	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", metadata.URL)
 	wantError(t, openError(t), "no S3 credentials")
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	wantError(t, openError(t), "no S3 credentials")
+	if metadata.session.Load() != nil {
+		t.Error("the metadata service got a request")
+	}
 
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
 	f.Configure(s3test.Settings{SessionToken: "1"})
@@ -208,23 +277,4 @@ func TestMetadataIsUsedOnlyOnRequest(t *testing.T) {
 	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", metadata.URL+"/role")
 	f.Configure(s3test.Settings{SessionToken: "2"})
 	wantNames(t, open(t, Config{Location: bucketURL}), "")
-}
-
-// FuzzParseProfile: accepted keys come from the text, and are fit for a header.
-func FuzzParseProfile(f *testing.F) {
-	f.Add("[default]\n" + keyLines)
-	f.Add("[ profile 'default' ] ; x\naws_session_token:\"\n[")
-	f.Fuzz(func(t *testing.T, text string) {
-		all := profiles{}
-		all.parse(text, "file")
-		k, err := new(keySource).fromProfile(all, "default", 0) // fetches nothing
-		if err != nil || k.fetch != nil {
-			return
-		}
-		for _, value := range []string{k.AccessKeyID, k.SecretAccessKey, k.SessionToken} {
-			if !strings.Contains(text, value) || strings.ContainsAny(value, "\r\n\x00") || k.AccessKeyID == "" || k.SecretAccessKey == "" {
-				t.Fatalf("got %+v", k)
-			}
-		}
-	})
 }

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -78,6 +79,8 @@ func TestReadsWaitOutAnOutage(t *testing.T) {
 					fail(w, r)
 				case r.URL.RawQuery != "":
 					io.WriteString(w, "<ListBucketResult/>")
+				case strings.HasSuffix(r.URL.Path, "muster-probe"):
+					s3test.Refuse(w, r, http.StatusNotFound, "NoSuchKey")
 				default: // a download that began at zero again would never end
 					http.ServeContent(&cutWriter{w, 400, func() { begin(100 * time.Second) }}, r, "", time.Now(), bytes.NewReader(data))
 				}
@@ -172,7 +175,8 @@ func TestRefusalOfAFileIsNotRepeated(t *testing.T) {
 				t.Errorf("%s: got %v", document, err)
 			}
 		}
-		if got := f.Requests(); len(got) != len(errs) {
+		checksFile := func(request string) bool { return strings.HasSuffix(request, "prefix=p%2Ff") } // see explainRefusal
+		if got := slices.DeleteFunc(f.Requests(), checksFile); len(got) != len(errs) {
 			t.Errorf("%s: got the requests %q", document, got)
 		}
 	}

@@ -12,95 +12,118 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/aws/aws-sdk-go-v2/config"
+
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// profiles holds the sections of ~/.aws/config and ~/.aws/credentials by name.
-type profiles map[string]profile
+// profileFiles are AWS's config file and its credentials file, which overrides the first.
+type profileFiles [2]struct{ path, text string }
 
-// A profile is a section of AWS's config and credentials files. The zero value is a missing section.
-type profile struct {
-	origin string            // for messages
-	values map[string]string // nested names have the form s3.endpoint_url
-	err    error             // a line is malformed
-}
-
-// profileName returns the name of the profile that the environment selects.
-func profileName() string { return cmp.Or(env("AWS_PROFILE"), env("AWS_DEFAULT_PROFILE"), "default") }
-
-// profileFiles returns the paths of AWS's config and credentials files. The second overrides the first.
-func profileFiles() []string {
+// readProfileFiles reads the files that the environment names. A file that is missing or belongs to another user has
+// no text.
+func readProfileFiles(ctx context.Context) (files profileFiles, err error) {
 	home, _ := os.UserHomeDir()
 	dir := filepath.Join(cmp.Or(home, "~"), ".aws")
-	return []string{
-		cmp.Or(env("AWS_CONFIG_FILE"), filepath.Join(dir, "config")),
-		cmp.Or(env("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(dir, "credentials")),
+	files[0].path = cmp.Or(env("AWS_CONFIG_FILE"), filepath.Join(dir, "config"))
+	files[1].path = cmp.Or(env("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(dir, "credentials"))
+	for i := range files {
+		files[i].text, err = readText(ctx, files[i].path)
+		if err != nil && !fsys.IsMissing(err) && !errors.Is(err, fs.ErrPermission) {
+			return files, fmt.Errorf("read the settings for S3: %w", err)
+		}
 	}
+	return files, nil
 }
 
-// readProfiles reads AWS's config and credentials files. It skips a file that is missing or belongs to another user.
-func readProfiles(ctx context.Context) (profiles, error) {
-	all := profiles{}
-	for _, path := range profileFiles() {
-		text, err := readText(ctx, path)
-		if err != nil && !fsys.IsMissing(err) && !errors.Is(err, fs.ErrPermission) {
-			return all, fmt.Errorf("read the settings for S3: %w", err)
+// load calls f with paths from which the SDK can read the files. The SDK would silently skip a section after a byte
+// order mark, so a file that is not plain UTF-8 is replaced by a private copy until f returns.
+func (files profileFiles) load(f func(paths []string) error) error {
+	paths := []string{} // nil would select the SDK's defaults
+	for _, file := range files {
+		if file.text == "" {
+			continue
 		}
-		all.parse(text, path)
+		if raw, _ := os.ReadFile(file.path); textfile.UnixLines(string(raw)) != file.text {
+			plain, err := os.CreateTemp("", "muster-profile-")
+			if err == nil {
+				defer func() { _ = os.Remove(plain.Name()) }()
+				_, err = plain.WriteString(file.text)
+				err = cmp.Or(err, plain.Close())
+			}
+			if err != nil {
+				return fmt.Errorf("save %s as UTF-8 without a byte order mark: can't convert it: %s", file.path, err.Error())
+			}
+			file.path = plain.Name()
+		}
+		paths = append(paths, file.path)
 	}
-	return all, nil
+	return f(paths)
+}
+
+// profile is the AWS profile that the environment selects. If there is none, the field Profile is empty.
+type profile struct {
+	config.SharedConfig
+	files profileFiles
+}
+
+func profileName() string { return cmp.Or(env("AWS_PROFILE"), env("AWS_DEFAULT_PROFILE"), "default") }
+
+func readProfile(ctx context.Context) (profile, error) {
+	files, err := readProfileFiles(ctx)
+	if err != nil {
+		return profile{}, err
+	}
+	return files.profile(ctx)
+}
+
+func (files profileFiles) profile(ctx context.Context) (profile, error) {
+	p := profile{files: files}
+	err := files.load(func(paths []string) (err error) {
+		p.SharedConfig, err = config.LoadSharedConfigProfile(ctx, profileName(), func(o *config.LoadSharedConfigOptions) {
+			o.ConfigFiles, o.CredentialsFiles = paths, paths // either file may have [profile NAME] or [NAME]
+		})
+		return err
+	})
+	if missing, ok := errors.AsType[config.SharedConfigProfileNotExistError](err); ok && missing.Profile == profileName() {
+		return p, nil
+	}
+	return p, err
 }
 
 var commentPattern = regexp.MustCompile(`(^|\s)[#;].*`)
 
-// parse adds the sections of a file.
-func (all profiles) parse(text, path string) {
+// lookup returns a setting of a profile as it is written, or "". It is for the settings that the SDK doesn't report in
+// full. A name such as s3.addressing_style stands for an indented line below "s3 =".
+func (files profileFiles) lookup(profile, name string) (found string) {
 	var section, parent string
-	var parentIndent int
-	for i, raw := range strings.Split(text, "\n") {
-		line := strings.TrimFunc(commentPattern.ReplaceAllString(raw, ""), isPadding)
-		indent := len(raw) - len(strings.TrimLeft(raw, " \t"))
-		if line == "" {
-			continue
+	for line := range strings.Lines(commentPattern.ReplaceAllString(files[0].text+"\n"+files[1].text, "")) {
+		key, value, _ := strings.Cut(line, "=")
+		switch key = trim(key); {
+		case strings.HasPrefix(key, "["):
+			section, parent = trim(strings.TrimPrefix(strings.Trim(key, "[ ]"), "profile ")), ""
+		case key != "" && trim(value) == "":
+			parent = key + "."
+		case key != "" && !unicode.IsSpace(rune(line[0])):
+			parent = ""
 		}
-		if line[0] == '[' {
-			section, parent = trim(strings.TrimPrefix(trim(strings.Trim(line, "[]")), "profile ")), ""
+		if section == profile && strings.EqualFold(parent+key, name) {
+			found = strings.TrimSpace(value)
 		}
-		p := all[section]
-		if p.origin = fmt.Sprintf("profile [%s] of %s", section, path); p.values == nil {
-			p.values = map[string]string{}
-		}
-		switch at := strings.IndexAny(line, "=:"); {
-		case line[0] == '[':
-		case at < 0:
-			p.err = fmt.Errorf("%s:%d: the line is not of the form name = value", path, i+1)
-		case parent != "" && indent > parentIndent:
-			p.values[parent+"."+strings.ToLower(trim(line[:at]))] = line[at+1:]
-		case at == len(line)-1:
-			parent, parentIndent = strings.ToLower(trim(line[:at])), indent
-		default:
-			p.values[strings.ToLower(trim(line[:at]))], parent = line[at+1:], ""
-		}
-		all[section] = p
 	}
+	return found
 }
 
-func (p profile) get(name string) string { return trim(p.values[name]) }
-
-// selected returns the AWS profile that the environment selects.
-func (all profiles) selected() profile { return all[profileName()] }
-
-// region returns the region set in the environment or in the selected profile, or "".
-func (all profiles) region() string {
-	return cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION"), all.selected().get("region"))
+// region returns the region that the environment or p names, or "".
+func (p profile) region() string {
+	return cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION"), p.Region)
 }
 
-// endpoint returns the URL configured for an AWS service ("s3" or "sts") in the environment or selected profile, or "".
-func (all profiles) endpoint(service string) string {
-	p, nested := all.selected(), service+".endpoint_url"
+// endpoint returns the URL that the environment or p names for an AWS service, "s3" or "sts", or "".
+func (p profile) endpoint(service string) string {
 	return cmp.Or(env("AWS_ENDPOINT_URL_"+strings.ToUpper(service)), env("AWS_ENDPOINT_URL"),
-		all["services "+p.get("services")].get(nested), p.get(nested), p.get("endpoint_url"))
+		p.Services.ServiceValues[service]["endpoint_url"], trim(p.files.lookup(profileName(), service+".endpoint_url")), p.BaseEndpoint)
 }
 
 // env returns the trimmed value of an environment variable.
@@ -108,14 +131,12 @@ func env(name string) string { return trim(os.Getenv(name)) }
 
 // trim strips the whitespace, byte order mark and enclosing quotes that editors, echo and env files add to a value.
 func trim(s string) string {
-	s = strings.TrimFunc(s, isPadding)
+	s = strings.TrimFunc(s, func(r rune) bool { return unicode.IsSpace(r) || r == '\ufeff' || r == '\u200b' })
 	if len(s) >= 2 && s[0] == s[len(s)-1] && (s[0] == '"' || s[0] == '\'') {
 		return s[1 : len(s)-1]
 	}
 	return s
 }
-
-func isPadding(r rune) bool { return unicode.IsSpace(r) || r == '\ufeff' || r == '\u200b' }
 
 // readText reads a small text file in any usual encoding. It returns when ctx ends, even if the disk hangs.
 func readText(ctx context.Context, path string) (string, error) {

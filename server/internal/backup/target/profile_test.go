@@ -3,6 +3,7 @@ package target
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -44,6 +45,15 @@ func TestProfileNamesTheServer(t *testing.T) {
 	wantError(t, err, "not allowed")
 }
 
+func TestProfileNamesTheAddressingStyle(t *testing.T) {
+	_, write := withConfig(t)
+	write("[default]\n" + keyLines + "s3 =\n  addressing_style = virtual # note\n[profile other]\ns3 =\n  addressing_style = path")
+	c := Config{Location: bucketURL, Endpoint: "s3.example"}
+	wantError(t, dialError(t, c), "dialled backups.s3.example")
+	c.PathStyle = BucketInPath
+	wantError(t, dialError(t, c), "dialled s3.example")
+}
+
 func TestProfileNamesARole(t *testing.T) {
 	_, write := withConfig(t)
 	sts := startRoleServer(t)
@@ -55,10 +65,10 @@ func TestProfileNamesARole(t *testing.T) {
 	wantNames(t, open(t, Config{Location: bucketURL}), "")
 	for text, want := range map[string]string{
 		"":                                 "needs a source_profile",
-		"credential_source = EcsContainer": "needs a source_profile",
-		"source_profile = default":         "loop",
-		"source_profile = gone":            "no profile [gone]",
-		"mfa_serial = 1":                   "not supported",
+		"credential_source = EcsContainer": "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+		"source_profile = default":         "profile default",
+		"source_profile = gone":            "profile gone",
+		"mfa_serial = 1":                   "MFA",
 	} {
 		write(role + text)
 		wantError(t, openError(t), want)
@@ -78,4 +88,21 @@ func TestCredentialProcessRunsOnce(t *testing.T) {
 	check(t, os.Remove(script))
 	wantNames(t, b, "")
 	wantError(t, listError(t, open(t, Config{Location: bucketURL})), "credential_process", "exit status")
+	writeText(t, script, "echo "+s3test.SecretKey)
+	wantError(t, listError(t, open(t, Config{Location: bucketURL})), "did not print a JSON object")
+}
+
+// The container image has no shell.
+func TestRoleFromACredentialProcessNeedsNoShell(t *testing.T) {
+	cat, err := exec.LookPath("cat")
+	if err != nil {
+		t.Skip(err)
+	}
+	_, write := withConfig(t)
+	t.Setenv("PATH", t.TempDir())
+	t.Setenv("AWS_ENDPOINT_URL_STS", startRoleServer(t).URL)
+	output := filepath.Join(t.TempDir(), "keys")
+	writeText(t, output, `{"Version": 1, "AccessKeyId": "source", "SecretAccessKey": "s"}`)
+	write(fmt.Sprintf("[default]\nrole_arn = role\nsource_profile = p\n[profile p]\ncredential_process = '%s' '%s'", cat, output))
+	wantNames(t, open(t, Config{Location: bucketURL}), "")
 }

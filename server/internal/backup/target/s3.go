@@ -5,15 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/encrypt"
-	"github.com/minio/minio-go/v7/pkg/s3utils"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
 const defaultRegion = "us-east-1"
@@ -24,13 +26,14 @@ type bucket struct {
 	prefix string // empty, or ends with a slash
 
 	endpoint    *url.URL
-	lookup      minio.BucketLookupType
+	options     s3.Options   // for the client of each call; without BaseEndpoint, the region decides the host
 	region      atomic.Value // string
 	fixedRegion bool         // the configuration names the region, so the server can't correct it
 	transport   *http.Transport
 	keys        *keySource
-	encryption  encrypt.ServerSide // nil: the bucket's default
-	onStall     func(error)        // see Options
+	encryption  types.ServerSideEncryption // empty: the bucket's default
+	kmsKey      *string                    // nil: the account's default
+	onStall     func(error)                // see Options
 
 	sorted   atomic.Pointer[bool] // the result of listsByName; nil: unknown
 	encrypts atomic.Bool          // a response has confirmed server-side encryption
@@ -56,42 +59,60 @@ func openBucket(ctx context.Context, c Config, opt Options) (Target, error) {
 	return b, nil
 }
 
+// awsHostPattern matches the host names of AWS's S3. Its groups are the kind of endpoint, ".dualstack", and the region.
+var awsHostPattern = regexp.MustCompile(`^(s3|s3-fips|s3-accelerate|s3-external-1|(?:bucket|accesspoint)\.vpce-[^.]+\.s3)` +
+	`(\.dualstack)?(?:[.-]([a-z]+(?:-[a-z]+)+-\d+))?(?:\.vpce)?\.amazonaws\.(?:com|com\.cn|eu)$`)
+
 // configure sets b up from c, with defaults from the environment and the AWS profile. It sends no request.
 func (b *bucket) configure(ctx context.Context, c Config, allowed *Allowlist) error {
-	all, err := readProfiles(ctx)
-	p := all.selected()
-	if err := cmp.Or(err, p.err); err != nil && c.Endpoint == "" && all.endpoint("s3") == "" {
+	p, err := readProfile(ctx)
+	if err != nil && c.Endpoint == "" && p.endpoint("s3") == "" {
 		return err // the file may name another server than AWS
 	}
-	if b.endpoint, err = resolveEndpoint(c.Endpoint, all); err != nil { // c.Endpoint has been checked
+	if b.endpoint, err = resolveEndpoint(c.Endpoint, p); err != nil { // c.Endpoint has been checked
 		return fmt.Errorf("AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL or the profile's endpoint_url: %w", err)
 	}
 	c.Endpoint = b.endpoint.String()
 	if err := allowed.Check(c); err != nil { // the profile may have changed since the list was made
 		return err
 	}
-	region := cmp.Or(c.Region, s3utils.GetRegionFromURL(*b.endpoint), all.region(), defaultRegion)
-	if !regionPattern.MatchString(region + all.region()) {
+	styles := map[string]PathStyle{"path": BucketInPath, "virtual": BucketInHost}
+	hostRegion := b.setAddress(cmp.Or(c.PathStyle, styles[trim(p.files.lookup(profileName(), "s3.addressing_style"))]))
+	region := cmp.Or(c.Region, hostRegion, p.region(), defaultRegion)
+	if !regionPattern.MatchString(region + p.region()) {
 		return errors.New("AWS_REGION, AWS_DEFAULT_REGION or the profile's region must be a name such as eu-central-1")
 	}
 	b.region.Store(region)
-	if c.PathStyle || p.get("s3.addressing_style") == "path" {
-		b.lookup = minio.BucketLookupPath
-	} else if p.get("s3.addressing_style") == "virtual" {
-		b.lookup = minio.BucketLookupDNS
-	}
-	switch c.SSE {
-	case "AES256":
-		b.encryption = encrypt.NewSSE()
-	case "aws:kms":
-		b.encryption, _ = encrypt.NewSSEKMS(c.SSEKeyID, nil) // only the second argument can be invalid
-	}
-	if b.transport, err = newTransport(ctx, cmp.Or(c.CAFile, env("AWS_CA_BUNDLE"), p.get("ca_bundle"))); err != nil {
+	b.encryption, b.kmsKey = types.ServerSideEncryption(c.SSE), optional(c.SSEKeyID)
+	if b.transport, err = newTransport(ctx, cmp.Or(c.CAFile, env("AWS_CA_BUNDLE"), p.CustomCABundle)); err != nil {
 		return err
 	}
-	b.keys = &keySource{transport: b.transport, region: cmp.Or(all.region(), region)}
-	_, _, err = b.keys.find(ctx)
+	b.keys = &keySource{transport: b.transport, region: cmp.Or(p.region(), region)}
+	_, err = b.keys.chain(ctx)
 	return err
+}
+
+// setAddress tells the client how to build URLs for b.endpoint. It returns the region that the host name has, or "".
+// By default, the bucket is in the host name only for the providers that are known to expect it there.
+func (b *bucket) setAddress(style PathStyle) (region string) {
+	host, u := strings.ToLower(b.endpoint.Hostname()), *b.endpoint
+	if u.Port() == defaultPorts[u.Scheme] {
+		u.Host = strings.TrimSuffix(u.Host, ":"+u.Port()) // a proxy would drop it from the signed header
+	}
+	b.options.BaseEndpoint = new(u.String())
+	m := awsHostPattern.FindStringSubmatch(host)
+	known := m != nil || host == "storage.googleapis.com" || strings.HasSuffix(host, "aliyuncs.com")
+	b.options.UsePathStyle = style == BucketInPath || style != BucketInHost && !known
+	if m == nil {
+		return ""
+	}
+	if m[1] == "s3" && u.Port() == "" {
+		b.options.BaseEndpoint, b.options.EndpointOptions.DisableHTTPS = nil, u.Scheme == "http"
+		if m[2] != "" {
+			b.options.EndpointOptions.UseDualStackEndpoint = aws.DualStackEndpointStateEnabled
+		}
+	}
+	return m[3]
 }
 
 func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }
@@ -110,16 +131,16 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return b.wrap("delete", "", err)
 	}
-	return b.wrap("delete", name, b.do(ctx, func(c *call) error {
-		return ignoreDeleted(c.client.RemoveObject(c.ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}))
+	err := b.explainRefusal(ctx, name, b.do(ctx, func(c *call) error {
+		_, err := c.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &b.name, Key: new(b.prefix + name)})
+		return err
 	}))
+	return b.wrap("delete", name, ignoreMissing(err))
 }
 
-// ignoreDeleted returns nil if err only means that the object or upload is gone, and err otherwise. That includes
-// status 200, which some servers send for a DELETE, but which the S3 client treats as an error.
-func ignoreDeleted(err error) error {
-	r, _ := errors.AsType[minio.ErrorResponse](err)
-	if r.StatusCode == http.StatusOK || r.Code == minio.NoSuchKey || r.Code == minio.NoSuchUpload {
+// ignoreMissing returns nil if err only means that the object or upload is gone, and err otherwise.
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) || response(err).Code == "NoSuchUpload" {
 		return nil
 	}
 	return err
@@ -131,19 +152,17 @@ func (b *bucket) Clean(ctx context.Context, folder string, age time.Duration) er
 	if err != nil {
 		return b.wrap(operation, "", err)
 	}
-	uploads, err := b.listUploads(ctx, b.prefix+below, "")
+	uploads, err := b.listUploads(ctx, b.prefix+below)
 	if err != nil {
 		return b.wrap(operation, "", err)
 	}
 	for _, u := range uploads {
-		if !strings.HasPrefix(u.Key, b.prefix+below) {
+		if !strings.HasPrefix(*u.Key, b.prefix+below) {
 			continue
 		}
 		old, err := b.isOlder(ctx, u, age)
 		if old {
-			err = b.do(ctx, func(c *call) error {
-				return ignoreDeleted(c.client.AbortMultipartUpload(c.ctx, b.name, u.Key, u.UploadID))
-			})
+			err = b.abort(ctx, u.Key, u.UploadId)
 		}
 		if err != nil {
 			return b.wrap(operation, "", err)
@@ -154,20 +173,21 @@ func (b *bucket) Clean(ctx context.Context, folder string, age time.Duration) er
 
 // isOlder reports whether a multipart upload is known to have reached the given age. SeaweedFS doesn't report when an
 // upload began, so isOlder falls back to the first part's timestamp.
-func (b *bucket) isOlder(ctx context.Context, u minio.ObjectMultipartInfo, age time.Duration) (bool, error) {
+func (b *bucket) isOlder(ctx context.Context, u types.MultipartUpload, age time.Duration) (bool, error) {
 	if age <= 0 {
 		return true, nil
 	}
-	began := u.Initiated
+	began := aws.ToTime(u.Initiated)
 	if began.IsZero() {
 		err := b.do(ctx, func(c *call) error {
-			page, err := c.client.ListObjectParts(c.ctx, b.name, u.Key, u.UploadID, 0, 1)
-			if len(page.ObjectParts) > 0 {
-				began = page.ObjectParts[0].LastModified
+			page, err := c.client.ListParts(ctx,
+				&s3.ListPartsInput{Bucket: &b.name, Key: u.Key, UploadId: u.UploadId, MaxParts: aws.Int32(1)})
+			if err == nil && len(page.Parts) > 0 {
+				began = aws.ToTime(page.Parts[0].LastModified)
 			}
-			return ignoreDeleted(err)
+			return err
 		})
-		if err != nil {
+		if ignoreMissing(err) != nil {
 			return false, err
 		}
 	}
@@ -175,44 +195,48 @@ func (b *bucket) isOlder(ctx context.Context, u minio.ObjectMultipartInfo, age t
 }
 
 // listUploads returns the incomplete multipart uploads whose keys have the prefix.
-func (b *bucket) listUploads(ctx context.Context, prefix, delimiter string) ([]minio.ObjectMultipartInfo, error) {
+func (b *bucket) listUploads(ctx context.Context, prefix string) (uploads []types.MultipartUpload, _ error) {
 	type marker struct{ key, id string }
-	var uploads []minio.ObjectMultipartInfo
 	seen := map[marker]bool{}
 	for after := (marker{}); !seen[after]; {
 		seen[after] = true
-		var page minio.ListMultipartUploadsResult
+		var page *s3.ListMultipartUploadsOutput
 		err := b.do(ctx, func(c *call) (err error) {
-			page, err = c.client.ListMultipartUploads(c.ctx, b.name, prefix, after.key, after.id, delimiter, 1000)
-			return ignoreDeleted(err) // rclone reports NoSuchUpload until the first upload
+			page, err = c.client.ListMultipartUploads(ctx, &s3.ListMultipartUploadsInput{
+				Bucket:         &b.name,
+				Prefix:         &prefix,
+				KeyMarker:      optional(after.key),
+				UploadIdMarker: optional(after.id),
+				EncodingType:   types.EncodingTypeUrl,
+			})
+			return err
 		})
 		if err != nil {
-			return nil, err
+			return uploads, ignoreMissing(err) // rclone reports NoSuchUpload until the first upload
 		}
-		if len(page.CommonPrefixes) > 0 && delimiter == "" {
-			return b.listUploads(ctx, prefix, `\`) // rclone groups the keys by an empty delimiter; no name has this one
+		for _, u := range page.Uploads {
+			u.Key = new(decodeKey(u.Key, page.EncodingType))
+			uploads = append(uploads, u)
 		}
-		if uploads = append(uploads, page.Uploads...); !page.IsTruncated {
+		if !aws.ToBool(page.IsTruncated) {
 			return uploads, nil
 		}
-		after = marker{page.NextKeyMarker, page.NextUploadIDMarker}
+		after = marker{decodeKey(page.NextKeyMarker, page.EncodingType), aws.ToString(page.NextUploadIdMarker)}
 	}
 	return nil, errEndlessListing
 }
 
 // tryAbort tests the operations that Clean needs, by listing multipart uploads, and starting and aborting one.
 func (b *bucket) tryAbort(ctx context.Context, key string) error {
-	if _, err := b.listUploads(ctx, key, ""); err != nil {
+	if _, err := b.listUploads(ctx, key); err != nil {
 		return err
 	}
-	return b.do(ctx, func(c *call) error {
-		id, err := c.client.NewMultipartUpload(c.ctx, b.name, key, minio.PutObjectOptions{ServerSideEncryption: b.encryption})
-		if err != nil {
-			return err
-		}
-		return ignoreDeleted(c.client.AbortMultipartUpload(c.ctx, b.name, key, id))
-	})
+	id, err := b.beginUpload(ctx, &key)
+	if err != nil {
+		return err
+	}
+	return b.abort(ctx, &key, id)
 }
 
 // encryptionUnconfirmed reports whether b asks for server-side encryption, but no response has confirmed it.
-func (b *bucket) encryptionUnconfirmed() bool { return b.encryption != nil && !b.encrypts.Load() }
+func (b *bucket) encryptionUnconfirmed() bool { return b.encryption != "" && !b.encrypts.Load() }

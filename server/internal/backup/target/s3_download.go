@@ -8,7 +8,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/minio/minio-go/v7"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
 func (b *bucket) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
@@ -22,28 +23,29 @@ func (b *bucket) Open(ctx context.Context, name string, offset int64) (io.ReadCl
 }
 
 // download requests an object from an offset on. The first response sets etag, and later ones must match it.
-func (b *bucket) download(ctx context.Context, name string, offset int64, etag *string) (file io.ReadCloser, err error) {
-	var options minio.GetObjectOptions
+func (b *bucket) download(ctx context.Context, name string, offset int64, etag *string) (io.ReadCloser, error) {
+	in := &s3.GetObjectInput{Bucket: &b.name, Key: new(b.prefix + name)}
 	if offset > 0 {
-		options.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+		in.Range = new(fmt.Sprintf("bytes=%d-", offset))
 	}
-	err = b.do(ctx, func(c *call) error {
+	var out *s3.GetObjectOutput
+	err := b.do(ctx, func(c *call) (err error) {
 		c.download = true
-		body, info, header, err := c.client.GetObject(ctx, b.name, b.prefix+name, options) // the body outlives c.ctx
-		switch {
-		case *etag == "" && response(err).StatusCode == http.StatusRequestedRangeNotSatisfiable:
-			body = http.NoBody // the offset is at or after the end
-		case err != nil:
-			return err
-		case *etag != "" && info.ETag != *etag:
-			_ = body.Close()
-			return errors.New("the file was replaced while it was read")
-		case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)):
-			_ = body.Close()
-			return errors.New("the server does not support reading from an offset")
-		}
-		file, *etag = body, info.ETag
-		return nil
+		out, err = c.client.GetObject(ctx, in)
+		return err
 	})
-	return file, err
+	switch {
+	case *etag == "" && response(err).status == http.StatusRequestedRangeNotSatisfiable:
+		return http.NoBody, nil // the offset is at or after the end
+	case err != nil:
+		return nil, b.explainRefusal(ctx, name, err)
+	case *etag != "" && aws.ToString(out.ETag) != *etag:
+		_ = out.Body.Close()
+		return nil, errors.New("the file was replaced while it was read")
+	case offset > 0 && !strings.HasPrefix(aws.ToString(out.ContentRange), fmt.Sprintf("bytes %d-", offset)):
+		_ = out.Body.Close()
+		return nil, errors.New("the server does not support reading from an offset")
+	}
+	*etag = aws.ToString(out.ETag)
+	return out.Body, nil
 }

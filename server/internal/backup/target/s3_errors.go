@@ -9,45 +9,56 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
-	"net/url"
 	"regexp"
 	"strings"
 	"unicode"
-
-	"github.com/minio/minio-go/v7"
 )
 
-// foreignResponse is a response that is not in the format of S3, such as the error page of a proxy.
-type foreignResponse struct {
-	status     int
-	region     string // of the bucket, if a header names it
-	wantsHTTPS bool
+// responseError is a response that doesn't report success. If it has no code, it is not in the format of S3, like the
+// error page of a proxy.
+type responseError struct {
+	Code, Message string
+	Region        string // of the bucket, if the response names it
+	status        int
+	wantsHTTPS    bool
 }
 
-func (e foreignResponse) Error() string {
+func (e responseError) Error() string {
 	return fmt.Sprintf("HTTP status %d %s", e.status, http.StatusText(e.status))
 }
 
 // response returns the server's response in err, or the zero value if there was none.
-func response(err error) minio.ErrorResponse {
-	if f, ok := errors.AsType[foreignResponse](err); ok {
-		return minio.ErrorResponse{StatusCode: f.status, Region: f.region}
-	}
-	r, _ := errors.AsType[minio.ErrorResponse](err)
+func response(err error) responseError {
+	r, _ := errors.AsType[responseError](err)
 	return r
 }
+
+// reworded gives an error another text.
+type reworded struct {
+	text string
+	err  error
+}
+
+func (e reworded) Error() string { return e.text }
+
+func (e reworded) Unwrap() error { return e.err }
 
 // lockedPattern matches the errors with which S3 servers refuse to change a locked object. There is no standard code.
 var lockedPattern = regexp.MustCompile(`(?i)object.?lock|\bWORM\b|retention|immutable|legal.?hold|UnderActiveHold`)
 
 // isRefusal reports whether a response says that a permission is missing, or that an object is locked.
-func isRefusal(r minio.ErrorResponse) bool {
+func isRefusal(r responseError) bool {
 	switch r.Code {
-	case minio.AccessDenied, "AllAccessDisabled", "MethodNotAllowed", "Forbidden":
+	case "AccessDenied", "AllAccessDisabled", "MethodNotAllowed", "Forbidden":
 		return true
 	}
-	return r.StatusCode/100 == 4 && (strings.HasPrefix(r.Code, "KMS.") && r.Code != "KMS.ThrottlingException" ||
+	return r.status/100 == 4 && (strings.HasPrefix(r.Code, "KMS.") && r.Code != "KMS.ThrottlingException" ||
 		lockedPattern.MatchString(r.Code+" "+r.Message))
+}
+
+func isThrottled(r responseError) bool {
+	return r.status == http.StatusTooManyRequests || r.Code == "RequestLimitExceeded" ||
+		strings.HasPrefix(r.Code, "SlowDown") || strings.Contains(r.Code, "Throttl")
 }
 
 // connectionError is the error of a request that got no response.
@@ -57,9 +68,9 @@ func (e connectionError) Unwrap() error { return e.error }
 
 // isTransient reports whether the failure of a request may be temporary.
 func isTransient(err error) bool {
-	if r := response(err); r.StatusCode != 0 {
-		return r.StatusCode >= 500 && r.StatusCode != http.StatusNotImplemented && r.StatusCode != http.StatusInsufficientStorage ||
-			r.StatusCode == http.StatusRequestTimeout || r.StatusCode == http.StatusTooManyRequests || r.Code == "RequestTimeout"
+	if r := response(err); r.status != 0 {
+		return r.status >= 500 && r.status != http.StatusNotImplemented && r.status != http.StatusInsufficientStorage ||
+			r.status == http.StatusRequestTimeout || r.Code == "RequestTimeout" || isThrottled(r)
 	}
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
@@ -68,9 +79,8 @@ func isTransient(err error) bool {
 		return false
 	}
 	_, broken := errors.AsType[connectionError](err)
-	_, fromClient := errors.AsType[*url.Error](err) // the client replaces some errors of the transport
 	// Match the text, because net/http has no error type for a server that doesn't speak HTTP.
-	return (broken || fromClient) && !strings.Contains(err.Error(), "malformed HTTP") || errors.Is(err, ErrUnavailable)
+	return broken && !strings.Contains(err.Error(), "malformed HTTP") || errors.Is(err, ErrUnavailable)
 }
 
 // isUnreachable reports whether no connection could be made.
@@ -95,8 +105,8 @@ func isTimeout(err error) bool {
 // otherRegion returns the bucket's region if err says that the request used the wrong one, and otherwise "".
 func otherRegion(err error, used string) string {
 	r := response(err)
-	redirected := r.StatusCode/100 == 3
-	refused := r.Code == minio.AuthorizationHeaderMalformed || r.Code == minio.InvalidRegion ||
+	redirected := r.status/100 == 3
+	refused := r.Code == "AuthorizationHeaderMalformed" || r.Code == "InvalidRegion" ||
 		r.Code == "IllegalLocationConstraintException"
 	if (redirected || refused) && r.Region != used && regionPattern.MatchString(r.Region) {
 		return r.Region
@@ -113,16 +123,16 @@ func (b *bucket) explain(err error, k keys, region string) error {
 	if r.Code == "" {
 		return b.explainConnection(err)
 	}
-	detail := sanitize(r.Code+": "+r.Error(), k.SecretAccessKey, k.SessionToken)
+	detail := sanitize(r.Code+": "+cmp.Or(r.Message, r.Error()), k.SecretAccessKey, k.SessionToken)
 	if isRefusal(r) {
 		return fmt.Errorf("%w: the credentials from %s lack the permission, or the bucket is read-only or locks its files (%s)",
 			fs.ErrPermission, k.origin, detail)
 	}
 	var hint string
 	switch r.Code {
-	case minio.NoSuchKey:
+	case "NoSuchKey":
 		return fs.ErrNotExist
-	case minio.NoSuchBucket:
+	case "NoSuchBucket":
 		hint = fmt.Sprintf("the bucket %s does not exist at %s: create it", b.name, b.endpoint)
 	case "InvalidAccessKeyId":
 		hint = fmt.Sprintf("%s does not know the access key from %s", b.endpoint, k.origin)
@@ -132,25 +142,22 @@ func (b *bucket) explain(err error, k keys, region string) error {
 		hint = "the session token from " + k.origin + " has expired or is invalid"
 	case "RequestTimeTooSkewed":
 		hint = "the clocks of this machine and of the server differ too much"
-	case minio.AuthorizationHeaderMalformed, minio.InvalidRegion, "PermanentRedirect", "IllegalLocationConstraintException":
+	case "AuthorizationHeaderMalformed", "InvalidRegion", "PermanentRedirect", "IllegalLocationConstraintException":
 		hint = "the S3 region " + region + " or the endpoint is probably wrong for this bucket"
 	case "InvalidObjectState":
 		return ErrArchived
 	default:
 		hint = b.endpoint.String() + " refused the request"
-		if r.Code == "SlowDown" || r.StatusCode == http.StatusTooManyRequests {
+		if isThrottled(r) {
 			hint = b.endpoint.String() + " throttles requests"
 		}
 	}
-	return fmt.Errorf("%s (%s)", hint, detail)
+	return reworded{fmt.Sprintf("%s (%s)", hint, detail), r}
 }
 
 // explainConnection explains a request that got no response from an S3 server.
 func (b *bucket) explainConnection(err error) error {
-	if e, ok := errors.AsType[*url.Error](err); ok {
-		err = e.Err // without the long URL
-	}
-	foreign, isForeign := errors.AsType[foreignResponse](err)
+	foreign, isForeign := errors.AsType[responseError](err)
 	_, unknownAuthority := errors.AsType[x509.UnknownAuthorityError](err)
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
 	var hint string
@@ -167,10 +174,13 @@ func (b *bucket) explainConnection(err error) error {
 		hint = "the response is not from an S3 server: check the endpoint and its port"
 	case unknownAuthority:
 		hint = "the server's certificate is from an unknown authority: name the authority as the S3 CA file or in AWS_CA_BUNDLE"
-	case notTLS || errors.Is(err, http.ErrSchemeMismatch):
+	case notTLS:
 		hint = "the server does not use TLS: begin the endpoint with http://"
 	case isUnreachable(err):
 		hint = "the server is unreachable"
+	}
+	if _, wrongName := errors.AsType[x509.HostnameError](err); (wrongName || isUnknownHost(err)) && !b.options.UsePathStyle {
+		hint = "no server has this name; if it doesn't support buckets in host names, use the path style"
 	}
 	return fmt.Errorf("%s: %s: %w", b.endpoint, cmp.Or(hint, "the request failed"), err)
 }

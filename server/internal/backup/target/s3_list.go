@@ -3,10 +3,14 @@ package target
 import (
 	"context"
 	"errors"
+	"io/fs"
+	"net/url"
 	"slices"
 	"strings"
 
-	"github.com/minio/minio-go/v7"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
 var errEndlessListing = errors.New("the server's listing does not advance to the next page")
@@ -26,11 +30,16 @@ func (b *bucket) ReadDir(ctx context.Context, folder, after string, limit int) (
 }
 
 // list returns the objects and common prefixes below a folder. It may stop after limit entries.
-func (b *bucket) list(ctx context.Context, folder, delimiter, after string, limit int) (entries []File, more bool, _ error) {
+func (b *bucket) list(ctx context.Context, folder, delimiter, after string, limit int) (_ []File, more bool, _ error) {
 	below, err := folderPrefix(folder)
 	if err != nil {
 		return nil, false, err
 	}
+	return b.listPrefix(ctx, below, delimiter, after, limit)
+}
+
+// listPrefix is like list, but for all names that begin with below.
+func (b *bucket) listPrefix(ctx context.Context, below, delimiter, after string, limit int) (entries []File, more bool, err error) {
 	seen := map[string]bool{}
 	for token := ""; !seen[token]; {
 		seen[token] = true
@@ -53,28 +62,66 @@ func (b *bucket) list(ctx context.Context, folder, delimiter, after string, limi
 
 // listPage fetches one page of a listing. The continuation token, next, is empty on the last page. Earlier pages may
 // have no entries.
-func (b *bucket) listPage(ctx context.Context, below, delimiter, after, token string, size int) (entries []File, next string, _ error) {
+func (b *bucket) listPage(ctx context.Context, below, delimiter, after, token string, size int32) (entries []File, next string, _ error) {
 	var start string
 	if after > below && token == "" {
 		start = b.prefix + after + " " // given an existing key, rclone would skip all older files
 	}
-	var page minio.ListBucketV2Result
+	var page *s3.ListObjectsV2Output
 	err := b.do(ctx, func(c *call) (err error) {
-		page, err = c.client.ListObjectsV2(b.name, b.prefix+below, start, token, delimiter, size)
+		page, err = c.client.ListObjectsV2(ctx, &s3.ListObjectsV2Input{
+			Bucket:            &b.name,
+			Prefix:            new(b.prefix + below),
+			StartAfter:        optional(start),
+			ContinuationToken: optional(token),
+			Delimiter:         optional(delimiter),
+			MaxKeys:           optional(size),
+			EncodingType:      types.EncodingTypeUrl,
+		})
 		return err
 	})
+	if err != nil {
+		return nil, "", err
+	}
 	for _, p := range page.CommonPrefixes {
-		page.Contents = append(page.Contents, minio.ObjectInfo{Key: p.Prefix})
+		page.Contents = append(page.Contents, types.Object{Key: p.Prefix})
 	}
 	for _, o := range page.Contents {
-		if rest, ok := strings.CutPrefix(o.Key, b.prefix+below); ok && rest != "" {
-			entries = append(entries, File{below + rest, o.Size, strings.Trim(o.ETag, `"`)})
+		rest, ok := strings.CutPrefix(decodeKey(o.Key, page.EncodingType), b.prefix+below)
+		if ok && (rest != "" || !strings.HasSuffix(below, "/")) { // not the placeholder of the folder itself
+			entries = append(entries, File{below + rest, aws.ToInt64(o.Size), strings.Trim(aws.ToString(o.ETag), `"`)})
 		}
 	}
-	if page.IsTruncated {
-		next = page.NextContinuationToken // the client has checked that there is one
+	if aws.ToBool(page.IsTruncated) {
+		if next = aws.ToString(page.NextContinuationToken); next == "" {
+			return nil, "", errors.New("the server's listing is incomplete, but has no continuation token")
+		}
 	}
-	return entries, next, err
+	return entries, next, nil
+}
+
+// decodeKey returns a key from a listing. Not all servers encode keys when asked to.
+func decodeKey(key *string, encoding types.EncodingType) string {
+	if decoded, err := url.QueryUnescape(aws.ToString(key)); err == nil && encoding == types.EncodingTypeUrl {
+		return decoded
+	}
+	return aws.ToString(key)
+}
+
+// explainRefusal returns err, the result of a request for the named file. But if that request was refused, and a
+// listing shows that the file doesn't exist, it returns fs.ErrNotExist. Some servers, such as older versions of Ceph,
+// respond with 403 for a missing key. If listing is refused too, nothing is known about the file, and the refusal stands.
+func (b *bucket) explainRefusal(ctx context.Context, name string, err error) error {
+	if !errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	switch files, _, listErr := b.listPrefix(ctx, name, "/", "", 0); {
+	case errors.Is(listErr, ErrUnavailable):
+		return listErr
+	case listErr == nil && !slices.ContainsFunc(files, func(f File) bool { return f.Name == name }):
+		return fs.ErrNotExist
+	}
+	return cause(ctx, err)
 }
 
 // listsByName reports whether the S3 server sorts listings by name, so that later pages can't have earlier names. Not

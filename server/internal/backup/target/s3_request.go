@@ -13,12 +13,14 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -26,12 +28,13 @@ const (
 	dialTimeout = 6 * time.Second
 	// maxAttempts is the maximum number of times that a request is sent. The retries span about three seconds.
 	maxAttempts = 6
-	// joinBytes gives S3 more time to complete a large multipart upload: one extra timeout per joinBytes uploaded.
-	joinBytes = 128 << 20
 	// maxDocument limits the size of S3 responses other than file contents. It must fit a listing page: up to 1000 keys
 	// of 1024 bytes each, or three times that once escaped.
 	maxDocument = 16 << 20
 )
+
+// retryPause returns the pause after the given attempt of a request. It is a variable so that tests can shorten it.
+var retryPause = func(attempt int) time.Duration { return min(100*time.Millisecond<<attempt, time.Second) }
 
 // newTransport returns a transport that trusts the system's authorities and those in caFile.
 func newTransport(ctx context.Context, caFile string) (*http.Transport, error) {
@@ -59,57 +62,91 @@ func newTransport(ctx context.Context, caFile string) (*http.Transport, error) {
 	}, nil
 }
 
-// A call holds the state of one S3 operation, for which the minio-go client may send many HTTP requests. The call
-// serves as that client's HTTP transport and provider of credentials, so it sees each attempt, and can stop retries
-// that are pointless.
+// A call is one attempt of an S3 request. The SDK's client builds the request and decodes a successful response. The
+// call is that client's signer and HTTP client.
 type call struct {
 	bucket *bucket
-	client *minio.Core
-	ctx    context.Context
-	fail   context.CancelCauseFunc
+	client *s3.Client
+	region string
+	err    error // of Do, as it was before the client wrapped it
 
-	download  bool // set by the caller: the response is a file
-	streaming bool // set by the caller: the content of the upload can be read only once
-
-	keys    atomic.Pointer[keys] // of the last request
-	sent    atomic.Int64         // sum of the lengths of the requests
-	refused atomic.Int32         // number of connections that could not be made
-	stalled sync.Map             // has the URLs of the requests that have stalled once
+	// The caller may change these before it uses the client.
+	timeout  time.Duration
+	download bool // the response is a file
+	inUpload bool // a multipart upload would be lost, so retry an unreachable server for longer
 }
 
-// do runs the S3 operation f with a new minio-go client, which is cheap to create. If the server responds that the
-// bucket is in another region, do calls f again with that region. minio-go could look the region up in advance, but
-// that needs the permission GetBucketLocation.
+// do calls f to send one S3 request, and calls it again after a failure that may pass. The SDK's own retries are off,
+// because they know nothing of stalls and regions. A request that stalls is repeated once, with half of the timeout.
+// If the server responds that the bucket is in another region, do goes on with that region: asking for it in advance
+// would need another permission.
 func (b *bucket) do(ctx context.Context, f func(*call) error) error {
-	for mayCorrect := !b.fixedRegion; ; mayCorrect = false {
-		region, _ := b.region.Load().(string)
-		c := &call{bucket: b}
-		c.keys.Store(&keys{})
-		var err error
-		c.client, err = minio.NewCore(b.endpoint.Host, &minio.Options{
-			Creds: credentials.New(c), Transport: c, MaxRetries: maxAttempts,
-			Secure: b.endpoint.Scheme == "https", Region: region, BucketLookup: b.lookup,
-		})
+	timeout, mayCorrect := b.timeout, !b.fixedRegion
+	for attempt := 1; ; attempt++ {
+		k, err := b.keys.get(ctx)
 		if err != nil {
-			return err
-		}
-		// Use dual-stack host names only on request, as AWS's tools do. Firewalls may not allow them.
-		c.client.SetS3EnableDualstack(strings.Contains(b.endpoint.Host, ".dualstack."))
-		c.ctx, c.fail = context.WithCancelCause(ctx)
-		err = cause(c.ctx, f(c))
-		if c.fail(nil); err == nil || ctx.Err() != nil {
 			return cause(ctx, err)
 		}
-		actual := otherRegion(err, region)
-		if actual != "" && mayCorrect && (!c.streaming || c.sent.Load() == 0) {
+		c := b.newCall(k, timeout)
+		if err = f(c); err == nil || ctx.Err() != nil {
+			return cause(ctx, err)
+		}
+		err = cmp.Or(c.err, err)
+		if actual := otherRegion(err, c.region); actual != "" && mayCorrect {
 			b.region.Store(actual)
+			mayCorrect = false
 			continue
 		}
-		if isTransient(err) {
-			return unavailable{b.explain(err, *c.keys.Load(), region)}
+		again := isTransient(err)
+		switch _, stalled := errors.AsType[stallError](err); {
+		case stalled && timeout == b.timeout:
+			b.transport.CloseIdleConnections() // they are probably dead too
+			timeout /= 2
+			continue
+		case stalled:
+			err, again = stallError(3*c.timeout), false
+		case isTimeout(err), isUnreachable(err) && !c.inUpload && attempt >= 3:
+			again = false
+		case strings.HasPrefix(response(err).Code, "ExpiredToken"):
+			b.keys.current.Store(nil)
+			again = true
 		}
-		return b.explain(err, *c.keys.Load(), region)
+		if again && attempt < maxAttempts {
+			if wait.Sleep(ctx, retryPause(attempt)) != nil {
+				return context.Cause(ctx)
+			}
+			continue
+		}
+		explained := b.explain(err, k, c.region)
+		if isTransient(err) {
+			return unavailable{explained}
+		}
+		return explained
 	}
+}
+
+func (b *bucket) newCall(k keys, timeout time.Duration) *call {
+	c := &call{bucket: b, timeout: timeout}
+	c.region, _ = b.region.Load().(string)
+	o := b.options
+	if o.Region = c.region; o.BaseEndpoint != nil {
+		o.Region = defaultRegion // the client refuses some names that other providers use; see SignHTTP
+	}
+	o.Credentials = credentials.StaticCredentialsProvider{Value: k.Credentials}
+	o.HTTPClient, o.HTTPSignerV4, o.Retryer = c, c, aws.NopRetryer{}
+	o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+	o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+	o.ContinueHeaderThresholdBytes = -1
+	c.client = s3.New(o)
+	return c
+}
+
+// optional returns a pointer to v for a field of a request, or nil if v is zero.
+func optional[T comparable](v T) *T {
+	if v == *new(T) {
+		return nil
+	}
+	return &v
 }
 
 // cause returns context.Cause(ctx) if err is not nil and ctx has ended, and otherwise err.
@@ -120,70 +157,31 @@ func cause(ctx context.Context, err error) error {
 	return err
 }
 
-func (c *call) IsExpired() bool { return true } // the keySource has the cache
-
-func (c *call) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
-	return c.Retrieve()
+// SignHTTP signs a request, after it has removed what the SDK adds for AWS alone. Google's storage changes
+// Accept-Encoding before it checks the signature (aws/aws-sdk-go-v2#1816), and some servers refuse the parameter x-id.
+func (c *call) SignHTTP(ctx context.Context, v aws.Credentials, r *http.Request, hash, service, region string, now time.Time,
+	options ...func(*v4.SignerOptions),
+) error {
+	for _, name := range []string{"Accept-Encoding", "Amz-Sdk-Invocation-Id", "Amz-Sdk-Request"} {
+		r.Header.Del(name)
+	}
+	query := r.URL.Query()
+	query.Del("x-id")
+	r.URL.RawQuery = query.Encode()
+	if c.bucket.options.BaseEndpoint != nil {
+		region = c.region
+	}
+	signer := v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true })
+	return signer.SignHTTP(ctx, v, r, hash, service, region, now, options...)
 }
 
-func (c *call) Retrieve() (credentials.Value, error) {
-	if c.ctx.Err() != nil {
-		return c.keys.Load().Value, nil // for aborting the upload
-	}
-	k, err := c.bucket.keys.get(c.ctx)
-	if err == nil {
-		c.keys.Store(&k)
-	}
-	return k.Value, err
-}
-
-// RoundTrip sends one attempt of a request. A request that stalls is repeated once, with half of the timeout.
-func (c *call) RoundTrip(req *http.Request) (*http.Response, error) {
-	ctx, timeout, query := req.Context(), c.bucket.timeout, req.URL.Query()
-	sent := c.sent.Add(req.ContentLength)
-	aborting := c.streaming && req.Method == http.MethodDelete
-	switch {
-	case aborting:
-		timeout = c.bucket.abortTimeout
-	case req.Method == http.MethodPost:
-		timeout *= time.Duration(1 + sent/joinBytes)
-	case query.Has("list-type"):
-		ctx = c.ctx // the client's method takes no context
-	}
-	_, again := c.stalled.Load(req.URL.String())
-	if again {
-		timeout /= 2
-	}
-	resp, err := c.send(ctx, req, timeout)
-	_, stalled := errors.AsType[stallError](err)
-	switch {
-	case err == nil:
-		return resp, nil
-	case aborting || ctx.Err() != nil:
-	case stalled && again:
-		c.fail(stallError(3 * timeout))
-	case stalled:
-		c.stalled.Store(req.URL.String(), true)
-		c.bucket.transport.CloseIdleConnections() // they are probably dead too
-		return nil, err
-	case isTimeout(err), !isTransient(err), isUnreachable(err) && !query.Has("uploadId") && c.refused.Add(1) == 3:
-		c.fail(err)
-	default:
-		return nil, err
-	}
-	// Fake the status 400 to stop minio-go, which would retry the request after any error.
-	return &http.Response{StatusCode: http.StatusBadRequest, Body: http.NoBody, Request: req}, nil
-}
-
-// send sends an HTTP request to S3, and cancels it if it stops making progress. It reads and checks the whole response,
-// unless the response is the content of a file.
-func (c *call) send(ctx context.Context, req *http.Request, timeout time.Duration) (*http.Response, error) {
-	ctx, dog := newWatchdog(ctx, timeout)
-	if req = req.WithContext(ctx); req.Body != nil {
-		// Close the body on return, or the transport could still read it while minio-go rewinds it for a retry.
-		source := &uploadSource{ctx: ctx, r: req.Body}
-		defer func() { _ = source.close() }()
-		req.Body = requestBody{io.NopCloser(source), dog}
+// Do sends an HTTP request to S3, and cancels it if it stops making progress. It follows no redirect. It reads and
+// checks the whole response, unless that is the content of a file, and returns an error unless it reports success.
+func (c *call) Do(req *http.Request) (_ *http.Response, err error) {
+	defer func() { c.err = err }()
+	ctx, dog := newWatchdog(req.Context(), c.timeout)
+	if req = req.WithContext(ctx); req.Body != nil && req.Body != http.NoBody {
+		req.Body = requestBody{req.Body, dog}
 	}
 	resp, err := c.bucket.transport.RoundTrip(req)
 	if err != nil {
@@ -204,40 +202,41 @@ func (c *call) send(ctx context.Context, req *http.Request, timeout time.Duratio
 	if err != nil {
 		return nil, err
 	}
-	if bytes.Contains(body, []byte("<Code>ExpiredToken")) {
-		c.bucket.keys.cache.Clear()
-	}
 	if resp.Header.Get("X-Amz-Server-Side-Encryption") != "" {
 		c.bucket.encrypts.Store(true)
 	}
+	if err := checkDocument(req.Method, resp, body); err != nil {
+		return nil, err
+	}
 	checked := *resp
 	checked.Body = io.NopCloser(bytes.NewReader(body))
-	checked.StatusCode, err = checkDocument(req.Method, resp, body)
-	return &checked, err
+	return &checked, nil
 }
 
-// checkDocument verifies that a response comes from S3, and returns its effective HTTP status. Otherwise the client
-// would mistake any 200 response for an empty listing, and a proxy's 404 for a missing file.
-func checkDocument(method string, resp *http.Response, body []byte) (status int, err error) {
+// checkDocument returns an error unless a response comes from S3, and reports success. Otherwise the client would
+// mistake any 200 response for an empty listing, and a proxy's 404 for a missing file.
+func checkDocument(method string, resp *http.Response, body []byte) error {
 	root, success := rootElement(body), resp.StatusCode/100 == 2
+	e := responseError{status: resp.StatusCode, Region: resp.Header.Get("X-Amz-Bucket-Region")}
 	switch {
-	case root == "Error" && success:
-		return http.StatusInternalServerError, nil // S3 may fail after it has sent the status
-	case bytes.Contains(body, []byte("<Code>BadDigest<")):
-		return http.StatusInternalServerError, nil // the request was damaged in transit, and should be repeated
-	case root == "Error",
-		success && (strings.HasPrefix(root, "List") || strings.HasSuffix(root, "Result") || strings.Contains(root, "Upload")),
+	case root == "Error":
+		_ = xml.Unmarshal(body, &e) // without a code, it counts as the response of another kind of server
+		if success || e.Code == "BadDigest" {
+			// S3 may fail after it has sent the status. A request that was damaged in transit is repeated too.
+			e.status = http.StatusInternalServerError
+		}
+	case root == "ListAllMyBucketsResult":
+		return errors.New("the server ignores the bucket in the host name: use the path style")
+	case success && (strings.HasPrefix(root, "List") || strings.HasSuffix(root, "Result") || strings.Contains(root, "Upload")),
 		success && method == http.MethodDelete,
 		success && method == http.MethodPut && resp.Header.Get("ETag") != "":
-		return resp.StatusCode, nil
+		return nil
 	case success && method == http.MethodPost && len(bytes.TrimSpace(body)) == 0:
-		return 0, connectionError{errors.New("the response is empty")}
+		return connectionError{errors.New("the response is empty")}
+	default:
+		e.wantsHTTPS = resp.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("HTTPS"))
 	}
-	return 0, foreignResponse{
-		status:     resp.StatusCode,
-		region:     resp.Header.Get("X-Amz-Bucket-Region"),
-		wantsHTTPS: resp.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("HTTPS")),
-	}
+	return e
 }
 
 // rootElement returns the name of the first element of an XML document, or "".

@@ -2,10 +2,12 @@ package target
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math"
 	"net"
 	"net/http"
@@ -94,7 +96,7 @@ func TestLargeFileTakesBoundedMemory(t *testing.T) {
 
 func TestPartsRespectTheLimitsOfS3(t *testing.T) {
 	for _, hint := range []int64{-1, 0, 5 << 30, 100 << 30, 1 << 40, math.MaxInt64} {
-		if size := int64(partSize(hint)); size < 5<<20 || 10000*size < 4*min(hint, 1<<40) || hint < 16<<30 && size > 8<<20 {
+		if size := partSize(hint); size < 5<<20 || 10000*size < 4*min(hint, 1<<40) || hint < 16<<30 && size > 8<<20 {
 			t.Errorf("hint %d: parts have %d MiB", hint, size>>20)
 		}
 	}
@@ -352,19 +354,133 @@ func TestTLS(t *testing.T) {
 func TestHostNames(t *testing.T) {
 	s3test.StartFake(t).Setenv(t)
 	t.Setenv("AWS_ENDPOINT_URL_S3", "")
+	const dotted = "s3://our.backups"
 	for c, want := range map[Config]string{
-		{Region: "eu-central-1"}:                           "backups.s3.eu-central-1.amazonaws.com:443",
-		{Region: "eu-central-1", PathStyle: true}:          "s3.eu-central-1.amazonaws.com:443",
+		{}:                       "backups.s3.us-east-1.amazonaws.com:443",
+		{Region: "eu-central-1"}: "backups.s3.eu-central-1.amazonaws.com:443",
+		{Region: "eu-central-1", PathStyle: BucketInPath}:  "s3.eu-central-1.amazonaws.com:443",
+		{Region: "eu-central-1", Location: dotted}:         "s3.eu-central-1.amazonaws.com:443",
 		{Endpoint: "s3.dualstack.eu-west-1.amazonaws.com"}: "backups.s3.dualstack.eu-west-1.amazonaws.com:443",
-		{Endpoint: "http://s3.example.com"}:                "s3.example.com:80",
+		{Endpoint: "s3-fips.us-gov-west-1.amazonaws.com"}:  "backups.s3-fips.us-gov-west-1.amazonaws.com:443",
+		{Endpoint: "s3-1.us-east-1.elb.amazonaws.com"}:     "s3-1.us-east-1.elb.amazonaws.com:443",
+		{Endpoint: "storage.googleapis.com"}:               "backups.storage.googleapis.com:443",
+
+		// Regions that no table has.
+		{Region: "eu-future-9"}:                    "backups.s3.eu-future-9.amazonaws.com:443",
+		{Endpoint: "s3.eu-future-9.amazonaws.com"}: "backups.s3.eu-future-9.amazonaws.com:443",
+		{Region: "cn-future-9"}:                    "backups.s3.cn-future-9.amazonaws.com.cn:443",
+		{Region: "eusc-de-east-1"}:                 "backups.s3.eusc-de-east-1.amazonaws.eu:443",
+
+		{Endpoint: "http://s3.example"}:                                            "s3.example:80",
+		{Endpoint: "s3.example:9000", PathStyle: BucketInHost}:                     "backups.s3.example:9000",
+		{Endpoint: "s3.example", PathStyle: BucketInHost, Location: dotted}:        "s3.example:443",
+		{Endpoint: "http://s3.example", PathStyle: BucketInHost, Location: dotted}: "our.backups.s3.example:80",
+		{Endpoint: "http://192.0.2.1:9000", PathStyle: BucketInHost}:               "192.0.2.1:9000",
+		{Endpoint: "http://[2001:db8::1]:9000", PathStyle: BucketInHost}:           "[2001:db8::1]:9000",
 	} {
-		c.Location = bucketURL
-		b := open(t, c).(*bucket)
-		// Nothing is resolved or dialled.
-		b.transport.Proxy = nil
-		b.transport.DialContext = func(_ context.Context, _, address string) (net.Conn, error) {
-			return nil, &net.DNSError{Err: "dialled " + address, IsTimeout: true}
+		c.Location = cmp.Or(c.Location, bucketURL)
+		wantError(t, dialError(t, c), "dialled "+want)
+	}
+}
+
+// dialError returns an error that names the address of c's requests. Nothing is resolved or dialled.
+func dialError(t *testing.T, c Config) error {
+	b := open(t, c).(*bucket)
+	b.transport.Proxy = nil
+	b.transport.DialContext = func(_ context.Context, _, address string) (net.Conn, error) {
+		return nil, &net.DNSError{Err: "dialled " + address, IsTimeout: true}
+	}
+	return listError(t, b)
+}
+
+// openAs opens a bucket whose connections all go to f, whatever the host name is.
+func openAs(t *testing.T, f *s3test.Fake, c Config) *bucket {
+	f.Setenv(t)
+	c.Location = bucketURL
+	b := open(t, c).(*bucket)
+	b.transport.Proxy = nil
+	b.transport.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, strings.TrimPrefix(f.Endpoint, "http://"))
+	}
+	return b
+}
+
+func TestProviderWithoutPathStyle(t *testing.T) {
+	f := s3test.StartFake(t)
+	f.Configure(s3test.Settings{Region: "zone_1.north"})
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Host != "backups.s3.example" {
+			s3test.Refuse(w, r, http.StatusForbidden, "PathStyleDomainForbidden")
+			return
 		}
-		wantError(t, listError(t, b), "dialled "+want)
+		next.ServeHTTP(w, r)
+	})
+	b := openAs(t, f, Config{Endpoint: "http://s3.example:80", Region: "zone_1.north", PathStyle: BucketInHost})
+	if warnings, err := exerciseOf(t, b); warnings != nil || err != nil {
+		t.Errorf("got %q, %v", warnings, err)
+	}
+}
+
+func TestListOfBucketsIsNotTakenForAnEmptyBucket(t *testing.T) {
+	f, b := openFake(t)
+	respond(f, http.StatusOK, "<ListAllMyBucketsResult><Buckets/></ListAllMyBucketsResult>")
+	wantError(t, listError(t, b), "use the path style")
+}
+
+func TestLargeUploadToGoogleHasPartsThatAreRepeated(t *testing.T) {
+	f := s3test.StartFake(t)
+	var failed atomic.Bool
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Header.Add("Accept-Encoding", "gzip(gfe)"); r.ContentLength > usualPartSize || r.URL.Query().Has("x-id") ||
+			strings.Contains(r.Header.Get("Authorization"), "accept-encoding") || r.Header.Get("X-Amz-Checksum-Crc32") != "" {
+			s3test.Refuse(w, r, http.StatusBadRequest, "InvalidArgument")
+		} else if r.URL.Query().Get("partNumber") == "2" && !failed.Swap(true) {
+			s3test.Refuse(w, r, http.StatusServiceUnavailable, "ServiceUnavailable")
+		} else {
+			next.ServeHTTP(w, r)
+		}
+	})
+	b, data := openAs(t, f, Config{Endpoint: "http://storage.googleapis.com"}), random(2*usualPartSize)
+	check(t, put(t, b, "f", data))
+	if wantContent(t, b, "f", 0, data); !failed.Load() {
+		t.Error("the upload had no second part")
+	}
+}
+
+func TestRefusalMeansMissingOnlyIfAListingAgrees(t *testing.T) {
+	f, b := openFake(t)
+	f.Configure(s3test.Settings{PageSize: 1, EmptyPages: true})
+	for _, key := range []string{"p/a/there", "p/a/missing-2", "p/a/missing/f"} {
+		f.Write(key, nil)
+	}
+	var listing atomic.Int32 // the status of a listing that fails
+	f.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		switch status := int(listing.Load()); {
+		case !r.URL.Query().Has("list-type") || status == http.StatusForbidden:
+			s3test.Refuse(w, r, http.StatusForbidden, "AccessDenied")
+		case status != 0:
+			s3test.Refuse(w, r, status, "InternalError")
+		default:
+			next.ServeHTTP(w, r)
+		}
+	})
+	for _, tt := range []struct {
+		name    string
+		listing int32
+		want    error
+	}{
+		{"a/missing", 0, fs.ErrNotExist},
+		{"a/there", 0, fs.ErrPermission},
+		{"a/missing", http.StatusForbidden, fs.ErrPermission},
+		{"a/missing", http.StatusInternalServerError, ErrUnavailable},
+	} {
+		listing.Store(tt.listing)
+		missing := tt.want == fs.ErrNotExist
+		if _, err := read(t, b, tt.name, 0); !errors.Is(err, tt.want) || errors.Is(err, fs.ErrNotExist) != missing {
+			t.Errorf("%+v: read: %v", tt, err)
+		}
+		if err := b.Delete(t.Context(), tt.name); (err == nil) != missing {
+			t.Errorf("%+v: delete: %v", tt, err)
+		}
 	}
 }

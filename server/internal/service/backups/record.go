@@ -24,8 +24,8 @@ const Feature cluster.Feature = "backup"
 // The default settings don't need it.
 const Feature2 cluster.Feature = "backup-2"
 
-// FeatureSeparate is the cluster feature that guards Settings.Separate, which a member without it would drop.
-const FeatureSeparate cluster.Feature = "backup-separate-directories"
+// Feature3 is like [Feature2] for Settings.Separate and for s3_path_style=false.
+const Feature3 cluster.Feature = "backup-3"
 
 // backupRecord is the replicated state of the service. It is stored as JSON in [journal.State]. A member of an older
 // release drops unknown fields when it updates the record, so a new field that must be kept needs a new feature.

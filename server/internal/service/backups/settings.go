@@ -145,8 +145,8 @@ func (s Settings) parse() (p policy, err error) {
 
 // features returns the cluster features that all members must support before the backup settings p are stored.
 func (p policy) features() cluster.Features {
-	if p.Separate {
-		return cluster.Features{FeatureSeparate, Feature2, Feature}
+	if p.Separate || p.IsVirtualHosted() {
+		return cluster.Features{Feature3, Feature2, Feature}
 	}
 	if p.Grace != "" || p.SSE != "" {
 		return cluster.Features{Feature2, Feature} // if a member lacks the newer one, neither is required
