@@ -31,6 +31,7 @@ var realFiles = map[string]string{
 	"server/internal/config/token.go":            "it reads a file of the configuration",
 	"internal/kvshared/etcdsnap/realfile.go":     "bbolt needs a real file",
 	"server/internal/backup/target/directory.go": "it resolves symbolic links",
+	"server/internal/backup/target/profile.go":   "the SDK of AWS reads real files",
 	"internal/node/statehash/replay.go":          "it reads the executable",
 	"kv/options.go":                              "it sets the default",
 	"kv/internal/engine/osfs_other.go":           "it is the default",

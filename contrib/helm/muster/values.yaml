@@ -82,7 +82,9 @@ backup:
   s3:
     endpoint: ""  # default: AWS
     region: ""
-    pathStyle: false
+    # true puts the bucket in the path of requests, false in the host name. Default: the host name
+    # for AWS, Google and Alibaba, otherwise the path.
+    pathStyle: null
     sse: ""       # server-side encryption: AES256 or aws:kms; only none ends it
     sseKeyId: ""  # the key for aws:kms
     # A Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, if needed,

@@ -35,6 +35,7 @@ func TestBackupValuesAreRendered(t *testing.T) {
 			`--cluster=prod`, `"--backup-auto-restore=true"`, `"--backup-identity=/etc/muster/backup-identity/backup.key"`,
 			`secret: {secretName: "key", optional: true}`,
 		},
+		`backup: {to: "s3://bucket", s3: {pathStyle: false}}`:            {`"--backup-s3-path-style=false"`},
 		`backup: {to: /backups, existingClaim: shared, s3: {sse: none}}`: {`"--backup-s3-sse=none"`},
 		`backup: {to: "s3://bucket", grace: 1mo, every: 2 hours, maxPendingBytes: 2GiB}`: {
 			`"--backup-grace=1mo"`, `"--backup-every=2 hours"`, `"--backup-max-pending=2GiB"`,

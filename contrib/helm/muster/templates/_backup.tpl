@@ -29,6 +29,10 @@
   {{- /* Helm reads the word off as false. */}}
   {{- $_ := set $flags "backup-max-loss" "off" }}
 {{- end }}
+{{- /* Earlier charts had no autoRestore. Their default for pathStyle was false, and stays after `helm upgrade --reuse-values`. */}}
+{{- if and (kindIs "bool" $s3.pathStyle) (hasPrefix "s3://" ($backup.to | default "")) (hasKey $backup "autoRestore") }}
+  {{- $_ := set $flags "backup-s3-path-style" (toString $s3.pathStyle) }}
+{{- end }}
 {{- if or $s3.caSecret $s3.caConfigMap }}
   {{- $_ := set $flags "backup-s3-ca-file" (print "/etc/muster/backup-ca/" ($s3.caKey | default "ca.crt")) }}
 {{- end }}
