@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -24,7 +24,7 @@ const AllowNone = "none"
 type Allowlist struct {
 	entries     []string // for messages
 	own         Config
-	profile     profile // as it was when the list was made
+	endpoint    string // see ownEndpoint; as it was when the list was made
 	directories []string
 	buckets     []allowedBucket
 }
@@ -63,7 +63,7 @@ func ParseAllowlist(entries []string, own Config) (*Allowlist, error) {
 		a.entries = append(a.entries, entry)
 	}
 	if len(a.buckets) > 0 {
-		a.profile, _ = readProfile(context.Background()) // Open reports the error
+		a.endpoint = ownEndpoint()
 	}
 	return a, nil
 }
@@ -75,7 +75,7 @@ func AllowOnly(c Config, name string) *Allowlist {
 	if !c.IsDirectory() {
 		bucket, prefix, _ := c.bucketAndPrefix()
 		a.directories, a.buckets = nil, []allowedBucket{{"", bucket, prefix}}
-		a.profile, _ = readProfile(context.Background()) // Open reports the error
+		a.endpoint = ownEndpoint()
 	}
 	return a
 }
@@ -145,7 +145,7 @@ func (a *Allowlist) checkBucket(c Config) error {
 	switch {
 	case !slices.ContainsFunc(a.buckets, allows):
 		return a.refuse(c.Location + " at " + cmp.Or(server, "the invalid endpoint of the environment"))
-	case c.CAFile != "" && !isSamePath(c.CAFile, a.own.CAFile) && !isSamePath(c.CAFile, env("AWS_CA_BUNDLE")):
+	case c.CAFile != "" && !isSamePath(c.CAFile, a.own.CAFile) && !isSamePath(c.CAFile, os.Getenv("AWS_CA_BUNDLE")):
 		// Reject any other CA file: it would let another server impersonate the allowed endpoint.
 		return wording.Errorf("the CA file %s is not allowed: it must be the member's own "+
 			"{--backup-s3-ca-file} or AWS_CA_BUNDLE", c.CAFile)
@@ -187,7 +187,7 @@ var defaultPorts = map[string]string{"http": "80", "https": "443"}
 
 // origin returns the scheme, host and port to which the requests for an endpoint go, or "" if it is invalid.
 func (a *Allowlist) origin(endpoint string) string {
-	u, err := resolveEndpoint(endpoint, a.profile)
+	u, err := parseEndpoint(cmp.Or(endpoint, a.endpoint, defaultEndpoint))
 	if err != nil {
 		return ""
 	}
@@ -195,7 +195,11 @@ func (a *Allowlist) origin(endpoint string) string {
 	return u.Scheme + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), port)
 }
 
-// resolveEndpoint parses endpoint or, if it is empty, the endpoint of the environment, of the profile or of AWS.
-func resolveEndpoint(endpoint string, p profile) (*url.URL, error) {
-	return parseEndpoint(cmp.Or(endpoint, p.endpoint("s3"), "s3.amazonaws.com"))
+// ownEndpoint returns the URL of the S3 server that this machine's environment or AWS profile names, or "".
+func ownEndpoint() string {
+	own, err := loadAWS(context.Background())
+	if err != nil { // Open reports it. Until the profile is repaired, only the environment is known.
+		return cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"))
+	}
+	return own.endpoint
 }

@@ -48,43 +48,36 @@ func TestKeysFromTheEnvironment(t *testing.T) {
 	f, file := withoutKeys(t)
 	wantError(t, openError(t), "no S3 credentials", "AWS_ACCESS_KEY_ID")
 	writeText(t, file, "[default]\naws_access_key_id = not\naws_secret_access_key = used\n")
-	t.Setenv("AWS_ACCESS_KEY_ID", "\ufeff"+s3test.AccessKey+"\r\n")
-	wantError(t, openError(t), "AWS_SECRET_ACCESS_KEY is missing")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", s3test.SecretKey+"\nmore")
-	wantError(t, openError(t), "AWS_SECRET_ACCESS_KEY", "line break")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", ` "`+s3test.SecretKey+`" `)
-	t.Setenv("AWS_SESSION_TOKEN", "token\n")
+	t.Setenv("AWS_ACCESS_KEY_ID", s3test.AccessKey)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", s3test.SecretKey+"\n")
+	wantError(t, listError(t, open(t, Config{Location: bucketURL})), "line break")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", s3test.SecretKey)
+	t.Setenv("AWS_SESSION_TOKEN", "token")
 	f.Configure(s3test.Settings{SessionToken: "token"})
 	wantNames(t, open(t, Config{Location: bucketURL}), "")
 }
 
-func TestCredentialsFileInAnyUsualForm(t *testing.T) {
+// The SDK would skip a profile that it can't read, and go on to the role of the container.
+func TestCredentialsFileIsUsedOrRefused(t *testing.T) {
 	_, file := withoutKeys(t)
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", startRoleServer(t).URL+"/role")
 	const plain = "[default]\n" + keyLines
-	for name, text := range map[string]string{
-		"plain":            plain,
-		"CRLF and BOM":     "\ufeff" + strings.ReplaceAll(plain, "\n", "\r\n"),
-		"UTF-16":           inUTF16("\ufeff" + strings.ReplaceAll(plain, "\n", "\r\n")),
-		"spaces":           "\n [ default ] \n" + strings.NewReplacer("\n", " \t\n\n  ", " = ", "\u00a0=").Replace(keyLines),
-		"comments":         "# keys\n" + strings.ReplaceAll(plain, "\n", " ; note\n"),
-		"quotes, no break": fmt.Sprintf("[default]\nAWS_ACCESS_KEY_ID=%q\nAWS_SECRET_ACCESS_KEY='%s'", s3test.AccessKey, s3test.SecretKey),
-		"other profiles":   "[a]\nnonsense\n" + plain + "region = x\n[b]\naws_access_key_id = b\n",
-	} {
-		writeText(t, file, text)
-		if err := listError(t, open(t, Config{Location: bucketURL})); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
+	for _, lineEnd := range []string{"\n", "\r\n", "\n\n", "\r\n \r\n\r\n"} {
+		writeText(t, file, strings.ReplaceAll("\n"+plain, "\n", lineEnd))
+		wantNames(t, open(t, Config{Location: bucketURL}), "")
 	}
+	b := open(t, Config{Location: bucketURL})
 	for text, want := range map[string]string{
-		inUTF16(plain):            "UTF-16",
-		keyLines:                  "there are none",
-		"[default]\nregion = x\n": "there are none",
+		"\ufeff" + plain:                      "byte order mark",
+		"[other]\n\ufeff" + plain:             "byte order mark",
+		inUTF16("\ufeff" + plain):             "UTF-16",
+		inUTF16(plain):                        "UTF-16",
+		strings.ReplaceAll(plain, "\n", "\r"): "CR alone",
 	} {
 		writeText(t, file, text)
 		wantError(t, openError(t), file, want)
+		wantError(t, listError(t, b), file, want)
 	}
-	writeText(t, file, strings.Replace(plain, "-access", " ", 1))
-	wantError(t, listError(t, open(t, Config{Location: bucketURL})), file, "contains a space")
 }
 
 func TestCredentialsFileIsReadAgain(t *testing.T) {
@@ -93,19 +86,19 @@ func TestCredentialsFileIsReadAgain(t *testing.T) {
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file)
 	t.Setenv("AWS_PROFILE", "backup")
 	writeText(t, file, "[default]\n"+keyLines)
-	wantError(t, openError(t), "no profile [backup]")
-	writeText(t, file, "[profile backup]\n"+keyLines)
+	wantError(t, openError(t), "profile, backup")
+	writeText(t, file, "[backup]\n"+keyLines)
 	b := open(t, Config{Location: bucketURL})
 	wantNames(t, b, "")
 
 	f.Configure(s3test.Settings{SecretKey: "rotated/+="})
-	wantError(t, listError(t, b), "secret key from profile [backup] of "+file)
+	wantError(t, listError(t, b), "secret key from "+file)
 	writeText(t, file, "[backup]\n"+strings.Replace(keyLines, s3test.SecretKey, "rotated/+=", 1))
 	wantNames(t, b, "")
 
 	check(t, os.Remove(file))
 	_, err := read(t, b, "f", 0)
-	wantError(t, err, file)
+	wantError(t, err, "profile, backup")
 }
 
 // roleServer stands in for STS and for the metadata services, on loopback.
@@ -126,7 +119,7 @@ func startRoleServer(t *testing.T) *roleServer {
 			w.WriteHeader(http.StatusBadRequest)
 			io.WriteString(w, "<ErrorResponse><Error><Code>Throttling</Code><Message>Rate exceeded</Message></Error></ErrorResponse>")
 		case r.PostFormValue("Action") == "AssumeRole" && r.PostFormValue("RoleArn") == "role" &&
-			strings.Contains(r.Header.Get("Authorization"), "Credential=source/"):
+			(strings.Contains(r.Header.Get("Authorization"), "Credential=source/") || r.Header.Get("X-Amz-Security-Token") != ""):
 			fmt.Fprintf(w, `<AssumeRoleResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleResult>
 				<Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey><Expiration>%s</Expiration>
 				</Credentials></AssumeRoleResult></AssumeRoleResponse>`, s3test.AccessKey, s3test.SecretKey, expires)
@@ -158,10 +151,10 @@ func TestWebIdentityIsRenewed(t *testing.T) {
 	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", file)
 	t.Setenv("AWS_ROLE_ARN", "role")
 	b := open(t, Config{Location: bucketURL}).(*bucket)
-	wantError(t, listError(t, b), "web identity", file)
+	wantError(t, listError(t, b), file)
 	writeText(t, file, "stale")
 	wantError(t, listError(t, b), "invalid token ***")
-	writeText(t, file, "identity\n")
+	writeText(t, file, "identity")
 
 	wantToken := func(token string) {
 		t.Helper()
@@ -204,7 +197,7 @@ func TestRoleSessionName(t *testing.T) {
 	t.Setenv("AWS_ROLE_SESSION_NAME", "nightly")
 	wantSession := func(want string) {
 		t.Helper()
-		_, err := open(t, Config{Location: bucketURL}).(*bucket).keys.get(t.Context())
+		_, err := open(t, Config{Location: bucketURL}).(*bucket).credentials(t.Context())
 		if got := sts.session.Load(); err != nil || got != want {
 			t.Errorf("got the session %q, %v; want %q", got, err, want)
 		}
@@ -221,12 +214,11 @@ func TestRoleSessionName(t *testing.T) {
 	wantSession("own")
 }
 
-// MinIO serves STS and S3 at one address, and needs no role.
+// MinIO serves STS and S3 at one address.
 func TestWebIdentityAtTheCommonEndpoint(t *testing.T) {
 	sts := withWebIdentity(t)
 	t.Setenv("AWS_ENDPOINT_URL", sts.URL)
 	t.Setenv("AWS_ENDPOINT_URL_STS", "")
-	t.Setenv("AWS_ROLE_ARN", "")
 	wantNames(t, open(t, Config{Location: bucketURL}), "")
 }
 
@@ -242,19 +234,28 @@ func TestOrderOfSources(t *testing.T) {
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
 	for _, source := range [][]string{
 		{"the environment", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"},
-		{"the web identity", "AWS_WEB_IDENTITY_TOKEN_FILE"},
-		{"profile [default]", "AWS_CONFIG_FILE"},
-		{"the role of the container", "AWS_CONTAINER_CREDENTIALS_FULL_URI"},
-		{"the role of the instance"},
+		{"WebIdentity", "AWS_WEB_IDENTITY_TOKEN_FILE"},
+		{file, "AWS_CONFIG_FILE"},
+		{"CredentialsEndpoint", "AWS_CONTAINER_CREDENTIALS_FULL_URI"},
+		{"EC2Role"},
 	} {
-		k, err := open(t, Config{Location: bucketURL}).(*bucket).keys.get(t.Context())
-		if err != nil || !strings.HasPrefix(k.origin, source[0]) || source[0] == "the web identity" && k.SessionToken == "" {
-			t.Errorf("got keys from %s, %v; want those from %s", k.origin, err, source[0])
+		k, err := open(t, Config{Location: bucketURL}).(*bucket).credentials(t.Context())
+		if err != nil || !strings.HasPrefix(k.Source, source[0]) {
+			t.Errorf("got keys from %s, %v; want those from %s", k.Source, err, source[0])
 		}
 		for _, name := range source[1:] {
 			t.Setenv(name, "")
 		}
 	}
+}
+
+func TestProfileAsksForTheRoleOfTheInstance(t *testing.T) {
+	_, write := withConfig(t)
+	server := startRoleServer(t)
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", server.URL)
+	t.Setenv("AWS_ENDPOINT_URL_STS", server.URL)
+	write("[default]\nrole_arn = role\ncredential_source = Ec2InstanceMetadata")
+	wantNames(t, open(t, Config{Location: bucketURL}), "")
 }
 
 func TestMetadataIsUsedOnlyOnRequest(t *testing.T) {
@@ -265,6 +266,10 @@ func TestMetadataIsUsedOnlyOnRequest(t *testing.T) {
 	wantError(t, openError(t), "no S3 credentials")
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	wantError(t, openError(t), "no S3 credentials")
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "")
+	writeText(t, file, "[default]\nrole_arn = role")
+	wantError(t, openError(t), "no S3 credentials")
+	writeText(t, file, "")
 	if metadata.session.Load() != nil {
 		t.Error("the metadata service got a request")
 	}

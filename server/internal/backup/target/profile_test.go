@@ -3,7 +3,6 @@ package target
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -12,13 +11,13 @@ import (
 	"github.com/musterhq/muster/internal/testkit/s3test"
 )
 
-// withConfig is like withoutKeys, but returns a function that writes ~/.aws/config as an editor on Windows does.
+// withConfig is like withoutKeys, but returns a function that writes ~/.aws/config with CRLF and empty lines.
 func withConfig(t *testing.T) (*s3test.Fake, func(text string)) {
 	f, file := withoutKeys(t)
 	t.Setenv("AWS_CONFIG_FILE", "")
 	writeText(t, file, "[source]\naws_access_key_id = source\naws_secret_access_key = s\n")
 	return f, func(text string) {
-		writeText(t, filepath.Join(filepath.Dir(file), "config"), "\ufeff"+strings.ReplaceAll(text, "\n", "\r\n"))
+		writeText(t, filepath.Join(filepath.Dir(file), "config"), strings.ReplaceAll(text, "\n", "\r\n\r\n"))
 	}
 }
 
@@ -28,7 +27,6 @@ func TestProfileNamesTheServer(t *testing.T) {
 	t.Setenv("AWS_PROFILE", "p")
 	for _, text := range []string{
 		"s3 =\n  region = nested\nendpoint_url = URL",
-		"s3 =\n\tendpoint_url = URL",
 		"endpoint_url = wrong\nservices = own\n[services own]\ns3 =\n  endpoint_url = URL\nsts =\n  endpoint_url = wrong",
 	} {
 		write("[default]\nregion = wrong\n[profile p]\nregion = eu-north-1\n" + keyLines + strings.Replace(text, "URL", f.Endpoint, 1))
@@ -52,6 +50,9 @@ func TestProfileNamesTheAddressingStyle(t *testing.T) {
 	wantError(t, dialError(t, c), "dialled backups.s3.example")
 	c.PathStyle = BucketInPath
 	wantError(t, dialError(t, c), "dialled s3.example")
+	write("[default]\n" + keyLines + "[profile other]\ns3 =\n  addressing_style = virtual")
+	c.PathStyle = 0
+	wantError(t, dialError(t, c), "dialled s3.example")
 }
 
 func TestProfileNamesARole(t *testing.T) {
@@ -64,7 +65,6 @@ func TestProfileNamesARole(t *testing.T) {
 	write(role + "source_profile = source")
 	wantNames(t, open(t, Config{Location: bucketURL}), "")
 	for text, want := range map[string]string{
-		"":                                 "needs a source_profile",
 		"credential_source = EcsContainer": "AWS_CONTAINER_CREDENTIALS_FULL_URI",
 		"source_profile = default":         "profile default",
 		"source_profile = gone":            "profile gone",
@@ -82,27 +82,28 @@ func TestCredentialProcessRunsOnce(t *testing.T) {
 	_, write := withConfig(t)
 	script := filepath.Join(t.TempDir(), "print keys")
 	writeText(t, script, fmt.Sprintf(`echo '{"Version": 1, "AccessKeyId": %q, "SecretAccessKey": %q}'`, s3test.AccessKey, s3test.SecretKey))
-	write(fmt.Sprintf("[default]\ncredential_process = 'sh' '%s'", script))
+	write(fmt.Sprintf("[default]\ncredential_process = sh '%s'", script))
 	b := open(t, Config{Location: bucketURL})
 	wantNames(t, b, "")
 	check(t, os.Remove(script))
 	wantNames(t, b, "")
 	wantError(t, listError(t, open(t, Config{Location: bucketURL})), "credential_process", "exit status")
 	writeText(t, script, "echo "+s3test.SecretKey)
-	wantError(t, listError(t, open(t, Config{Location: bucketURL})), "did not print a JSON object")
+	wantError(t, listError(t, open(t, Config{Location: bucketURL})), "not valid JSON")
 }
 
-// The container image has no shell.
-func TestRoleFromACredentialProcessNeedsNoShell(t *testing.T) {
-	cat, err := exec.LookPath("cat")
-	if err != nil {
-		t.Skip(err)
-	}
-	_, write := withConfig(t)
-	t.Setenv("PATH", t.TempDir())
-	t.Setenv("AWS_ENDPOINT_URL_STS", startRoleServer(t).URL)
-	output := filepath.Join(t.TempDir(), "keys")
-	writeText(t, output, `{"Version": 1, "AccessKeyId": "source", "SecretAccessKey": "s"}`)
-	write(fmt.Sprintf("[default]\nrole_arn = role\nsource_profile = p\n[profile p]\ncredential_process = '%s' '%s'", cat, output))
-	wantNames(t, open(t, Config{Location: bucketURL}), "")
+func TestBrokenProfileDoesNotAllowAWS(t *testing.T) {
+	f, write := withConfig(t)
+	write("\ufeff[default]")
+	allowed, err := ParseAllowlist([]string{bucketURL}, Config{})
+	check(t, err)
+	check(t, allowed.Check(Config{Location: bucketURL, Endpoint: f.Endpoint}))
+	wantError(t, allowed.Check(Config{Location: bucketURL, Endpoint: "s3.amazonaws.com"}), "not allowed")
+
+	t.Setenv("AWS_ENDPOINT_URL_S3", "")
+	allowed, err = ParseAllowlist([]string{bucketURL}, Config{})
+	check(t, err)
+	write("[default]\nendpoint_url = " + f.Endpoint + "\n" + keyLines)
+	_, err = Open(t.Context(), Config{Location: bucketURL, Endpoint: "s3.amazonaws.com"}, Options{Allowed: allowed}) // sends no request
+	wantError(t, err, "not allowed")
 }

@@ -1,11 +1,15 @@
 package target
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"net"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -14,11 +18,15 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"github.com/musterhq/muster/internal/textfile"
 )
 
-const defaultRegion = "us-east-1"
+const defaultEndpoint, defaultRegion = "s3.amazonaws.com", "us-east-1"
 
 // bucket is a backup target in an S3 bucket.
 type bucket struct {
@@ -30,10 +38,13 @@ type bucket struct {
 	region      atomic.Value // string
 	fixedRegion bool         // the configuration names the region, so the server can't correct it
 	transport   *http.Transport
-	keys        *keySource
 	encryption  types.ServerSideEncryption // empty: the bucket's default
 	kmsKey      *string                    // nil: the account's default
 	onStall     func(error)                // see Options
+
+	ca        []byte                    // the content of the configuration's CA file; nil: the SDK finds a CA bundle
+	stsRegion string                    // unless the SDK finds a region
+	aws       atomic.Pointer[awsConfig] // see currentAWS
 
 	sorted   atomic.Pointer[bool] // the result of listsByName; nil: unknown
 	encrypts atomic.Bool          // a response has confirmed server-side encryption
@@ -65,31 +76,62 @@ var awsHostPattern = regexp.MustCompile(`^(s3|s3-fips|s3-accelerate|s3-external-
 
 // configure sets b up from c, with defaults from the environment and the AWS profile. It sends no request.
 func (b *bucket) configure(ctx context.Context, c Config, allowed *Allowlist) error {
-	p, err := readProfile(ctx)
-	if err != nil && c.Endpoint == "" && p.endpoint("s3") == "" {
-		return err // the file may name another server than AWS
+	if c.CAFile != "" {
+		var data []byte
+		err := newDisk(c.CAFile).run(ctx, func(func() error) (err error) {
+			data, err = textfile.ReadLimited(c.CAFile, textfile.MaxSettings)
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("read the S3 authority: %s", err.Error()) // must not wrap fs.ErrNotExist
+		}
+		if b.ca, _ = textfile.Unmark(data); !x509.NewCertPool().AppendCertsFromPEM(b.ca) {
+			return fmt.Errorf("the S3 authority %s has no certificate in PEM format", c.CAFile)
+		}
 	}
-	if b.endpoint, err = resolveEndpoint(c.Endpoint, p); err != nil { // c.Endpoint has been checked
+	own, err := b.loadAWS(ctx)
+	if err != nil {
+		return err
+	}
+	if b.endpoint, err = parseEndpoint(cmp.Or(c.Endpoint, own.endpoint, defaultEndpoint)); err != nil { // c.Endpoint has been checked
 		return fmt.Errorf("AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL or the profile's endpoint_url: %w", err)
 	}
 	c.Endpoint = b.endpoint.String()
-	if err := allowed.Check(c); err != nil { // the profile may have changed since the list was made
-		return err
+	if allowed != nil { // the profile may have changed, or been repaired, since the list was made
+		now := *allowed
+		now.endpoint = own.endpoint
+		if err := cmp.Or(allowed.Check(c), now.Check(c)); err != nil {
+			return err
+		}
 	}
-	styles := map[string]PathStyle{"path": BucketInPath, "virtual": BucketInHost}
-	hostRegion := b.setAddress(cmp.Or(c.PathStyle, styles[trim(p.files.lookup(profileName(), "s3.addressing_style"))]))
-	region := cmp.Or(c.Region, hostRegion, p.region(), defaultRegion)
-	if !regionPattern.MatchString(region + p.region()) {
+	hostRegion := b.setAddress(cmp.Or(c.PathStyle, own.files.pathStyle()))
+	b.stsRegion = cmp.Or(c.Region, hostRegion, own.Region, defaultRegion)
+	if !regionPattern.MatchString(own.Region) {
 		return errors.New("AWS_REGION, AWS_DEFAULT_REGION or the profile's region must be a name such as eu-central-1")
 	}
-	b.region.Store(region)
+	b.region.Store(b.stsRegion)
 	b.encryption, b.kmsKey = types.ServerSideEncryption(c.SSE), optional(c.SSEKeyID)
-	if b.transport, err = newTransport(ctx, cmp.Or(c.CAFile, env("AWS_CA_BUNDLE"), p.CustomCABundle)); err != nil {
-		return err
-	}
-	b.keys = &keySource{transport: b.transport, region: cmp.Or(p.region(), region)}
-	_, err = b.keys.chain(ctx)
+	client, _ := own.HTTPClient.(*awshttp.BuildableClient)
+	b.transport = client.GetTransport()
+	b.transport.DisableKeepAlives = false // Close ends these connections, but not those to STS
+	_, err = b.currentAWS(ctx)
 	return err
+}
+
+// loadAWS calls [loadAWS] with b's settings. They don't include the endpoint, which is a setting of the cluster: only
+// this machine may decide where STS is.
+func (b *bucket) loadAWS(ctx context.Context) (*awsConfig, error) {
+	client := awshttp.NewBuildableClient().WithTimeout(fetchTimeout / 2).WithTransportOptions(func(t *http.Transport) {
+		t.TLSClientConfig.RootCAs, _ = x509.SystemCertPool() // the SDK adds the CA bundle to these
+		t.DialContext, t.DisableKeepAlives, t.DisableCompression = (&net.Dialer{Timeout: dialTimeout}).DialContext, true, true
+		t.Protocols, t.TLSClientConfig.NextProtos = new(http.Protocols), nil
+		t.Protocols.SetHTTP1(true) // with HTTP/2, a retry would use the connection that has stalled
+	})
+	var ca io.Reader
+	if b.ca != nil {
+		ca = bytes.NewReader(b.ca)
+	}
+	return loadAWS(ctx, config.WithHTTPClient(client), config.WithDefaultRegion(b.stsRegion), config.WithCustomCABundle(ca))
 }
 
 // setAddress tells the client how to build URLs for b.endpoint. It returns the region that the host name has, or "".
@@ -131,11 +173,8 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return b.wrap("delete", "", err)
 	}
-	err := b.explainRefusal(ctx, name, b.do(ctx, func(c *call) error {
-		_, err := c.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &b.name, Key: new(b.prefix + name)})
-		return err
-	}))
-	return b.wrap("delete", name, ignoreMissing(err))
+	_, err := b.do(ctx, (*s3.Client).DeleteObject, &s3.DeleteObjectInput{Bucket: &b.name, Key: new(b.prefix + name)})
+	return b.wrap("delete", name, ignoreMissing(b.explainRefusal(ctx, name, err)))
 }
 
 // ignoreMissing returns nil if err only means that the object or upload is gone, and err otherwise.
@@ -179,17 +218,12 @@ func (b *bucket) isOlder(ctx context.Context, u types.MultipartUpload, age time.
 	}
 	began := aws.ToTime(u.Initiated)
 	if began.IsZero() {
-		err := b.do(ctx, func(c *call) error {
-			page, err := c.client.ListParts(ctx,
-				&s3.ListPartsInput{Bucket: &b.name, Key: u.Key, UploadId: u.UploadId, MaxParts: aws.Int32(1)})
-			if err == nil && len(page.Parts) > 0 {
-				began = aws.ToTime(page.Parts[0].LastModified)
-			}
-			return err
-		})
-		if ignoreMissing(err) != nil {
-			return false, err
+		page, err := b.do(ctx, (*s3.Client).ListParts,
+			&s3.ListPartsInput{Bucket: &b.name, Key: u.Key, UploadId: u.UploadId, MaxParts: aws.Int32(1)})
+		if err != nil || len(page.Parts) == 0 {
+			return false, ignoreMissing(err)
 		}
+		began = aws.ToTime(page.Parts[0].LastModified)
 	}
 	return !began.IsZero() && time.Since(began) >= age, nil
 }
@@ -200,16 +234,12 @@ func (b *bucket) listUploads(ctx context.Context, prefix string) (uploads []type
 	seen := map[marker]bool{}
 	for after := (marker{}); !seen[after]; {
 		seen[after] = true
-		var page *s3.ListMultipartUploadsOutput
-		err := b.do(ctx, func(c *call) (err error) {
-			page, err = c.client.ListMultipartUploads(ctx, &s3.ListMultipartUploadsInput{
-				Bucket:         &b.name,
-				Prefix:         &prefix,
-				KeyMarker:      optional(after.key),
-				UploadIdMarker: optional(after.id),
-				EncodingType:   types.EncodingTypeUrl,
-			})
-			return err
+		page, err := b.do(ctx, (*s3.Client).ListMultipartUploads, &s3.ListMultipartUploadsInput{
+			Bucket:         &b.name,
+			Prefix:         &prefix,
+			KeyMarker:      optional(after.key),
+			UploadIdMarker: optional(after.id),
+			EncodingType:   types.EncodingTypeUrl,
 		})
 		if err != nil {
 			return uploads, ignoreMissing(err) // rclone reports NoSuchUpload until the first upload
@@ -231,11 +261,11 @@ func (b *bucket) tryAbort(ctx context.Context, key string) error {
 	if _, err := b.listUploads(ctx, key); err != nil {
 		return err
 	}
-	id, err := b.beginUpload(ctx, &key)
+	upload, err := b.beginUpload(ctx, &key)
 	if err != nil {
 		return err
 	}
-	return b.abort(ctx, &key, id)
+	return b.abort(ctx, &key, upload.UploadId)
 }
 
 // encryptionUnconfirmed reports whether b asks for server-side encryption, but no response has confirmed it.

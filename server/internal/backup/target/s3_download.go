@@ -28,12 +28,7 @@ func (b *bucket) download(ctx context.Context, name string, offset int64, etag *
 	if offset > 0 {
 		in.Range = new(fmt.Sprintf("bytes=%d-", offset))
 	}
-	var out *s3.GetObjectOutput
-	err := b.do(ctx, func(c *call) (err error) {
-		c.download = true
-		out, err = c.client.GetObject(ctx, in)
-		return err
-	})
+	out, err := b.do(ctx, (*s3.Client).GetObject, in, func(c *call) { c.download = true })
 	switch {
 	case *etag == "" && response(err).status == http.StatusRequestedRangeNotSatisfiable:
 		return http.NoBody, nil // the offset is at or after the end

@@ -12,6 +12,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
 )
 
 // responseError is a response that doesn't report success. If it has no code, it is not in the format of S3, like the
@@ -115,7 +117,7 @@ func otherRegion(err error, used string) string {
 }
 
 // explain returns an error that names the likely cause of a failed request, and contains no secret.
-func (b *bucket) explain(err error, k keys, region string) error {
+func (b *bucket) explain(err error, k aws.Credentials, region string) error {
 	if actual := otherRegion(err, region); actual != "" {
 		return fmt.Errorf("the bucket is in the region %s, not %s: correct the S3 region", actual, region)
 	}
@@ -126,7 +128,7 @@ func (b *bucket) explain(err error, k keys, region string) error {
 	detail := sanitize(r.Code+": "+cmp.Or(r.Message, r.Error()), k.SecretAccessKey, k.SessionToken)
 	if isRefusal(r) {
 		return fmt.Errorf("%w: the credentials from %s lack the permission, or the bucket is read-only or locks its files (%s)",
-			fs.ErrPermission, k.origin, detail)
+			fs.ErrPermission, k.Source, detail)
 	}
 	var hint string
 	switch r.Code {
@@ -135,11 +137,11 @@ func (b *bucket) explain(err error, k keys, region string) error {
 	case "NoSuchBucket":
 		hint = fmt.Sprintf("the bucket %s does not exist at %s: create it", b.name, b.endpoint)
 	case "InvalidAccessKeyId":
-		hint = fmt.Sprintf("%s does not know the access key from %s", b.endpoint, k.origin)
+		hint = fmt.Sprintf("%s does not know the access key from %s", b.endpoint, k.Source)
 	case "SignatureDoesNotMatch":
-		hint = "the secret key from " + k.origin + " is wrong, or a proxy changes the requests"
+		hint = "the secret key from " + k.Source + " is wrong, or a proxy changes the requests"
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired":
-		hint = "the session token from " + k.origin + " has expired or is invalid"
+		hint = "the session token from " + k.Source + " has expired or is invalid"
 	case "RequestTimeTooSkewed":
 		hint = "the clocks of this machine and of the server differ too much"
 	case "AuthorizationHeaderMalformed", "InvalidRegion", "PermanentRedirect", "IllegalLocationConstraintException":

@@ -67,18 +67,14 @@ func (b *bucket) listPage(ctx context.Context, below, delimiter, after, token st
 	if after > below && token == "" {
 		start = b.prefix + after + " " // given an existing key, rclone would skip all older files
 	}
-	var page *s3.ListObjectsV2Output
-	err := b.do(ctx, func(c *call) (err error) {
-		page, err = c.client.ListObjectsV2(ctx, &s3.ListObjectsV2Input{
-			Bucket:            &b.name,
-			Prefix:            new(b.prefix + below),
-			StartAfter:        optional(start),
-			ContinuationToken: optional(token),
-			Delimiter:         optional(delimiter),
-			MaxKeys:           optional(size),
-			EncodingType:      types.EncodingTypeUrl,
-		})
-		return err
+	page, err := b.do(ctx, (*s3.Client).ListObjectsV2, &s3.ListObjectsV2Input{
+		Bucket:            &b.name,
+		Prefix:            new(b.prefix + below),
+		StartAfter:        optional(start),
+		ContinuationToken: optional(token),
+		Delimiter:         optional(delimiter),
+		MaxKeys:           optional(size),
+		EncodingType:      types.EncodingTypeUrl,
 	})
 	if err != nil {
 		return nil, "", err

@@ -4,13 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/xml"
 	"errors"
-	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"time"
@@ -36,32 +32,6 @@ const (
 // retryPause returns the pause after the given attempt of a request. It is a variable so that tests can shorten it.
 var retryPause = func(attempt int) time.Duration { return min(100*time.Millisecond<<attempt, time.Second) }
 
-// newTransport returns a transport that trusts the system's authorities and those in caFile.
-func newTransport(ctx context.Context, caFile string) (*http.Transport, error) {
-	config := &tls.Config{MinVersion: tls.VersionTLS12}
-	if caFile != "" {
-		text, err := readText(ctx, caFile)
-		if err != nil {
-			return nil, fmt.Errorf("read the S3 authority: %s", err.Error()) // must not wrap fs.ErrNotExist
-		}
-		if config.RootCAs, err = x509.SystemCertPool(); err != nil {
-			config.RootCAs = x509.NewCertPool()
-		}
-		if !config.RootCAs.AppendCertsFromPEM([]byte(text)) {
-			return nil, fmt.Errorf("the S3 authority %s has no certificate in PEM format", caFile)
-		}
-	}
-	return &http.Transport{
-		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         (&net.Dialer{Timeout: dialTimeout}).DialContext,
-		TLSClientConfig:     config,
-		TLSHandshakeTimeout: 10 * time.Second,
-		MaxIdleConnsPerHost: 8,
-		IdleConnTimeout:     time.Minute,
-		DisableCompression:  true,
-	}, nil
-}
-
 // A call is one attempt of an S3 request. The SDK's client builds the request and decodes a successful response. The
 // call is that client's signer and HTTP client.
 type call struct {
@@ -70,26 +40,32 @@ type call struct {
 	region string
 	err    error // of Do, as it was before the client wrapped it
 
-	// The caller may change these before it uses the client.
+	// The caller of do may change these.
 	timeout  time.Duration
 	download bool // the response is a file
 	inUpload bool // a multipart upload would be lost, so retry an unreachable server for longer
 }
 
-// do calls f to send one S3 request, and calls it again after a failure that may pass. The SDK's own retries are off,
-// because they know nothing of stalls and regions. A request that stalls is repeated once, with half of the timeout.
-// If the server responds that the bucket is in another region, do goes on with that region: asking for it in advance
-// would need another permission.
-func (b *bucket) do(ctx context.Context, f func(*call) error) error {
+// do sends an S3 request with a method of the client, and repeats it after a failure that may pass. It calls prepare
+// before each attempt. The SDK's own retries are off, because they know nothing of stalls and regions. A request that
+// stalls is repeated once, with half of the timeout. If the server responds that the bucket is in another region, do
+// goes on with that region: asking for it in advance would need another permission.
+func (b *bucket) do[In, Out any](ctx context.Context, method func(*s3.Client, context.Context, In, ...func(*s3.Options)) (*Out, error),
+	in In, prepare ...func(*call),
+) (*Out, error) {
 	timeout, mayCorrect := b.timeout, !b.fixedRegion
 	for attempt := 1; ; attempt++ {
-		k, err := b.keys.get(ctx)
+		k, err := b.credentials(ctx)
 		if err != nil {
-			return cause(ctx, err)
+			return nil, cause(ctx, err)
 		}
 		c := b.newCall(k, timeout)
-		if err = f(c); err == nil || ctx.Err() != nil {
-			return cause(ctx, err)
+		for _, f := range prepare {
+			f(c)
+		}
+		out, err := method(c.client, ctx, in)
+		if err == nil || ctx.Err() != nil {
+			return out, cause(ctx, err)
 		}
 		err = cmp.Or(c.err, err)
 		if actual := otherRegion(err, c.region); actual != "" && mayCorrect {
@@ -108,31 +84,31 @@ func (b *bucket) do(ctx context.Context, f func(*call) error) error {
 		case isTimeout(err), isUnreachable(err) && !c.inUpload && attempt >= 3:
 			again = false
 		case strings.HasPrefix(response(err).Code, "ExpiredToken"):
-			b.keys.current.Store(nil)
+			b.aws.Store(nil)
 			again = true
 		}
 		if again && attempt < maxAttempts {
 			if wait.Sleep(ctx, retryPause(attempt)) != nil {
-				return context.Cause(ctx)
+				return nil, context.Cause(ctx)
 			}
 			continue
 		}
 		explained := b.explain(err, k, c.region)
 		if isTransient(err) {
-			return unavailable{explained}
+			return nil, unavailable{explained}
 		}
-		return explained
+		return nil, explained
 	}
 }
 
-func (b *bucket) newCall(k keys, timeout time.Duration) *call {
+func (b *bucket) newCall(k aws.Credentials, timeout time.Duration) *call {
 	c := &call{bucket: b, timeout: timeout}
 	c.region, _ = b.region.Load().(string)
 	o := b.options
 	if o.Region = c.region; o.BaseEndpoint != nil {
 		o.Region = defaultRegion // the client refuses some names that other providers use; see SignHTTP
 	}
-	o.Credentials = credentials.StaticCredentialsProvider{Value: k.Credentials}
+	o.Credentials = credentials.StaticCredentialsProvider{Value: k}
 	o.HTTPClient, o.HTTPSignerV4, o.Retryer = c, c, aws.NopRetryer{}
 	o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +14,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
@@ -349,6 +352,26 @@ func TestTLS(t *testing.T) {
 		_, err := Open(t.Context(), Config{Location: bucketURL, CAFile: file}, Options{})
 		wantError(t, err, want)
 	}
+}
+
+func TestConnectionIsHTTP1AndReused(t *testing.T) {
+	s3test.StartFake(t).Setenv(t)
+	var clients sync.Map
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if first, _ := clients.LoadOrStore("", r.RemoteAddr); r.ProtoMajor != 1 || first != r.RemoteAddr {
+			t.Errorf("got %s from %s after a request from %s", r.Proto, r.RemoteAddr, first)
+		}
+		io.WriteString(w, "<ListBucketResult/>")
+	}))
+	server.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
+	server.EnableHTTP2 = true
+	server.StartTLS()
+	defer server.Close()
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	writeText(t, ca, "\ufeff"+string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	b := open(t, Config{Location: bucketURL, Endpoint: server.URL, CAFile: ca})
+	wantNames(t, b, "")
+	wantNames(t, b, "")
 }
 
 func TestHostNames(t *testing.T) {

@@ -2,17 +2,16 @@ package target
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/md5"
 	"encoding/base64"
 	"io"
-	"slices"
-	"sync"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -41,17 +40,10 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader, sizeHint int
 	case len(head) > usualPartSize:
 		err = b.putParts(ctx, key, io.MultiReader(bytes.NewReader(head), r), partSize(sizeHint))
 	default:
-		err = b.do(ctx, func(c *call) error {
-			_, err := c.client.PutObject(ctx, &s3.PutObjectInput{
-				Bucket:               &b.name,
-				Key:                  key,
-				Body:                 bytes.NewReader(head),
-				ContentMD5:           checksum(head),
-				ServerSideEncryption: b.encryption,
-				SSEKMSKeyId:          b.kmsKey,
-			})
-			return err
-		})
+		in := &s3.PutObjectInput{
+			Bucket: &b.name, Key: key, ContentMD5: checksum(head), ServerSideEncryption: b.encryption, SSEKMSKeyId: b.kmsKey,
+		}
+		_, err = b.do(ctx, (*s3.Client).PutObject, in, func(*call) { in.Body = bytes.NewReader(head) })
 	}
 	return b.wrap("write", name, err)
 }
@@ -65,96 +57,68 @@ func checksum(data []byte) *string {
 
 // putParts writes r with a multipart upload, which it aborts after an error.
 func (b *bucket) putParts(ctx context.Context, key *string, r io.Reader, size int64) error {
-	id, err := b.beginUpload(ctx, key)
+	upload, err := b.beginUpload(ctx, key)
 	if err != nil {
 		return err
 	}
-	parts, err := b.sendParts(ctx, key, id, r, size)
+	parts, err := b.sendParts(ctx, key, upload.UploadId, r, size)
 	if err == nil {
-		err = b.do(ctx, func(c *call) error {
-			c.inUpload = true
-			c.timeout *= time.Duration(1 + int64(len(parts))*size/joinBytes)
-			_, err := c.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
-				Bucket: &b.name, Key: key, UploadId: id, MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
-			})
-			return err
+		_, err = b.do(ctx, (*s3.Client).CompleteMultipartUpload, &s3.CompleteMultipartUploadInput{
+			Bucket: &b.name, Key: key, UploadId: upload.UploadId, MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
+		}, func(c *call) {
+			c.inUpload, c.timeout = true, c.timeout*time.Duration(1+int64(len(parts))*size/joinBytes)
 		})
 	}
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.abortTimeout)
 		defer cancel()
-		_ = b.abort(ctx, key, id)
+		_ = b.abort(ctx, key, upload.UploadId)
 	}
 	return err
 }
 
 // sendParts sends r in parts of the given size. It reads the next part while the previous ones are in flight.
 func (b *bucket) sendParts(ctx context.Context, key, id *string, r io.Reader, size int64) ([]types.CompletedPart, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
+	group, ctx := errgroup.WithContext(ctx)
 	free := make(chan *bytes.Buffer, partBuffers)
 	for range partBuffers {
 		free <- new(bytes.Buffer)
 	}
-	var (
-		group sync.WaitGroup
-		mu    sync.Mutex
-		parts []types.CompletedPart
-	)
-	for number, last := int32(1), false; !last; number++ {
+	var parts []types.CompletedPart
+	for n := size; n == size; {
 		buffer := <-free
 		buffer.Reset()
 		buffer.Grow(int(size) + bytes.MinRead)
-		n, err := buffer.ReadFrom(io.LimitReader(contextReader{ctx, r}, size))
-		if err != nil {
-			cancel(err)
-		}
-		if last = n < size; err != nil || n == 0 {
+		var err error
+		if n, err = buffer.ReadFrom(io.LimitReader(contextReader{ctx, r}, size)); err != nil || n == 0 {
+			group.Go(func() error { return err })
 			break
 		}
-		group.Go(func() {
+		part := types.CompletedPart{PartNumber: new(int32(len(parts) + 1)), ETag: new(string)}
+		parts = append(parts, part)
+		group.Go(func() error {
 			defer func() { free <- buffer }()
-			in := &s3.UploadPartInput{Bucket: &b.name, Key: key, UploadId: id, PartNumber: &number, ContentMD5: checksum(buffer.Bytes())}
-			var out *s3.UploadPartOutput
-			err := b.do(ctx, func(c *call) (err error) {
-				c.inUpload, in.Body = true, bytes.NewReader(buffer.Bytes())
-				out, err = c.client.UploadPart(ctx, in)
-				return err
-			})
-			if err != nil {
-				cancel(err)
-				return
+			in := &s3.UploadPartInput{Bucket: &b.name, Key: key, UploadId: id, PartNumber: part.PartNumber, ContentMD5: checksum(buffer.Bytes())}
+			out, err := b.do(ctx, (*s3.Client).UploadPart, in, func(c *call) { c.inUpload, in.Body = true, bytes.NewReader(buffer.Bytes()) })
+			if err == nil {
+				*part.ETag = aws.ToString(out.ETag)
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			parts = append(parts, types.CompletedPart{PartNumber: &number, ETag: out.ETag})
+			return err
 		})
 	}
-	group.Wait()
-	slices.SortFunc(parts, func(a, b types.CompletedPart) int { return cmp.Compare(*a.PartNumber, *b.PartNumber) })
-	return parts, context.Cause(ctx)
+	return parts, group.Wait()
 }
 
-// beginUpload starts a multipart upload, and returns its ID.
-func (b *bucket) beginUpload(ctx context.Context, key *string) (id *string, _ error) {
-	err := b.do(ctx, func(c *call) error {
-		out, err := c.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-			Bucket: &b.name, Key: key, ServerSideEncryption: b.encryption, SSEKMSKeyId: b.kmsKey,
-		})
-		if err == nil {
-			id = out.UploadId
-		}
-		return err
-	})
-	return id, err
+// beginUpload starts a multipart upload.
+func (b *bucket) beginUpload(ctx context.Context, key *string) (*s3.CreateMultipartUploadOutput, error) {
+	return b.do(ctx, (*s3.Client).CreateMultipartUpload,
+		&s3.CreateMultipartUploadInput{Bucket: &b.name, Key: key, ServerSideEncryption: b.encryption, SSEKMSKeyId: b.kmsKey})
 }
 
 // abort removes a multipart upload and its parts.
 func (b *bucket) abort(ctx context.Context, key, id *string) error {
-	return ignoreMissing(b.do(ctx, func(c *call) error {
-		_, err := c.client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &b.name, Key: key, UploadId: id})
-		return err
-	}))
+	_, err := b.do(ctx, (*s3.Client).AbortMultipartUpload, &s3.AbortMultipartUploadInput{Bucket: &b.name, Key: key, UploadId: id})
+	return ignoreMissing(err)
 }
 
 // contextReader is a reader whose reads fail once its context has ended.
