@@ -103,6 +103,9 @@ func (b *bucket) credentials(ctx context.Context) (aws.Credentials, error) {
 	defer cancel()
 	k, err := c.Credentials.Retrieve(ctx)
 	k.Source = strings.NewReplacer(config.CredentialsSourceName, "the environment", "SharedConfigCredentials: ", "").Replace(k.Source)
+	for _, key := range []*string{&k.AccessKeyID, &k.SecretAccessKey, &k.SessionToken} {
+		*key = strings.TrimSpace(*key) // echo leaves a line break in a Kubernetes Secret
+	}
 	if err == nil && strings.ContainsFunc(k.AccessKeyID+k.SecretAccessKey+k.SessionToken, unicode.IsControl) {
 		err = errors.New("a key from " + k.Source + " contains a line break or another control character")
 	}

@@ -49,9 +49,9 @@ func TestKeysFromTheEnvironment(t *testing.T) {
 	wantError(t, openError(t), "no S3 credentials", "AWS_ACCESS_KEY_ID")
 	writeText(t, file, "[default]\naws_access_key_id = not\naws_secret_access_key = used\n")
 	t.Setenv("AWS_ACCESS_KEY_ID", s3test.AccessKey)
-	t.Setenv("AWS_SECRET_ACCESS_KEY", s3test.SecretKey+"\n")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "two\nlines")
 	wantError(t, listError(t, open(t, Config{Location: bucketURL})), "line break")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", s3test.SecretKey)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", s3test.SecretKey+"\n")
 	t.Setenv("AWS_SESSION_TOKEN", "token")
 	f.Configure(s3test.Settings{SessionToken: "token"})
 	wantNames(t, open(t, Config{Location: bucketURL}), "")
@@ -73,6 +73,8 @@ func TestCredentialsFileIsUsedOrRefused(t *testing.T) {
 		inUTF16("\ufeff" + plain):             "UTF-16",
 		inUTF16(plain):                        "UTF-16",
 		strings.ReplaceAll(plain, "\n", "\r"): "CR alone",
+
+		plain + "s3 =\r\n  addressing_style = path\r\n  endpoint_url = http://s3.example\r\n": "move the endpoint_url",
 	} {
 		writeText(t, file, text)
 		wantError(t, openError(t), file, want)
