@@ -76,7 +76,7 @@ copy. If the command is interrupted, repeat it.
 
 ` + cmdline.WhichCommand,
 	}
-	addRestore(p, cmd, false)
+	addRestore(p, cmd, false, nil)
 	return cmd
 }
 
@@ -86,10 +86,10 @@ func snapshotRestore(p *cmdline.Process, locate Locator) *cobra.Command {
 		Use:   "restore FILE",
 		Short: "Create a new cluster from a snapshot, with the flags and defaults of etcdutl",
 		Long: "Create a data directory from a snapshot. The command is `muster restore` with the defaults of\n" +
-			"`etcdutl snapshot restore`, whose command lines it accepts. So it keeps the revisions, and clients\n" +
-			"that saw later ones may miss changes. `muster help restore` has the details.\n\n" + snapshotFileHelp,
+			"`etcdutl snapshot restore`, whose command lines it accepts. Only under the name etcdutl does it\n" +
+			"keep the revisions by default. `muster help restore` has the details.\n\n" + snapshotFileHelp,
 	}
-	addRestore(p, cmd, true).locate = locate
+	addRestore(p, cmd, true, locate)
 	for name, text := range map[string]string{
 		"data-dir": "data directory to create (default: NAME.etcd)",
 		"name":     `name of the member (default "` + etcdflags.DefaultMemberName + `")`,
@@ -121,16 +121,16 @@ type restoreCall struct {
 }
 
 // addRestore registers the restore flags on cmd, and makes cmd run the restore.
-func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool) *restoreCall {
+func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool, locate Locator) {
 	flags := cmd.Flags()
-	c := &restoreCall{proc: p, flags: flags, out: cmdline.NewPrinter(p.Out, flags), likeEtcdutl: likeEtcdutl}
+	c := &restoreCall{proc: p, flags: flags, out: cmdline.NewPrinter(p.Out, flags), likeEtcdutl: likeEtcdutl, locate: locate}
 	flags.StringVar(&c.dir, "data-dir", "",
 		"data directory to create (default: NAME.muster, or NAME.etcd if --initial-cluster lists several members)")
 	flags.StringVar(&c.opt.Name, "name", "", "name of the member (default: the host name)")
 	flags.StringVar(&c.opt.Cluster, "cluster", "muster", "name of the new cluster")
 	bumpUsage := "number to add to the revision of the store"
 	compactedUsage := "mark all history as compacted, which ends the watches of old clients"
-	if !likeEtcdutl {
+	if locate == nil {
 		bumpUsage += "; 0 keeps the revisions (default: jump above all that clients may have seen)"
 		compactedUsage += " (default: true if the revision is raised)"
 	}
@@ -169,7 +169,6 @@ func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool) *resto
 		}
 		return c.fromPath(cmd.Context(), args[0])
 	}
-	return c
 }
 
 // parse checks the flags, and fills in the defaults.
@@ -178,10 +177,10 @@ func (c *restoreCall) parse() (err error) {
 	if c.bump < 0 {
 		return cmdline.Usagef("--bump-revision %d: revisions can't decrease", c.bump)
 	}
-	if c.likeEtcdutl || c.flags.Changed("bump-revision") || c.flags.Changed("revision-bump") {
+	if c.locate != nil || c.flags.Changed("bump-revision") || c.flags.Changed("revision-bump") {
 		opt.BumpRevision = &c.bump
 	}
-	if c.likeEtcdutl || c.flags.Changed("mark-compacted") {
+	if c.locate != nil || c.flags.Changed("mark-compacted") {
 		opt.MarkCompacted = &c.markCompacted
 	}
 	name, cluster, dir := opt.Name, c.token, c.dir
