@@ -101,7 +101,7 @@ func backUpAndRestore(t *testing.T) {
 	ms[1].run(section(t, page, "Check them"))
 	ms[0].run("muster backup now")
 	each(ms, "systemctl stop muster; mv "+dataDir+" "+dataDir+".old")
-	ms[0].run(section(t, page, "Restore a cluster"))
+	ms[0].run(section(t, "docs/operate/backups/restore.md", "Restore by hand"))
 	ms[0].checkOwner()
 	each(ms, "systemctl start muster")
 	serving(5, ms...)

@@ -169,7 +169,8 @@ var Sections = []Section{
 		{Pattern: "POST /v1/migration", Command: "`migrate`",
 			Doc: "`endpoints`, a list. Optional: `user`, `password`, `insecure`, and `cacert`, `cert` and `key` as PEM text."},
 		{Pattern: "POST /v1/migration/finish", Command: "`migrate finish`",
-			Doc: "optional: `stop_writes`, `skip_client_check`, and `quiet_ns`, `lease_grace_ns` and `timeout_ns` in nanoseconds"},
+			Doc: "optional: `stop_writes` (default true, but required if etcd would then check no permissions), " +
+				"`skip_client_check`, and `quiet_ns`, `lease_grace_ns` and `timeout_ns` in nanoseconds"},
 		{Pattern: "POST /v1/migration/abort", Command: "`migrate abort`",
 			Doc: "none"},
 		{Pattern: "POST /v1/migration/back", Command: "`migrate back`",
