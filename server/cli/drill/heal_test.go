@@ -310,6 +310,7 @@ func (e *episode) reform() {
 	}
 	keep := e.named(s.Best().Name)
 	e.reformed.Store(true)
+	e.mayFork.Store(true)
 	e.reach(operatorReforms)
 	e.say("the operator re-forms the cluster around %s", keep.Name)
 	opt := offline.Options{FS: fsys.FromContext(keep.Context()), Outdated: s.Best().NeedsOutdated()}

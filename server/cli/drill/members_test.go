@@ -35,6 +35,7 @@ type member struct {
 	alone    bool // it was restored, and is started without seeds
 	stale    bool // its seeds are the addresses of machines that are gone
 	refusal  error
+	founders []*servertest.Host // of the cluster since all disks were lost; nil before that
 
 	witnessToken string // the last one that the operator has issued for it
 }
@@ -53,6 +54,9 @@ func (r *run) found(n int) {
 		sleep(r.ctx, r.dice.between(0, 500*time.Millisecond))
 	}
 	r.tasks.Go(r.watchReasons)
+	if r.options.autoRestore {
+		r.orderFounding()
+	}
 	for _, m := range r.everyone() {
 		if !m.usesWitnessToken() {
 			r.WaitReady(m.Host)
@@ -209,6 +213,9 @@ func (m *member) seeds() []*servertest.Host {
 	hosts := m.run.Hosts()
 	if !m.joinOnly {
 		hosts = hosts[:m.run.founders]
+		if m.founders != nil {
+			hosts = slices.Clone(m.founders)
+		}
 	}
 	return slices.DeleteFunc(hosts, func(h *servertest.Host) bool { return m.run.options.witnessToken && h.Name == witnessName })
 }
@@ -248,6 +255,7 @@ func (m *member) etcdArgs() []string {
 		"--listen-client-urls=http://" + m.ClientAddr(), "--advertise-client-urls=http://" + m.ClientAddr(),
 		"--listen-peer-urls=http://" + m.PeerAddr(), "--initial-advertise-peer-urls=http://" + m.PeerAddr(),
 		"--initial-cluster=" + strings.Join(initial, ","), "--initial-cluster-state=" + state,
+		"--initial-cluster-token=" + clusterName,
 		fmt.Sprint("--election-timeout=", ms), fmt.Sprint("--heartbeat-interval=", ms/5),
 	}
 }

@@ -92,14 +92,33 @@ func promoteStandby(e *episode, d dice) bool {
 	if err != nil {
 		e.fail("promotion of the %s: %v", standby, err)
 	}
+	e.resumeClients()
+	return true
+}
+
+// resumeClients starts the clients again after the record was rebased.
+func (e *episode) resumeClients() {
 	e.heal()
-	if e.options.users { // the promotion may have lost a revocation, and the client that is started next knows of no grant
+	if e.options.users { // a revocation may have been lost, and the client that is started next knows of no grant
 		revoke := &pb.AuthRoleRevokePermissionRequest{Role: "ann", Key: []byte(lentPrefix), RangeEnd: prefixEnd(lentPrefix)}
 		_, _ = pb.NewAuthClient(e.root.conn(e.leader())).RoleRevokePermission(e.ctx, revoke) // fails if nothing is granted
 	}
 	e.stopClients = e.startClients()
 	e.sleep(2 * time.Second)
-	return true
+}
+
+// firstKeys returns the keys with which the history of m begins.
+func (r *run) firstKeys(ctx context.Context, m *member) (*pb.RangeResponse, error) {
+	client := pb.NewKVClient(r.root.conn(m))
+	if _, err := client.Range(ctx, &pb.RangeRequest{Key: []byte("x")}); err != nil {
+		return nil, err
+	}
+	first := r.compactedAt(m)
+	base, err := client.Range(ctx, allKeys(first))
+	if err == nil {
+		base.Header.Revision = first
+	}
+	return base, err
 }
 
 // promote takes the steps of `muster recover quorum`, which itself works only on real disks. All survivors but the best
@@ -142,13 +161,7 @@ func (p *promotion) promote() error {
 func (p *promotion) awaitTakeover() (base *pb.RangeResponse, err error) {
 	err = eventually.Within(10*time.Second, func() error {
 		return within(p.ctx, 2*time.Second, func(ctx context.Context) (err error) {
-			client := pb.NewKVClient(p.root.conn(p.best))
-			if _, err = client.Range(ctx, &pb.RangeRequest{Key: []byte("x")}); err == nil {
-				first := p.compactedAt(p.best)
-				if base, err = client.Range(ctx, allKeys(first)); err == nil {
-					base.Header.Revision = first
-				}
-			}
+			base, err = p.firstKeys(ctx, p.best)
 			return err
 		})
 	})

@@ -229,6 +229,7 @@ func (e *episode) salvage(m *member) {
 	}
 	file, _ := m.Disk().ReadFile(path)
 	e.reformed.Store(true)
+	e.mayFork.Store(true)
 	for _, m := range e.everyone() {
 		m.replaceDisk(nil)
 	}

@@ -50,6 +50,7 @@ type run struct {
 	quietWatch    atomic.Pointer[cache]        // of the client that holds it
 	watchedEntry  atomic.Pointer[entryWatch]   // nil unless a change of access is being checked
 	clockWasWrong atomic.Bool                  // the times in the backups may be wrong
+	mayFork       atomic.Bool                  // a recovery may have left backups that the cluster doesn't continue
 	lockedOut     atomic.Bool                  // for some time, no client could connect to any member
 
 	byName sync.Map // has a *member for each name, also after its removal

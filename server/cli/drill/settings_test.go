@@ -24,6 +24,7 @@ type options struct {
 	witnessToken    bool
 	quota           int // bytes; 0 for none
 	backups         bool
+	autoRestore     bool
 	retention       bool  // backups expire during the run
 	descriptors     int   // the limit of each process; 0 for none
 	queueBytes      int64 // the memory for waiting requests, which has no flag; 0 for the default
@@ -85,6 +86,11 @@ var settings = []struct {
 	{"store-format-1", 20, func(_ *run, o *options, _ dice) { o.add("--store-format=1") }},
 	{"small-buffers", 70, func(_ *run, o *options, _ dice) { o.smallBuffers = true }},
 	{"checked-ports", 30, func(_ *run, o *options, _ dice) { o.checkedPorts = true }},
+	{"auto-restore", 70, func(_ *run, o *options, _ dice) {
+		if o.autoRestore = o.backups; o.backups {
+			o.add("--cluster="+clusterName, "--backup-auto-restore")
+		}
+	}},
 }
 
 // drawOptions draws the settings of the run.

@@ -19,6 +19,7 @@ var steps = []action{
 	{"backup-now", 2, ordinary, backUpNow},
 	{"backup-hold", 2, ordinary, holdBackup},
 	{"stop-all", 5, alone, stopInAnyOrder},
+	{"lose-all-disks", 5, alone, loseAllDisks},
 	{"rotate", 3, ordinary, rotateAuthority},
 	{"leave-alone", 2, alone, leaveAlone},
 	{"unrelated-users", 4, ordinary, changeUnrelatedUsers},
