@@ -131,7 +131,7 @@ func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool, locate
 	bumpUsage := "number to add to the revision of the store"
 	compactedUsage := "mark all history as compacted, which ends the watches of old clients"
 	if locate == nil {
-		bumpUsage += "; 0 keeps the revisions (default: jump above all that clients may have seen)"
+		bumpUsage = cmdline.BumpUsage
 		compactedUsage += " (default: true if the revision is raised)"
 	}
 	flags.Int64Var(&c.bump, "bump-revision", 0, bumpUsage)

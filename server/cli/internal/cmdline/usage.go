@@ -42,6 +42,10 @@ func IgnoreFlags(flags *pflag.FlagSet, names ...string) {
 // WhichCommand is the last line of the help text of commands that are easily confused with each other.
 const WhichCommand = "docs/operate/failures/which-command.md tells backup, snapshot, restore, recover and migrate apart."
 
+// BumpUsage describes the flag --bump-revision of the commands that restore or recover.
+const BumpUsage = "number to add to the revision, which is then marked as compacted; 0 keeps the revisions " +
+	"(default: jump above all that clients may have seen, if writes may be lost)"
+
 // NoDowngrade returns help text saying that a command or flag prevents a downgrade below the given release. The caller
 // prepends the subject of the sentence.
 func NoDowngrade(release string) string {

@@ -12,9 +12,6 @@ import (
 // A recovery that may lose writes lets the revision jump, like a restore. It has only one member, whose log gets the
 // command before any write of a client. So it computes the jump at once, and doesn't leave that to the leader.
 
-const bumpUsage = "number to add to the revision, which is then marked as compacted; 0 keeps the revisions " +
-	"(default: jump above all that clients may have seen, if writes may be lost)"
-
 // defaultBump returns the number to add to the revision of the survivor in dir if writes may be lost. missed is the
 // number of recoveries that the survivor has missed, each of which may have raised the revision too.
 func defaultBump(dir string, program filekind.Program, revision int64, missed uint64) (int64, error) {

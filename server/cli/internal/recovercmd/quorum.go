@@ -78,7 +78,7 @@ would see, except that it raises the revision of a kv.Store.
 	cmd.Flags().StringArrayVar(&c.dirs, "data-dir", nil, "data directory of a stopped survivor; may be repeated")
 	cmd.Flags().StringVar(&c.cluster, "cluster", "", "name of the cluster, to confirm the change")
 	cmd.Flags().BoolVar(&c.yes, "yes", false, "confirm the change without the name of the cluster")
-	cmd.Flags().Int64Var(&c.BumpRevision, "bump-revision", 0, bumpUsage)
+	cmd.Flags().Int64Var(&c.BumpRevision, "bump-revision", 0, cmdline.BumpUsage)
 	cmd.Flags().StringSliceVar(&c.VoterZones, "voter-zones", nil,
 		"zones that vote afterwards, if the cluster has that setting (default: the region of the survivors)")
 	c.check = newBackupCheck(p, cmd.Flags())
