@@ -65,7 +65,7 @@ var mayAsk = map[rank]string{
 }
 
 // mayAskNewNode lists what a node in no cluster also serves at its plain address. None of it concerns a cluster.
-const mayAskNewNode = "POST /v1/abandon-genesis, POST /v1/recover, Maintenance/Status"
+const mayAskNewNode = "POST /v1/abandon-genesis, POST /v1/backup/start-empty, POST /v1/recover, Maintenance/Status"
 
 func listed(list, request string) bool {
 	return slices.ContainsFunc(strings.Split(list, ","), func(item string) bool { return strings.TrimSpace(item) == request })
@@ -212,7 +212,7 @@ func TestRestartedMemberAsksTheLeaderAboutUsers(t *testing.T) {
 		s := c.start("n3", nil)
 		defer time.AfterFunc(150*time.Millisecond, c.net.Heal).Stop()
 		for request, got := range c.askEverything(caller{name: "anonymous", rank: visitor}, s) {
-			if lowestRank(request) == root && got.outcome == served && !listed("POST /v1/abandon-genesis, POST /v1/recover", request) {
+			if lowestRank(request) == root && got.outcome == served && !listed("POST /v1/abandon-genesis, POST /v1/backup/start-empty, POST /v1/recover", request) {
 				t.Errorf("%s is served: %.200s", request, got.text)
 			}
 		}

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"cmp"
+
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/server/internal/backup/founding"
@@ -40,7 +42,8 @@ func (c Config) checkAutoRestore() error {
 func (s *Server) foundingService() service.Service {
 	b := s.cfg.Backup
 	return founding.Service(s.services, founding.Config{
-		Target: b.target(), Allowed: b.allowlist(), AutoRestore: b.AutoRestore, Identities: b.Identities,
+		Cluster: cmp.Or(s.cfg.Node.Cluster, "muster"),
+		Target:  b.target(), Allowed: b.allowlist(), AutoRestore: b.AutoRestore, Identities: b.Identities,
 		Hold: s.callbacks.hold, StopThen: s.stopThen,
 	})
 }

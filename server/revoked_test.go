@@ -39,7 +39,7 @@ var credentialsToEnd = map[string]func(c *virtualCluster) (config *tls.Config, e
 // needsNoQuorum lists the requests for root that a member serves from its own state, also while it is cut off.
 const needsNoQuorum = `/v3/, /v3beta/, /debug/pprof/, POST /v1/abandon-genesis, KV/Range, KV/RangeStream, KV/Txn, Watch/Watch,
 	POST /console/api/get, POST /console/api/history, Election/Observe, GET /v1/top, POST /v1/recover, POST /v1/backup/save,
-	POST /console/api/leases, POST /console/api/locks,
+	POST /console/api/leases, POST /console/api/locks, POST /v1/backup/start-empty,
 	Maintenance/Snapshot, Maintenance/Hash, Maintenance/HashKV, Maintenance/Defragment, Maintenance/Downgrade`
 
 // A request may arrive at a member that has missed a revocation, and wait there until the member has caught up.
@@ -69,7 +69,8 @@ func askWithEndedCredentials(t *testing.T, create func(*virtualCluster) (*tls.Co
 	if restart {
 		c.stop("n3")
 		c.start("n3", nil)
-		mayServe = "/debug/pprof/, POST /v1/abandon-genesis, POST /v1/recover" // see TestRestartedMemberDoesNotReform
+		// See TestRestartedMemberDoesNotReform.
+		mayServe = "/debug/pprof/, POST /v1/abandon-genesis, POST /v1/backup/start-empty, POST /v1/recover"
 	}
 	defer time.AfterFunc(150*time.Millisecond, c.net.Heal).Stop()
 	from, refusals := caller{rank: root, tls: config}, 0

@@ -101,6 +101,7 @@ var settings = []names{
 	{"--backup-identity", "server.Config.Backup.Identities", variable},
 	{"--backup-encrypt-to", "server.Config.Backup.EncryptTo", variable},
 	{"--backup-s3-region", "server.Config.Backup.S3Region", variable},
+	{"--backup-s3-path-style", "server.Config.Backup.S3VirtualHosted", variable},
 	{"--backup-s3-ca-file", "server.Config.Backup.S3CAFile", variable},
 	{"--backup-s3-sse", "server.Config.Backup.S3SSE", variable},
 	{"--statefulset", noField, variable},

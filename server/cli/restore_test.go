@@ -48,7 +48,7 @@ func TestEveryRestoreReportsRevisionsAndBackups(t *testing.T) {
 			continues string
 		}{
 			{"restore " + in.snapshot, restore.KindSnapshot, 2, "above all earlier revisions"},
-			{"snapshot restore " + in.snapshot, restore.KindSnapshot, 2, "from revision 2 with history"},
+			{"snapshot restore " + in.snapshot, restore.KindSnapshot, 2, "above all earlier revisions"},
 			{"restore " + in.member, restore.KindMember, 2, "above all earlier revisions"},
 			{"restore " + in.etcd, restore.KindEtcd, 1, "from revision 1 with history"},
 			{"restore --from " + in.target, restore.KindBackups, 2, "above all earlier revisions"},
@@ -99,7 +99,7 @@ func TestRestoredNodesAgreeWithThoseOfEarlierReleases(t *testing.T) {
 		for source, want := range map[string]string{
 			releasedFiles + "cfc75f0/store.snapshot":                      "042b143b3e424cf5dba016ff",
 			releasedFiles + "a3e23442/store.snapshot":                     "d94d7fa514cc4163b99eb078",
-			"../../server/internal/backup/archive/testdata/format1/plain": "07e37c0177067126d99f37c6",
+			"../../server/internal/backup/archive/testdata/format1/plain": "ae679231ad5a2bddd5bac1bd",
 			etcd.dir: "fae42d3e6dcd67d3bec3426b",
 		} {
 			var r restore.Result

@@ -200,7 +200,7 @@ func (b *Source) openTarget(ctx context.Context) error {
 		all = filled
 	}
 	// An earlier moment may be in any series, but the newest state is in the one that has replaced all others.
-	if newest, err := archive.Lineage(all).Newest(); err == nil && len(b.MomentFlags()) == 0 {
+	if newest, err := archive.Lineage(all).Newest(); err == nil && b.Moment == (archive.Moment{}) && b.hold == "" {
 		all = []*archive.Series{newest}
 	}
 	if len(all) > 1 && all[0].Name != "" {

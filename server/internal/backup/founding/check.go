@@ -62,7 +62,7 @@ func (f *founding) check(ctx context.Context, p backups.Progress) error {
 	}
 	defer t.Close()
 	if len(all) == 0 {
-		return errors.New("it has no backups of this cluster")
+		return fmt.Errorf("it has no backups of a cluster named %s", f.Cluster)
 	}
 	s, read, err := f.newest(all)
 	if err != nil {

@@ -31,6 +31,8 @@ import (
 
 // Config configures [Service].
 type Config struct {
+	// Cluster is the name that the node has after a loss of its disk. Under etcd's flags, its cluster may have another.
+	Cluster     string
 	Target      target.Config // without a location, the node founds a cluster freely
 	Allowed     *target.Allowlist
 	AutoRestore bool
@@ -102,7 +104,7 @@ func (f *founding) run(ctx context.Context) {
 
 // decide looks at the target once. It returns why the node must not found an empty cluster, or nil if it may.
 func (f *founding) decide(ctx context.Context) *event.Reason {
-	name, location := f.Node.Status().Cluster, f.Target.Location
+	name, location := f.Cluster, f.Target.Location
 	slow := time.AfterFunc(slowTarget, func() { f.Hold.Set(new(diagnose.TargetUnknown(location, "it does not respond"))) })
 	defer slow.Stop()
 	t, all, err := f.find(ctx, false)
@@ -134,7 +136,7 @@ func (f *founding) find(ctx context.Context, create bool) (target.Target, archiv
 	if err != nil {
 		return nil, nil, err
 	}
-	all, err := archive.FindLineage(ctx, t, f.Node.Status().Cluster)
+	all, err := archive.FindLineage(ctx, t, f.Cluster)
 	if err != nil {
 		t.Close()
 		return nil, nil, err
@@ -167,15 +169,14 @@ func (f *founding) serveStartEmpty(ctx context.Context, r *http.Request) (any, e
 		return nil, refusal("the order is kept on the target, which can't be read: %v", err)
 	}
 	defer t.Close()
-	name := f.Node.Status().Cluster
 	if filled := all.Filled(); len(filled) > 0 && !request.IgnoreBackups {
 		return nil, refusal("%s has backups of the cluster %s, in %s; to start without their data, add --ignore-backups",
-			f.Target.Location, name, filled.Names())
+			f.Target.Location, f.Cluster, filled.Names())
 	}
-	if err := all.WriteOrder(ctx, t, name, f.Clock.Now()); err != nil {
+	if err := all.WriteOrder(ctx, t, f.Cluster, f.Clock.Now()); err != nil {
 		return nil, fmt.Errorf("write the order to the target: %w", err)
 	}
-	f.Log.Warn("an operator has allowed an empty cluster", "cluster", name, "ignored_backups", all.Names())
+	f.Log.Warn("an operator has allowed an empty cluster", "cluster", f.Cluster, "ignored_backups", all.Names())
 	return admin.Done{Done: "the nodes may found an empty cluster within the next hour; no backups were deleted"}, nil
 }
 

@@ -131,13 +131,12 @@ func (f *founding) whileHeld(ctx context.Context, work func(context.Context) err
 
 // prepare restores the newest state of s beside the running node. It fails unless that state is complete.
 func (f *founding) prepare(ctx context.Context, t target.Target, s *archive.Series, read archive.ReadOptions) (err error) {
-	dir, self := datadir.Prepared(f.DataDir), f.Node.Status()
 	t = target.Waiting(t, func(message string) { f.Log.Warn(message) })
 	if s, err = s.Complete(ctx, t); err != nil { // a restore must not depend on the catalog
 		return err
 	}
 	from := restore.Backups{Target: t, Series: s, Read: read, Warn: func(err error) { f.Log.Warn(err.Error()) }}
-	r, err := restore.Run(ctx, from, dir, restore.Options{Name: self.Self.Name, Cluster: self.Cluster})
+	r, err := restore.Run(ctx, from, datadir.Prepared(f.DataDir), restore.Options{Name: f.Node.Status().Self.Name, Cluster: f.Cluster})
 	if err != nil {
 		return err
 	}
@@ -148,7 +147,7 @@ func (f *founding) prepare(ctx context.Context, t target.Target, s *archive.Seri
 		return fmt.Errorf("the series %s is incomplete: it lacks the cluster's policy and authority", s.Name)
 	}
 	// A restore can take long. If the old cluster has written meanwhile, it is alive.
-	all, err := archive.FindLineage(ctx, t, self.Cluster)
+	all, err := archive.FindLineage(ctx, t, f.Cluster)
 	if err == nil && len(all) > 0 {
 		s, _, err = f.newest(all)
 	}

@@ -158,7 +158,7 @@ func (a *Allowlist) checkBucket(c Config) error {
 		!strings.Contains(server, "//localhost:"):
 		// A short host name may also be a top-level domain. With the bucket before it, it would name another host.
 		return wording.Errorf("the bucket can't be put before the short host name of %s, "+
-			"unless the member has {--backup-s3-path-style} set to false", server)
+			"unless the member asks for that with {--backup-s3-path-style}", server)
 	}
 	return nil
 }

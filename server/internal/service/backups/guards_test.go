@@ -162,7 +162,7 @@ func (c *cluster) wantNoPlainText(s backups.Settings, cause string) {
 	}
 }
 
-// A cluster that is restored from etcd's format knows as little about earlier encryption as a new one.
+// A cluster that is restored from a snapshot of etcd knows as little about earlier encryption as a new one.
 func TestNoPlainTextBesideEncrypted(t *testing.T) {
 	for name, test := range map[string]func(t testing.TB){
 		"by request": func(t testing.TB) {
@@ -179,7 +179,7 @@ func TestNoPlainTextBesideEncrypted(t *testing.T) {
 		},
 		"by configuration": func(t testing.TB) {
 			dir := withEncryptedBackups(t, false)
-			c := newCluster(t, 3, func(c *cluster, cfg *server.Config) { c.dir, cfg.Backup.To = dir, dir })
+			c := newCluster(t, 3, func(c *cluster, cfg *server.Config) { c.dir, cfg.Backup.To, cfg.Node.Cluster = dir, dir, "another" })
 			c.awaitAdviceOnKeys()
 			c.put("a", "")
 			c.stop(0)
