@@ -161,22 +161,28 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 		return nil, configError([]error{wording.Errorf("{--token-file}: %w", err)})
 	}
 	if s.state.Restored != nil || s.state.RestoredKeyring && stored.Restored != nil {
-		s.restoreAuthority(keyring, stored.Restored)
+		return keyring, s.restoreAuthority(keyring, stored.Restored)
 	}
 	return keyring, nil
 }
 
 // restoreAuthority gives a restored node the old cluster's authority if its token permits that, and logs the outcome.
-func (s *starting) restoreAuthority(keyring *trust.Keyring, exports []string) {
+// It refuses a revoked token, which would otherwise become the root credential of the new authority.
+func (s *starting) restoreAuthority(keyring *trust.Keyring, exports []string) error {
 	err := errors.New("the backup has no authority")
 	if len(exports) > 0 {
 		err = keyring.Restore(exports, s.disk.Identity.Incarnation.NodeID())
 	}
+	if errors.Is(err, trust.ErrWasRevoked) {
+		return configError([]error{wording.Errorf("{--token-file}: %w in the old cluster; use a token that is valid there, "+
+			"or one from `muster token new` for a new authority", err)})
+	}
 	if err != nil {
 		s.cfg.Logger.Warn("the restored cluster gets a new authority, and trusts no earlier certificate or token; "+
 			"its clients need new certificates", "reason", err)
-		return
+		return nil
 	}
 	s.cfg.Logger.Info("the restored cluster keeps the authority and the tokens of the old cluster",
 		"authority", keyring.Trust().Authorities[0].Subject.CommonName)
+	return nil
 }

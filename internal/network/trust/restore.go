@@ -117,6 +117,9 @@ func Related(own string, others []string) (related []string) {
 	return related
 }
 
+// ErrWasRevoked is wrapped by the error of [Keyring.Restore] if the old cluster has revoked the node's token.
+var ErrWasRevoked = errors.New("was revoked")
+
 // Restore gives the keyring the trust record of the cluster from which this node was restored. The first export is
 // that cluster's, and the others are [Related] to it. self is the node's ID. The error says why the authority is not
 // kept; the keyring is then unchanged. Restore must be called before the keyring is used.
@@ -168,7 +171,7 @@ func inherit(texts []string, t Token, now time.Time) (*Record, error) {
 			return nil, fmt.Errorf("the backup's keyring is invalid: %w", err)
 		}
 		if slices.Contains(e.Revoked, t.ID()) {
-			return nil, fmt.Errorf("the token %s was revoked", t.ID())
+			return nil, fmt.Errorf("the token %s %w", t.ID(), ErrWasRevoked)
 		}
 		if _, ok := e.Keys[t.ID()]; ok {
 			r, _, err := openRecord(text, nil, t)

@@ -469,3 +469,40 @@ func TestAutoRestoreNeedsSafeSettings(t *testing.T) {
 		})
 	}
 }
+
+// foundWithToken founds a cluster of one that has a cluster token, and restores by itself.
+func foundWithToken(t *testing.T, c *servertest.Cluster, token string) *servertest.Host {
+	h := c.Found(1, func(h *servertest.Host) { withBackups(h); h.Config.Node.Token = token })[0]
+	time.Sleep(time.Minute)
+	h.Stop()
+	withAutoRestore(h)
+	start(t, h)
+	c.WaitReady(h)
+	return h
+}
+
+// A member keeps running with a revoked token, so its configuration may still have that token at a loss.
+func TestRevokedTokenOpensNoRestoredCluster(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		leaked, valid := muster.NewToken(0), muster.NewToken(0)
+		h := foundWithToken(t, c, leaked)
+		authority := h.Server().Node().Authority()
+		before := authority.Trust()
+		check(t, authority.AddToken(t.Context(), valid))
+		check(t, authority.RevokeToken(t.Context(), before.Tokens[0].ID))
+		time.Sleep(time.Minute)
+
+		wipe(h)
+		start(t, h)
+		time.Sleep(time.Minute)
+		if err := h.Err(); !errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), "was revoked") {
+			t.Fatalf("with the revoked token, the node's error is %v", err)
+		}
+		h.Config.Node.Token = valid
+		start(t, h)
+		c.WaitReady(h)
+		if !h.Server().Node().Authority().Trusts(before.Authorities[0]) {
+			t.Error("the valid token has not restored the authority")
+		}
+	})
+}
