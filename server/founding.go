@@ -2,9 +2,13 @@ package server
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/backup/founding"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -42,8 +46,32 @@ func (c Config) checkAutoRestore() error {
 func (s *Server) foundingService() service.Service {
 	b := s.cfg.Backup
 	return founding.Service(s.services, founding.Config{
-		Cluster: cmp.Or(s.cfg.Node.Cluster, "muster"),
-		Target:  b.target(), Allowed: b.allowlist(), AutoRestore: b.AutoRestore, Identities: b.Identities,
-		Hold: s.callbacks.hold, StopThen: s.stopThen,
+		Cluster:     cmp.Or(s.cfg.Node.Cluster, "muster"),
+		Target:      b.target(),
+		Allowed:     b.allowlist(),
+		AutoRestore: b.AutoRestore,
+		Identities:  b.Identities,
+		CheckToken:  s.checkTokenForRestore,
+		Hold:        s.callbacks.hold,
+		StopThen:    s.stopThen,
 	})
+}
+
+// checkTokenForRestore returns an error if this member's cluster token has expired or was revoked. A member runs with
+// such a token, but a restored node doesn't start with it.
+func (s *Server) checkTokenForRestore() error {
+	authority := s.node.Authority()
+	if authority == nil {
+		return nil
+	}
+	own, err := muster.ParseToken(s.cfg.Node.Token)
+	switch {
+	case err != nil:
+		return err
+	case slices.ContainsFunc(authority.Trust().Tokens, func(t pki.TokenInfo) bool { return t.ID == own.ID && t.Revoked }):
+		return fmt.Errorf("its cluster token %s was revoked; restart it with a valid one", own.ID)
+	case !own.Expires.IsZero() && !s.services.Clock.Now().Before(own.Expires):
+		return fmt.Errorf("its cluster token %s has expired; restart it with a valid one", own.ID)
+	}
+	return nil
 }

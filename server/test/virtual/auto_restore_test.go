@@ -506,3 +506,17 @@ func TestRevokedTokenOpensNoRestoredCluster(t *testing.T) {
 		}
 	})
 }
+
+func TestUnusableTokenIsReportedBeforeALoss(t *testing.T) {
+	for want, ttl := range map[string]time.Duration{"has expired": 5 * time.Minute, "was revoked": 0} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			h := foundWithToken(t, c, muster.NewToken(ttl))
+			if authority := h.Server().Node().Authority(); ttl == 0 {
+				check(t, authority.AddToken(t.Context(), muster.NewToken(0)))
+				check(t, authority.RevokeToken(t.Context(), authority.Trust().Tokens[0].ID))
+			}
+			time.Sleep(11 * time.Minute)
+			awaitReason(t, h, event.CodeAutoRestoreWouldFail, want)
+		})
+	}
+}

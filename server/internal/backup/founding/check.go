@@ -56,6 +56,9 @@ func (f *founding) check(ctx context.Context, p backups.Progress) error {
 	case !p.Verified || !f.AutoRestore:
 		return nil
 	}
+	if err := f.CheckToken(); err != nil {
+		return err
+	}
 	t, all, err := f.find(ctx, false)
 	if err != nil {
 		return err

@@ -37,6 +37,8 @@ type Config struct {
 	Allowed     *target.Allowlist
 	AutoRestore bool
 	Identities  []string // files with the private keys
+	// CheckToken returns an error if a restored node would not start with this node's cluster token.
+	CheckToken func() error
 
 	Hold Hold // must have been set before the node has started
 	// StopThen stops the server, and calls a function whose result is the server's error.
