@@ -520,3 +520,15 @@ func TestUnusableTokenIsReportedBeforeALoss(t *testing.T) {
 		})
 	}
 }
+
+// The original has no writes while a rehearsal runs, but its later files show that it was not replaced.
+func TestRehearsalDoesntReplaceAnIdleCluster(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := foundByOrder(t, c, 1, withAutoRestore)[0]
+		restoreByHand(t, c, backupStatus(t, h).Series).Kill()
+		time.Sleep(time.Minute)
+		wipe(h)
+		start(t, h)
+		staysOut(t, event.CodeAutoRestoreRefused, "forks", h)
+	})
+}

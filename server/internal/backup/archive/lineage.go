@@ -17,7 +17,8 @@ import (
 )
 
 // A restore or a quorum recovery begins a new series, so the backups of one cluster name are a tree of series. This
-// file finds the series with the newest data, from what each [Origin] says. It never decides by times or revisions.
+// file finds the series with the newest data, from what each [Origin] says. It never compares the times or
+// revisions of two series.
 
 // Lineage is the series on a target that belong, or may belong, to one cluster name. They are sorted by name.
 type Lineage []*Series
@@ -47,12 +48,20 @@ func (s *Series) isEmpty() bool { return len(s.Fulls)+len(s.Changes)+len(s.Missi
 // ID returns the name under which other series refer to s, even if its folder was renamed.
 func (s *Series) ID() string { return cmp.Or(s.Origin, &Origin{Series: s.Name}).Series }
 
-// end returns the newest position for which s has a file.
-func (s *Series) end() (seq uint64) {
+// End is how far the files of a series reach. An idle cluster advances only Time.
+type End struct {
+	Seq  uint64    `json:"seq"`
+	Time time.Time `json:"time"`
+}
+
+// end returns the newest position and the latest time for which s has a file.
+func (s *Series) end() (e End) {
 	for f := range s.All {
-		seq = max(seq, f.To.Seq)
+		if e.Seq = max(e.Seq, f.To.Seq); f.Time.After(e.Time) {
+			e.Time = f.Time
+		}
 	}
-	return seq
+	return e
 }
 
 // Names returns the folders of the series, as text for a message.
@@ -68,12 +77,13 @@ func (l Lineage) Names() string {
 // history forks: if two series have no descendant, or if a series has continued after it was replaced.
 func (l Lineage) Newest() (*Series, error) {
 	last := slices.DeleteFunc(slices.Clone(l), func(s *Series) bool {
+		now := s.end()
 		return slices.ContainsFunc(l, func(o *Series) bool {
 			if o.Origin == nil {
 				return false
 			}
-			end, replaced := o.Origin.Ancestors[s.ID()]
-			return replaced && s.end() <= end
+			then, replaced := o.Origin.Ancestors[s.ID()]
+			return replaced && now.Seq <= then.Seq && !now.Time.After(then.Time)
 		})
 	})
 	if len(last) == 1 {
@@ -86,8 +96,8 @@ func (l Lineage) Newest() (*Series, error) {
 }
 
 // Ancestors returns the value of [Origin.Ancestors] for a new series that replaces the named ones.
-func (l Lineage) Ancestors(parents ...string) map[string]uint64 {
-	all := map[string]uint64{}
+func (l Lineage) Ancestors(parents ...string) map[string]End {
+	all := map[string]End{}
 	replaced := slices.DeleteFunc(slices.Clone(l), func(s *Series) bool { return !slices.Contains(parents, s.ID()) })
 	for _, s := range replaced {
 		if s.Origin != nil {

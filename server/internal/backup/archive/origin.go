@@ -26,8 +26,8 @@ type Origin struct {
 	Cluster string `json:"cluster"` // name of the cluster
 	Series  string `json:"series"`  // name of the folder when it was created
 	// Ancestors has the series that this one replaces: the one that it was restored from, and that one's ancestors.
-	// Each has its newest position at the time when it was replaced.
-	Ancestors map[string]uint64 `json:"ancestors,omitempty"`
+	// Each has the end that it had when it was replaced.
+	Ancestors map[string]End `json:"ancestors,omitempty"`
 
 	// Quiet is the longest time between two files while the cluster runs and has changes, and IdleQuiet while it has none.
 	Quiet     time.Duration `json:"quiet_ns"`
