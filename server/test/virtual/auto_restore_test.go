@@ -532,3 +532,26 @@ func TestRehearsalDoesntReplaceAnIdleCluster(t *testing.T) {
 		staysOut(t, event.CodeAutoRestoreRefused, "forks", h)
 	})
 }
+
+// A restore looks for revocations in all series of the target, even in those of other clusters.
+func TestDamagedSafeguardsOfAnotherSeriesAreReportedBeforeALoss(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		staging := addFounders(c, 1, withBackups)[0]
+		staging.Config.Node.Cluster = "staging"
+		h := foundWithToken(t, c, muster.NewToken(0))
+		start(t, staging)
+		c.WaitReady(staging)
+		putAndShip(t, staging, "test")
+		staging.Kill()
+		for _, name := range servertest.Files(c.Shared, sharedBackups) {
+			if strings.Contains(name, "staging-") && strings.Contains(name, "/safeguards/") {
+				check(t, fsys.WriteFile(c.Shared, name, func(fsys.File) error { return nil }))
+			}
+		}
+		time.Sleep(6 * time.Minute)
+		awaitReason(t, h, event.CodeAutoRestoreWouldFail, "checksum")
+		wipe(h)
+		start(t, h)
+		staysOut(t, event.CodeAutoRestoreRefused, "checksum", h)
+	})
+}

@@ -74,7 +74,11 @@ func (f *founding) check(ctx context.Context, p backups.Progress) error {
 	if s.ID() != p.Series {
 		return fmt.Errorf("it would restore the series %s, and not this cluster's %s", s.Name, p.Series)
 	}
-	_, err = archive.Predict(ctx, t, s, archive.Moment{}, read) // also tries the keys
+	if _, err := archive.Predict(ctx, t, s, archive.Moment{}, read); err != nil { // also tries the keys
+		return err
+	}
+	// A restore also reads the safeguards of the other series, which no uploader may look after any more.
+	_, err = archive.ReadSafeguards(ctx, t, s.Name, target.Config{}, target.Options{}, func(error) {})
 	return err
 }
 
