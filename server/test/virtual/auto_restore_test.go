@@ -555,3 +555,32 @@ func TestDamagedSafeguardsOfAnotherSeriesAreReportedBeforeALoss(t *testing.T) {
 		staysOut(t, event.CodeAutoRestoreRefused, "checksum", h)
 	})
 }
+
+// Without files of changes, only the origin shows that the series lacks the writes from the time without backups.
+func TestSeriesStaysDoubtfulUntilItHasANewFullBackup(t *testing.T) {
+	for _, fullFails := range []bool{true, false} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			h := foundByOrder(t, c, 1, withAutoRestore)[0]
+			_, err := backups.Client{Admin: h.Admin()}.Off(t.Context())
+			check(t, err)
+			putMany(t, h, "later", 3, 10)
+			time.Sleep(time.Minute)
+			c.Shared.SetHook(func(op crashfs.Op) error {
+				if fullFails && strings.Contains(fmt.Sprint(op), ".full") {
+					return errors.New("the target is full")
+				}
+				return nil
+			})
+			_, err = h.Admin().Post(t.Context(), "/v1/backup", map[string]string{"to": sharedBackups, "max_loss": "off", "every": "1m"})
+			check(t, err)
+			time.Sleep(10 * time.Second)
+			wipe(h)
+			start(t, h)
+			if time.Sleep(2 * time.Minute); fullFails {
+				staysOut(t, event.CodeAutoRestoreRefused, "switched backups off", h)
+			} else {
+				awaitKeys(t, 6, h)
+			}
+		})
+	}
+}

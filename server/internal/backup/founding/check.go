@@ -83,7 +83,7 @@ func (f *founding) check(ctx context.Context, p backups.Progress) error {
 }
 
 // markOutdated records in the folder that this member sees that it gets no more backups. Otherwise a later loss would
-// restore its old data. An uploader that uses the folder again removes the mark.
+// restore its old data. The next full backup in that folder removes the mark.
 func (f *founding) markOutdated(ctx context.Context, p backups.Progress) error {
 	t, err := target.Open(ctx, f.Target, target.Options{FS: f.Files(), Allowed: f.Allowed})
 	if err != nil {

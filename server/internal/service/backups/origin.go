@@ -19,7 +19,10 @@ func (u *uploader) writeOrigin(ctx context.Context, st *state) error {
 		return err
 	}
 	o := *cmp.Or(stored, &archive.Origin{})
-	o.Cluster, o.Series, o.Doubt = u.Node.Status().Cluster, u.series, ""
+	o.Cluster, o.Series = u.Node.Status().Cluster, u.series
+	if !st.FullDue { // otherwise the folder still lacks the writes from the time in which it got no backups
+		o.Doubt = ""
+	}
 	// Allow twice the regular interval, which leaves time for another member to take over.
 	o.Quiet = 2 * cmp.Or(st.policy.maxLoss, st.policy.every/2+st.policy.every/20)
 	if o.IdleQuiet = o.Quiet; !st.policy.IsDirectory() {
