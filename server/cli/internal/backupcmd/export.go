@@ -83,7 +83,7 @@ func export(ctx context.Context, p *cmdline.Process, source *Source, result *exp
 			return err
 		}
 		note := snapshot.Note{Doubt: point.Missing, HadBackups: true, EncryptedBackups: point.Encrypted || endsEncrypted}
-		note.Safeguards, err = archive.ReadSafeguards(ctx, source.Target, source.Series.Name, source.Config, readOptions(p), source.warn)
+		note.Safeguards, err = archive.ReadSafeguards(ctx, source.Target, source.Series, source.Config, readOptions(p), source.warn)
 		if err != nil {
 			return err
 		}

@@ -78,6 +78,8 @@ type Catalog struct {
 	Jumps  Jumps         `json:"jumps,omitzero"`
 	// Encrypted is set if the catalog's writer encrypts its backups. Release 0.4.0 never sets it.
 	Encrypted bool `json:"encrypted,omitempty"`
+	// Safeguards is set if the catalog's writer keeps the series' safeguards up to date. Release 0.6.0 never sets it.
+	Safeguards bool `json:"safeguards,omitempty"`
 	// Files lists the backup files, by names relative to the cluster's backup folder. It omits files that have been
 	// merged into a larger, intact file.
 	Files []CatalogEntry `json:"files"`

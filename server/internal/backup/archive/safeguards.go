@@ -136,8 +136,12 @@ func NewestSafeguards(ctx context.Context, t target.Target, series string) (*clu
 // A restore needs access only to its own series. So ReadSafeguards calls warn and continues if it may not read another
 // folder. Any other failure is an error, because a file that can't be read may revoke credentials.
 func ReadSafeguards(
-	ctx context.Context, t target.Target, series string, c target.Config, opt target.Options, warn func(error),
+	ctx context.Context, t target.Target, of *Series, c target.Config, opt target.Options, warn func(error),
 ) (*clusterapi.Safeguards, error) {
+	if of.Catalog.Exists() && !of.Catalog.Safeguards { // after a downgrade, the file may lack revocations
+		return nil, nil
+	}
+	series := of.Name
 	s, err := NewestSafeguards(ctx, t, series)
 	if errors.Is(err, ErrDamaged) {
 		return nil, fmt.Errorf("%w; to restore without the policy and the authority, delete that file's folder in %s", err, t)

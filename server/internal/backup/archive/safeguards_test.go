@@ -37,13 +37,17 @@ func TestRestoreReadsTheSafeguardsOfNeighbors(t *testing.T) {
 	os.WriteFile(filepath.Join(dir, "foreign", safeguardsFolder), nil, 0o600)
 	read := func(location, series string) (*clusterapi.Safeguards, error) {
 		c := target.Config{Location: location}
-		return ReadSafeguards(ctx, must(target.Open(ctx, c, target.Options{})), series, c, target.Options{}, func(err error) { t.Error(err) })
+		return ReadSafeguards(ctx, must(target.Open(ctx, c, target.Options{})), &Series{Name: series}, c, target.Options{}, func(err error) { t.Error(err) })
 	}
 	for location, series := range map[string]string{dir: "own", filepath.Join(dir, "own") + "/": ""} {
 		s := must(read(location, series))
 		if slices.Sort(s.OtherKeyrings); s.Keyring != "own" || !slices.Equal(s.OtherKeyrings, []string{"beside", "own/inside"}) {
 			t.Errorf("from %s: %+v", location, s)
 		}
+	}
+	downgraded := &Series{Name: "own", Catalog: Catalog{Format: catalogVersion}}
+	if s, err := ReadSafeguards(ctx, top, downgraded, target.Config{}, target.Options{}, nil); s != nil || err != nil {
+		t.Errorf("after a release that doesn't update the file has continued the series: %+v, %v", s, err)
 	}
 	if s, err := read(dir, "earlier-release"); s != nil || err != nil {
 		t.Errorf("without a file: %+v, %v", s, err)

@@ -74,11 +74,18 @@ func (f *founding) check(ctx context.Context, p backups.Progress) error {
 	if s.ID() != p.Series {
 		return fmt.Errorf("it would restore the series %s, and not this cluster's %s", s.Name, p.Series)
 	}
+	return checkRestorable(ctx, t, s, read)
+}
+
+// checkRestorable returns an error if a restore of s would fail for a reason that shows without a download.
+func checkRestorable(ctx context.Context, t target.Target, s *archive.Series, read archive.ReadOptions) error {
 	if _, err := archive.Predict(ctx, t, s, archive.Moment{}, read); err != nil { // also tries the keys
 		return err
 	}
-	// A restore also reads the safeguards of the other series, which no uploader may look after any more.
-	_, err = archive.ReadSafeguards(ctx, t, s.Name, target.Config{}, target.Options{}, func(error) {})
+	kept, err := archive.ReadSafeguards(ctx, t, s, target.Config{}, target.Options{}, func(error) {}) // the restore warns
+	if err == nil && kept == nil {
+		return fmt.Errorf("the series %s is incomplete: it lacks the cluster's current policy and authority", s.Name)
+	}
 	return err
 }
 

@@ -83,6 +83,9 @@ func (f *founding) restoreNewest(ctx context.Context, t target.Target, all archi
 	if time.Now().Before(f.failure.until) && files == f.failure.files {
 		return refused(f.failure.err)
 	}
+	if err := checkRestorable(ctx, t, s, read); err != nil {
+		return refused(err)
+	}
 	read.Progress = func(percent int) { f.Hold.Set(new(diagnose.AutoRestoring(s.Name, percent))) }
 	read.Progress(0)
 	f.Log.Warn("no founder has data, so this node restores the newest backups", "target", f.Target.Location, "series", s.Name)
@@ -97,9 +100,6 @@ func (f *founding) restoreNewest(ctx context.Context, t target.Target, all archi
 		return diagnose.AutoRestoreAwaitsFounders(s.Name)
 	}
 	pause := wait.Backoff(f.failure.pause, minRetry, maxRetry)
-	if errors.Is(err, archive.ErrNoKey) { // found without a download
-		pause = 0
-	}
 	f.failure = failure{err: err, files: files, pause: pause, until: time.Now().Add(pause)}
 	return refused(err)
 }
@@ -142,9 +142,6 @@ func (f *founding) prepare(ctx context.Context, t target.Target, s *archive.Seri
 	}
 	if len(r.Missing) > 0 {
 		return fmt.Errorf("the series %s is incomplete. Missing: %s", s.Name, strings.Join(r.Missing, "; "))
-	}
-	if r.Voters == 0 {
-		return fmt.Errorf("the series %s is incomplete: it lacks the cluster's policy and authority", s.Name)
 	}
 	// A restore can take long. If the old cluster has written meanwhile, it is alive.
 	all, err := archive.FindLineage(ctx, t, f.Cluster)

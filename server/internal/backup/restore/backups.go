@@ -41,7 +41,7 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	if err != nil {
 		return err
 	}
-	kept, err := archive.ReadSafeguards(ctx, b.Target, b.Series.Name, b.Config, target.Options{FS: j.fs}, b.Warn)
+	kept, err := archive.ReadSafeguards(ctx, b.Target, b.Series, b.Config, target.Options{FS: j.fs}, b.Warn)
 	if err != nil {
 		return err
 	}

@@ -107,7 +107,7 @@ func (u *uploader) writeCatalog(ctx context.Context) (archive.CatalogID, error) 
 	c := u.catalog
 	next := c.current()
 	next.Holds, next.Grace, next.Encrypted = u.current().Holds, u.policy.grace, len(u.policy.Recipients) > 0
-	next.Jumps = u.current().Jumps
+	next.Jumps, next.Safeguards = u.current().Jumps, true
 	if !next.Exists() || c.stored.Exists() && slices.EqualFunc(next.Holds, c.stored.Holds, sameHold) &&
 		next.Jumps.Equal(c.stored.Jumps) && slices.Equal(essentials(next), essentials(c.stored)) {
 		return archive.CatalogID{}, nil
