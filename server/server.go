@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -25,10 +24,10 @@ import (
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
-	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/backup/founding"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/audit"
@@ -140,8 +139,8 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := datadir.FinishReplace(cfg.fs(), cfg.Node.DataDir); err != nil {
-		return nil, fmt.Errorf("%w: finish the automatic restore: %w", muster.ErrDisk, err)
+	if err := founding.Finish(cfg.fs(), cfg.Node.DataDir); err != nil {
+		return nil, err
 	}
 	if err := snapshot.CheckServer(fsys.NewContext(ctx, cfg.fs()), cfg.Node.DataDir); err != nil {
 		return nil, err

@@ -72,7 +72,7 @@ var allowed = map[string]string{
 
 	// The commands for snapshots read the library's own files.
 	"server/internal/backup":          small + public + files + "kv server internal/kvshared internal/storage/snapshot",
-	"server/internal/backup/founding": small + public + files + "server internal/diagnose",
+	"server/internal/backup/founding": small + public + files + "server internal/diagnose internal/storage/datadir",
 	"server/cli/internal/backupcmd":   small + public + files + "kv server internal/kvshared internal/storage/snapshot",
 
 	"server/internal/testkit": public + "kv server internal",

@@ -193,16 +193,17 @@ func TestTokenHidesTheTrafficAndStaysOffTheDisk(t *testing.T) {
 		var backup bytes.Buffer
 		_, err := c.Member("n1").Backup(t.Context(), &backup)
 		c.must(err)
-		if bytes.Contains(backup.Bytes(), []byte("keyring")) {
-			t.Error("the backup contains the keyring")
-		}
-		c.must(filepath.WalkDir(c.Dir("n1"), func(path string, d fs.DirEntry, _ error) error {
-			b, _ := os.ReadFile(path)
+		wantNoSecret := func(name string, b []byte) {
 			for _, text := range []string{`"secret"`, `secret\"`, c.token[8:], added[8:]} {
 				if bytes.Contains(b, []byte(text)) {
-					t.Errorf("%s contains %q", path, text)
+					t.Errorf("%s contains %q", name, text)
 				}
 			}
+		}
+		wantNoSecret("the backup", backup.Bytes())
+		c.must(filepath.WalkDir(c.Dir("n1"), func(path string, d fs.DirEntry, _ error) error {
+			b, _ := os.ReadFile(path)
+			wantNoSecret(path, b)
 			return nil
 		}))
 		info, err := os.Stat(filepath.Join(c.Dir("n1"), "keyring"))

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -169,4 +170,13 @@ func (f *founding) replace() error {
 		return fmt.Errorf("%w: move the restored data into the data directory: %w", muster.ErrDisk, err)
 	}
 	return fmt.Errorf("the backups were restored; %w", muster.ErrNeedsRepair)
+}
+
+// Finish completes an automatic restore that a crash has interrupted while it replaced the node. It must be called
+// before the node starts.
+func Finish(fs fsys.FS, dataDir string) error {
+	if err := datadir.FinishReplace(fs, dataDir); err != nil {
+		return fmt.Errorf("%w: finish the automatic restore: %w", muster.ErrDisk, err)
+	}
+	return nil
 }
