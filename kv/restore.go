@@ -25,7 +25,7 @@ type FoundingOptions struct {
 	MarkCompacted bool
 	// JumpAbove, if not 0, makes the new cluster begin with a jump of its revision, far above this one and above the
 	// snapshot's; see [Store.JumpDue]. Unlike BumpRevision, a jump is also safe if the snapshot was restored before.
-	// MarkCompacted then also covers the revisions that the jump skips. The cluster must require [FeatureJump].
+	// MarkCompacted then takes effect with the jump. The cluster must require [FeatureJump].
 	JumpAbove int64
 	// KeepAlarms keeps the raised alarms, as etcd does. By default they are cleared.
 	KeepAlarms bool
@@ -52,7 +52,7 @@ type SnapshotInfo struct {
 // may start at a lower term. All changes are durable on return.
 func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, err error) {
 	s := newTemporary(fs)
-	engineOf(s).NoMerging = opt.MarkCompacted // see engine.Engine.Prune
+	engineOf(s).NoMerging = opt.MarkCompacted && opt.JumpAbove == 0 // see engine.Engine.Prune
 	err = engineOf(s).WithSnapshot(dir, func(d *engine.Database) (err error) {
 		if index, err = prepareFounding(s, d, opt); err != nil {
 			return fmt.Errorf("kv: prepare snapshot %s: %w", dir, err)
@@ -115,9 +115,11 @@ func prepareFounding(s *Store, d *engine.Database, opt FoundingOptions) (uint64,
 		return 0, fmt.Errorf("can't bump revision %d by %d: too few revisions would be left for future writes; the maximum is %d",
 			st.Current, opt.BumpRevision, max(0, maxBumpedRevision-st.Current))
 	}
-	prune := opt.MarkCompacted && st.Compacted < st.Current
+	// A jump compacts the history in the running store, which is quicker than rewriting all files here.
+	compact := opt.MarkCompacted && opt.JumpAbove == 0
+	prune := compact && st.Compacted < st.Current
 	st.Current += opt.BumpRevision
-	if opt.MarkCompacted {
+	if compact {
 		st.Compacted = st.Current
 	}
 	if err := engine.ResetJournal(d.DB, opt.BackupRecord); err != nil {
