@@ -6,6 +6,8 @@ type Safeguards struct {
 	// Index is the log index of the last change of the members, the policy or the keyring. Of two values from the same
 	// cluster and [Status.Generation], the one with the higher Index is newer.
 	Index uint64 `json:"index,omitempty"`
+	// Cluster is the name of the cluster, under which its nodes look for backups.
+	Cluster string `json:"cluster,omitempty"`
 	// Policy has the settings that are stored in the cluster, without those of its members' configurations.
 	Policy Policy `json:"policy,omitzero"`
 	// Voters is the number of voters with data that the cluster keeps. It is 0 only if the safeguards are unknown.

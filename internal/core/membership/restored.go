@@ -10,7 +10,7 @@ import (
 
 // Safeguards returns the policy and the number of voters that a cluster keeps if it is restored from the cluster m.
 func Safeguards(m *cluster.Membership) cluster.Safeguards {
-	s := cluster.Safeguards{Policy: m.Clone().Policy}
+	s := cluster.Safeguards{Cluster: m.Cluster, Policy: m.Clone().Policy}
 	if n := len(m.Outcomes); n > 0 {
 		s.Index = m.Outcomes[n-1].Index
 	}

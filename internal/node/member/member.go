@@ -155,7 +155,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 		}
 	} else {
 		m.formation = formation.New(formation.Config{
-			Self: cfg.Self, Cluster: cfg.Cluster, Mode: m.cfg.Mode, Seeds: m.cfg.Seeds, Alone: m.state.provisionalGenesis(),
+			Self: cfg.Self, Cluster: cfg.Cluster, Mode: m.cfg.Mode, Seeds: m.cfg.Seeds, Alone: m.state.provisionalGenesis(cfg.Cluster),
 			Expect: cfg.Expect, Pin: m.pin.saved.ClusterID, PinPath: m.pin.path(), Nonce: cfg.Nonce,
 			TickMillis: int(cfg.Heartbeat.Milliseconds()), Term: m.state.restoredTerm(cfg.Started),
 			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat),

@@ -76,10 +76,10 @@ func (m *Member) loadRestored() error {
 			m.cfg.Mode, m.cfg.Seeds = formation.Static, seeds
 		}
 	}
-	// A restore creates a single-member cluster. Forget that cluster, or every restored node would elect itself. Clear
-	// Begun so that this happens only once: repeating it after a restart would erase this node's promises to the other
-	// founders.
-	if m.state.Begun && m.cfg.Mode != formation.Single {
+	// A restore creates a single-member cluster. Forget that cluster, or every restored node would elect itself. A sole
+	// node forgets it too if it has another name. Clear Begun so that this happens only once: repeating it after a
+	// restart would erase this node's promises to the other founders.
+	if m.state.Begun && (m.cfg.Mode != formation.Single || m.state.provisionalGenesis(m.cfg.Cluster) == nil) {
 		m.state.Durable, m.state.Begun = formation.Durable{Backup: m.state.Backup}, false
 	}
 	if joined := m.state.Stage == wire.InCluster && !m.state.Founded; !joined && m.disk.Snapshots.Newest() == nil {
@@ -128,9 +128,12 @@ func (s *State) recognizeEarlierRestore(disk Disk) (err error) {
 }
 
 // provisionalGenesis returns the genesis record of the one-member cluster that a restore has written, or nil if the
-// node was not restored.
-func (s *State) provisionalGenesis() []byte {
+// node was not restored. It also returns nil if that cluster has another name, because the configuration decides the name.
+func (s *State) provisionalGenesis(name string) []byte {
 	if s.Restored == nil {
+		return nil
+	}
+	if g, _ := wire.DecodeGenesis(s.Restored.Genesis); g.Cluster != name {
 		return nil
 	}
 	return s.Restored.Genesis

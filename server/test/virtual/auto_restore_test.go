@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -184,6 +185,32 @@ func TestNoEmptyClusterBesideItsBackups(t *testing.T) {
 			awaitKeys(t, 3, hosts...)
 			if n, err := count(t, hosts[0], "new"); n != 3 {
 				t.Fatalf("the restored cluster has %d of the new keys: %v", n, err)
+			}
+		})
+	}
+}
+
+// Commands such as `muster recover` read the name from the data directory, so it must be the one that the nodes use.
+func TestRestoredClusterHasOneName(t *testing.T) {
+	for _, n := range []int{1, 3} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			hosts := c.Found(n, withBackups)
+			putAndShip(t, hosts[0], "old")
+			wipe(hosts...)
+			ctx, dir, all := openShared(t, hosts[0])
+			r, err := restore.Run(ctx, restore.Backups{Target: dir, Series: all[0]}, servertest.DataDir, restore.Options{Name: "n1"})
+			if check(t, err); r.Cluster != "prod" {
+				t.Errorf("the default name is %q", r.Cluster)
+			}
+			for _, h := range hosts {
+				h.Config.Node.Cluster = "renamed"
+			}
+			start(t, hosts...)
+			awaitKeys(t, 3, hosts...)
+			hosts[0].Stop()
+			stored, err := offline.Inspect(servertest.DataDir, offline.Options{FS: fsys.FromContext(hosts[0].Context())})
+			if check(t, err); stored.Cluster != "renamed" {
+				t.Errorf("the data directory has the name %q", stored.Cluster)
 			}
 		})
 	}

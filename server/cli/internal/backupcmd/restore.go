@@ -127,7 +127,7 @@ func addRestore(p *cmdline.Process, cmd *cobra.Command, likeEtcdutl bool, locate
 	flags.StringVar(&c.dir, "data-dir", "",
 		"data directory to create (default: NAME.muster, or NAME.etcd if --initial-cluster lists several members)")
 	flags.StringVar(&c.opt.Name, "name", "", "name of the member (default: the host name)")
-	flags.StringVar(&c.opt.Cluster, "cluster", "muster", "name of the new cluster; with --from, the default is the old name")
+	flags.StringVar(&c.opt.Cluster, "cluster", "", `name of the new cluster (default: the old name, or "muster")`)
 	bumpUsage := "number to add to the revision of the store"
 	compactedUsage := "mark all history as compacted, which ends the watches of old clients"
 	if locate == nil {

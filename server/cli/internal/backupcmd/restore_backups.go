@@ -44,9 +44,6 @@ func (c *restoreCall) fromBackups(ctx context.Context) error {
 		if err := b.ListAll(ctx); err != nil { // a restore must not depend on the catalog
 			return err
 		}
-		if origin := b.Series.Origin; origin != nil && len(b.Changed("cluster", "initial-cluster-token")) == 0 {
-			c.opt.Cluster = origin.Cluster
-		}
 		return b.Read(ctx, func(read archive.ReadOptions) (err error) {
 			from := restore.Backups{Target: b.Target, Series: b.Series, At: b.Moment, Read: read, Config: b.Config, Warn: b.warn}
 			r.Result, err = takeover.Restore(ctx, from, c.dir, c.opt, false, c.log)

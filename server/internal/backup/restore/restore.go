@@ -8,6 +8,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -42,7 +43,7 @@ const (
 
 // Options configures [Run]. The zero value is valid.
 type Options struct {
-	Name, Cluster, Seeds string // see muster.RestoreOptions
+	Name, Cluster, Seeds string // see muster.RestoreOptions; the default of Cluster is the old name, if it is known
 
 	// BumpRevision is added to the revision; 0 keeps the revisions. If it is nil, the new cluster begins with a jump of
 	// the revision instead (see kv.JumpRevision), unless the source is an [Etcd], which lacks no writes.
@@ -200,7 +201,7 @@ func (j *job) prepare(files string) (index uint64, err error) {
 // [Source] must never change how it computes those two values.
 func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) (err error) {
 	node := muster.RestoreOptions{Name: j.opt.Name, Cluster: j.opt.Cluster, Seeds: j.opt.Seeds, Source: id, Origin: &j.origin}
-	node.Safeguards = &j.safeguards
+	node.Safeguards, node.Cluster = &j.safeguards, cmp.Or(node.Cluster, j.safeguards.Cluster)
 	j.result.Restoration, err = muster.RestoreWithFeatures(ctx, j.dir, node, func(files string) (uint64, cluster.Features, error) {
 		index, err := write(files)
 		return index, j.required, err
