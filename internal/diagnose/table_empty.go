@@ -9,7 +9,8 @@ import (
 // Advice for nodes that found no empty cluster because of backups.
 const (
 	restoreByHand = "stop the nodes, delete their empty data directories, run " +
-		"`muster restore --from {target} --name NAME --data-dir DIR` on one of them, and start them again"
+		"`muster restore --from {target} --name NAME --data-dir DIR` on one of them, with any --identity and --s3- flags " +
+		"that the backups need, and start them again"
 	startEmpty = "To start without that data, run `muster backup start-empty --ignore-backups`"
 )
 
@@ -23,7 +24,8 @@ var (
 			"without {--backup-to}")
 	BackupsExist = reason[func(target, clusterName, series string) Reason](event.CodeBackupsExist,
 		"this node founds no empty cluster, because {target} has backups of the cluster {cluster name}, in {series}",
-		"to restore them, restart the nodes with {--backup-auto-restore}; or "+restoreByHand+". "+startEmpty+
+		"to restore them, restart the nodes with {--backup-auto-restore}, and with {--backup-identity} if they are encrypted; or "+
+			restoreByHand+". "+startEmpty+
 			". If the backups are another cluster's, give this one its own name with {--cluster}")
 	FoundingNeedsOrder = reason[func(target, clusterName string) Reason](event.CodeFoundingNeedsOrder,
 		"{target} has no backups of the cluster {cluster name}; either the cluster is new, or this is not the right target",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
@@ -48,6 +49,31 @@ func TestMigrate(t *testing.T) {
 		{target, "migrate back --stop-writes --to " + other, cmdline.ExitFailed, "etcd and muster differ"},
 		{target, "put a 4", cmdline.ExitOK, ""},
 	})
+}
+
+// The backups from before a migration are those of an empty cluster without users.
+func TestBackupsAreDoubtfulDuringAMigration(t *testing.T) {
+	depth.Slow(t)
+	backups := t.TempDir()
+	source, _ := alone(t, "source", t.TempDir())
+	target, _ := alone(t, "target", t.TempDir(), func(c *server.Config) { c.Backup.To = backups })
+	awaitRestore := func(want cmdline.ExitCode, says string) {
+		eventually.NoError(t, "a restore says "+says, func() error {
+			code, out, errs := runCommand(t, nil, "restore", "--from", backups, "--data-dir", t.TempDir())
+			if code != want || !strings.Contains(out+errs, says) {
+				return fmt.Errorf("exit %d: %s%s", code, out, errs)
+			}
+			return nil
+		})
+	}
+	awaitRestore(cmdline.ExitOK, "revision     1,")
+	runMigration(t, []migrationCommand{
+		{source, "put a 1", cmdline.ExitOK, ""},
+		{target, "migrate --from " + source, cmdline.ExitOK, "following"},
+	})
+	awaitRestore(cmdline.ExitIncomplete, "migration")
+	runMigration(t, []migrationCommand{{target, "migrate finish", cmdline.ExitOK, ""}})
+	awaitRestore(cmdline.ExitOK, "revision     2,")
 }
 
 // migrationCommand is a command line, with the exit code and a part of the output that it must have.

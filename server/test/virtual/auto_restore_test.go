@@ -1,6 +1,7 @@
 package virtual
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -147,10 +148,9 @@ func openShared(t *testing.T, h *servertest.Host) (context.Context, target.Targe
 // restoreByHand starts a new node with backups from the named series, and returns it when it has backups of its own.
 func restoreByHand(t *testing.T, c *servertest.Cluster, series string) *servertest.Host {
 	h := addFounders(c, 1, withBackups)[0]
-	ctx, dir, _ := openShared(t, h)
-	s, err := archive.ReadSeries(ctx, dir, series)
-	check(t, err)
-	_, err = restore.Run(ctx, restore.Backups{Target: dir, Series: s}, servertest.DataDir, restore.Options{Name: h.Name, Cluster: "prod"})
+	ctx, dir, all := openShared(t, h)
+	s := all[slices.IndexFunc(all, func(s *archive.Series) bool { return s.Name == series })]
+	_, err := restore.Run(ctx, restore.Backups{Target: dir, Series: s}, servertest.DataDir, restore.Options{Name: h.Name, Cluster: "prod"})
 	check(t, err)
 	start(t, h)
 	c.WaitReady(h)
@@ -214,6 +214,23 @@ func TestRestoredClusterHasOneName(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Each restore leaves the revision further ahead of the clock, so the clock alone would repeat revisions here.
+func TestRestoreOfAnEarlierSeriesBeginsAboveItsDescendants(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, withBackups)[0]
+		putAndShip(t, h, "old")
+		first := backupStatus(t, h).Series
+		for _, series := range []string{first, "", "", first} {
+			series = cmp.Or(series, backupStatus(t, h).Series)
+			seen := revisionAt(t, h)
+			h.Stop()
+			if h = restoreByHand(t, c, series); revisionAt(t, h) < seen+1e9 {
+				t.Fatalf("the revision is %d after %d", revisionAt(t, h), seen)
+			}
+		}
+	})
 }
 
 func TestOneFounderThatSeesTheBackupsIsEnough(t *testing.T) {
@@ -347,7 +364,7 @@ func TestAutoRestoreRefuses(t *testing.T) {
 			_, err := backups.Client{Admin: h.Admin()}.Off(t.Context())
 			check(t, err)
 			awaitReason(t, h, event.CodeAutoRestoreWouldFail, "off")
-		}, "switched backups off"},
+		}, "switched off"},
 		"no key": {func(t *testing.T, c *servertest.Cluster, h *servertest.Host) {
 			_, recipient, err := archive.NewKey()
 			check(t, err)
@@ -604,7 +621,7 @@ func TestSeriesStaysDoubtfulUntilItHasANewFullBackup(t *testing.T) {
 			wipe(h)
 			start(t, h)
 			if time.Sleep(2 * time.Minute); fullFails {
-				staysOut(t, event.CodeAutoRestoreRefused, "switched backups off", h)
+				staysOut(t, event.CodeAutoRestoreRefused, "switched off", h)
 			} else {
 				awaitKeys(t, 6, h)
 			}

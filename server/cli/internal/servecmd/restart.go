@@ -43,7 +43,7 @@ func runMember(ctx context.Context, m mode, cfg server.Config, log *slog.Logger)
 			return err
 		case m.retries(err, &cfg.Node):
 		case errors.Is(err, muster.ErrNeedsRepair):
-			log.Warn("restarting the node to repair its data", "reason", err)
+			log.Warn("restarting the node", "reason", err)
 		default:
 			return err
 		}

@@ -297,8 +297,8 @@ func (x *extraction) result(r *replay) Extracted {
 	switch seq := out.Position.Seq; {
 	case endsEarly && x.at == Moment{}:
 		out.Missing = append(out.Missing, DescribeLostEnd(out.Point, known))
-	case x.at == Moment{} && x.chains.series.unconfirmedEnd() != "":
-		out.Missing = append(out.Missing, x.chains.series.unconfirmedEnd())
+	case x.at == Moment{} && x.chains.series.doubt() != "":
+		out.Missing = append(out.Missing, x.chains.series.doubt())
 	case out.Incomplete && x.opt.Prefix == nil && // a caller with a prefix reads only keys
 		!x.chains.series.hasOnlyFull(x.chains.windows(), seq, seq+1):
 		out.Missing = append(out.Missing,

@@ -110,15 +110,39 @@ func (l Lineage) Ancestors(parents ...string) map[string]End {
 	return all
 }
 
+// NewestRevision returns the highest revision in s, and in the series of the same cluster name beside it. Clients may
+// have seen them all. c is the configuration of t, with which NewestRevision opens the parent folder if t is s itself.
+// It skips what it can't read, because a restore needs access only to its own series.
+func (s *Series) NewestRevision(ctx context.Context, t target.Target, c target.Config, opt target.Options) (revision int64) {
+	all := Lineage{s}
+	if c.Location = parentOf(c); s.Origin != nil && s.Name == "" && c.Location != "" {
+		if parent, err := target.Open(ctx, c, opt); err == nil {
+			defer parent.Close()
+			t = parent
+		}
+	}
+	if s.Origin != nil {
+		others, _ := FindLineage(ctx, t, s.Origin.Cluster)
+		all = append(all, others...)
+	}
+	for _, series := range all {
+		for f := range series.All {
+			revision = max(revision, f.Revision)
+		}
+	}
+	return revision
+}
+
 // CheckNewest returns an error if the files of s may not lead to the last state that its cluster has backed up.
 func (s *Series) CheckNewest() error {
 	switch {
 	case s.Origin == nil:
-		return fmt.Errorf("the series %s doesn't say whose it is: its file %s is missing or damaged", s.Name, originName)
-	case s.Origin.Doubt != "":
-		return fmt.Errorf("the series %s may lack newer data: %s", s.Name, s.Origin.Doubt)
-	case s.unconfirmedEnd() != "":
-		return fmt.Errorf("the series %s is doubtful. Missing: %s", s.Name, s.unconfirmedEnd())
+		return fmt.Errorf("the series %s doesn't say whose it is: release 0.6.0 or earlier wrote it, or its file %s is lost",
+			s.Name, originName)
+	case s.Origin.Separate:
+		return fmt.Errorf("the series %s may lack newer data: each member has written to a directory of its own", s.Name)
+	case s.doubt() != "":
+		return fmt.Errorf("the series %s is doubtful. Missing: %s", s.Name, s.doubt())
 	case len(s.Fulls) == 0:
 		return fmt.Errorf("the series %s is incomplete: it has no full backup", s.Name)
 	}

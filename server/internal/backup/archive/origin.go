@@ -32,19 +32,25 @@ type Origin struct {
 	// Quiet is the longest time between two files while the cluster runs and has changes, and IdleQuiet while it has none.
 	Quiet     time.Duration `json:"quiet_ns"`
 	IdleQuiet time.Duration `json:"idle_quiet_ns"`
-	// Doubt says why the cluster may have newer data than this folder, or is empty.
+	// Separate is set if each member may write to a directory of its own, so that this folder has only some of the files.
+	Separate bool `json:"separate,omitempty"`
+	// Doubt says why the cluster's later writes don't reach this folder, or is empty. The next full backup clears it.
 	Doubt string `json:"doubt,omitempty"`
 	// Unconfirmed is when an operator has last saved a backup at a member that no quorum confirmed to be current.
+	// Any later file ends that doubt.
 	Unconfirmed time.Time `json:"unconfirmed,omitzero"`
 }
 
-// unconfirmedEnd describes the writes that the newest state of s may lack. It returns "" unless that state comes from a
-// member without a quorum, and the cluster has not written a file since.
-func (s *Series) unconfirmedEnd() string {
-	if s.Origin == nil || len(s.Fulls) == 0 || s.Origin.Unconfirmed.IsZero() || s.LastWritten().Time.After(s.Origin.Unconfirmed) {
-		return ""
+// doubt describes the writes that the newest state of s may lack although its files are complete, or returns "".
+func (s *Series) doubt() string {
+	switch o := s.Origin; {
+	case o == nil || len(s.Fulls) == 0:
+	case o.Doubt != "":
+		return "possibly the last writes: " + o.Doubt
+	case !o.Unconfirmed.IsZero() && !s.LastWritten().Time.After(o.Unconfirmed):
+		return "possibly the last writes: the newest backup was taken at a member that no quorum confirmed to be current"
 	}
-	return "possibly the last writes: the newest backup was taken at a member that no quorum confirmed to be current"
+	return ""
 }
 
 // ReadOrigin returns the origin of the series in a folder. It returns nil if the file is missing or damaged.

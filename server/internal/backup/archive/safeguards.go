@@ -42,6 +42,11 @@ func safeguardsPrefix(series string, index uint64) string {
 	return path.Join(series, safeguardsFolder, fmt.Sprintf("%020d-", index))
 }
 
+// safeguardsPath returns the folder with the safeguards of a series, for messages.
+func safeguardsPath(t target.Target, series string) string {
+	return strings.TrimSuffix(t.String(), "/") + "/" + path.Join(series, safeguardsFolder)
+}
+
 // safeguardsSuffix returns the rest of the name of a file with this content.
 func safeguardsSuffix(content []byte) string {
 	sum := sha256.Sum256(content)
@@ -144,7 +149,7 @@ func ReadSafeguards(
 	series := of.Name
 	s, err := NewestSafeguards(ctx, t, series)
 	if errors.Is(err, ErrDamaged) {
-		return nil, fmt.Errorf("%w; to restore without the policy and the authority, delete that file's folder in %s", err, t)
+		return nil, fmt.Errorf("%w; to restore without the policy and the authority, move %s away", err, safeguardsPath(t, series))
 	}
 	if s == nil || s.Keyring == "" {
 		return s, err
@@ -208,7 +213,7 @@ func (n *neighbors) search(ctx context.Context, t target.Target, folder string) 
 		}
 		s, err := NewestSafeguards(ctx, t, name)
 		if errors.Is(err, ErrDamaged) {
-			return fmt.Errorf("%w; to restore without its revocations, delete that file's folder in %s", err, t)
+			return fmt.Errorf("%w; to restore without its revocations, move %s away", err, safeguardsPath(t, name))
 		}
 		// Continue if the target works and the folder is not known to be a series. A parent folder may contain anything.
 		if err != nil && (IsSeries(ctx, t, name) || n.tolerate(err) != nil && !ConcernsOneFile(ctx, t, folder, err)) {

@@ -52,7 +52,10 @@ func (f *founding) keepChecking(ctx context.Context) {
 func (f *founding) check(ctx context.Context, p backups.Progress) error {
 	switch {
 	case p.Series != "" && !p.Here:
-		return errors.Join(errors.New("backups are off, or go to another target or folder"), f.markOutdated(ctx, p))
+		const doubt = "backups were switched off, or went to another target or folder"
+		return errors.Join(errors.New(doubt), f.recordDoubt(ctx, p, doubt))
+	case p.Gap:
+		return f.recordDoubt(ctx, p, "backups were interrupted by a migration or a gap, and no full backup has followed")
 	case !p.Verified || !f.AutoRestore:
 		return nil
 	}
@@ -89,9 +92,9 @@ func checkRestorable(ctx context.Context, t target.Target, s *archive.Series, re
 	return err
 }
 
-// markOutdated records in the folder that this member sees that it gets no more backups. Otherwise a later loss would
-// restore its old data. The next full backup in that folder removes the mark.
-func (f *founding) markOutdated(ctx context.Context, p backups.Progress) error {
+// recordDoubt records in the folder that this member sees that the cluster's writes don't reach it. Otherwise a later
+// loss would restore its old data.
+func (f *founding) recordDoubt(ctx context.Context, p backups.Progress, doubt string) error {
 	t, err := target.Open(ctx, f.Target, target.Options{FS: f.Files(), Allowed: f.Allowed})
 	if err != nil {
 		return err
@@ -106,6 +109,6 @@ func (f *founding) markOutdated(ctx context.Context, p backups.Progress) error {
 	if _, err := f.Node.ReadIndex(ctx); err != nil || backups.ProgressAt(f.Member, f.Target) != p { // this member may lag
 		return err
 	}
-	o.Doubt = "its cluster has switched backups off, or has written them elsewhere"
+	o.Doubt = doubt
 	return archive.WriteOrigin(ctx, t, *o)
 }

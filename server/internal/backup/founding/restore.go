@@ -57,7 +57,7 @@ func (g *growth) remaining(s *archive.Series, now time.Time) time.Duration {
 // newest returns the series that an automatic restore uses, and the options for reading it.
 func (f *founding) newest(all archive.Lineage) (s *archive.Series, read archive.ReadOptions, err error) {
 	if s, err = all.Newest(); err != nil {
-		return nil, read, fmt.Errorf("%w; move the folders that you don't need out of the target", err)
+		return nil, read, fmt.Errorf("%w; keep the right series, and move the others of this name out of the target", err)
 	}
 	if read.Keys, err = archive.ReadKeys(f.Identities...); err != nil {
 		return nil, read, wording.Errorf("{--backup-identity}: %w", err)
@@ -164,13 +164,19 @@ func (f *founding) prepare(ctx context.Context, t target.Target, s *archive.Seri
 func (f *founding) replace() error {
 	// The node may have met a restored node or a cluster at the last moment, and must not forget that.
 	if !f.Hold.Held() {
-		return fmt.Errorf("another node was quicker to restore the backups; %w", muster.ErrNeedsRepair)
+		return restart("another node was quicker to restore the backups")
 	}
 	if err := datadir.Replace(f.Files(), f.DataDir); err != nil {
 		return fmt.Errorf("%w: move the restored data into the data directory: %w", muster.ErrDisk, err)
 	}
-	return fmt.Errorf("the backups were restored; %w", muster.ErrNeedsRepair)
+	return restart("the backups were restored")
 }
+
+// restart is a [muster.ErrNeedsRepair] whose text doesn't suggest damage.
+type restart string
+
+func (r restart) Error() string { return string(r) + "; the node must be started again" }
+func (restart) Unwrap() error   { return muster.ErrNeedsRepair }
 
 // Finish completes an automatic restore that a crash has interrupted while it replaced the node. It must be called
 // before the node starts.

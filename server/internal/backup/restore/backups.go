@@ -28,9 +28,7 @@ type Backups struct {
 var errMispredicted = errors.New("the restore has ended at another position than expected")
 
 func (b Backups) restore(ctx context.Context, j *job) error {
-	for f := range b.Series.All { // clients have seen these revisions, even if an earlier moment is restored
-		j.newest = max(j.newest, f.Revision)
-	}
+	j.newest = b.Series.NewestRevision(ctx, b.Target, b.Config, target.Options{FS: j.fs})
 	b.Read.NoHistory = j.result.MarkCompacted
 	expected, err := archive.Predict(ctx, b.Target, b.Series, b.At, b.Read)
 	if err != nil {

@@ -54,15 +54,11 @@ func (u *uploader) takeFull(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = u.update(ctx, func(e *edit) {
+	return u.update(ctx, func(e *edit) {
 		// If new damage was found meanwhile, leave FullDue set: the damaged file may be newer than this backup.
 		same := slices.EqualFunc(e.Damage, known, func(a, b damage) bool { return a.Text == b.Text })
 		e.Uploaded, e.FullDue = &taken, e.FullDue && !same
 	})
-	if err == nil && st.FullDue {
-		_ = u.writeOrigin(ctx, u.current()) // ends any doubt; after a failure, the next scrub does
-	}
-	return err
 }
 
 const unchangedNote = "the data is unchanged, so the last full backup is reused; it was "

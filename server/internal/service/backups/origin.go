@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service"
@@ -13,23 +14,22 @@ import (
 
 // writeOrigin records on the target whose series this is, and which series it replaces, unless the target already says
 // so. It comes before the first backup, so that a later founding can't mistake the series for another cluster's.
-func (u *uploader) writeOrigin(ctx context.Context, st *state) error {
+// current says that the folder has just got a full backup of the current state, which ends any doubt.
+func (u *uploader) writeOrigin(ctx context.Context, current bool) error {
+	st := u.current()
 	stored, err := archive.ReadOrigin(ctx, u.target, u.series)
 	if err != nil {
 		return err
 	}
 	o := *cmp.Or(stored, &archive.Origin{})
 	o.Cluster, o.Series = u.Node.Status().Cluster, u.series
-	if !st.FullDue { // otherwise the folder still lacks the writes from the time in which it got no backups
+	if o.Separate = st.Settings.Separate; current {
 		o.Doubt = ""
 	}
 	// Allow twice the regular interval, which leaves time for another member to take over.
 	o.Quiet = 2 * cmp.Or(st.policy.maxLoss, st.policy.every/2+st.policy.every/20)
 	if o.IdleQuiet = o.Quiet; !st.policy.IsDirectory() {
 		o.IdleQuiet += idleInterval(st.policy.maxLoss)
-	}
-	if st.Settings.Separate {
-		o.Doubt = "each member has written to a directory of its own"
 	}
 	if stored != nil && reflect.DeepEqual(*stored, o) {
 		return nil
@@ -77,11 +77,24 @@ type Progress struct {
 	Series   string // "" if backups were never set
 	Here     bool   // backups are on, and go to that folder
 	Verified bool   // the series has a verified full backup
+	Gap      bool   // the newest writes can't be restored until the next full backup
 }
 
 // ProgressAt returns the state of the backups that m has applied, as far as they concern the target c.
 func ProgressAt(m *service.Member, c target.Config) Progress {
 	r, _ := decodeRecord(m.Store.Journal().State().Record) // the service reports an invalid record
 	sameFolder := cmp.Or(r.Markers[m.Node.Glance().Self], r.Marker) == r.Marker
-	return Progress{Series: r.Series, Here: r.On && r.Settings.HasAddressOf(Settings{Config: c}) && sameFolder, Verified: r.Verified != nil}
+	return Progress{
+		Series:   r.Series,
+		Here:     r.On && r.Settings.HasAddressOf(Settings{Config: c}) && sameFolder,
+		Verified: r.Verified != nil,
+		Gap:      r.hasGap(m.Store),
+	}
+}
+
+// hasGap reports whether store has writes that no files of changes can add to the newest full backup.
+func (r *backupRecord) hasGap(store *kv.Store) bool {
+	last, start := r.newest(), store.Journal().State().Start.Seq
+	dropped := last != nil && r.Shipped != nil && max(r.Shipped.Position.Seq, last.Position.Seq) < start
+	return dropped || last != nil && !r.endsGap(last) || store.Migration().ReadOnly()
 }

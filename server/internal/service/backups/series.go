@@ -81,7 +81,7 @@ func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
 	} else if u.current().Epoch != u.epoch {
 		return errReplaced
 	}
-	return u.writeOrigin(ctx, u.current())
+	return u.writeOrigin(ctx, false)
 }
 
 // allowingLag runs a listing of backup files, and retries it once after a pause if it is incomplete. Listings can lag

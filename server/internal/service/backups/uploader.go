@@ -99,7 +99,12 @@ func (u *uploader) takeFulls(ctx context.Context) {
 				fullRetry.until = verifyRetry.until // the target may damage every file, so the next backup waits too
 			}
 		case untilFull == 0:
-			_ = u.attempt(ctx, taskFull, &fullRetry, u.takeFull)
+			_ = u.attempt(ctx, taskFull, &fullRetry, func(ctx context.Context) error {
+				if err := u.takeFull(ctx); err != nil {
+					return err
+				}
+				return u.writeOrigin(ctx, !u.current().hasGap(u.Store))
+			})
 		}
 		u.work.Store(nil)
 		u.awaitChange(ctx, st, min(untilFull, untilVerify, clockCheckInterval))
