@@ -26,7 +26,9 @@ type Keyring struct {
 	upToDate  atomic.Bool // see SetUpToDate
 	revoked   atomic.Bool // the node can't decrypt the record, but the record lists the node's token as revoked
 	current   atomic.Pointer[keys]
-	adopting  sync.Mutex // held while current is replaced and saved
+	// adopting is a lock that is held while current is replaced and saved. A save waits while the disk is full, and a
+	// goroutine that waits for a sync.Mutex meanwhile would stop the virtual time of tests.
+	adopting chan struct{}
 
 	queue    chan queuedEdit // see Submit
 	exported atomic.Pointer[cachedExport]
@@ -78,7 +80,7 @@ type Stored struct {
 // NewKeyring returns the keyring of a node that has only its cluster token. The node's own certificates are valid for
 // ttl.
 func NewKeyring(own Token, ttl time.Duration) *Keyring {
-	k := &Keyring{own: own, ttl: ttl, queue: make(chan queuedEdit, maxBatch)}
+	k := &Keyring{own: own, ttl: ttl, adopting: make(chan struct{}, 1), queue: make(chan queuedEdit, maxBatch)}
 	k.current.Store(must(k.newKeys(Stored{}, new(Record))))
 	return k
 }
@@ -120,8 +122,8 @@ func (k *Keyring) Adopt(m *cluster.Membership, save func(Stored) error) error {
 
 func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 	// Hold the lock until save returns, so that an older trust record can't overwrite a newer one on disk.
-	k.adopting.Lock()
-	defer k.adopting.Unlock()
+	k.adopting <- struct{}{}
+	defer func() { <-k.adopting }()
 	// Ignore a trust record that is not newer than the current one. A restarted member sees old ones as it replays its
 	// log, and they would undo revocations. A recovery from a lost quorum may set Version back, but always raises
 	// Generation, so Generation is compared first.
