@@ -9,8 +9,8 @@ import (
 // Advice for nodes that found no empty cluster because of backups.
 const (
 	restoreByHand = "stop the nodes, delete their empty data directories, run " +
-		"`muster restore --from {target} --name NAME --data-dir DIR` on one of them, with any --identity and --s3- flags " +
-		"that the backups need, and start them again"
+		"`muster restore --from {target} --name NAME --data-dir DIR` on one of them, and start them again; " +
+		"`muster help restore` has the flags for a private key and for an S3 server"
 	startEmpty = "To start without that data, run `muster backup start-empty --ignore-backups`"
 )
 

@@ -58,7 +58,7 @@ func TestEveryRestoreReportsRevisionsAndBackups(t *testing.T) {
 			var r restore.Result
 			o.decode(cmdline.ExitOK, c.command+" --bump-revision 7 --data-dir "+t.TempDir(), &r)
 			if r.Source != c.kind || r.Revision != c.revision || r.StartRevision != c.revision+7 || r.Jump ||
-				r.MarkCompacted == strings.HasPrefix(c.command, "snapshot") || r.Backups != "off" {
+				!r.MarkCompacted || r.Backups != "off" {
 				t.Errorf("%s: %+v", c.command, r)
 			}
 		}
