@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/race"
 	"github.com/musterhq/muster/internal/testkit/s3test"
 )
 
@@ -76,6 +77,9 @@ type zeros struct{}
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
 func TestLargeFileTakesBoundedMemory(t *testing.T) {
+	if race.Enabled {
+		t.Skip("with the race detector, package bytes allocates each buffer twice")
+	}
 	f, b := openFake(t)
 	var received atomic.Int64
 	f.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
