@@ -196,7 +196,7 @@ func (a *app) awaitRefusalOfStrangers(pod string) {
 // compactingPods returns the number of pods that have reported that they compact by default.
 func (r *release) compactingPods() (n int) {
 	for _, c := range r.pods() {
-		if strings.Contains(c.process.Output(), "founded with an initial retention") {
+		if strings.Contains(c.process.Output(), "so it compacts its history") {
 			n++
 		}
 	}
