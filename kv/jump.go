@@ -43,7 +43,7 @@ const (
 // least, which should be [MinJump] above the highest known revision. It is below [JumpLimit] if least is.
 //
 // For the same least, the result grows by at least 25,000 a second, so a second restore begins above the first. If least
-// is more than a day ahead of the clock, or the year is after 2053, the result falls back once in 44 hours.
+// is more than a day ahead of the clock, or the year is after 2053, the result wraps around once in 44 hours.
 func JumpRevision(least int64, now time.Time) int64 {
 	clock := (now.UnixMicro() - clockEpoch*1e6) / clockTick.Microseconds()
 	behind := least + jumpSpread - clock

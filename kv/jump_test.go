@@ -27,8 +27,8 @@ func TestJumpRevisionIsWithinItsBoundsAndGrowsWithAnyClock(t *testing.T) {
 	}
 }
 
-// The data of a cluster that has just jumped is ahead of the clock. Restores of it must stay in order while the clock
-// catches up, also after several such restores in a row.
+// Right after a jump, a cluster's revision exceeds the one that the clock gives. If its data is restored then, a later
+// restore must still get a higher revision than an earlier one, also after several jumps in a row.
 func TestJumpRevisionNeverFallsWhileTheClockCatchesUp(t *testing.T) {
 	data := int64(2)
 	for range 5 {

@@ -83,7 +83,7 @@ type cachedExport struct {
 }
 
 // Export is like [Stored.Export], but is cheap enough to be polled. Until a restored cluster has its first trust record,
-// Export returns the record that the cluster is about to get.
+// Export returns the record from the backup that will become the first one.
 func (k *Keyring) Export(m *cluster.Membership) string {
 	c, now := k.current.Load(), k.Clock.Now()
 	next := cachedExport{keys: c, sealed: m.Keyring, secrets: len(c.record.rootSecrets(now))}

@@ -48,7 +48,7 @@ func (s *Series) isEmpty() bool { return len(s.Fulls)+len(s.Changes)+len(s.Missi
 // ID returns the name under which other series refer to s, even if its folder was renamed.
 func (s *Series) ID() string { return cmp.Or(s.Origin, &Origin{Series: s.Name}).Series }
 
-// End is how far the files of a series reach. An idle cluster advances only Time.
+// End is the last journal position and the latest time in the files of a series. An idle cluster advances only Time.
 type End struct {
 	Seq  uint64    `json:"seq"`
 	Time time.Time `json:"time"`
@@ -166,7 +166,7 @@ func (s *Series) LastWritten() File {
 type Order struct {
 	Format int       `json:"format"`
 	Time   time.Time `json:"time"`
-	// Replaces lists the series of the cluster name that the target had. The order ends when there is another.
+	// Replaces lists the series of the cluster name that the target had. The order is void once there is another.
 	Replaces []string `json:"replaces"`
 }
 
@@ -178,7 +178,7 @@ func orderName(cluster string) string {
 	return fmt.Sprintf("%s-%.4x.start-empty", folderPrefix(cluster), sha256.Sum256([]byte(cluster)))
 }
 
-// WriteOrder permits the founding of an empty cluster in place of the series of l.
+// WriteOrder writes an [Order] to t, which lets nodes found an empty cluster although t has the backups in l.
 func (l Lineage) WriteOrder(ctx context.Context, t target.Target, cluster string, now time.Time) error {
 	o := Order{Format: originVersion, Time: now.UTC(), Replaces: []string{}}
 	for _, s := range l {

@@ -34,7 +34,8 @@ type Origin struct {
 	IdleQuiet time.Duration `json:"idle_quiet_ns"`
 	// Separate is set if each member may write to a directory of its own, so that this folder has only some of the files.
 	Separate bool `json:"separate,omitempty"`
-	// Doubt says why the cluster's later writes don't reach this folder, or is empty. The next full backup clears it.
+	// Doubt says why the cluster's later writes are not backed up to this folder, or is empty. The next full backup
+	// clears it.
 	Doubt string `json:"doubt,omitempty"`
 	// Unconfirmed is when an operator has last saved a backup at a member that no quorum confirmed to be current.
 	// Any later file ends that doubt.

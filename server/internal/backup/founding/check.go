@@ -19,7 +19,7 @@ import (
 const (
 	// checkInterval is the time between two checks that succeed, and recheckInterval the longest after one that fails.
 	checkInterval, recheckInterval = 5 * time.Minute, 30 * time.Second
-	// progressPoll is the time between two looks at the settings of the backups.
+	// progressPoll is the interval at which the settings of the backups are polled.
 	progressPoll = time.Second
 )
 
@@ -92,8 +92,8 @@ func checkRestorable(ctx context.Context, t target.Target, s *archive.Series, re
 	return err
 }
 
-// recordDoubt records in the folder that this member sees that the cluster's writes don't reach it. Otherwise a later
-// loss would restore its old data.
+// recordDoubt marks the series on this member's target as outdated, because the cluster no longer backs up its writes
+// there. Otherwise an automatic restore would silently return old data.
 func (f *founding) recordDoubt(ctx context.Context, p backups.Progress, doubt string) error {
 	t, err := target.Open(ctx, f.Target, target.Options{FS: f.Files(), Allowed: f.Allowed})
 	if err != nil {

@@ -1,8 +1,8 @@
 // Package founding keeps nodes from founding an empty cluster while its backups exist, and restores those backups if
 // the configuration asks for that. docs/operate/backups/restore.md describes it for operators.
 //
-// A node with a backup target starts with a hold on the founding. It joins a running cluster regardless. Otherwise it
-// looks at the target again and again, until it may end the hold or has restored the backups.
+// A node with a backup target may not found a cluster at first; see [Hold]. It may always join a running cluster. While
+// it finds none, it polls the target until it may found an empty cluster or has restored the backups.
 //
 // Every founder restores by itself, in a subdirectory, while its node keeps looking for a cluster. The first to finish
 // restarts as a restored node, exactly as after `muster restore`. The others then give up their restores, and join it.
@@ -55,7 +55,7 @@ type Hold interface {
 const (
 	// nodePoll is the time between two checks of the node's state.
 	nodePoll = 50 * time.Millisecond
-	// minPause and maxPause bound the time between two looks at the target.
+	// minPause and maxPause bound the interval at which the target is polled.
 	minPause, maxPause = 250 * time.Millisecond, 5 * time.Second
 	// slowTarget is the time after which a target that has not responded is reported.
 	slowTarget = 3 * time.Second
@@ -104,7 +104,7 @@ func (f *founding) run(ctx context.Context) {
 	f.keepChecking(ctx)
 }
 
-// decide looks at the target once. It returns why the node must not found an empty cluster, or nil if it may.
+// decide lists the target once. It returns why the node must not found an empty cluster, or nil if it may.
 func (f *founding) decide(ctx context.Context) *event.Reason {
 	name, location := f.Cluster, f.Target.Location
 	slow := time.AfterFunc(slowTarget, func() { f.Hold.Set(new(diagnose.TargetUnknown(location, "it does not respond"))) })

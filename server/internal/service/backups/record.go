@@ -111,7 +111,8 @@ type progress struct {
 	Writers map[string][]string       `json:"writers,omitempty"` // of the last catalogs, by the marker of their folder
 	Left    string                    `json:"left,omitempty"`    // why the cluster stopped using its previous series
 
-	// Safeguards is the lowest [cluster.Safeguards.Index] that may not be on the target. An older release may drop it.
+	// Safeguards is the [cluster.Safeguards.Index] from which on the policy may still have to be uploaded. During a
+	// rolling upgrade, an older release may reset it to 0.
 	Safeguards uint64 `json:"safeguards,omitempty"`
 
 	Inventory inventory        `json:"inventory"`

@@ -154,7 +154,7 @@ func TestSeparateDirectoriesAreAcceptedOnRequest(t *testing.T) {
 	})
 }
 
-// Whichever member is chosen first, the backups must go to the share.
+// If only some members have mounted the share, the backups must go there, whichever member uploads first.
 func TestForgottenMounts(t *testing.T) {
 	for _, mounted := range [][]int{{0}, {1}, {2}, {0, 1}, {1, 2}, {0, 2}} {
 		t.Run(fmt.Sprint(mounted), func(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 // JumpService returns the service with which the leader of a restored cluster raises the revision above those that
 // clients may have seen; see [kv.JumpRevision]. Clients and the other services wait until it has.
 //
-// The jump stays due until its command is applied, and further commands do nothing. So if the leader fails, the next
-// one simply proposes its own.
+// The store applies only the first jump command, and ignores later ones. So if the leader fails, the next leader can
+// propose the command again.
 func JumpService(m *service.Member) service.Service {
 	lead := func(ctx context.Context, _ uint64) {
 		for m.Store.JumpDue() {
