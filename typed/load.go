@@ -124,17 +124,3 @@ func (t *sessionTable[R]) load(r *exact.Input) {
 		t.byID[id] = s
 	}
 }
-
-func (t *keyTable) load(r *exact.Input, maxBytes int) (valid bool) {
-	t.forgotten, t.elapsed, t.lastTime = r.Uvarint(), r.Uvarint(), int64(r.Uvarint())
-	for range r.Length() {
-		var k keyRecord
-		copy(k.key[:], r.Take(len(k.key)))
-		k.digest, k.seq, k.added = r.Fixed(), r.Uvarint(), r.Uvarint()
-		if _, twice := t.positions[k.key]; twice || r.Err() != nil {
-			return false
-		}
-		t.add(k, bytes.Clone(r.Bytes()), math.MaxInt, maxBytes)
-	}
-	return true
-}

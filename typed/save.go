@@ -3,7 +3,6 @@ package typed
 import (
 	"bufio"
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -117,14 +116,7 @@ func (p *program[S, C, R]) appendHead(b []byte, c *contents[S, R], convert func(
 			b = appendBytes(appendUvarints(b, slot.number), convert(p.stored(slot.outcome)))
 		}
 	}
-	keys := &c.keys
-	b = slices.Grow(b, keys.bytes+40*len(keys.records))
-	b = appendUvarints(b, keys.forgotten, keys.elapsed, uint64(keys.lastTime), uint64(len(keys.records)))
-	for i, k := range keys.records {
-		b = binary.BigEndian.AppendUint64(append(b, k.key[:]...), k.digest)
-		b = appendBytes(appendUvarints(b, k.seq, k.added), convert(keys.outcome(i)))
-	}
-	return b
+	return c.keys.appendTo(b, convert)
 }
 
 // encodeState encodes the state as JSON or with the program's own encoding, and verifies that it decodes unchanged.

@@ -1,0 +1,31 @@
+package typed
+
+import (
+	"log/slog"
+	"time"
+)
+
+// Options configures a [Replica]. A nil *Options and zero fields mean the stated defaults.
+type Options struct {
+	// Codec encodes the state, the commands and the results, except for types that have the methods
+	// MarshalBinary and UnmarshalBinary. Default: the encoding that the package's documentation describes.
+	Codec Codec
+	// Migration converts the snapshots of earlier versions of the program; see [Migrate].
+	Migration *Migration
+
+	// KeyWindow is the minimum time that an idempotency key is remembered, unless MaxKeys newer keys evict it. The
+	// guarantee survives up to two forward clock jumps of any size. Default 24 hours.
+	KeyWindow time.Duration
+	// MaxKeys is the maximum number of remembered idempotency keys. Each takes about 150 bytes of memory, whatever its
+	// length, plus the size of its result. Default 100,000.
+	MaxKeys int
+	// MaxResultBytes limits the total size of the results that are remembered for idempotency keys. Above the limit the
+	// oldest results are dropped, but not their keys; see [ErrResultLost]. Default 64 MiB.
+	MaxResultBytes int
+
+	// AppVersion must equal muster.Config.AppVersion. [Start] sets it.
+	AppVersion int
+	// Logger receives warnings and reports of panics in the apply function. If it is nil, [Start] uses
+	// muster.Config.Logger, and [New] logs nothing.
+	Logger *slog.Logger
+}
