@@ -38,7 +38,7 @@ func (a *Authority) Trust() pki.Trust { return a.node.node().Keyring.Trust() }
 // changes that were committed before the call.
 func (a *Authority) Sync(ctx context.Context) (pki.Trust, error) {
 	if err := a.node.node().Keyring.Sync(ctx); err != nil {
-		return pki.Trust{}, err
+		return pki.Trust{}, a.node.Explain(err)
 	}
 	return a.Trust(), nil
 }
@@ -55,9 +55,9 @@ func (a *Authority) AddToken(ctx context.Context, token string) error {
 	}
 	keeper := a.node.node().Keyring
 	if err := keeper.PrepareWitness(ctx, t); err != nil {
-		return err
+		return a.node.Explain(err)
 	}
-	return keeper.Edit(ctx, "the token "+t.ID()+" was added", func(r *trust.Record) (bool, error) {
+	return a.edit(ctx, "the token "+t.ID()+" was added", func(r *trust.Record) (bool, error) {
 		// Check the caller's credentials in the same atomic update that adds the token, so that they can't be revoked
 		// in between.
 		origin, err := a.origin(r)
@@ -76,7 +76,7 @@ func (a *Authority) AddToken(ctx context.Context, token string) error {
 // members.
 func (a *Authority) RevokeToken(ctx context.Context, id string) error {
 	id = strings.ToLower(strings.TrimSpace(id))
-	return a.node.node().Keyring.Edit(ctx, "the token "+id+" was revoked", func(r *trust.Record) (bool, error) {
+	return a.edit(ctx, "the token "+id+" was revoked", func(r *trust.Record) (bool, error) {
 		return r.RevokeToken(id)
 	})
 }
@@ -88,7 +88,7 @@ func (a *Authority) RevokeToken(ctx context.Context, id string) error {
 // To invalidate a stolen certificate, use [Authority.Revoke]. A rotation is not enough, because the new authority may
 // have signed that certificate, or may renew it.
 func (a *Authority) Rotate(ctx context.Context) error {
-	return a.node.node().Keyring.Edit(ctx, "a new authority was created", (*trust.Record).Rotate)
+	return a.edit(ctx, "a new authority was created", (*trust.Record).Rotate)
 }
 
 // Retire is the second step of replacing the authority: it drops the previous one. It is refused
@@ -98,7 +98,7 @@ func (a *Authority) Rotate(ctx context.Context) error {
 // A member that was down during both steps has to reconnect with the cluster's first token. So if
 // that token was revoked or can expire, Retire is refused while a member is down.
 func (a *Authority) Retire(ctx context.Context) error {
-	return a.node.node().Keyring.RetireAuthority(ctx)
+	return a.node.Explain(a.node.node().Keyring.RetireAuthority(ctx))
 }
 
 // CheckRetire returns an error if [Authority.Retire] could lock a client out. Above all, it names the valid
@@ -109,7 +109,7 @@ func (a *Authority) CheckRetire() error { return a.keyring.CheckRetire() }
 // clients that have a certificate of the previous authority, and those that know only earlier authorities. It does the
 // latter also after Retire. A member that has missed the rotation needs a valid cluster token to return.
 func (a *Authority) ForceRetire(ctx context.Context) error {
-	return a.node.node().Keyring.ForceRetire(ctx)
+	return a.node.Explain(a.node.node().Keyring.ForceRetire(ctx))
 }
 
 // ServerCredentials returns the credentials for one connection to a port on which the program
@@ -135,4 +135,9 @@ func (a *Authority) CheckServerName(serverName string) error {
 // this node's log. A server calls Trusts to decide which open connections to close.
 func (a *Authority) Trusts(root *x509.Certificate) bool {
 	return !slices.ContainsFunc(a.node.node().Keyrings(), func(k *trust.Keyring) bool { return !k.Trusts(root) })
+}
+
+// edit changes the cluster's trust record. The argument why is recorded with the change.
+func (a *Authority) edit(ctx context.Context, why string, change trust.Edit) error {
+	return a.node.Explain(a.node.node().Keyring.Edit(ctx, why, change))
 }

@@ -62,7 +62,7 @@ func (n *Node) backup(ctx context.Context, w io.Writer, force bool) (BackupInfo,
 	case errors.Is(err, snapshot.ErrDamaged):
 		return BackupInfo{}, classify(err)
 	case err != nil: // not classified: a full disk behind w is no ErrDisk of this node
-		return BackupInfo{}, err
+		return BackupInfo{}, n.Explain(err)
 	}
 	return BackupInfo{
 		Index:      saved.Index,

@@ -90,7 +90,7 @@ func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.T
 	if t.Proxy || t.MaxTTL > 0 {
 		list = a.node.node().Keyring.ListLimitedCertificate
 	}
-	return signAndList(ctx, list, func(r *trust.Record) ([]byte, error) {
+	return a.signAndList(ctx, list, func(r *trust.Record) ([]byte, error) {
 		// Check the caller's credentials in the same atomic update that signs the certificate, so that they can't be
 		// revoked in between.
 		origin, err := a.origin(r)
@@ -106,14 +106,14 @@ func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.T
 // cluster's list, and revoking either revokes both. A renewal never extends the final expiry, if one is set; see
 // [pki.Terms].
 func (a *Authority) Renew(ctx context.Context, old *x509.Certificate) ([]byte, error) {
-	return signAndList(ctx, a.node.node().Keyring.ListCertificate, func(r *trust.Record) ([]byte, error) {
+	return a.signAndList(ctx, a.node.node().Keyring.ListCertificate, func(r *trust.Record) ([]byte, error) {
 		return r.Renew(old, a.keyring.Clock.Now())
 	})
 }
 
 // signAndList signs a certificate and adds it to the trust record, the replicated list of the cluster's authorities,
 // tokens and certificates. It returns the certificate only after the record has been updated.
-func signAndList(
+func (a *Authority) signAndList(
 	ctx context.Context, list func(context.Context, trust.Edit) error, sign func(*trust.Record) ([]byte, error),
 ) ([]byte, error) {
 	var chain []byte
@@ -122,7 +122,7 @@ func signAndList(
 		return err == nil, err
 	})
 	if err != nil {
-		return nil, err // the edit may still be running, so chain must not be read
+		return nil, a.node.Explain(err) // the edit may still be running, so chain must not be read
 	}
 	return chain, nil
 }
@@ -169,7 +169,7 @@ func (a *Authority) revoke(
 		return changed || len(out.Certificates)+len(out.Tokens) > 0, nil
 	})
 	if err != nil {
-		return pki.Revocation{}, err
+		return pki.Revocation{}, a.node.Explain(err)
 	}
 	return out, nil
 }
@@ -178,9 +178,9 @@ func (a *Authority) revoke(
 // authority during a rotation. It empties the cluster's list of certificates.
 func (a *Authority) RevokeAll(ctx context.Context) error {
 	const why = "all client certificates were revoked"
-	return a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (bool, error) {
+	return a.node.Explain(a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (bool, error) {
 		return r.RevokeAll(a.callerToken(), a.keyring.Clock.Now()), nil
-	})
+	}))
 }
 
 // Revoked reports whether a verified client certificate is revoked, as far as this node knows. Servers use it to
@@ -214,14 +214,14 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 	// The certificate is either revoked, or was issued too recently for this node to know it. Catch up with the leader
 	// to find out. If that fails, treat the certificate as revoked.
 	if _, err := a.node.node().ReadAhead(ctx); err != nil { // unlike Keyring.Sync, it doesn't wait for a busy state machine
-		return true, err
+		return true, a.node.Explain(err)
 	}
 	a.node.node().Keyring.Update()
 	if revoked, certain := a.revoked(cert); certain {
 		return revoked, nil
 	}
 	if err := a.node.node().Keyring.Sync(ctx); err != nil { // its error says why the newer keyring can't be used
-		return true, err
+		return true, a.node.Explain(err)
 	}
 	return a.Revoked(cert), nil
 }
@@ -233,7 +233,7 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 // callers. Credentials issued at such an address, or by another current member, are exempt. If open is nil, none are
 // exempt.
 func (a *Authority) RevokeAnonymous(ctx context.Context, open func(address string) bool) error {
-	return a.node.node().Keyring.RevokeAnonymous(ctx, open)
+	return a.node.Explain(a.node.node().Keyring.RevokeAnonymous(ctx, open))
 }
 
 // Review revokes the certificates and cluster tokens that depend on a deleted or unauthorized user:
@@ -244,7 +244,7 @@ func (a *Authority) RevokeAnonymous(ctx context.Context, open func(address strin
 // users must return the users that this node has applied. A server calls Review on each member, whenever the users or
 // [pki.Trust.Version] have changed. It returns at once if there is nothing to do.
 func (a *Authority) Review(ctx context.Context, users func() pki.Users) error {
-	return a.node.node().Keyring.Review(ctx, users)
+	return a.node.Explain(a.node.node().Keyring.Review(ctx, users))
 }
 
 // Unauthorized reports whether [Authority.Review] would revoke a verified client certificate, or its signing cluster
@@ -257,7 +257,7 @@ func (a *Authority) Unauthorized(cert *x509.Certificate, users pki.Users) bool {
 // RevokeUser revokes all certificates of a user other than root, and what they have obtained without the role root. A
 // server calls it before deleting the user, so that the certificates can't authenticate a later user with that name.
 func (a *Authority) RevokeUser(ctx context.Context, name string) error {
-	return a.node.node().Keyring.RevokeUser(ctx, name)
+	return a.node.Explain(a.node.node().Keyring.RevokeUser(ctx, name))
 }
 
 // ProveToken returns a proof that the sender of request has a cluster token, for a connection on which [TokenTLS] can't

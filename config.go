@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/node"
+	"github.com/musterhq/muster/internal/warnings"
 )
 
 // Config is the configuration of a node. The zero value of a field means the stated default.
@@ -88,7 +89,8 @@ type Config struct {
 	// A token from [NewWitnessToken] makes the node a witness. It replaces Cluster, Name, PeerAdvertise, Zone, Role
 	// and the settings for finding the cluster.
 	Token string
-	// Logger gets one line for each event on which an operator may want to act. Default: none.
+	// Logger gets one line for each event on which an operator may want to act. By default, warnings and errors go
+	// to [slog.Default], and other lines are dropped. To log nothing, use [slog.DiscardHandler].
 	Logger *slog.Logger
 	// AppVersion is the highest version of the application's commands and snapshots that this program supports. The
 	// program must support all lower versions too. Increase it, by any amount, whenever a release adds something that
@@ -316,8 +318,6 @@ func (c Config) withDefaults() Config {
 	if c.Name == "" {
 		c.Name, _ = os.Hostname() // Validate reports an empty name
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, warnings.Logger)
 	return c
 }

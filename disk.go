@@ -20,7 +20,9 @@ import (
 //
 // Errors: ErrNotMember, ErrInCallback, ErrStopped, those of the disk, and the error of ctx. If two attempts, a second
 // apart, fail with [statemachine.ErrUnsavable], TakeSnapshot returns the second error.
-func (n *Node) TakeSnapshot(ctx context.Context) error { return n.node().TakeSnapshot(ctx) }
+func (n *Node) TakeSnapshot(ctx context.Context) error {
+	return n.Explain(n.node().TakeSnapshot(ctx))
+}
 
 // WithReserve returns a context that lets commands use the disk space that the members keep in reserve. Other commands
 // get [ErrDiskFull] when only that space is left. Use the context for commands that delete data or correct a state that

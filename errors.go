@@ -58,7 +58,7 @@ var (
 	// be in the log.
 	ErrInCallback = live.ErrInCallback
 
-	// ErrNotMember means that this node is in no cluster yet. Node.Why says what it waits for.
+	// ErrNotMember means that this node is in no cluster yet. The error says what it waits for; see [WaitError].
 	ErrNotMember = live.ErrNotMember
 
 	// ErrRefused means that a membership change was refused. It did not happen.

@@ -23,7 +23,7 @@ import (
 // names the members that are down or lack the feature. After other errors, some members may
 // have recorded the feature already.
 func (n *Node) Require(ctx context.Context, f cluster.Feature) error {
-	return n.node().Features.Require(ctx, f)
+	return n.Explain(n.node().Features.Require(ctx, f))
 }
 
 // SupportedVersion returns the highest application version that all members support, which is
@@ -33,7 +33,8 @@ func (n *Node) Require(ctx context.Context, f cluster.Feature) error {
 // ErrRefused names the members that don't respond. The other errors are those of
 // [Node.ReadIndex].
 func (n *Node) SupportedVersion(ctx context.Context) (int, error) {
-	return n.node().Features.SupportedVersion(ctx)
+	version, err := n.node().Features.SupportedVersion(ctx)
+	return version, n.Explain(err)
 }
 
 // RequireVersion makes the cluster require the application version v or a higher one, for good.

@@ -27,7 +27,10 @@ func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uin
 	first := n.node()
 	err := first.Lead(ctx, work)
 	if n.node() != first { // a repair has finished meanwhile
-		return n.node().Lead(ctx, work)
+		err = n.node().Lead(ctx, work)
+	}
+	if n.Glance().Leader == 0 { // waiting while another member leads needs no explanation
+		return n.Explain(err)
 	}
 	return err
 }

@@ -34,7 +34,7 @@ import (
 //   - Time: [Node.CommandTime], [Node.ClusterTime].
 //   - Tokens and certificates: [Node.Authority].
 //   - Monitoring: [Node.PeerAddr], [Node.Alive], [Node.LastContact], [Node.Survey], [Node.Traffic],
-//     [Node.DiskSpace], [Node.Repairs].
+//     [Node.DiskSpace], [Node.Repairs], [Node.Explain].
 //   - Maintenance and recovery: [Node.TakeSnapshot], [Node.Inspect], [Node.AbandonGenesis].
 //
 // # For servers and tools
@@ -65,9 +65,9 @@ func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 	asked := n.node()
 	err := asked.WaitForVoters(ctx, voters)
 	if err != nil && n.node() != asked { // a repair has finished meanwhile
-		return n.node().WaitForVoters(ctx, voters)
+		err = n.node().WaitForVoters(ctx, voters)
 	}
-	return err
+	return n.Explain(err)
 }
 
 // Propose replicates a command and returns the result of this member's state machine. It
@@ -83,7 +83,8 @@ func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 // not applied and will not be: ErrNotMember, ErrNotLeader, ErrOverloaded, ErrDiskFull,
 // ErrTooFewCopies, ErrTooLarge, ErrWitness, ErrInCallback, ErrStopped, or only the error of ctx.
 func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
-	return n.node().Propose(ctx, command)
+	result, err := n.node().Propose(ctx, command)
+	return result, n.Explain(err)
 }
 
 // ReadIndex waits until this member's state machine has applied everything that was committed
@@ -94,7 +95,8 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	if err := n.node().CheckHasData(); err != nil {
 		return 0, err
 	}
-	return n.node().ReadIndex(ctx)
+	index, err := n.node().ReadIndex(ctx)
+	return index, n.Explain(err)
 }
 
 // ReadAhead is like [Node.ReadIndex], but doesn't wait for a busy state machine. It returns a committed index that is
@@ -107,7 +109,8 @@ func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 	if err := n.node().CheckHasData(); err != nil {
 		return 0, err
 	}
-	return n.node().ReadAhead(ctx)
+	index, err := n.node().ReadAhead(ctx)
+	return index, n.Explain(err)
 }
 
 // Commit is like [Node.Propose], but returns the command's log index as soon as the command is committed.
@@ -119,7 +122,8 @@ func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 //
 // For servers and tools; most applications don't need it.
 func (n *Node) Commit(ctx context.Context, command []byte) (index uint64, err error) {
-	return n.node().Commit(ctx, command)
+	index, err = n.node().Commit(ctx, command)
+	return index, n.Explain(err)
 }
 
 // CommitAll commits several commands, and returns the highest of their log indexes. It is much cheaper than concurrent
@@ -128,7 +132,8 @@ func (n *Node) Commit(ctx context.Context, command []byte) (index uint64, err er
 //
 // For servers and tools; most applications don't need it.
 func (n *Node) CommitAll(ctx context.Context, commands [][]byte) (index uint64, err error) {
-	return n.node().CommitAll(ctx, commands)
+	index, err = n.node().CommitAll(ctx, commands)
+	return index, n.Explain(err)
 }
 
 // Ask sends a request to the [Config.Answer] function of a member, which may be this one, and returns the response. The
@@ -142,7 +147,8 @@ func (n *Node) CommitAll(ctx context.Context, commands [][]byte) (index uint64, 
 // that it doesn't answer such questions. An [*AnswerError] is the error that the function
 // returned. With ErrUnknownOutcome it is unknown whether the question was answered.
 func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error) {
-	return n.node().Ask(ctx, to, question)
+	answer, err := n.node().Ask(ctx, to, question)
+	return answer, n.Explain(err)
 }
 
 // Status returns what this node knows about itself and the cluster. It never blocks.
@@ -200,12 +206,12 @@ func (n *Node) LeaveBelowFloor(ctx context.Context) error {
 // Remove removes the member with the given ID or alias for good; see [Node.Leave]. If the ID
 // belongs to an announced member, Remove withdraws the announcement.
 func (n *Node) Remove(ctx context.Context, id cluster.NodeID) error {
-	return n.node().Remove(ctx, id, false)
+	return n.Explain(n.node().Remove(ctx, id, false))
 }
 
 // RemoveBelowFloor is like [Node.Remove], but ignores the policy's minimum number of voters.
 func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
-	return n.node().Remove(ctx, id, true)
+	return n.Explain(n.node().Remove(ctx, id, true))
 }
 
 // Announce announces a new member that will be reached at one of the peer URLs, which have
@@ -222,7 +228,8 @@ func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
 //
 // For servers and tools; most applications don't need it.
 func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
-	return n.node().Announce(ctx, peerURLs, learner)
+	announced, err := n.node().Announce(ctx, peerURLs, learner)
+	return announced, n.Explain(err)
 }
 
 // Promote requests the promotion of the learner with the given ID or alias. It returns nil
@@ -234,7 +241,7 @@ func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (c
 //
 // For servers and tools; most applications don't need it.
 func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error {
-	return n.node().Promote(ctx, id)
+	return n.Explain(n.node().Promote(ctx, id))
 }
 
 // Readdress sets the peer URLs of a member that was added with [Node.Announce] and has not
@@ -243,7 +250,7 @@ func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error {
 //
 // For servers and tools; most applications don't need it.
 func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error {
-	return n.node().Readdress(ctx, id, peerURLs)
+	return n.Explain(n.node().Readdress(ctx, id, peerURLs))
 }
 
 // SetPolicy changes settings of the cluster's policy and returns when that is applied. The
@@ -254,7 +261,7 @@ func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []stri
 // The setting min-copies may exceed the number of members. The leader then logs a warning, and
 // commands fail with [ErrTooFewCopies] until enough members have joined or the setting is lowered.
 func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why string) error {
-	return n.node().SetPolicy(ctx, setting.Portable(settings), why)
+	return n.Explain(n.node().SetPolicy(ctx, setting.Portable(settings), why))
 }
 
 // Plan returns the membership changes that the cluster would make next, with reasons. It
@@ -271,7 +278,7 @@ func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error)
 	if err != nil && !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrStopped) && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	return f, err
+	return f, n.Explain(err)
 }
 
 // Transfer transfers leadership to the voter with the given ID. If the ID is 0, it chooses the voter with the longest
@@ -281,7 +288,7 @@ func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error)
 // no room for another voter. Transfer accepts such a learner too, and first makes it a voter, even if that leaves an
 // even number of voters.
 func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
-	return n.node().Transfer(ctx, to)
+	return n.Explain(n.node().Transfer(ctx, to))
 }
 
 // HandOver prepares this node to stop. It transfers leadership to another voter, and passes this node's vote to an

@@ -86,7 +86,8 @@ func (h *Handler) errorResponse(err error) (int, *Error) {
 		case CodeUnknownOutcome:
 			e.Outcome = Unknown
 		case CodeNotMember:
-			if why := h.node.Why(); len(why) > 0 {
+			_, explained := errors.AsType[*muster.WaitError](err)
+			if why := h.node.Why(); len(why) > 0 && !explained {
 				e.Message += ": " + why[0].Text
 			}
 		}

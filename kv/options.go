@@ -7,6 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/warnings"
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
@@ -15,7 +16,7 @@ type Options struct {
 	FS            vfs.FS       // nil: the file system of the operating system
 	CacheBytes    int64        // size of the block cache, including the memtables; 0: 128 MiB
 	MemTableBytes int64        // size of a memtable, of which there are up to eight; 0: 8 MiB
-	Logger        *slog.Logger // nil: log only the warning about an untested Pebble, to slog.Default
+	Logger        *slog.Logger // nil: warnings and errors go to slog.Default
 	Tokens        Tokens       // stores the tokens of users; nil: don't store them
 
 	// TempDir is the directory for temporary copies of the store, such as those of
@@ -66,7 +67,7 @@ func (o Options) withDefaults() Options {
 		o.Tokens = noTokens{}
 	}
 	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
+		o.Logger = warnings.Logger
 	}
 	return o
 }

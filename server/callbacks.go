@@ -83,7 +83,7 @@ func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
 			_ = maintenance.MarkNewFormat(fs, node.DataDir, f.Cluster) // the service says so if the cluster keeps format 1
 		}
 		if founded && c.AutoCompaction.Initial {
-			if err := maintenance.NoteInitialRetention(fs, node.DataDir, f.Cluster); err != nil && node.Logger != nil {
+			if err := maintenance.NoteInitialRetention(fs, node.DataDir, f.Cluster); err != nil {
 				node.Logger.Warn("can't record the initial retention, so the cluster may keep all history", "err", err)
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/internal/warnings"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
@@ -278,6 +279,7 @@ func (c Config) withDefaults() Config {
 	c.SlowRequest = cmp.Or(c.SlowRequest, 300*time.Millisecond)
 	c.RequestTimeout = cmp.Or(c.RequestTimeout, 5*time.Second+2*c.electionTimeout())
 	c.GRPC = c.GRPC.withDefaults()
+	c.Node.Logger = cmp.Or(c.Node.Logger, warnings.Logger)
 	if token, _ := muster.ParseToken(c.Node.Token); token.Witness.Addr != "" { // the node reports an invalid token
 		c.Node.Role, c.Node.Name, c.Node.PeerAdvertise = cluster.Witness, token.Witness.Name, token.Witness.Addr
 	}

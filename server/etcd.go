@@ -1,10 +1,8 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"strings"
 	"time"
 
@@ -143,7 +141,7 @@ func (c *Config) etcdFlags() *pflag.FlagSet {
 // prepareEtcdData imports any etcd files in the data directory, and moves them so that etcd can't serve them again. It
 // may change how c.Node finds its cluster.
 func (c *Config) prepareEtcdData(ctx context.Context) error {
-	log := cmp.Or(c.Node.Logger, slog.New(slog.DiscardHandler))
+	log := c.Node.Logger
 	for _, w := range c.Etcd.Warnings {
 		log.Warn(w)
 	}

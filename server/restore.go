@@ -3,10 +3,10 @@ package server
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"os"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/warnings"
 	"github.com/musterhq/muster/server/internal/backup/restore"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/etcd/takeover"
@@ -62,12 +62,11 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 	if opt.KeepRevisions || opt.BumpRevision != 0 || isEtcd {
 		options.BumpRevision, options.MarkCompacted = &opt.BumpRevision, &opt.MarkCompacted
 	}
-	log := slog.New(slog.DiscardHandler)
 	if isEtcd {
 		if takeover.HasServed(dir) {
 			return muster.Restoration{}, fmt.Errorf("%w: %s has a member that may have received writes", muster.ErrData, dir)
 		}
-		return opt.finish(takeover.Import(context.Background(), file, opt.EtcdWALDir, dir, options, log))
+		return opt.finish(takeover.Import(context.Background(), file, opt.EtcdWALDir, dir, options, warnings.Logger))
 	}
 	f, err := os.Open(file)
 	if err != nil {
@@ -75,7 +74,7 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 	}
 	defer f.Close()
 	from := restore.Snapshot{File: f, Read: snapshot.Options{SkipHashCheck: opt.SkipHashCheck, Progress: opt.Progress}}
-	return opt.finish(takeover.Restore(context.Background(), from, dir, options, false, log))
+	return opt.finish(takeover.Restore(context.Background(), from, dir, options, false, warnings.Logger))
 }
 
 // SnapshotStatus describes the content of a snapshot.

@@ -1,10 +1,8 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"net"
 	"net/http"
 	"runtime/debug"
@@ -230,7 +228,7 @@ func newServer(
 	if tracer != nil {
 		node, reads = tracedNode{node, tracer}, tracedStore{reads, tracer}
 	}
-	log := cmp.Or(cfg.Node.Logger, slog.New(slog.DiscardHandler))
+	log := cfg.Node.Logger
 	s := &Server{
 		port: port{
 			log: log, metrics: cb.metrics,

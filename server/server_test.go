@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -278,6 +279,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 	}}
 	cb := &callbacks{rangeWrites: etcdapi.NewRangeWrites(nil), metrics: telemetry.NewMetrics(false), guard: compare.NewGuard()}
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
+	cfg.Node.Logger = slog.New(slog.DiscardHandler)
 	deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
 	change(&cfg)
 	cb.addTo(&cfg.Node)

@@ -27,7 +27,7 @@ func (c *Config) guardSharedAuthority(node *muster.Config, store *kv.Store, cb *
 	if own == nil {
 		return
 	}
-	if c.Node.Token == "" && c.Node.Logger != nil {
+	if c.Node.Token == "" {
 		c.Node.Logger.Warn(wording.Expand("one authority signs for clients and members, " +
 			"so a client's certificate may be used to pose as a member; " +
 			"list the names in the members' certificates with {--peer-cert-allowed-cn} or {--peer-cert-allowed-hostname}"))

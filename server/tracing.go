@@ -49,7 +49,6 @@ func (t Tracing) validate() error {
 func (t Tracing) newTracer(
 	ctx context.Context, node telemetry.Node, times *timeline.Timeline, log *slog.Logger,
 ) (*telemetry.Tracer, error) {
-	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	log.Info("sending traces", "collector", t.address(), "sampled_per_million", t.SamplingRate)
 	return telemetry.NewTracer(ctx, telemetry.TraceConfig{
 		Address: t.address(), SamplingRate: t.SamplingRate,

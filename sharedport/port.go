@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/socket"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/internal/warnings"
 )
 
 // Port is a peer port that several Raft groups share. Its methods may be called concurrently.
@@ -78,9 +79,7 @@ func (p *Port) Addr() string { return p.addr }
 func (p *Port) Config(group string, cfg muster.Config) muster.Config {
 	cfg.Network, cfg.PeerListen = p.Network(group), p.addr
 	cfg.Cluster = cmp.Or(cfg.Cluster, group)
-	if cfg.Logger != nil {
-		cfg.Logger = cfg.Logger.With("group", group)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, warnings.Logger).With("group", group)
 	return cfg
 }
 

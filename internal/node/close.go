@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 )
@@ -43,7 +45,11 @@ func (n *Node) end() {
 		return
 	}
 	e := event.Stopped{Err: errorText(err)}
-	n.log.Info(e.Text(), "event", e.Kind())
+	level := slog.LevelInfo
+	if err != nil && !errors.Is(err, member.ErrRemoved) {
+		level = slog.LevelWarn
+	}
+	n.log.Log(context.Background(), level, e.Text(), "event", e.Kind())
 	// Calls of OnEvent must not overlap, so the last event is dropped if an earlier call is still blocked.
 	if n.cfg.OnEvent != nil && !n.callbacks.delivering.Load() {
 		n.cfg.OnEvent(e)

@@ -129,7 +129,8 @@ type Node struct {
 	scrubber *scrub.Scrubber
 	idle     bool // see StartIdle
 
-	expected atomic.Pointer[wire.Identity] // the ID and the name that expectedName has found last, or nil
+	recentWhy atomic.Pointer[cachedWhy]     // see RecentWhy
+	expected  atomic.Pointer[wire.Identity] // the ID and the name that expectedName has found last, or nil
 
 	ctx      context.Context // live.Context()
 	ended    context.Context // ends when the node has ended; see end
@@ -231,6 +232,7 @@ func Start(cfg Config) (*Node, error) {
 	n.live.Go(func() { n.applier(a) })
 	n.live.Go(n.deliverEvents)
 	n.live.Go(n.keepLagSaved)
+	n.live.Go(n.warnWhileWaiting)
 	n.live.Go(func() { n.cfg.Guard.Run(n.ctx, n, n.live.ElectionTimeout, n.log) })
 	if n.hashes.Enabled() {
 		n.live.Go(func() { n.hashes.KeepSaved(n.ctx, cfg.Heartbeat) })

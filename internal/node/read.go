@@ -132,12 +132,8 @@ func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 	err := n.live.Wait(ctx, func(v *member.View) bool { return !v.Status.Joint && len(v.Membership.Voters()) >= voters })
 	if err != nil && ctx.Err() != nil {
 		v := n.live.View()
-		text := fmt.Sprintf("waiting for %d voters; the cluster has %s and %s", voters,
-			event.Count(len(v.Membership.Members), "member"), event.Count(len(v.Membership.Voters()), "voter"))
-		if why := n.Why(); len(why) > 0 {
-			text += ": " + why[0].Text
-		}
-		return fmt.Errorf("%s: %w", text, ctx.Err())
+		return fmt.Errorf("waiting for %d voters; the cluster has %s and %s: %w", voters,
+			event.Count(len(v.Membership.Members), "member"), event.Count(len(v.Membership.Voters()), "voter"), ctx.Err())
 	}
 	return err
 }
@@ -169,9 +165,6 @@ func (n *Node) Ready(ctx context.Context) error {
 		err = n.live.Wait(ctx, func(v *member.View) bool { return !v.Status.Degraded.Lacks(n.cfg.Self.NodeID) })
 	}
 	if err != nil && ctx.Err() != nil {
-		if why := n.Why(); len(why) > 0 {
-			return fmt.Errorf("not ready: %s: %w", why[0].Text, ctx.Err())
-		}
 		return fmt.Errorf("not ready: %w", ctx.Err())
 	}
 	return err

@@ -14,12 +14,55 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
 
 // Why returns what this node waits for, and what would end the wait. It sends no requests.
 func (n *Node) Why() []event.Reason { return diagnose.Why(n.state(n.live.View())) }
+
+// cachedWhy is a result of Why, with the view from which it was computed.
+type cachedWhy struct {
+	view    *member.View
+	at      time.Time
+	reasons []event.Reason
+}
+
+// RecentWhy is like Why, but cheap enough for every failed request: it reuses its result until the node's status
+// changes, for at most a heartbeat interval. The caller must not modify the result.
+func (n *Node) RecentWhy() []event.Reason {
+	c, v := n.recentWhy.Load(), n.live.View()
+	if c == nil || c.view != v || time.Since(c.at) >= n.cfg.Heartbeat {
+		c = &cachedWhy{v, time.Now(), diagnose.Why(n.state(v))}
+		n.recentWhy.Store(c)
+	}
+	return c.reasons
+}
+
+// warnWhileWaiting logs why this node has no cluster or no leader, once the wait is longer than a normal start or
+// election. It logs each reason once for each wait, and returns when the node stops.
+func (n *Node) warnWhileWaiting() {
+	patience := max(3*n.live.ElectionTimeout, 3*time.Second)
+	wasMember, since, logged := n.live.View().InCluster(), time.Now(), map[[2]string]bool{}
+	for wait.Tick(n.ctx, time.Second) == nil {
+		v := n.live.View()
+		if live.HasLeader(v) || v.InCluster() != wasMember { // a new member gets time for its first election
+			since = time.Now()
+			clear(logged)
+		}
+		if wasMember = v.InCluster(); time.Since(since) < patience {
+			continue
+		}
+		for _, r := range n.Why() {
+			if key := [2]string{r.Code, r.Addr}; !logged[key] && !diagnose.IsConflict(r) { // a conflict has its own event
+				logged[key] = true
+				n.log.Warn(r.Text, "reason", r.Code, "way_out", r.WayOut)
+			}
+		}
+	}
+}
 
 // state returns the input for package diagnose: the event loop's view v, plus the
 // state of connections, the disk, snapshot transfers and discovery.

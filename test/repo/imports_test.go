@@ -10,7 +10,7 @@ import (
 const (
 	// small are packages that import only each other.
 	small = "internal/address internal/clock internal/descriptors internal/elements internal/fair " +
-		"internal/socket internal/textfile internal/timeline internal/units internal/wait internal/wording "
+		"internal/socket internal/textfile internal/timeline internal/units internal/wait internal/warnings internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
 	// files is access to the disk, which knows nothing of Raft.
@@ -37,6 +37,7 @@ var allowed = map[string]string{
 	"internal/timeline":    "",
 	"internal/units":       "",
 	"internal/wait":        "",
+	"internal/warnings":    "",
 	"internal/release":     "cluster",
 	"internal/setting":     "cluster internal/units",
 	"internal/network":     small + "cluster pki",
@@ -60,7 +61,7 @@ var allowed = map[string]string{
 
 	// The store and the server import neither the core nor the runtime.
 	"internal/kvshared": files,
-	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/fair internal/wait",
+	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/fair internal/wait internal/warnings",
 	"server":            small + public + files + "kv internal/kvshared internal/compare internal/deps internal/diagnose internal/network/certs internal/setting",
 	"server/cli":        small + public + files + "kv server internal/deps internal/kvshared internal/network/certs internal/testkit/loopback",
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",

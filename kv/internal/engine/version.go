@@ -50,9 +50,6 @@ func checkPebble(m debug.Module, log *slog.Logger) error {
 	if m.Path == pebbleModule && m.Version == testedPebble {
 		return nil
 	}
-	if log.Handler() == slog.DiscardHandler { // the program has set no logger
-		log = slog.Default()
-	}
 	log.Warn("kv: the store was not tested with this program's version of Pebble; pin the tested one in go.mod",
 		"linked", m.Path+" "+m.Version, "tested", testedPebble, "pin", pinPebble)
 	return nil

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"path/filepath"
 	"slices"
 
@@ -210,7 +211,7 @@ func (s *saver) build(ctx context.Context, from source, dir string) (_ state, er
 	if r.Store, err = from.Copy(ctx, dir); err != nil {
 		return state{}, fmt.Errorf("copy %s: %w", from.name, err)
 	}
-	store := kv.New(kv.Options{FS: storefs.For(s.fs), CacheBytes: 32 << 20})
+	store := kv.New(kv.Options{FS: storefs.For(s.fs), CacheBytes: 32 << 20, Logger: slog.New(slog.DiscardHandler)})
 	if r.FromIndex, err = store.Open(dir); err != nil {
 		return state{}, err
 	}
