@@ -60,6 +60,7 @@ func (l *list) apply(i item, info typed.Info) (receipt, error) {
 type listCluster struct {
 	*mustertest.Cluster
 	t        *testing.T
+	opt      typed.Options // for the members that start next
 	versions map[string]int
 	on       map[string]*typed.Replica[list, item, receipt]
 }
@@ -67,10 +68,11 @@ type listCluster struct {
 // withCluster calls test with three ready members, in virtual time.
 func withCluster(t *testing.T, opt typed.Options, test func(ctx context.Context, c *listCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &listCluster{t: t, versions: map[string]int{}, on: map[string]*typed.Replica[list, item, receipt]{}}
+		c := &listCluster{t: t, opt: opt, versions: map[string]int{}, on: map[string]*typed.Replica[list, item, receipt]{}}
 		c.Cluster = mustertest.New(t, mustertest.Options{
 			Config: func(name string, cfg *muster.Config) { cfg.AppVersion, cfg.SnapshotLogBytes = c.versions[name], 64<<10 },
 			Machine: func(name string) statemachine.Machine {
+				opt := c.opt
 				opt.AppVersion = c.versions[name]
 				r, err := typed.New((*list).apply, &opt)
 				if err != nil {
@@ -155,7 +157,7 @@ func TestResultOfACommandThatArrivesInASnapshot(t *testing.T) {
 }
 
 func TestRetryAfterTheKeyWasForgottenIsNotApplied(t *testing.T) {
-	withCluster(t, typed.Options{MaxKeys: 10}, func(ctx context.Context, c *listCluster) {
+	withCluster(t, typed.Options{KeyWindow: 500 * time.Millisecond}, func(ctx context.Context, c *listCluster) {
 		if _, err := c.submitUnanswered(ctx, "key", "once"); !errors.Is(err, muster.ErrUnknownOutcome) || ctx.Err() != nil {
 			t.Errorf("got %v, want an unknown outcome before the deadline", err)
 		}
@@ -165,7 +167,7 @@ func TestRetryAfterTheKeyWasForgottenIsNotApplied(t *testing.T) {
 
 // The call begins while the cluster knows the key, so it must not apply the command again.
 func TestCallThatOutlastsItsKeyIsNotApplied(t *testing.T) {
-	withCluster(t, typed.Options{MaxKeys: 10}, func(ctx context.Context, c *listCluster) {
+	withCluster(t, typed.Options{KeyWindow: 500 * time.Millisecond}, func(ctx context.Context, c *listCluster) {
 		leader := c.Leader(ctx).Name
 		follower := c.Others(leader)[0]
 		first := c.submit(ctx, follower, "seen", "seen")

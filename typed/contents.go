@@ -34,7 +34,7 @@ func newState[S any]() *S {
 
 func newContents[S, R any]() contents[S, R] {
 	c := contents[S, R]{state: newState[S]()}
-	c.sessions.byID, c.keys.positions = map[uint64]*session[R]{}, map[keyHash]uint64{}
+	c.sessions.byID = map[uint64]*session[R]{}
 	return c
 }
 

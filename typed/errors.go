@@ -32,6 +32,10 @@ var (
 	// command was not applied.
 	ErrKeyReused = errors.New("the idempotency key was used for a different command")
 
+	// ErrTooManyKeys means that the idempotency key is new, and the cluster already remembers [Options.MaxKeys] keys.
+	// The command was not applied. The error's text says when a key expires; the call may be repeated then.
+	ErrTooManyKeys = errors.New("too many idempotency keys")
+
 	// ErrResultLost means that the command was applied once, but its result or rejection is not
 	// available: it can't be encoded, it has a field that this version lacks, or it was dropped
 	// because of [Options.MaxResultBytes].

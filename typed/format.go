@@ -64,8 +64,8 @@ type envelope struct {
 
 	key     keyHash
 	digest  uint64        // hash of the command
-	window  time.Duration // the limits are in the log, so that members with other Options don't diverge
-	maxKeys int
+	window  time.Duration // older keys expire; it is in the log, so that members with other Options don't diverge
+	maxKeys int           // see setKeyWindow
 
 	command []byte
 }

@@ -1,10 +1,9 @@
 package typed
 
 import (
-	"bytes"
 	"encoding/binary"
+	"io"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/typed/internal/exact"
@@ -24,117 +23,151 @@ func (k keyRecord) hash() uint64 {
 	return exact.Mix(exact.Mix(binary.BigEndian.Uint64(k.key[:]), k.digest), exact.Mix(k.seq, k.added))
 }
 
-// keyTable holds the idempotency keys, oldest first. Slice elements are never modified, so later commands change
-// nothing in a shallow copy of the table except the shared positions map.
+// keyTable holds the idempotency keys, oldest first. Later commands change nothing in a shallow copy of the table,
+// except for the index in positions.
 type keyTable struct {
-	records   []keyRecord
-	outcomes  [][]byte // of the last len(outcomes) records
-	bytes     int      // total size of outcomes
-	dropped   int      // size of the outcomes that were dropped since outcomes was copied
-	sum       uint64   // of the hashes of records
-	forgotten uint64   // sequence number of the last record that was removed
+	records   fifo[keyRecord]
+	positions *keyIndex // may be nil if there are no records
+	sum       uint64    // of the hashes of records
+	forgotten uint64    // sequence number of the last record that was removed
+
+	outcomes    fifo[byte]   // the stored outcomes of the newest records, one after the other
+	outcomeEnds fifo[uint64] // where each of them ends in outcomes; an element has the position of its record
 
 	// elapsed measures the age of idempotency keys, in nanoseconds. It advances with the replicated time, but only by
 	// limited steps, so that a wrong clock can't make the keys expire. It may wrap around.
 	elapsed  uint64
 	lastTime int64 // the replicated time at the last step
 
-	positions map[keyHash]uint64 // index in records, plus removed
-	removed   uint64
+	windows keyWindows // not hashed, and without effect on how commands are applied
 }
 
-// find returns the record of an idempotency key and its stored outcome.
+// find returns the record of an idempotency key and a copy of its stored outcome.
 func (t *keyTable) find(key keyHash) (record keyRecord, stored []byte, ok bool) {
-	position, ok := t.positions[key]
+	if t.positions == nil {
+		return record, nil, false
+	}
+	position, ok := t.positions.find(&t.records, key)
 	if !ok {
 		return record, nil, false
 	}
-	i := int(position - t.removed)
-	return t.records[i], t.outcome(i), true
+	return t.records.at(position), t.appendOutcome(nil, position), true
 }
 
-// outcome returns the stored result of the command with the i-th idempotency key, or nil if that result was dropped.
-func (t *keyTable) outcome(i int) []byte {
-	if j := i - (len(t.records) - len(t.outcomes)); j >= 0 {
-		return t.outcomes[j]
+// appendOutcome appends the stored outcome of the record at a position to b, unless that outcome was dropped.
+func (t *keyTable) appendOutcome(b []byte, position uint64) []byte {
+	start := t.outcomes.first
+	if position < t.outcomeEnds.first {
+		return b
+	} else if position > t.outcomeEnds.first {
+		start = t.outcomeEnds.at(position - 1)
 	}
-	return nil
+	return t.outcomes.appendTo(b, start, t.outcomeEnds.at(position))
+}
+
+// keyAges returns by how much keys may age in one step, and the age above which they expire, in nanoseconds.
+//
+// The step is limited so that a forward clock jump can't expire all keys. A jump still ages them by maxStep, so they
+// are kept for an extra 2*maxStep to tolerate two jumps.
+func keyAges(window time.Duration) (maxStep, maxAge uint64) {
+	maxStep = uint64(window / 8)
+	return maxStep, uint64(window) + 2*maxStep
 }
 
 // expire removes the idempotency keys that are older than window, as of the given replicated time.
 func (t *keyTable) expire(now int64, window time.Duration) {
-	// Limit how much the idempotency keys age per call, so that a forward clock jump can't expire them all. A jump
-	// still ages them by maxStep, so keep them an extra 2*maxStep to tolerate two jumps.
-	maxStep := uint64(window / 8)
+	maxStep, maxAge := keyAges(window)
 	t.elapsed += min(uint64(now-t.lastTime), maxStep)
 	t.lastTime = now
-	for len(t.records) > 0 && t.elapsed-t.records[0].added > uint64(window)+2*maxStep {
+	for t.records.len() > 0 && t.elapsed-t.records.at(t.records.first).added > maxAge {
 		t.removeOldest()
 	}
 }
 
-// add inserts a new idempotency key, and then evicts old keys and outcomes to stay within maxKeys and maxBytes.
+// add inserts a new idempotency key. It then evicts the oldest keys above maxKeys, which happens only for commands
+// that muster 0.6.0 or earlier has submitted; see envelope.setKeyWindow.
 func (t *keyTable) add(record keyRecord, stored []byte, maxKeys, maxBytes int) {
-	if len(stored) > maxBytes {
-		stored = nil
+	t.push(record, stored, maxBytes)
+	if t.positions == nil {
+		t.positions = newKeyIndex(0)
 	}
-	t.positions[record.key] = t.removed + uint64(len(t.records))
-	t.records, t.sum = append(t.records, record), t.sum+record.hash()
-	t.outcomes, t.bytes = append(t.outcomes, stored), t.bytes+len(stored)
-	for len(t.records) > maxKeys {
+	t.positions.add(&t.records, t.records.end-1)
+	for t.records.len() > maxKeys {
 		t.removeOldest()
 	}
-	for t.bytes > maxBytes {
+}
+
+// push appends a record without indexing it, and drops the oldest outcomes to stay within maxBytes.
+func (t *keyTable) push(record keyRecord, stored []byte, maxBytes int) {
+	t.records.push(record)
+	t.sum += record.hash()
+	if len(stored) <= maxBytes {
+		t.outcomes.push(stored...)
+	}
+	t.outcomeEnds.push(t.outcomes.end)
+	for t.outcomes.len() > maxBytes {
 		t.dropOutcome()
 	}
 }
 
 func (t *keyTable) removeOldest() {
-	if len(t.outcomes) == len(t.records) {
+	if t.outcomeEnds.first == t.records.first {
 		t.dropOutcome()
 	}
-	oldest := t.records[0]
-	delete(t.positions, oldest.key)
-	t.records, t.sum, t.forgotten = t.records[1:], t.sum-oldest.hash(), oldest.seq
-	t.removed++
+	oldest := t.records.at(t.records.first)
+	t.sum, t.forgotten = t.sum-oldest.hash(), oldest.seq
+	if t.records.removeBefore(t.records.first + 1); t.records.len() == 0 {
+		t.positions = nil
+	}
 }
 
-// dropOutcome drops the oldest stored command result, but keeps its idempotency key.
+// dropOutcome drops the oldest stored outcome, but keeps its idempotency key.
 func (t *keyTable) dropOutcome() {
-	size := len(t.outcomes[0])
-	t.outcomes, t.bytes, t.dropped = t.outcomes[1:], t.bytes-size, t.dropped+size
-	// Copy the slice from time to time, so that dropped results can be garbage collected. Its old elements can't be
-	// cleared in place, because a snapshot may be reading them.
-	if t.dropped > t.bytes/2+1<<20 {
-		t.outcomes, t.dropped = slices.Clone(t.outcomes), 0
-	}
+	t.outcomes.removeBefore(t.outcomeEnds.at(t.outcomeEnds.first))
+	t.outcomeEnds.removeBefore(t.outcomeEnds.first + 1)
 }
 
 func (t *keyTable) hash() uint64 {
 	return exact.Mix(exact.Mix(t.sum, t.forgotten), exact.Mix(t.elapsed, uint64(t.lastTime)))
 }
 
-// appendTo appends the table to the head of a snapshot. It passes each stored outcome through convert.
-func (t *keyTable) appendTo(b []byte, convert func([]byte) []byte) []byte {
-	b = slices.Grow(b, t.bytes+40*len(t.records))
-	b = appendUvarints(b, t.forgotten, t.elapsed, uint64(t.lastTime), uint64(len(t.records)))
-	for i, k := range t.records {
+// write writes the table for a snapshot, and returns its size in bytes. It passes each stored outcome through convert.
+func (t *keyTable) write(w io.Writer, convert func([]byte) []byte) (size int, err error) {
+	b := appendUvarints(nil, t.forgotten, t.elapsed, uint64(t.lastTime), uint64(t.records.len()))
+	var stored []byte
+	for position := t.records.first; position < t.records.end; position++ {
+		if len(b) >= 64<<10 {
+			if _, err := w.Write(b); err != nil {
+				return 0, err
+			}
+			size, b = size+len(b), b[:0]
+		}
+		k := t.records.at(position)
+		stored = t.appendOutcome(stored[:0], position)
 		b = binary.BigEndian.AppendUint64(append(b, k.key[:]...), k.digest)
-		b = appendBytes(appendUvarints(b, k.seq, k.added), convert(t.outcome(i)))
+		b = appendBytes(appendUvarints(b, k.seq, k.added), convert(stored))
 	}
-	return b
+	_, err = w.Write(b)
+	return size + len(b), err
 }
 
+// load reads the output of write into an empty table.
 func (t *keyTable) load(r *exact.Input, maxBytes int) (valid bool) {
 	t.forgotten, t.elapsed, t.lastTime = r.Uvarint(), r.Uvarint(), int64(r.Uvarint())
-	for range r.Length() {
+	for range r.UpTo(math.MaxInt32) {
 		var k keyRecord
 		copy(k.key[:], r.Take(len(k.key)))
 		k.digest, k.seq, k.added = r.Fixed(), r.Uvarint(), r.Uvarint()
-		if _, twice := t.positions[k.key]; twice || r.Err() != nil {
+		if t.push(k, r.Bytes(), maxBytes); r.Err() != nil {
 			return false
 		}
-		t.add(k, bytes.Clone(r.Bytes()), math.MaxInt, maxBytes)
+	}
+	t.positions = newKeyIndex(t.records.len())
+	for position := range t.records.end {
+		if _, twice := t.positions.find(&t.records, t.records.at(position).key); twice {
+			return false
+		}
+		t.positions.add(&t.records, position)
 	}
 	return true
 }

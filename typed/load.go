@@ -46,38 +46,42 @@ type encodedState struct {
 func (c *contents[S, R]) read(from io.Reader, maxResultBytes int) (s encodedState, err error) {
 	in := new(exact.NewInput(nil, from))
 	magic, head := string(in.Take(len(snapshotMagic))), in
+	rest := func() io.Reader { return io.MultiReader(bytes.NewReader(in.Buffered()), from) }
+	var unread io.LimitedReader // in format 2, what follows the length; N counts the bytes up to the state
 	switch s.format = in.Uvarint(); {
 	case magic != snapshotMagic || s.format == 0:
 		return s, cmp.Or(in.Err(), errMalformed)
 	case s.format > format2:
 		return s, errLaterFormat
 	case s.format == format2:
-		head = new(exact.NewInput(in.Bytes(), nil))
+		unread.N = int64(in.UpTo(math.MaxInt))
+		unread.R = rest()
+		head = new(exact.NewInput(nil, &unread))
 	}
 	s.writer, c.version = head.UpTo(math.MaxInt), head.UpTo(math.MaxInt)
 	c.seq, c.time = head.Uvarint(), int64(head.Uvarint())
 	c.sessions.load(head)
 	valid := c.keys.load(head, maxResultBytes)
-	rest := func() io.Reader { return io.MultiReader(bytes.NewReader(in.Buffered()), from) }
 	if s.format == format1 {
 		size := head.UpTo(math.MaxInt)
 		s.data, err = io.ReadAll(rest())
 		valid = valid && len(s.data) == size
 	} else {
 		c.unreported = bytes.Clone(head.Bytes())
+		c.keys.windows = extractWindows(c.unreported, c.seq)
 		switch head.Uvarint() {
 		case stateExact:
-			s.stream = rest()
+			s.stream = unread.R
 		case stateCoded:
 			s.inventory = &exact.Inventory{Values: head.UpTo(math.MaxInt)}
 			for range head.Length() {
 				s.inventory.Fields = append(s.inventory.Fields, string(head.Bytes()))
 			}
-			s.data, err = io.ReadAll(rest())
+			s.data, err = io.ReadAll(unread.R)
 		default:
 			valid = false
 		}
-		valid = valid && len(head.Buffered()) == 0
+		valid = valid && len(head.Buffered()) == 0 && unread.N == 0
 	}
 	if err = cmp.Or(in.Err(), head.Err(), err); err == nil && !valid {
 		err = errMalformed

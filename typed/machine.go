@@ -148,6 +148,7 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 		stored := m.stored(o)
 		m.keysMu.Lock()
 		c.keys.add(record, stored, e.maxKeys, m.opt.MaxResultBytes)
+		c.keys.windows = c.keys.windows.with(keyWindow{e.ownWindow(), c.seq}, c.keys.forgotten)
 		m.keysMu.Unlock()
 	} else {
 		c.sessions.add(e, o)

@@ -159,8 +159,8 @@ func TestMemberThatLoadsSnapshotsBehavesLikeOneThatDoesNot(t *testing.T) {
 				t.Fatalf("seed %d, command %d: the hash differs after Load, %v", seed, i, err)
 			}
 		}
-		if c := steady.contents; len(c.sessions.byID) != maxSessions || len(c.keys.positions) > 12 {
-			t.Errorf("seed %d: %d sessions and %d keys", seed, len(c.sessions.byID), len(c.keys.positions))
+		if c := steady.contents; len(c.sessions.byID) != maxSessions || c.keys.records.len() > 12 {
+			t.Errorf("seed %d: %d sessions and %d keys", seed, len(c.sessions.byID), c.keys.records.len())
 		}
 	}
 }

@@ -13,11 +13,13 @@ type Options struct {
 	// Migration converts the snapshots of earlier versions of the program; see [Migrate].
 	Migration *Migration
 
-	// KeyWindow is the minimum time that an idempotency key is remembered, unless MaxKeys newer keys evict it. The
-	// guarantee survives up to two forward clock jumps of any size. Default 24 hours.
+	// KeyWindow is the minimum time that the cluster remembers an idempotency key submitted on this member. A key is
+	// kept a quarter longer, so that the guarantee survives two forward clock jumps of any size. While the cluster has
+	// a key with a longer window, all keys are kept for that window. Default 24 hours.
 	KeyWindow time.Duration
-	// MaxKeys is the maximum number of remembered idempotency keys. Each takes about 150 bytes of memory, whatever its
-	// length, plus the size of its result. Default 100,000.
+	// MaxKeys is the number of remembered idempotency keys at which this member refuses new ones with
+	// [ErrTooManyKeys]. Calls that are already in flight may exceed it. A key takes about 60 bytes of memory, whatever
+	// its length, plus the size of its result. Default 12 million, enough for 100 keys a second in the default window.
 	MaxKeys int
 	// MaxResultBytes limits the total size of the results that are remembered for idempotency keys. Above the limit the
 	// oldest results are dropped, but not their keys; see [ErrResultLost]. Default 64 MiB.

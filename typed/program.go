@@ -39,7 +39,7 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 		return nil, errors.New("AppVersion, KeyWindow, MaxKeys and MaxResultBytes must not be negative")
 	}
 	opt.KeyWindow = cmp.Or(opt.KeyWindow, 24*time.Hour)
-	opt.MaxKeys = cmp.Or(opt.MaxKeys, 100_000)
+	opt.MaxKeys = cmp.Or(opt.MaxKeys, 12_000_000)
 	opt.MaxResultBytes = cmp.Or(opt.MaxResultBytes, 64<<20)
 	opt.Logger = cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
 

@@ -143,6 +143,7 @@ func (r *Replica[S, C, R]) Attach(node *muster.Node) {
 	case r.machine.format.node.CompareAndSwap(nil, node):
 		close(r.attached)
 		go r.machine.sendReports(node)
+		go r.ageKeys(node)
 		go func() { // catch up now, so that a first Wait works even if the quorum is lost later
 			if ctx := context.Background(); retry(ctx, func() error { return node.Ready(ctx) }) == nil {
 				_ = r.applyCommitted(ctx) // after an error, the next caller tries again

@@ -2,6 +2,7 @@ package typed
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -16,7 +17,7 @@ import (
 // A snapshot has one of two formats. Numbers with a stated size are big-endian, and the others are uvarints:
 //
 //	format 1: snapshotMagic, format, head, the state from its coder
-//	format 2: snapshotMagic, format, length up to the state, head, unreported (see reports.save), and one of
+//	format 2: snapshotMagic, format, length up to the state, head, unreported (see keyWindows.insertInto), and one of
 //	          stateExact, the state from package exact
 //	          stateCoded, inventory (values, count, paths), the state from its coder
 //
@@ -62,24 +63,32 @@ func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], rules e
 	if err != nil && !p.states.exact {
 		return err
 	}
-	head := p.appendHead(appendUvarints([]byte(snapshotMagic), format1), c, func(stored []byte) []byte {
+	convert := func(stored []byte) []byte {
 		converted, resultErr := p.storedInFormat1(stored)
 		err = cmp.Or(err, resultErr)
 		return converted
-	})
+	}
+	head := bytes.NewBuffer(p.appendHead(appendUvarints([]byte(snapshotMagic), format1), c, convert))
+	_, _ = c.keys.write(head, convert) // writing to a buffer can't fail
 	if err != nil {
 		p.format.requireSoon()
 		return fmt.Errorf("%w; the cluster changes from JSON to an exact format as soon as all members are up and support that", err)
 	}
-	return writeAll(out, appendUvarints(head, uint64(len(state))), state)
+	return writeAll(out, appendUvarints(head.Bytes(), uint64(len(state))), state)
 }
 
 func (p *program[S, C, R]) saveFormat2(out io.Writer, c *contents[S, R], rules exact.Rules) error {
-	head := p.appendHead(nil, c, func(stored []byte) []byte { return stored })
-	head = appendBytes(head, c.unreported)
-	begin := func(head []byte) error {
-		return writeAll(out, appendUvarints([]byte(snapshotMagic), format2, uint64(len(head))), head)
+	unchanged := func(stored []byte) []byte { return stored }
+	// begin writes everything before the state. The keys can take hundreds of megabytes, so they are not buffered.
+	begin := func(afterKeys []byte) error {
+		beforeKeys := p.appendHead(nil, c, unchanged)
+		size, _ := c.keys.write(io.Discard, unchanged)
+		size += len(beforeKeys) + len(afterKeys)
+		err := writeAll(out, appendUvarints([]byte(snapshotMagic), format2, uint64(size)), beforeKeys)
+		_, keysErr := c.keys.write(out, unchanged)
+		return cmp.Or(err, keysErr, writeAll(out, afterKeys))
 	}
+	head := appendBytes(nil, c.keys.windows.insertInto(c.unreported, c.seq))
 	if p.states.exact {
 		return cmp.Or(begin(append(head, stateExact)), p.streamState(out, c.state, rules))
 	}
@@ -104,7 +113,7 @@ func writeAll(w io.Writer, parts ...[]byte) error {
 	return nil
 }
 
-// appendHead appends the part of a snapshot that precedes the application's state. It passes each stored command
+// appendHead appends the part of a snapshot that precedes the idempotency keys. It passes each stored command
 // outcome through convert.
 func (p *program[S, C, R]) appendHead(b []byte, c *contents[S, R], convert func([]byte) []byte) []byte {
 	b = appendUvarints(b, uint64(p.opt.AppVersion), uint64(c.version), c.seq, uint64(c.time))
@@ -116,7 +125,7 @@ func (p *program[S, C, R]) appendHead(b []byte, c *contents[S, R], convert func(
 			b = appendBytes(appendUvarints(b, slot.number), convert(p.stored(slot.outcome)))
 		}
 	}
-	return c.keys.appendTo(b, convert)
+	return b
 }
 
 // encodeState encodes the state as JSON or with the program's own encoding, and verifies that it decodes unchanged.

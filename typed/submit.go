@@ -31,16 +31,18 @@ func (r *Replica[S, C, R]) Submit(ctx context.Context, command C) (R, error) {
 // repeat a request. Later calls with the same key return the first result or rejection, on any member and across
 // restarts. If their command differs, they return [ErrKeyReused]. With an empty key, SubmitOnce is the same as Submit.
 //
-// [Options.KeyWindow] and [Options.MaxKeys] limit how long the cluster remembers a key. Once the key is forgotten, a
-// new call applies the command again. A single call never applies it twice: if the key may have expired during its
-// retries, it returns [muster.ErrUnknownOutcome].
+// The cluster remembers a key for at least [Options.KeyWindow]. Once the key has expired, a new call applies the
+// command again. A single call never applies it twice: if the key may have expired during its retries, it returns
+// [muster.ErrUnknownOutcome].
+//
+// While the cluster remembers [Options.MaxKeys] keys, a call with a new key returns [ErrTooManyKeys]. A call with a
+// known key is never refused, but returns [ErrResultLost] if the first result was dropped.
 func (r *Replica[S, C, R]) SubmitOnce(ctx context.Context, key string, command C) (R, error) {
 	if key == "" {
 		return r.Submit(ctx, command)
 	}
-	sum, opt := sha256.Sum256([]byte(key)), &r.machine.opt
-	e := envelope{kind: kindKey, key: keyHash(sum[:]), window: opt.KeyWindow, maxKeys: opt.MaxKeys}
-	return r.submit(ctx, e, &command)
+	sum := sha256.Sum256([]byte(key))
+	return r.submit(ctx, envelope{kind: kindKey, key: keyHash(sum[:])}, &command)
 }
 
 func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (zero R, err error) {
@@ -147,11 +149,20 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (o
 		if o, ok := r.machine.findKey(e); ok && !r.machine.isDisputed(o.seq) {
 			return o, nil
 		}
+		if r.machine.needsCurrentKeys() {
+			if err := r.admitKey(ctx, e.key); err != nil {
+				return outcome[R]{}, err
+			}
+			e.retryAfter = next // the key may have expired while this member caught up
+		}
 	}
 	node, timeout, refusals, unknown := r.Node(), firstTimeout, 0, false
 	var pause retryPause
 	for {
 		e.time = unixNano(node.CommandTime(ctx))
+		if e.kind == kindKey {
+			e.setKeyWindow(r.machine.opt.KeyWindow, r.machine.longestWindow())
+		}
 		result, timedOut, err := s.attempt(ctx, node, e.encode(), timeout)
 		if held, ok := result.(*heldEntry); ok {
 			result, err = held.wait(ctx, node)

@@ -37,6 +37,8 @@ func isAhead(replicated, now int64) bool { return replicated-int64(time.Minute) 
 // to that time.
 func (m *machine[S, C, R]) resetTime(now int64) {
 	if c := &m.contents; isAhead(c.time, now) { // not if another member has reset the time meanwhile
+		m.keysMu.Lock()
+		defer m.keysMu.Unlock()
 		c.time, c.keys.lastTime = now, now
 		m.publish()
 	}
