@@ -35,7 +35,7 @@ type Change[C, R any] struct {
 // body may take its time, and may call the replica. A state that it reads there may be newer than the Change.
 //
 // Like [Replica.Wait], Changes shows nothing older than what was committed when the node started. It ends by yielding
-// an error: [muster.ErrStopped], [muster.ErrWitness], or the error of ctx.
+// one of the errors of Wait.
 func (r *Replica[S, C, R]) Changes(ctx context.Context, reload func(state *S)) iter.Seq2[Change[C, R], error] {
 	return func(yield func(Change[C, R], error) bool) {
 		node, err := r.awaitReplay(ctx)
@@ -46,7 +46,7 @@ func (r *Replica[S, C, R]) Changes(ctx context.Context, reload func(state *S)) i
 				err = ctx.Err()
 			}
 			if err != nil {
-				yield(Change[C, R]{}, err)
+				yield(Change[C, R]{}, r.explainIfLeaderless(err))
 				return
 			}
 			switch next, discarded := q.next(); {

@@ -28,6 +28,6 @@ type Options struct {
 	// AppVersion must equal muster.Config.AppVersion. [Start] sets it.
 	AppVersion int
 	// Logger receives warnings and reports of panics in the apply function. If it is nil, [Start] uses
-	// muster.Config.Logger, and [New] logs nothing.
+	// muster.Config.Logger. Without either, they go to [slog.Default].
 	Logger *slog.Logger
 }

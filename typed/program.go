@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/warnings"
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
@@ -41,7 +41,7 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 	opt.KeyWindow = cmp.Or(opt.KeyWindow, 24*time.Hour)
 	opt.MaxKeys = cmp.Or(opt.MaxKeys, 12_000_000)
 	opt.MaxResultBytes = cmp.Or(opt.MaxResultBytes, 64<<20)
-	opt.Logger = cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
+	opt.Logger = cmp.Or(opt.Logger, warnings.Logger)
 
 	state, command, result := reflect.TypeFor[S](), reflect.TypeFor[C](), reflect.TypeFor[R]()
 	p := &program[S, C, R]{apply: apply, opt: opt, flatResults: exact.IsFlat(result)}

@@ -79,7 +79,8 @@ func Start[S, C, R any](
 // package mustertest. Start one node with [Replica.Machine], and pass it to [Replica.Attach].
 // An error is a [muster.ErrConfig], and says what is wrong with the types or the options.
 func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replica[S, C, R], error) {
-	return newDetached(apply, *cmp.Or(opt, &Options{}), true)
+	o := *cmp.Or(opt, &Options{})
+	return newDetached(apply, o, o.Logger != nil) // the node logs the warnings too
 }
 
 // newDetached implements [New]. It logs the warnings of Check only if warn is set.
@@ -169,12 +170,20 @@ func (r *Replica[S, C, R]) waitForNode(ctx context.Context) (*muster.Node, error
 	}
 }
 
+// explain adds the reasons of Node.Why to an error of waiting for the cluster.
+func (r *Replica[S, C, R]) explain(err error) error {
+	if node := r.Node(); node != nil {
+		return node.Explain(err)
+	}
+	return err
+}
+
 // Read performs a linearizable read: the state passed to the callback includes every command that any member applied
-// before the call. Without a leader, Read waits until ctx ends. If it returns an error, the callback has not run. The
-// callback must follow the rules of [Replica.ReadStale].
+// before the call. Without a leader, Read waits until ctx ends, and returns a [*muster.WaitError] that says why. If it
+// returns an error, the callback has not run. The callback must follow the rules of [Replica.ReadStale].
 func (r *Replica[S, C, R]) Read(ctx context.Context, read func(state *S)) error {
 	if err := r.catchUp(ctx); err != nil {
-		return err
+		return r.explain(err)
 	}
 	r.ReadStale(read)
 	return nil

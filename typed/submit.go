@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -22,7 +23,8 @@ import (
 // command was applied. With [muster.ErrUnknownOutcome] it may have been applied, or may be later:
 // ctx ended or the node stopped too early. Use [Replica.SubmitOnce] to be able to try again then.
 // With any other error the command was not applied and will not be. [muster.ErrRefused] means that
-// the command needs an application version that a member lacks.
+// the command needs an application version that a member lacks. If ctx ends while there is no cluster,
+// leader or quorum, the error contains a [*muster.WaitError] that says why.
 func (r *Replica[S, C, R]) Submit(ctx context.Context, command C) (R, error) {
 	return r.submit(ctx, envelope{kind: kindSession}, &command)
 }
@@ -52,22 +54,22 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 	}
 	s, err := r.takeSlot(ctx)
 	if err != nil {
-		return zero, err
+		return zero, r.explain(err)
 	}
 	defer r.releaseSlot(s)
 	if err := r.prepare(ctx, s, &e, command); err != nil {
-		return zero, err
+		return zero, r.explain(err)
 	}
 	o, err := r.propose(ctx, s, &e)
 	if err != nil {
-		return zero, err
+		return zero, r.explain(err)
 	}
 	result, err := m.result(o)
 	if e.awaitsReport || e.program > e.version && (errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrPanicked)) {
 		// Members with an older application version may reject the command until a log entry tells them its outcome, so
 		// wait for that entry. If the wait fails, a rejection still stands, but a success becomes an unknown outcome.
 		if reportErr := m.reports.await(ctx, r.Node(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
-			return zero, unknownOutcome(ctx, reportErr)
+			return zero, r.explain(unknownOutcome(ctx, reportErr))
 		}
 	}
 	return result, err
@@ -129,7 +131,7 @@ func (r *Replica[S, C, R]) require(ctx context.Context, needed int) (int, error)
 // result doesn't match muster.ErrUnknownOutcome.
 func notProposed(ctx context.Context, err error) error {
 	if errors.Is(err, muster.ErrUnknownOutcome) {
-		return withContext(ctx, errors.New(err.Error())) // only the outcome of the preparation is unknown
+		return withContext(ctx, errors.New(withoutReasons(err))) // only the outcome of the preparation is unknown
 	}
 	return err
 }
@@ -137,7 +139,15 @@ func notProposed(ctx context.Context, err error) error {
 // unknownOutcome returns the error for a command that may have been applied before err occurred. It doesn't wrap err,
 // because callers that match err would conclude that the command was not applied.
 func unknownOutcome(ctx context.Context, err error) error {
-	return withContext(ctx, fmt.Errorf("%w: %s", muster.ErrUnknownOutcome, err.Error()))
+	return withContext(ctx, fmt.Errorf("%w: %s", muster.ErrUnknownOutcome, withoutReasons(err)))
+}
+
+// withoutReasons returns the text of err without the reasons of a muster.WaitError, which Replica.explain adds again.
+func withoutReasons(err error) string {
+	if waited, ok := errors.AsType[*muster.WaitError](err); ok {
+		return strings.Replace(err.Error(), waited.Error(), waited.Err.Error(), 1)
+	}
+	return err.Error()
 }
 
 // propose proposes e repeatedly, until this member has applied e or another command with the same idempotency key.

@@ -19,14 +19,14 @@ func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
 		err := r.catchUp(ctx)
 		node := r.Node()
 		if err != nil || !isAhead(r.machine.time.Load(), unixNano(node.CommandTime(ctx))) {
-			return err
+			return r.explain(err)
 		}
 		if err := r.machine.format.require(ctx); err != nil {
 			return fmt.Errorf("reset the time: %w", err)
 		}
 		e := envelope{kind: kindResetTime, exact: true, time: unixNano(node.CommandTime(ctx))}
 		if err := proposeOnce(ctx, node, &e); err != nil && (!isTemporary(err) || !pause.sleep(ctx)) {
-			return withContext(ctx, fmt.Errorf("reset the time: %w", err))
+			return r.explain(withContext(ctx, fmt.Errorf("reset the time: %w", err)))
 		}
 	}
 }

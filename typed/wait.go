@@ -13,7 +13,8 @@ import (
 
 // Wait calls done with this member's state, and again after changes, until done returns true. Several commands may be
 // applied between two calls. The rules of [Replica.ReadStale] apply to done.
-// Errors: [muster.ErrStopped], [muster.ErrWitness], and the error of ctx.
+// Errors: [muster.ErrStopped], [muster.ErrWitness], and the error of ctx. While the member has no leader, a
+// [*muster.WaitError] wraps the error of ctx, and says why.
 //
 // The state is never older than what was committed when the node started, so done doesn't see the replay of the log
 // after a restart. For that, Wait blocks until the member has reached a leader once. From then on it needs no quorum,
@@ -59,7 +60,16 @@ func (r *Replica[S, C, R]) wait(ctx context.Context, topic string, done func(*S)
 			waiters.remove(topic, s)
 		}
 	}
-	return cmp.Or(err, ctx.Err())
+	return r.explainIfLeaderless(cmp.Or(err, ctx.Err()))
+}
+
+// explainIfLeaderless is like explain, for a call that has waited for a command. While there is a leader, the reasons
+// of Node.Why don't say why no command came.
+func (r *Replica[S, C, R]) explainIfLeaderless(err error) error {
+	if node := r.Node(); node != nil && node.Glance().Leader == 0 {
+		return node.Explain(err)
+	}
+	return err
 }
 
 // awaitReplay waits until the machine has applied everything that was committed when the node started.
@@ -68,10 +78,7 @@ func (r *Replica[S, C, R]) awaitReplay(ctx context.Context) (*muster.Node, error
 		return r.Node(), nil
 	}
 	err := r.applyCommitted(ctx)
-	if err != nil && ctx.Err() != nil && r.Node() != nil {
-		err = ctx.Err() // callers may compare it with ==
-	}
-	return r.Node(), err
+	return r.Node(), r.explain(err)
 }
 
 // receive waits for c. It returns an error if ctx ends or the node stops first.
