@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
@@ -51,6 +52,10 @@ var (
 
 	// ErrWitness means that the request needs the state machine, but this node is a witness. The request had no effect.
 	ErrWitness = live.ErrWitness
+
+	// ErrStateDiffers means that this member's state differs from that of the majority; see [Node.CheckState]. Use
+	// another member. The request had no effect, unless the error is also an ErrUnknownOutcome.
+	ErrStateDiffers = compare.ErrWrong
 
 	// ErrInCallback means that the state machine has called a method that would wait for the state machine, such as
 	// Propose. The request did not happen, unless the error is also an ErrUnknownOutcome. That is possible the first

@@ -42,7 +42,8 @@ func (n *Node) Explain(err error) error {
 	}
 	_, explained := errors.AsType[*WaitError](err)
 	waited := is(ErrNotMember, ErrNotLeader, ErrUnknownOutcome, ErrTooFewCopies, context.DeadlineExceeded, context.Canceled)
-	if explained || !waited || is(ErrRefused, ErrStopped, ErrInCallback, ErrDiskFull) { // these name their own cause
+	hasCause := is(ErrRefused, ErrStopped, ErrInCallback, ErrDiskFull, ErrStateDiffers)
+	if explained || !waited || hasCause {
 		return err
 	}
 	if why := n.node().RecentWhy(); len(why) > 0 {

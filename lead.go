@@ -9,6 +9,9 @@ import "context"
 // when this node learns that the term is over, and Lead then waits for it to return. If it returns early, it is not
 // called again until the next term.
 //
+// A member whose state differs from that of the majority does no work; see [Node.CheckState]. The context is canceled
+// then too. If that member remains the leader and later agrees with the majority, work is called again in the same term.
+//
 // A partitioned leader doesn't know right away that it was replaced, so work may briefly run on two members. To make
 // that safe, pass work's context, or one derived from it, to [Node.Propose]. The command then enters the log in this
 // term or not at all, so it can't overwrite a later leader's decision. For writes to other systems, use the term as a

@@ -1,6 +1,7 @@
 package muster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,7 +35,7 @@ import (
 //   - Time: [Node.CommandTime], [Node.ClusterTime].
 //   - Tokens and certificates: [Node.Authority].
 //   - Monitoring: [Node.PeerAddr], [Node.Alive], [Node.LastContact], [Node.Survey], [Node.Traffic],
-//     [Node.DiskSpace], [Node.Repairs], [Node.Explain].
+//     [Node.DiskSpace], [Node.Repairs], [Node.CheckState], [Node.Explain].
 //   - Maintenance and recovery: [Node.TakeSnapshot], [Node.Inspect], [Node.AbandonGenesis].
 //
 // # For servers and tools
@@ -81,23 +82,37 @@ func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 //
 // Errors: with ErrUnknownOutcome the outcome is unknown. With any other error the command was
 // not applied and will not be: ErrNotMember, ErrNotLeader, ErrOverloaded, ErrDiskFull,
-// ErrTooFewCopies, ErrTooLarge, ErrWitness, ErrInCallback, ErrStopped, or only the error of ctx.
+// ErrTooFewCopies, ErrTooLarge, ErrWitness, ErrStateDiffers, ErrInCallback, ErrStopped, or only the error of ctx.
 func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
+	if err := n.CheckState(); err != nil {
+		return nil, err
+	}
 	result, err := n.node().Propose(ctx, command)
+	if differs := n.CheckState(); err == nil && differs != nil { // the command is applied, but its result may be wrong
+		return nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, differs)
+	}
 	return result, n.Explain(err)
 }
 
 // ReadIndex waits until this member's state machine has applied everything that was committed
 // in the cluster before the call. A read of the state machine after it is linearizable (Raft
 // thesis, section 6.4). It writes nothing to the log. It returns the applied index. Errors:
-// ErrNotMember, ErrNotLeader, ErrWitness, ErrInCallback, ErrStopped, and the error of ctx.
+// ErrNotMember, ErrNotLeader, ErrWitness, ErrStateDiffers, ErrInCallback, ErrStopped, and the error of ctx.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	if err := n.node().CheckHasData(); err != nil {
 		return 0, err
 	}
 	index, err := n.node().ReadIndex(ctx)
-	return index, n.Explain(err)
+	return index, cmp.Or(n.Explain(err), n.CheckState())
 }
+
+// CheckState returns [ErrStateDiffers] if this member is known to have another state than the majority of the voters;
+// see [Config.HashInterval]. [Node.Propose] and [Node.ReadIndex] then fail, and [Node.Lead] runs no work. Call
+// CheckState where the program uses its state without them. It never blocks.
+//
+// The member refuses until it agrees with a majority in a later comparison, even after a restart. If the states differ
+// and none has a majority, no member refuses; [Node.Why] reports the difference.
+func (n *Node) CheckState() error { return n.node().CheckState() }
 
 // ReadAhead is like [Node.ReadIndex], but doesn't wait for a busy state machine. It returns a committed index that is
 // at least the commit index at the time of the call. Every command up to that index has been applied or passed to the
@@ -110,7 +125,7 @@ func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 	index, err := n.node().ReadAhead(ctx)
-	return index, n.Explain(err)
+	return index, cmp.Or(n.Explain(err), n.CheckState())
 }
 
 // Commit is like [Node.Propose], but returns the command's log index as soon as the command is committed.

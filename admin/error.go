@@ -70,6 +70,7 @@ func (h *Handler) errorResponse(err error) (int, *Error) {
 		{muster.ErrDiskFull, CodeDiskFull, http.StatusInsufficientStorage},
 		{muster.ErrTooFewCopies, CodeTooFewCopies, http.StatusServiceUnavailable},
 		{muster.ErrWitness, CodeWitness, http.StatusMisdirectedRequest},
+		{muster.ErrStateDiffers, CodeRefused, http.StatusServiceUnavailable},
 		{muster.ErrRefused, CodeRefused, http.StatusConflict},
 		{muster.ErrConfig, CodeInvalid, http.StatusBadRequest},
 		{muster.ErrRemoved, CodeRemoved, http.StatusGone},

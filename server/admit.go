@@ -136,6 +136,11 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 		}
 		r = r.WithContext(admin.WithCaller(r.Context(), s.callerOf(r)))
 	}
+	if cause := s.redirect.refusal("", req.Redirect); cause != nil {
+		e := admin.Error{Code: admin.CodeRefused, Message: cause.Error(), Outcome: admin.DidNotHappen}
+		admin.WriteJSON(w, http.StatusServiceUnavailable, e)
+		return
+	}
 	next(w, r)
 }
 
@@ -171,12 +176,16 @@ func (s *Server) admitCertificate(r *http.Request) error {
 type consoleBackend struct {
 	console.API
 	grpc.ClientConnInterface
-	gate *access.Gate
+	gate     *access.Gate
+	redirect *redirect
 }
 
 // ReadLocal implements console.API.
 func (b consoleBackend) ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error {
 	err := b.API.ReadLocal(ctx, read)
+	if cause := b.redirect.hasWrongData(); cause != nil {
+		err = cannotServe(cause)
+	}
 	return cmp.Or(b.gate.Confirm(ctx, route.OfRPC(pb.KV_Range_FullMethodName, nil)), err)
 }
 

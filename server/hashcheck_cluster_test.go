@@ -92,6 +92,14 @@ func (s scene) check(t *testing.T, data byte, st *cluster.Status, why []event.Re
 	}
 }
 
+// checkRead checks the error with which a member with this data has responded to a read.
+func (s scene) checkRead(t *testing.T, name string, data byte, err error) {
+	t.Helper()
+	if wrong := s.decided && data == 'b'; wrong != (err != nil) {
+		t.Errorf("%s has the data %c, and reads it with the error %v", name, data, err)
+	}
+}
+
 // letter is a state machine whose state only the test changes.
 type letter struct{ atomic.Uint64 }
 
@@ -148,6 +156,8 @@ func TestLibraryComparesMembers(t *testing.T) {
 				m := c.Member(name)
 				_, err := m.Backup(t.Context(), io.Discard)
 				s.check(t, data[name], m.Status(), m.Why(), event.CodeStateDiffers, err)
+				_, err = m.ReadIndex(t.Context())
+				s.checkRead(t, name, data[name], err)
 			}
 		})
 	})
@@ -205,6 +215,8 @@ func TestServerComparesMembers(t *testing.T) {
 			for _, h := range c.Running() {
 				err := saveSnapshot(t.Context(), h)
 				s.check(t, data[h.Name], h.Server().Status(), h.Server().Why(), event.CodeDataDiffers, err)
+				_, err = pb.NewKVClient(h.Conn()).Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true})
+				s.checkRead(t, h.Name, data[h.Name], err)
 			}
 		})
 	})

@@ -2,12 +2,14 @@ package server
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
@@ -34,9 +36,11 @@ func TestCorruptCheck(t *testing.T) {
 		if a := r.store.Alarms(); len(a) != 1 || a[0].Alarm != pb.AlarmType_CORRUPT || a[0].MemberID != 3 {
 			t.Errorf("alarms: %v", a)
 		}
-		if why := r.Why(); len(why) != 1 || why[0].Code != "alarm_corrupt" || why[0].Peer != 3 || !strings.Contains(why[0].Text, "n3") {
-			t.Errorf("why: %+v", why)
+		for _, code := range []string{event.CodeAlarmCorrupt, event.CodeDataDiffers} {
+			namesN3 := func(r event.Reason) bool { return r.Code == code && r.Peer == 3 && strings.Contains(r.Text, "n3") }
+			if why := r.Why(); len(why) != 2 || !slices.ContainsFunc(why, namesN3) {
+				t.Errorf("why lacks %s: %+v", code, why)
+			}
 		}
-
 	})
 }

@@ -105,9 +105,24 @@ func (n instrumentedNode) countFailure(err error) {
 // metrics.
 func (n instrumentedNode) ReadIndex(ctx context.Context) (uint64, error) {
 	start := time.Now()
-	i, err := n.member.ReadIndex(ctx)
+	i, err := ignoreDifference(n.member.ReadIndex(ctx))
 	n.metrics.ReadIndex(time.Since(start), err)
 	return i, err
+}
+
+// ReadAhead is like [muster.Node.ReadAhead], but also succeeds on a member whose data differs.
+func (n instrumentedNode) ReadAhead(ctx context.Context) (uint64, error) {
+	return ignoreDifference(n.member.ReadAhead(ctx))
+}
+
+// ignoreDifference drops [muster.ErrStateDiffers] from the result of a read index. The node returns that error only
+// after the wait has succeeded. A member whose data differs must still catch up to compare its data again, and to let
+// an operator log in and replace it. [redirect.refusal] keeps its clients from the data.
+func ignoreDifference(index uint64, err error) (uint64, error) {
+	if errors.Is(err, muster.ErrStateDiffers) {
+		return index, nil
+	}
+	return index, err
 }
 
 // instrumentedStore wraps the store to record the duration of reads in the metrics.

@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -119,8 +118,8 @@ func (r *redirect) decide(ctx context.Context) error {
 	if st.ClusterID.IsZero() {
 		return r.decideOutsideCluster()
 	}
-	if r.s.node.Glance().Duplicate { // the members that can serve are in the other cluster
-		return etcdapi.ErrDuplicate
+	if err := r.hasWrongData(); err != nil { // even if no other member can serve
+		return err
 	}
 	r.watchCommits(st)
 	for len(r.progress) > 0 && time.Since(r.progress[0].at) >= r.maxLag() {

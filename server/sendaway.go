@@ -50,17 +50,45 @@ func (r *redirect) keeps(rule route.Redirect) bool {
 	}
 }
 
-// refusesAsDuplicate reports whether to refuse a request because this member is in an accidental second cluster. Only
-// requests that inspect the member or save its data are served. MemberList is refused too, because clients would take
-// their endpoints from it.
-func (r *redirect) refusesAsDuplicate(method string, rule route.Redirect) bool {
-	return (rule != route.Keep || method == pb.Cluster_MemberList_FullMethodName) && r.s.node.Glance().Duplicate
+// refusal returns an error if this member must not serve a request because its data is wrong, even if no other member
+// can serve it. Requests that inspect the member or save its data are always served.
+//
+// A member of an accidental second cluster refuses all others. That includes MemberList, because clients would take
+// their endpoints from it. A member whose data differs from the majority's also serves logins, which the operator
+// needs, and passes renewals of leases to the leader.
+func (r *redirect) refusal(method string, rule route.Redirect) error {
+	switch g := r.s.node.Glance(); {
+	case g.Duplicate && (rule != route.Keep || method == pb.Cluster_MemberList_FullMethodName):
+		return etcdapi.ErrDuplicate
+	case rule == route.Keep, method == pb.Auth_Authenticate_FullMethodName, method == pb.Lease_LeaseKeepAlive_FullMethodName:
+		return nil
+	default:
+		return r.s.services.Guard.Check(g.Self)
+	}
+}
+
+// hasWrongData returns an error if this member refuses all requests for its data; see [redirect.refusal].
+func (r *redirect) hasWrongData() error { return r.refusal("", route.SendAway) }
+
+// refusingStream is a stream that sends no more messages once this member's data is known to be wrong.
+type refusingStream struct {
+	grpc.ServerStream
+	refusal func() error
+}
+
+// SendMsg implements grpc.ServerStream.
+func (s refusingStream) SendMsg(m any) error {
+	if cause := s.refusal(); cause != nil {
+		return cannotServe(cause)
+	}
+	return s.ServerStream.SendMsg(m)
 }
 
 func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	rule := route.OfRPC(info.FullMethod, req).Redirect
-	if r.refusesAsDuplicate(info.FullMethod, rule) {
-		return nil, sendAway(ctx, etcdapi.ErrDuplicate)
+	rules := route.OfRPC(info.FullMethod, req)
+	rule := rules.Redirect
+	if cause := r.refusal(info.FullMethod, rule); cause != nil {
+		return nil, sendAway(ctx, cause)
 	}
 	if !r.s.isCaughtUp() {
 		r.holdWhileCatchingUp(ctx, rule)
@@ -74,6 +102,10 @@ func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInf
 		}
 	}
 	resp, err := next(ctx, req)
+	// The data may have been found wrong while the request waited. The node itself withholds the result of a write.
+	if cause := r.refusal(info.FullMethod, rule); cause != nil && (rules.Audit != route.Change || hadNoEffect(err)) {
+		return nil, sendAway(ctx, cause)
+	}
 	// etcd's Go client logs in before it resumes its watches. With a login token from a stopping member, it would wait
 	// for the restart, and then lose the watches, because a restart forgets simple tokens.
 	if info.FullMethod == pb.Auth_Authenticate_FullMethodName && r.s.stopping.Err() != nil && etcdapi.IsGoClient(ctx) {
@@ -94,7 +126,7 @@ func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInf
 // hadNoEffect reports whether err shows that a request was refused before it was proposed.
 func hadNoEffect(err error) bool {
 	return errors.Is(err, muster.ErrDiskFull) || errors.Is(err, muster.ErrNotMember) ||
-		errors.Is(err, rpctypes.ErrGRPCNoLeader)
+		errors.Is(err, muster.ErrStateDiffers) || errors.Is(err, rpctypes.ErrGRPCNoLeader)
 }
 
 // holdWhileCatchingUp delays a request on a newly started member until the member has caught up or decided to redirect
@@ -142,8 +174,12 @@ func (r *redirect) awaitVerdict(ctx context.Context) {
 // watches, which would get no more events.
 func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	rule := route.OfRPC(info.FullMethod, nil).Redirect
-	if r.refusesAsDuplicate(info.FullMethod, rule) {
-		return refuseStream(stream, cannotServe(etcdapi.ErrDuplicate))
+	refusal := func() error { return r.refusal(info.FullMethod, rule) }
+	if cause := refusal(); cause != nil {
+		return refuseStream(stream, cannotServe(cause))
+	}
+	if rule == route.SendAway {
+		stream = refusingStream{stream, refusal}
 	}
 	if r.keeps(rule) {
 		err := next(srv, stream)
@@ -196,7 +232,7 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 // It returns immediately for etcd's Go client, which reopens watches automatically. Other clients may not, so awaitMove
 // first gives this member some time to recover.
 func (r *redirect) awaitMove(ctx context.Context) bool {
-	for !etcdapi.IsGoClient(ctx) && !r.s.node.Glance().Duplicate {
+	for !etcdapi.IsGoClient(ctx) && r.hasWrongData() == nil {
 		v := r.verdict.Load()
 		var lasted <-chan time.Time
 		if v.cause != nil {

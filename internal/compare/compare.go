@@ -1,9 +1,9 @@
 // Package compare decides whether the members of a cluster hold the same data, and which of them is wrong.
 //
 // A [Survey] chooses the members that are asked for a hash, [Judge] counts the hashes, [Findings] remembers the
-// differences, and a [Guard] keeps a wrong member from spreading its data. The callers only supply the hashes:
-// internal/node/statehash those of a program's state machine, and server/internal/service/maintenance those of the
-// server's store, also for backups and migrations.
+// differences, and a [Guard] keeps a wrong member from serving or spreading its data. The callers only supply the
+// hashes: internal/node/statehash those of a program's state machine, and server/internal/service/maintenance those of
+// the server's store, also for backups and migrations.
 //
 // # The rule
 //
@@ -15,7 +15,7 @@
 //     outvote the sound voters with its own copies.
 //   - One or two voters can't outvote one of themselves. In such a cluster the learners count like voters.
 //   - If hashes differ and none has a majority, as in a tie or between two members, the difference is reported and no
-//     member is blamed.
+//     member is blamed. All members then keep serving, because the hash itself may be at fault.
 //
 // The majority can itself be wrong, for example if a state machine is not deterministic. So a verdict never stops a
 // member or deletes its data. That is left to the operator.
@@ -133,6 +133,11 @@ func without(ids, excluded []cluster.NodeID) []cluster.NodeID {
 type Findings struct {
 	Wrong     []cluster.NodeID // the members that differ from a majority
 	Undecided []cluster.NodeID // members that differ among themselves, without a majority
+}
+
+// Add marks a member as wrong without a comparison, because it was wrong before its restart.
+func (f *Findings) Add(id cluster.NodeID) {
+	f.Wrong = append(without(f.Wrong, []cluster.NodeID{id}), id)
 }
 
 // Update merges the result of a hash comparison into f. A member stays marked as wrong until it agrees with a majority

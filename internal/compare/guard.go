@@ -2,7 +2,6 @@ package compare
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -10,16 +9,19 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/internal/wording"
 )
 
-// ErrWrong is returned by a member that refuses to copy its data, because the data differs from the majority's.
-var ErrWrong = errors.New("this member's state differs from that of the majority")
+// ErrWrong is returned by a member that refuses to serve or copy its data, because the data differs from the majority's.
+var ErrWrong error = wording.Error("this member's state differs from that of the majority: " +
+	"use another member, and replace this one as `muster why` describes")
 
 // Guard keeps a member whose data differs from the majority's (a "wrong" member) from spreading that data. New and
 // lagging members copy the leader, so a wrong leader could corrupt a majority. A wrong member therefore gives up
-// leadership, and the node calls [Guard.Check] before it sends a snapshot or writes a backup.
+// leadership, and the node calls [Guard.Check] before it returns a result, confirms a read, or copies its state.
 type Guard struct {
 	wrong   atomic.Pointer[[]cluster.NodeID]
+	index   atomic.Uint64
 	changed chan struct{}
 }
 
@@ -30,12 +32,17 @@ func NewGuard() *Guard {
 	return g
 }
 
-// SetWrong replaces the list of members whose data is known to differ from the majority's.
-func (g *Guard) SetWrong(ids []cluster.NodeID) {
+// SetWrong replaces the list of members whose data is known to differ from the majority's. index is the log index
+// at which they last differed, or 0 if the comparison has none.
+func (g *Guard) SetWrong(ids []cluster.NodeID, index uint64) {
+	g.index.Store(index)
 	if old := g.wrong.Swap(new(slices.Clone(ids))); !slices.Equal(*old, ids) {
 		wait.Notify(g.changed)
 	}
 }
+
+// Index returns the index that was last passed to SetWrong.
+func (g *Guard) Index() uint64 { return g.index.Load() }
 
 // IsWrong reports whether a member's data is known to differ from the majority's.
 func (g *Guard) IsWrong(id cluster.NodeID) bool { return slices.Contains(*g.wrong.Load(), id) }
@@ -55,8 +62,10 @@ type Node interface {
 }
 
 // Run transfers leadership away whenever this node leads with data that differs from the majority's, until ctx ends.
-func (g *Guard) Run(ctx context.Context, node Node, electionTimeout time.Duration, log *slog.Logger) {
+// It calls save after each change of the wrong members, and repeatedly while this member is wrong.
+func (g *Guard) Run(ctx context.Context, node Node, electionTimeout time.Duration, log *slog.Logger, save func()) {
 	for attempt := 0; ; attempt++ {
+		save()
 		var again <-chan time.Time
 		if st := node.Status(); g.Check(st.Self.ID) != nil {
 			if to := g.successors(st); st.Leader == st.Self.ID && len(to) > 0 {

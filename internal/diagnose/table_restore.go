@@ -65,7 +65,7 @@ var (
 		"start any member that is down, because it may have those writes. Otherwise they are only in a backup, or in a newer "+
 			"copy of a disk. To continue without them, "+reform)
 	DataDiffers = reason[func(member string) Reason](event.CodeDataDiffers,
-		"the data of {member} differs from that of the other members, so its clients may read wrong values",
+		"the data of {member} differs from that of the other members, so it serves no data",
 		"make sure that the other voters run and are a majority, and add voters first if they are not; then stop "+
 			"{member}, keep a copy of its data directory, and start it under the same name with "+emptyAndJoin)
 	DataDiffersUnknown = reason[func(members []string, clusterName string) Reason](event.CodeDataDiffers,

@@ -91,7 +91,7 @@ func (n *Node) backupIndex(ctx context.Context, force bool) (index uint64, doubt
 // backupDoubt returns what a backup would lack even with a read index. Without force, it returns a refusal instead.
 func (n *Node) backupDoubt(force bool) ([]string, error) {
 	why := n.Why()
-	if err := n.cfg.Guard.Check(n.cfg.Self.NodeID); err != nil {
+	if n.CheckState() != nil {
 		why = append(why, event.Reason{Code: event.CodeStateDiffers})
 	}
 	code, doubt := diagnose.Doubt(n.Status(), why)

@@ -19,12 +19,23 @@ func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uin
 	}
 	var last, term uint64
 	for {
-		if err := n.live.Wait(ctx, func(v *member.View) bool { term = live.LedTerm(v); return term > last }); err != nil {
+		if err := n.live.Wait(ctx, func(v *member.View) bool { term = n.workingTerm(v); return term > last }); err != nil {
 			return err
 		}
 		n.leadTerm(ctx, term, work)
-		last = term
+		// A member whose state differs may remain the leader. Its work starts again if it later agrees with the majority.
+		if n.CheckState() == nil {
+			last = term
+		}
 	}
+}
+
+// workingTerm returns the current term if this node is the leader and may work from its state, and 0 otherwise.
+func (n *Node) workingTerm(v *member.View) uint64 {
+	if n.CheckState() != nil {
+		return 0
+	}
+	return live.LedTerm(v)
 }
 
 func (n *Node) leadTerm(ctx context.Context, term uint64, work func(context.Context, uint64)) {
@@ -36,11 +47,11 @@ func (n *Node) leadTerm(ctx context.Context, term uint64, work func(context.Cont
 	defer cancel()
 	watching.Go(func() {
 		defer cancel()
-		_ = n.live.Wait(ctx, func(v *member.View) bool { return live.LedTerm(v) != term }) // an error ends the work too
+		_ = n.live.Wait(ctx, func(v *member.View) bool { return n.workingTerm(v) != term }) // an error ends the work too
 	})
 	// Apply all entries of earlier terms before calling work, which would otherwise act on stale state. On a leader,
 	// ReadIndex fails only if the term or the node has ended, so no retry is needed.
-	if _, err := n.ReadIndex(ctx); err == nil && ctx.Err() == nil {
+	if _, err := n.ReadIndex(ctx); err == nil && ctx.Err() == nil && n.CheckState() == nil {
 		work(ctx, term)
 	}
 }

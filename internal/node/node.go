@@ -166,7 +166,7 @@ func newNode(cfg Config) *Node {
 	n.cfg.Guard = cmp.Or(cfg.Guard, compare.NewGuard())
 	n.cfg.IsWrong = n.cfg.Guard.IsWrong
 	n.cfg.Require = n.requireInBackground
-	n.hashes = newHashes(n)
+	n.hashes = newHashes(n, cfg.Guard != nil)
 	n.cfg.Config.Logger = func(text string) { n.log.Debug("raft: " + text) } // events report what matters to operators
 	n.cfg.Discovers = len(cfg.Discovery) > 0
 	n.cfg.Descriptors = cmp.Or(cfg.Descriptors, descriptors.Process)
@@ -209,6 +209,7 @@ func Start(cfg Config) (*Node, error) {
 		return nil, n.scrubber.RecordStop(err)
 	}
 	n.m = m
+	differs := n.loadDiffers() // before anything can be read or compared
 	n.checkMachine()
 	reserveDescriptors(n.live, n.cfg.Descriptors)
 	a := &member.Applier{
@@ -233,7 +234,7 @@ func Start(cfg Config) (*Node, error) {
 	n.live.Go(n.deliverEvents)
 	n.live.Go(n.keepLagSaved)
 	n.live.Go(n.warnWhileWaiting)
-	n.live.Go(func() { n.cfg.Guard.Run(n.ctx, n, n.live.ElectionTimeout, n.log) })
+	n.live.Go(func() { n.runGuard(differs) })
 	if n.hashes.Enabled() {
 		n.live.Go(func() { n.hashes.KeepSaved(n.ctx, cfg.Heartbeat) })
 		n.live.Go(func() { n.hashes.Run(n.ctx) })

@@ -41,7 +41,7 @@ var allowed = map[string]string{
 	"internal/release":     "cluster",
 	"internal/setting":     "cluster internal/units",
 	"internal/network":     small + "cluster pki",
-	"internal/compare":     "cluster internal/wait",
+	"internal/compare":     "cluster internal/wait internal/wording",
 	"internal/diagnose":    "cluster event internal/network/wire internal/wording",
 	"internal/core":        "cluster event internal/diagnose internal/network/wire internal/setting",
 	"internal/storage":     "cluster event internal/descriptors internal/diagnose internal/network/wire internal/wording internal/wait",

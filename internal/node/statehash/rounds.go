@@ -79,10 +79,15 @@ func (rs *rounds) add(id cluster.NodeID, index uint64, s statemachine.Summary) w
 func (rs *rounds) judge(members []cluster.MemberStatus) (index uint64, complete bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
+	if rs.guard.IsWrong(rs.self) && !slices.Contains(rs.findings.Wrong, rs.self) { // found before this start
+		rs.findings.Add(rs.self)
+		rs.wrongAt = rs.guard.Index()
+		_, rs.majority = names(members, rs.findings.Wrong)
+	}
 	newerBegan := false
 	for _, index := range slices.Backward(slices.Sorted(maps.Keys(rs.byIndex))) {
 		r := rs.byIndex[index]
-		if r.hashed.IsZero() {
+		if r.hashed.IsZero() || index < rs.wrongAt { // a replay of the log may repeat a round from before the difference
 			continue
 		}
 		v := compare.Judge(members, r.sums(rs.self))
@@ -98,7 +103,7 @@ func (rs *rounds) judge(members []cluster.MemberStatus) (index uint64, complete 
 			rs.undecidedAt = index
 		}
 		rs.findings.Update(members, v)
-		rs.guard.SetWrong(rs.findings.Wrong)
+		rs.guard.SetWrong(rs.findings.Wrong, rs.wrongAt)
 		return index, complete
 	}
 	return 0, false

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -66,6 +67,7 @@ type Config struct {
 	Node     Node
 	Captures Captures
 	Guard    *compare.Guard // is told which members are wrong
+	External bool           // the server compares the members, and reports their differences
 	Dir      *datadir.Dir
 	Log      *slog.Logger
 }
@@ -126,7 +128,9 @@ func (h *Hashes) Run(ctx context.Context) {
 		st := h.cfg.Node.Status()
 		index, complete := h.rounds.judge(st.Members)
 		idle++
-		if st.Leader == h.cfg.Self && (index != st.Committed || !complete || idle >= idleRounds) {
+		// A wrong member serves nothing until it agrees in a later round, so the rounds continue in an idle cluster too.
+		anyWrong := slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool { return h.cfg.Guard.IsWrong(m.ID) })
+		if st.Leader == h.cfg.Self && (index != st.Committed || !complete || anyWrong || idle >= idleRounds) {
 			idle = 0
 			h.cfg.Node.ProposeHashPoint()
 		}
@@ -134,7 +138,12 @@ func (h *Hashes) Run(ctx context.Context) {
 }
 
 // WhyMembersDiffer returns a reason if the states of the members are known to differ.
-func (h *Hashes) WhyMembersDiffer() []event.Reason { return h.rounds.why(h.cfg.Node.Status().Members) }
+func (h *Hashes) WhyMembersDiffer() []event.Reason {
+	if h.cfg.External {
+		return nil
+	}
+	return h.rounds.why(h.cfg.Node.Status().Members)
+}
 
 // NoteHashPoints records the index of the last hash point (an entry at which all members hash their state) among
 // entries, which are about to be applied.

@@ -234,6 +234,13 @@ func (d *Dir) LoadLag(v any) (bool, error) { return d.loadDocument(lagFile, v) }
 // optional, so errors are handled as in [Dir.SaveHashes].
 func (d *Dir) SaveLag(v any) error { return d.saveOptional(lagFile, v) }
 
+// LoadDiffers is like LoadState, but reads the file that SaveDiffers writes.
+func (d *Dir) LoadDiffers(v any) (bool, error) { return d.loadDocument(differsFile, v) }
+
+// SaveDiffers durably replaces the file that records whether this node's state differs from that of the majority. The
+// file is optional, so errors are handled as in [Dir.SaveHashes].
+func (d *Dir) SaveDiffers(v any) error { return d.saveOptional(differsFile, v) }
+
 func (d *Dir) saveOptional(name string, v any) error {
 	b, err := encode(v)
 	if err = cmp.Or(err, d.failure()); err != nil {
@@ -329,8 +336,9 @@ func (d *Dir) removeLateFiles() {
 	if err != nil || slices.Contains(names, lockFile) || slices.Contains(names, identityFile) || slices.Contains(names, logDir) {
 		return
 	}
+	late := []string{stateFile, peersFile, keyringFile, hashesFile, lagFile, differsFile}
 	for _, name := range names {
-		if slices.Contains([]string{stateFile, peersFile, keyringFile, hashesFile, lagFile}, strings.TrimSuffix(name, tmpSuffix)) {
+		if slices.Contains(late, strings.TrimSuffix(name, tmpSuffix)) {
 			_ = d.fs.Remove(filepath.Join(d.path, name)) // the next Open reports a file that remains
 		}
 	}

@@ -14,8 +14,8 @@
 //	damaged/    the parts that the last repair has replaced
 //	fetched/    a snapshot that is about to replace snapshot/
 //
-// The files state-hashes and lag (see [Dir.SaveHashes]) and the subdirectories of package ballast are optional.
-// Files with other names are left alone.
+// The files state-hashes, lag and differs (see [Dir.SaveHashes]) and the subdirectories of package ballast are
+// optional. Files with other names are left alone.
 //
 // # Invariants
 //

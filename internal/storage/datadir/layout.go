@@ -28,6 +28,7 @@ const (
 	keyringFile  = "keyring"      // see Dir.SaveKeyring
 	hashesFile   = "state-hashes" // see Dir.SaveHashes; not in ownFiles, because earlier releases leave it behind
 	lagFile      = "lag"          // see Dir.SaveLag; not in ownFiles either
+	differsFile  = "differs"      // see Dir.SaveDiffers; not in ownFiles either
 	tmpSuffix    = ".tmp"
 )
 
@@ -43,7 +44,8 @@ var neededFiles = []string{identityFile, stateFile, keyringFile, repairsFile, lo
 
 // allFiles lists the files and directories of a node that have fixed names.
 var allFiles = append([]string{
-	lockFile, identityFile, identityFile + tmpSuffix, hashesFile, lagFile, filekind.ProgramFile, ballast.ServerDir, ballast.StartDir,
+	lockFile, identityFile, identityFile + tmpSuffix, hashesFile, lagFile, differsFile,
+	filekind.ProgramFile, ballast.ServerDir, ballast.StartDir,
 }, ownFiles...)
 
 // hasIdentity reports whether a directory has an identity file. It returns an error if the directory is unsafe to start

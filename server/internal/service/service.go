@@ -97,6 +97,7 @@ type Node interface {
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
 	Require(ctx context.Context, feature cluster.Feature) error
 	Transfer(ctx context.Context, to cluster.NodeID) error
+	Commit(ctx context.Context, command []byte) (index uint64, err error)
 }
 
 // Member gives services access to the cluster member on which they run. Its methods start and stop all services, and

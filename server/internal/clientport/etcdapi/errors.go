@@ -44,6 +44,8 @@ func (s *Server) toGRPC(err error) error {
 		return nodeError{status.Newf(codes.ResourceExhausted, "muster: %v", err), muster.ErrDiskFull}
 	case is(muster.ErrTooFewCopies):
 		return status.Errorf(codes.Unavailable, "muster: %v; nothing was changed, `muster why` says more", muster.ErrTooFewCopies)
+	case is(muster.ErrStateDiffers):
+		return nodeError{status.Newf(codes.Unavailable, "muster: %v", err), muster.ErrStateDiffers}
 	case is(muster.ErrNotMember):
 		return s.NotMember()
 	case is(muster.ErrRemoved):

@@ -5,8 +5,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/kv"
 )
@@ -47,9 +45,6 @@ func (s *Server) read(
 // the store directly. The function read must check the caller's permission for each key.
 // If ReadLocal returns an error, the data that was read must be discarded.
 func (s *Server) ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error {
-	if s.cfg.Node.Glance().Duplicate {
-		return status.Errorf(codes.Unavailable, "muster: this member can't serve: %v", ErrDuplicate)
-	}
 	if err := s.admit(ctx, pb.KV_Range_FullMethodName, nil); err != nil {
 		return err
 	}

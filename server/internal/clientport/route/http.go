@@ -123,9 +123,9 @@ var Sections = []Section{
 			Doc: "none"},
 	}},
 	{"prefixes", []Route{
-		{Pattern: "GET /v1/du", Rule: rootReads, Costly: true, Command: "`du`",
+		{Pattern: "GET /v1/du", Rule: Rule{Root, Latest, Access, SendAway}, Costly: true, Command: "`du`",
 			Doc: "the size of the keys with `?prefix=`, and of its largest `children`, up to `?limit=`"},
-		{Pattern: "GET /v1/quotas", Rule: Rule{User, Latest, Read, Keep}, Command: "`quota list`",
+		{Pattern: "GET /v1/quotas", Rule: Rule{User, Latest, Read, SendAway}, Command: "`quota list`",
 			Doc: "the [`quotas`](../operate/load/prefix-quotas.md) of the caller's keys, with their limits and usage"},
 		{Pattern: "POST /v1/quotas", Command: "`quota set`",
 			Doc: "sets the limits `?keys=` and `?bytes=` of `?prefix=`. 0 removes a limit; an omitted limit stays. `?wait=0` responds before the keys are counted."},

@@ -95,7 +95,8 @@ const (
 	Forwarded
 )
 
-// Redirect says what happens to a gRPC call while a member sends its clients to other members.
+// Redirect says what happens to a gRPC call while a member sends its clients to other members. An HTTP route
+// with a value other than Keep is refused only while the member's data is known to be wrong.
 type Redirect byte
 
 const (

@@ -2,11 +2,13 @@ package maintenance
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
@@ -112,7 +114,13 @@ func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_Alar
 	if err != nil {
 		return err
 	}
-	return service.Propose(ctx, m.Node, m.RequestTimeout, cmd)
+	err = service.Propose(ctx, m.Node, m.RequestTimeout, cmd)
+	if errors.Is(err, muster.ErrStateDiffers) { // such a member gets no results, but must still raise and clear its alarms
+		ctx, cancel := context.WithTimeout(ctx, m.RequestTimeout)
+		defer cancel()
+		_, err = m.Node.Commit(ctx, cmd)
+	}
+	return err
 }
 
 // logChanges logs the alarms that were raised or cleared since the last call, by any

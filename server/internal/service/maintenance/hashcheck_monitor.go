@@ -181,7 +181,11 @@ func (m *HashMonitor) compareAndReport(ctx context.Context, p patience) {
 		m.Log.Debug("the members' data could not be compared", "err", err)
 		return
 	}
+	m.send(ctx, r)
+}
 
+// send sends the result of a comparison to all other members.
+func (m *HashMonitor) send(ctx context.Context, r report) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	var group sync.WaitGroup
@@ -303,9 +307,13 @@ func (m *HashMonitor) record(r report, wait time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before := m.reasons(st)
+	if self := st.Self.ID; m.Guard.IsWrong(self) && !slices.Contains(slices.Concat(m.keys.Wrong, m.state.Wrong), self) {
+		m.keys.Add(self) // found before this start, by either comparison
+		m.state.Add(self)
+	}
 	m.keys.Update(st.Members, r.Keys)
 	m.state.Update(st.Members, r.State)
-	m.Guard.SetWrong(slices.Concat(m.keys.Wrong, m.state.Wrong))
+	m.Guard.SetWrong(slices.Concat(m.keys.Wrong, m.state.Wrong), 0)
 	if wait > 0 {
 		m.next = time.Now().Add(wait)
 	}
@@ -363,7 +371,7 @@ func (m *HashMonitor) reasons(st *cluster.Status) (out []event.Reason) {
 	var undecided []string
 	for _, x := range st.Members {
 		switch {
-		case slices.Contains(m.keys.Wrong, x.ID), slices.Contains(m.state.Wrong, x.ID):
+		case m.Guard.IsWrong(x.ID):
 			out = append(out, diagnose.About(x.ID, x.PeerAddr, diagnose.DataDiffers(x.Name)))
 		case slices.Contains(m.keys.Undecided, x.ID), slices.Contains(m.state.Undecided, x.ID):
 			undecided = append(undecided, x.Name)

@@ -71,4 +71,10 @@ func checkForAlarm(ctx context.Context, m *service.Member, x *HashMonitor, monit
 			RaiseAlarm(ctx, m, pb.AlarmType_CORRUPT, cmp.Or(wrong.Alias, id))
 		}
 	}
+	// Tell the members, so that a wrong one stops serving even if no HashMonitor runs. Do that last, because it ends
+	// ctx on a wrong leader.
+	if r := (report{Keys: verdict}); err == nil {
+		x.send(ctx, r)
+		x.record(r, 0)
+	}
 }
