@@ -24,7 +24,7 @@ type Node interface {
 	Explains
 	ReadIndex(ctx context.Context) (uint64, error)
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
-	Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error)
+	Approve(ctx context.Context, peerURL string) (cluster.Announced, error)
 	Promote(ctx context.Context, id cluster.NodeID) error
 	Remove(ctx context.Context, id cluster.NodeID) error
 	RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error

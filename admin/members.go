@@ -94,7 +94,12 @@ func (h *Handler) promote(ctx context.Context, r *http.Request) (any, error) {
 	if err := h.node.Promote(ctx, m.ID); err != nil {
 		return nil, fmt.Errorf("promote %s: %w", m.Name, err)
 	}
-	return Done{Done: fmt.Sprintf("%s (%s) may vote, as soon as the policy wants one more voter", m.Name, m.ID), ID: m.ID}, nil
+	_, _ = h.node.ReadIndex(ctx) // this member may not have applied the change yet
+	text := "%s (%s) may vote, as soon as the policy wants one more voter"
+	if now, _ := h.node.Status().Member(m.ID); now.Role == cluster.Voter {
+		text = "%s (%s) is a voter"
+	}
+	return Done{Done: fmt.Sprintf(text, m.Name, m.ID), ID: m.ID}, nil
 }
 
 // Leave is like [Client.Remove] for the member that gets the request.
@@ -198,7 +203,7 @@ func (h *Handler) approve(ctx context.Context, r *http.Request) (any, error) {
 	if h.cfg.PeerTLS {
 		peerURL = "https://" + addr
 	}
-	a, err := h.node.Announce(ctx, []string{peerURL}, false)
+	a, err := h.node.Approve(ctx, peerURL)
 	if errors.Is(err, muster.ErrApprovalHeld) {
 		warning := muster.ErrApprovalHeld.Error() + "; if the leader changes or restarts before that, approve the node again"
 		return Done{Done: done, ID: a.ID, Warning: warning}, nil

@@ -75,7 +75,7 @@ type Member struct {
 	Alias NodeID `json:"alias,omitempty"`
 	// Wanted is the role that an operator requested for this member, or 0 if there was no
 	// request. If Wanted is Learner, the member is never promoted automatically. If Wanted is
-	// Voter, the cluster's [Policy] decides when to promote the member.
+	// Voter, the member is promoted once it has caught up, unless [Policy.TargetVoters] is reached.
 	Wanted Role `json:"wanted,omitempty"`
 	// MovesTo is the peer address at which the member is expected after its
 	// next restart, as set by an operator, or "". The address that the member
@@ -94,8 +94,8 @@ func (m Member) KnownAs() NodeID {
 	return cmp.Or(m.Alias, m.ID)
 }
 
-// Awaits reports whether m is a learner that is waiting for an operator to request its promotion. The etcd API sets
-// IsLearner only for these members and for read replicas.
+// Awaits reports whether m is a learner that is waiting for an operator to request its promotion, or for the
+// policy to need it.
 func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
 
 // Renewed returns a copy of m with the name, addresses and zone that the member has reported. A read replica may also

@@ -18,7 +18,7 @@ import (
 // replaced. It is stored in the log, so that every leader follows it. A zero field means the default.
 type Policy struct {
 	// TargetVoters is the desired number of voters, an odd number. The default is 1 for up to two members, 3 for three
-	// or four members, and 5 otherwise.
+	// or four members, and 5 otherwise. Members that are added or promoted as voters vote beyond that default.
 	TargetVoters int `json:"target_voters,omitempty"`
 	// Floor is the minimum number of voters. No automatic change and no removal may go below
 	// it. The default is TargetVoters if that is set, and otherwise the number of voters with which
@@ -58,7 +58,7 @@ type Policy struct {
 
 	// AllVote gives every member a vote, as in etcd, even if the number of voters is then even.
 	// So a cluster of two stops if either member fails. AllVote doesn't apply to witnesses and
-	// read replicas, and has no effect while TargetVoters is set. Unlike the other fields, it is
+	// read replicas. If TargetVoters is set, it limits the number of voters. Unlike the other fields, it is
 	// not stored in the log: set it in the configuration of every node.
 	AllVote bool `json:"-"`
 	// ListedOnly lets a node join only if it is already in the member list, as in etcd: it must have been announced, or

@@ -165,6 +165,10 @@ func (n *fakeNode) Survey(context.Context) event.Survey { return n.survey }
 func (n *fakeNode) Remove(_ context.Context, id cluster.NodeID) error {
 	return n.call("remove %d", id)
 }
+func (n *fakeNode) Approve(_ context.Context, url string) (cluster.Announced, error) {
+	return cluster.Announced{}, n.call("approve %v", url)
+}
+
 func (n *fakeNode) Announce(_ context.Context, urls []string, learner bool) (cluster.Announced, error) {
 	return cluster.Announced{}, n.call("announce %v %v", urls, learner)
 }

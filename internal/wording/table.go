@@ -153,7 +153,7 @@ var calls = []struct{ command, call string }{
 	{"run `muster remove ", "call Node.Remove or run `muster remove "},
 	{"with `muster remove ", "with Node.Remove or `muster remove "},
 	{"run `muster promote ", "call Node.Promote or run `muster promote "},
-	{"run `muster approve ", "call Node.Announce or run `muster approve "},
+	{"run `muster approve ", "call Node.Approve or run `muster approve "},
 	{"run `muster resume`", "call Node.SetPolicy or run `muster resume`"},
 	{"run `muster policy set", "call Node.SetPolicy or run `muster policy set"},
 	{"with `muster policy set", "with Node.SetPolicy or `muster policy set"},

@@ -97,7 +97,7 @@ func addAsKubeadm(t *testing.T, c *clientv3.Client, ms []*member, m *member, bet
 }
 
 // A cluster grows from one member to four as under kubeadm, and loses its leader while the
-// last member joins. Three members vote and the fourth is a standby. etcd clients see the
+// last member joins. All four vote. etcd clients see the
 // IDs that MemberAdd returned, even after a restart.
 func TestAddAsKubeadm(t *testing.T) {
 	t.Parallel()
@@ -118,7 +118,7 @@ func TestAddAsKubeadm(t *testing.T) {
 		ms = append(ms, m)
 		c = dial(t, ms...)
 	}
-	voters(t, first, 3)
+	voters(t, first, 4)
 	for _, m := range ms {
 		m.term()
 	}

@@ -93,6 +93,9 @@ func TestTransferToStandby(t *testing.T) {
 				c.Start()
 				c.Ready(ctx)
 				old := c.Leader(ctx)
+				if err := old.SetPolicy(ctx, map[string]string{"target-voters": fmt.Sprint(size)}, ""); err != nil {
+					t.Fatal(err)
+				}
 				if _, err := old.Announce(ctx, []string{"http://" + mustertest.Addr("new")}, false); err != nil {
 					t.Fatal(err)
 				}
@@ -106,7 +109,7 @@ func TestTransferToStandby(t *testing.T) {
 					t.Fatalf("the transfer returned %v after %v", err, time.Since(began))
 				}
 				time.Sleep(shortened(time.Minute))
-				if s := added.Status(); s.Leader != id(added) || len(voters(added)) != min(size+1, 5) {
+				if s := added.Status(); s.Leader != id(added) || len(voters(added)) != max(size, 2) {
 					t.Fatalf("%s leads, and the voters are %v", s.Leader, voters(added))
 				}
 				if err := added.Remove(ctx, id(old)); err != nil {

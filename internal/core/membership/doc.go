@@ -12,16 +12,18 @@
 //
 //   - The planner promotes learners until there are [Target] voters, an odd number.
 //     So one voter becomes three in one change, and three become five. All other
-//     members are learners on standby. With [Policy.AllVote] they are promoted too.
+//     members are learners on standby. A member that the operator has requested as a
+//     voter is promoted anyway, and with [Policy.AllVote] every member (requested.go).
 //   - Durability matters more than an odd number. Removing a voter demotes no
 //     other voter, and may leave two or four voters. They survive no more
 //     failures than one or three, but store each write on one more disk.
 //   - The planner promotes a learner only if it has caught up (Raft thesis, section
 //     4.2.1) and has responded for a while, and if the previous voters are a
 //     majority even if the new one fails at once. From one voter to three that is
-//     impossible, so only one of the two new voters is assumed to fail.
-//     A learner that replaces a removed or wiped voter is promoted as soon as it
-//     has caught up (vacancy.go).
+//     impossible, so only one of the two new voters is assumed to fail. From one
+//     to two it is impossible too, so that needs a request, Policy.MinCopies or a restore.
+//     A requested voter, or a learner that replaces a removed or wiped voter, is
+//     promoted as soon as it has caught up (vacancy.go).
 //   - At most one voter has no data, and a member votes only if its role allows it
 //     (witness.go).
 //   - It promotes only members in [Policy.VoterZones], except in place of a failed
@@ -45,7 +47,7 @@
 //     (voter_count.go).
 //  4. Replace dead voters by learners (replace_voter.go). Without a learner that
 //     is ready, a dead voter keeps its vote, unless the cluster is larger than
-//     its size. For [Policy.AllVote], [Policy.MinCopies] or a restore, a standby
+//     its size. For a request, [Policy.MinCopies] or a restore, a standby
 //     that replaces nobody is promoted before that demotion.
 //  5. Move votes from crowded zones to emptier ones, and from a voter without data
 //     to a learner with data (zones.go).

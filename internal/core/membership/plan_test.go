@@ -99,9 +99,10 @@ func restless(s State, p Policy, why Why) string {
 	switch n := len(v.voters); {
 	case n < v.target && len(spare) >= 1+n%2 && keepsQuorum(v.voters, 1+n%2):
 		return "voters are missing, and learners are ready"
-	case p.AllVote && len(spare) > 0 && keepsQuorum(v.voters, 1):
-		return "all are to vote, and a learner is ready"
-	case !p.AllVote && n > 2 && n > v.target && n-1-n%2 >= v.minVoters && (s.Size == 0 && len(s.Removed) == 0 || n >= v.policy.TargetVoters):
+	case slices.ContainsFunc(spare, v.votesAtOnce) && (n == 1 || keepsQuorum(v.voters, 1)):
+		return "a requested voter is ready"
+	case (!p.hasRequested(s.Members) || n > v.requestLimit) && n > 2 && n > v.target &&
+		n-1-n%2 >= v.minVoters && (s.Size == 0 && len(s.Removed) == 0 || n >= v.policy.TargetVoters):
 		return "there are too many voters"
 	case needsCopy(v) && len(spare) > 0 && (n == 1 || keepsQuorum(v.voters, 1)):
 		return "min-copies needs a voter, and a learner is ready"

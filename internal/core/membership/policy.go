@@ -20,7 +20,7 @@ type Policy struct {
 	RemoveTicks        int      // when a silent learner is removed if nothing depends on it; 0 means never
 	LeaderZones        []string // preferred zones of the leader, best first
 	VoterZones         []string // zones whose members may vote; empty means any
-	AllVote            bool     // standbys are promoted even if the number of voters becomes even; TargetVoters is ignored
+	AllVote            bool     // every member counts as a requested voter; see requested.go
 
 	// Tick is the length of a tick. It is used only to print durations in messages. If it
 	// is 0, durations are printed in ticks.
@@ -54,7 +54,7 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 		RemoveTicks:        ticks(p.RemoveAfter, defaultRemoveAfter),
 		LeaderZones:        p.LeaderZones,
 		VoterZones:         p.VoterZones,
-		AllVote:            p.AllVote && p.TargetVoters == 0,
+		AllVote:            p.AllVote,
 		Tick:               tick,
 	}
 }
@@ -72,7 +72,7 @@ func Target(members int, p Policy) int {
 // voterLimit returns TargetVoters or its default.
 func (p Policy) voterLimit() int {
 	if p.AllVote {
-		return math.MaxInt32
+		return p.requestLimit()
 	}
 	return cmp.Or(p.TargetVoters, cluster.DefaultTargetVoters)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// PlanPromote handles an operator's request to promote a learner. It treats the learner as eligible to vote, and
-// returns the change that [Plan] would then make. If the learner is ready but there are enough voters, both results are
-// zero: the learner becomes a standby, to be promoted when the policy needs another voter.
+// PlanPromote handles an operator's request to promote a learner. It treats the learner as a requested voter, and
+// returns the change that [Plan] would then make. If the learner is ready but can't be added to the voters now, both
+// results are zero: the learner becomes a standby, to be promoted when that is possible.
 //
 // If the promotion is refused, PlanPromote returns an empty change and a reason. The reasons unknown_member,
 // already_removed and not_learner are permanent; after any other, the caller can retry later.
@@ -34,10 +34,8 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 		return refuse(m, diagnose.ReadReplica(v.label(m), name(m)))
 	case !p.inZones(m) && wanted != cluster.Learner: // an announced learner needs the request to take part in a move
 		return refuse(m, v.whyOutside(m))
-	case wanted == cluster.Voter:
-		return refuse(m, diagnose.NotLearnerWanted(v.label(m)))
 	}
-	// The operator's request only makes the learner eligible. Run the usual rules, so that their quorum checks apply.
+	// Run the usual rules, so that their quorum checks apply.
 	c, _ := v.nextChange()
 	if slices.Contains(c.Promote, id) {
 		return c, nil
@@ -45,8 +43,14 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	if v.promotionBlocker(m) != "" {
 		return refuse(m, v.whyNotReady(m))
 	}
-	if why := v.whyLearner(m, Change{}); why.Code == event.CodeWouldLoseQuorum || why.Code == event.CodeReplacesLiving {
+	// Accept the request for an additional voter while another voter is down, as etcd does. The operator may be
+	// replacing that voter, and the learner gets the vote with its removal.
+	why := v.whyLearner(m, Change{})
+	if why.Code == event.CodeWouldLoseQuorum && len(v.voters) < v.target || why.Code == event.CodeReplacesLiving {
 		return refuse(m, why)
+	}
+	if wanted == cluster.Voter {
+		return refuse(m, diagnose.NotLearnerWanted(v.label(m)))
 	}
 	return Change{}, nil
 }

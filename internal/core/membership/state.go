@@ -54,20 +54,21 @@ type MemberState struct {
 // view combines a State and a Policy, and caches values derived from them.
 type view struct {
 	State
-	policy      Policy
-	voters      []MemberState // sorted by ID
-	learners    []MemberState // sorted by ID
-	standbys    []MemberState // learners that can replace any voter, sorted by ID
-	outside     []MemberState // voters outside the voter zones, sorted by ID
-	statedSize  int           // the setting floor or target-voters, or else minSize
-	memberCount int           // result of countLiving
-	target      int           // desired number of voters
-	size        int           // no automatic change leaves fewer voters; see size.go
-	minVoters   int           // no removal leaves fewer voters, unless it is forced
+	policy       Policy
+	voters       []MemberState // sorted by ID
+	learners     []MemberState // sorted by ID
+	standbys     []MemberState // learners that can replace any voter, sorted by ID
+	outside      []MemberState // voters outside the voter zones, sorted by ID
+	statedSize   int           // the setting floor or target-voters, or else minSize
+	memberCount  int           // result of countLiving
+	target       int           // desired number of voters
+	size         int           // no automatic change leaves fewer voters; see size.go
+	minVoters    int           // no removal leaves fewer voters, unless it is forced
+	requestLimit int           // see Policy.requestLimit
 }
 
 func newView(s State, p Policy) view {
-	v := view{State: s, policy: p, statedSize: cmp.Or(p.MinVoters, p.TargetVoters, minSize)}
+	v := view{State: s, policy: p, statedSize: cmp.Or(p.MinVoters, p.TargetVoters, minSize), requestLimit: p.requestLimit()}
 	v.policy.TargetVoters = p.voterLimit()
 	v.policy.StabilityTicks = cmp.Or(p.StabilityTicks, defaultStabilityTicks)
 	for _, m := range s.Members {
@@ -84,7 +85,7 @@ func newView(s State, p Policy) view {
 		v.target = len(v.voters) // only moveVotes may add or drop healthy voters
 	}
 	counted := where(s.Members, p.counts)
-	v.size = size(s.Size, len(v.voters), len(counted), p)
+	v.size = size(s.Size, len(v.voters), counted, p)
 	// The minimum number of voters defaults to v.size, or less if there are too few members. Unresponsive members count
 	// here, so that failures never lower the minimum.
 	v.minVoters = cmp.Or(p.MinVoters, min(v.size, Target(countMembers(counted), p)))
@@ -133,12 +134,6 @@ func (v *view) promotionBlocker(m MemberState) string {
 		return event.CodeAnnouncedLearner
 	}
 	return ""
-}
-
-// votesAtOnce reports whether learner m may be promoted without waiting for Policy.StabilityTicks. With
-// [Policy.AllVote], an operator who adds a voter or promotes a learner expects the member to vote immediately.
-func (v *view) votesAtOnce(m MemberState) bool {
-	return v.policy.AllVote && m.Member.Wanted == cluster.Voter
 }
 
 // keepsQuorum reports whether it is safe to promote newVoters learners, given the existing voters that are kept. The

@@ -24,13 +24,15 @@ func (v *view) promoteMissing() (Change, Why) {
 	})
 }
 
-// promoteLast promotes one more learner if Policy.MinCopies, [Policy.AllVote] or a restore calls for it, even if that
+// promoteLast promotes a requested voter, or any learner if Policy.MinCopies or a restore calls for one, even if that
 // makes the voter count even. This includes going from one voter to two. The quorum then needs both, but the operator
 // expects every write on both disks.
 func (v *view) promoteLast() (Change, Why) {
 	standbys := where(v.standbys, hasData)
-	wanted := (v.policy.AllVote || v.regrowing()) && !v.moving() || v.copiesAfter(Change{}) < v.policy.MinCopies
-	if !wanted || len(standbys) == 0 || len(v.voters) > 1 && !keepsQuorum(v.voters, 1) {
+	if needsAny := v.regrowing() && !v.moving() || v.copiesAfter(Change{}) < v.policy.MinCopies; !needsAny {
+		standbys = where(standbys, v.votesAtOnce)
+	}
+	if len(standbys) == 0 || len(v.voters) > 1 && !keepsQuorum(v.voters, 1) {
 		return Change{}, nil
 	}
 	chosen := countZoneVotes(v.voters).pickPromoted(standbys, 1)
@@ -57,8 +59,11 @@ func (v *view) hasSurplus() bool {
 	if v.hasUselessVoter() {
 		return true
 	}
-	if len(v.voters) <= max(2, v.target) || v.policy.AllVote {
+	if len(v.voters) <= max(2, v.target) {
 		return false
+	}
+	if v.policy.hasRequested(v.Members) {
+		return len(v.voters) > v.requestLimit
 	}
 	requested := slices.ContainsFunc(v.voters, func(m MemberState) bool { return m.Member.Wanted == cluster.Voter })
 	// A learner that could vote is a founder that lost its vote, for example because it is dead.

@@ -62,13 +62,13 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 		return diagnose.WitnessOnStandby(who)
 	case keptLearner && !tooFew && !paired:
 		return diagnose.AnnouncedLearner(who, v.nameOrID(m))
-	case unready != "" && (tooFew || v.regrowing() || paired || len(v.dead()) > len(c.Demote)):
+	case unready != "" && (tooFew || v.votesAtOnce(m) || v.regrowing() || paired || len(v.dead()) > len(c.Demote)):
 		return v.whyNotReady(m)
 	case paired && v.awaitsDeadAfter(m):
 		return diagnose.ReplacesLivingSilent(who, m.Member.Replaces)
-	case paired, tooFew && !c.Empty() && v.target-len(v.voters) > len(c.Promote):
+	case paired, !c.Empty() && (v.votesAtOnce(m) || tooFew && v.target-len(v.voters) > len(c.Promote)):
 		return diagnose.Next(who)
-	case tooFew && c.Empty() && !keepsQuorum(v.voters, v.promotionStep()):
+	case v.votesAtOnce(m), tooFew && c.Empty() && !keepsQuorum(v.voters, v.promotionStep()):
 		return diagnose.WouldLoseQuorum(who, countActive(v.voters), len(v.voters), v.votersToStart())
 	case tooFew && c.Empty():
 		return diagnose.NeedsPair(who)

@@ -55,6 +55,9 @@ func anybody(r *rand.Rand, id cluster.NodeID, zones int) MemberState {
 	} else if r.IntN(6) == 0 {
 		m.Member.Wanted = cluster.Learner
 	}
+	if m.Member.Wanted == 0 && r.IntN(12) == 0 {
+		m.Member.Wanted = cluster.Voter
+	}
 	return m
 }
 
@@ -100,7 +103,7 @@ func anyPolicy(r *rand.Rand) Policy {
 	if r.IntN(4) == 0 {
 		p.MinCopies = min(r.IntN(4), Target(9, p))
 	}
-	p.AllVote = p.TargetVoters == 0 && r.IntN(2) == 0
+	p.AllVote = r.IntN(4) == 0
 	return p
 }
 
@@ -136,7 +139,8 @@ func described(s State, p Policy) string {
 			{m.Active, fmt.Sprint("ticks=", m.ActiveTicks)},
 			{!m.CaughtUp, "behind"}, {true, fmt.Sprint("match=", m.Match)}, {m.Snapshotting, "snapshot"},
 			{m.Member.NodeRole != cluster.DataNode, m.Member.NodeRole.String()}, {m.Unseen, "unseen"}, {m.Stopping, "stopping"},
-			{m.Member.Wanted == cluster.Learner, "announced"}, {m.Member.PeerAddr != "", "addr=" + m.Member.PeerAddr},
+			{m.Member.Wanted == cluster.Learner, "announced"}, {m.Member.Wanted == cluster.Voter, "wanted"},
+			{m.Member.PeerAddr != "", "addr=" + m.Member.PeerAddr},
 			{m.Member.Zone != "", "zone=" + m.Member.Zone}, {m.Member.Replaces != 0, fmt.Sprint("replaces=", uint64(m.Member.Replaces))},
 		} {
 			if x.ok {
@@ -160,8 +164,8 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 		return "a list isn't sorted"
 	case len(after.voters) == 0:
 		return "no voter is left"
-	case len(after.voters)%2 == 0 && len(after.voters) != len(before.voters) && !(asked && len(c.Promote) == 0) && !p.AllVote &&
-		!needsCopy(before) && !dueForRemoval(before, c):
+	case len(after.voters)%2 == 0 && len(after.voters) != len(before.voters) && !(asked && len(c.Promote) == 0) &&
+		!promotesRequested(s, p, c) && !needsCopy(before) && !dueForRemoval(before, c):
 		return "an even number of voters"
 	case fewerCopies(s, p, c):
 		return "writes are stored on fewer disks, and nobody asked for that"
@@ -178,7 +182,7 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 	})):
 		return "leadership goes to nobody that could lead, or not alone"
 	}
-	second := (p.AllVote || needsCopy(before)) && len(before.voters) == 1 && len(after.voters) == 2 // as in etcd
+	second := (promotesRequested(s, p, c) || needsCopy(before)) && len(before.voters) == 1 && len(after.voters) == 2 // as in etcd
 	if bad := losesQuorum(after, c); bad != "" && !second && !(asked && len(before.voters) == 2 && countActive(after.voters) == 2) {
 		return bad
 	}
@@ -229,10 +233,22 @@ func askedFor(s State, p Policy) int {
 		return p.MinVoters
 	case p.TargetVoters > 0:
 		return p.TargetVoters
-	case s.Size > 0 && !p.AllVote:
+	case s.Size > 0 && !p.hasRequested(s.Members):
 		return max(3, s.Size)
 	}
-	return max(3, len(where(s.Members, func(m MemberState) bool { return m.Member.Role == cluster.Voter }))|1)
+	founded := s.Size
+	if p.AllVote {
+		founded = 0
+	}
+	return max(3, founded, len(where(s.Members, func(m MemberState) bool { return m.Member.Role == cluster.Voter }))|1)
+}
+
+// promotesRequested reports whether c promotes a member that the operator has asked to vote, within target-voters.
+func promotesRequested(s State, p Policy, c Change) bool {
+	fits := p.TargetVoters == 0 || len(newView(apply(s, c), p).voters) <= p.TargetVoters
+	return fits && slices.ContainsFunc(s.Members, func(m MemberState) bool {
+		return slices.Contains(c.Promote, m.Member.ID) && (p.AllVote || m.Member.Wanted == cluster.Voter)
+	})
 }
 
 func needsCopy(v view) bool { return len(where(v.voters, hasData)) < v.policy.MinCopies }

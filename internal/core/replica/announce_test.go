@@ -149,6 +149,7 @@ func TestAnnouncedVoter(t *testing.T) {
 	w.done(announce("a1", alias, false, "http://n9:2380"))
 	w.refusedAs("not_there", single("p0", wire.OpVote, alias))
 	n9 := w.join(9)
+	w.until("two vote", func() bool { return w.leader() != nil && w.voters() == 2 })
 	w.refusedAs("not_learner", single("p1", wire.OpVote, alias))
 	if m := w.memberAt(w.leader(), alias); m.ID != n9.self.ID || m.Wanted != cluster.Voter || m.Awaits() {
 		t.Errorf("it came as %+v", m)

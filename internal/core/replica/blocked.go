@@ -113,7 +113,7 @@ func (q *changes) joinEarly(c wire.Change) (_ cluster.Membership, ok bool) {
 		q.earlyJoins = append(q.earlyJoins, c)
 	}
 	all := q.membership.Clone()
-	all.Admit(whole.Steps[0].Member)
+	admit(&all, whole)
 	return all, true
 }
 

@@ -167,6 +167,12 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			// member starting from a snapshot.
 			s.Size = len(q.membership.Voters())
 			c.Steps = q.namesakes.addSteps(s)
+			// Withdraw an approval before adding its node. Otherwise the node would be recorded as a requested voter.
+			for _, a := range q.membership.Announced {
+				if a.IsApproval() && a.Expects(s.Member.PeerAddr) {
+					c.Steps = slices.Insert(c.Steps, 0, wire.Step{Op: wire.OpWithdraw, Member: cluster.Member{ID: a.ID}})
+				}
+			}
 		case wire.OpRemove:
 			var plan membership.Change
 			// Plan now, not when the request was queued. Each of two removals may be safe alone while both together
@@ -187,7 +193,7 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 					Reason: fmt.Sprintf("%d members were added or approved and have not joined, which is the limit: remove some", maxAnnounced)}
 			}
 		case wire.OpVote:
-			c.Steps, refused = q.planner.promotionSteps(s.Member.ID)
+			c, refused = q.planner.promotion(c, s.Member.ID)
 		case wire.OpTransfer:
 			if !q.isStandby(s.Member.ID) {
 				return c, new(q.transfers.reply(s.Member.ID))
@@ -233,18 +239,26 @@ func (q *changes) resolveID(s wire.Step) wire.Step {
 	return s
 }
 
-// promotionSteps returns the steps for an operator's request to promote a learner, or
-// the reason for refusing the request. If there are enough voters, the steps only mark
-// the learner as eligible for a later promotion.
-func (pl *planner) promotionSteps(id cluster.NodeID) ([]wire.Step, *event.Reason) {
+// promotion returns the next change for c, an operator's request to promote a learner, or the reason for refusing the
+// request. If there are enough voters, the change only records the request.
+func (pl *planner) promotion(c wire.Change, id cluster.NodeID) (wire.Change, *event.Reason) {
 	if a, ok := pl.membership.Announcement(id); ok {
-		return nil, membership.NotJoined(id, a)
+		return c, membership.NotJoined(id, a)
 	}
 	plan, refused := membership.PlanPromote(pl.state(), pl.policy(), id)
-	if refused == nil && plan.Empty() {
-		return []wire.Step{{Op: wire.OpWant, Member: cluster.Member{ID: id, Wanted: cluster.Voter}}}, nil
+	record := []wire.Step{{Op: wire.OpWant, Member: cluster.Member{ID: id, Wanted: cluster.Voter}}}
+	switch m, _ := pl.membership.Member(id); {
+	case plan.Empty():
+		c.Steps = record
+	case m.Wanted == 0:
+		// A promotion records the request only for a member that was announced as a learner. For others, record it in
+		// a change of its own first, or the planner could demote the new voter as surplus.
+		c = pl.ownChange(membership.Change{}, c.Why)
+		c.Steps = record
+	default:
+		c.Steps = steps(plan)
 	}
-	return steps(plan), refused
+	return c, refused
 }
 
 // refuseOrDelay returns the response to a request that the leader can't carry out now. The response is a refusal, or

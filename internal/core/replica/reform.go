@@ -158,14 +158,22 @@ func AdmitUnapplied(m *cluster.Membership, log Log, lo, hi uint64) error {
 				continue
 			}
 			_, c, _ := decodeConfChange(e) // a corrupt entry is reported when it is applied
-			for _, s := range c.Steps {
-				if _, known := m.Member(s.Member.ID); s.Op == wire.OpAdd && !known {
-					m.Admit(s.Member)
-				}
-			}
+			admit(m, c)
 		}
 	}
 	return nil
+}
+
+// admit updates m with the steps of c that add a member or withdraw its approval.
+func admit(m *cluster.Membership, c wire.Change) {
+	for _, s := range c.Steps {
+		switch _, known := m.Member(s.Member.ID); {
+		case s.Op == wire.OpWithdraw:
+			m.Withdraw(s.Member.ID)
+		case s.Op == wire.OpAdd && !known:
+			m.Admit(s.Member)
+		}
+	}
 }
 
 // allCommitted is a log whose entries all count as committed.

@@ -188,11 +188,17 @@ var refusalAdvice = []adviceCase{
 			}
 		},
 	}},
-	{"NotLearnerWanted", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4"); w.refused = "promote n4" }, steps{
+	{"NotLearnerWanted", "n1", func(w *world) {
+		w.found("n1")
+		w.run("n1", "policy set target-voters=1")
+		w.announce("n4")
+		w.join("n4")
+		w.refused = "promote n4"
+	}, steps{
 		"muster why": func(w *world) {
 			w.refused = ""
-			w.awaitAdvice("NeedsMember")
-			w.start("n5")
+			w.awaitAdvice("Standby")
+			w.run("n1", "policy set target-voters=3")
 			w.until("n4 votes", func() bool { return w.status("n4").Self.Role == cluster.Voter })
 		},
 	}},

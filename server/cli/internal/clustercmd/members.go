@@ -47,10 +47,7 @@ func MemberRows(st *cluster.Status) []MemberRow {
 		list = append(list, MemberRow{Member: m.Member, Leader: m.ID == st.Leader})
 	}
 	for _, a := range st.Announced {
-		m := cluster.Member{ID: a.ID, PeerAddr: strings.Join(a.Addrs(), ","), Role: cluster.Voter}
-		if a.Learner {
-			m.Role = cluster.Learner
-		}
+		m := cluster.Member{ID: a.ID, PeerAddr: strings.Join(a.Addrs(), ","), Role: a.Role()}
 		list = append(list, MemberRow{Member: m, Announced: true})
 	}
 	return list

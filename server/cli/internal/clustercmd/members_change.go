@@ -20,8 +20,8 @@ With authentication enabled, a new node needs this approval, unless the cluster 
 cluster token, a join token or its own certificate authority.
 ` + "`muster why`" + ` lists the nodes that wait.
 
-The node may be started before or after the command. ` + "`etcdctl member add`" + ` has the same
-effect.`,
+The node may be started before or after the command. The policy decides whether it votes.
+` + "`etcdctl member add`" + ` approves a node too, and also gives it a vote.`,
 		Example: "  muster approve 10.0.0.4:2380 --user root",
 		Args:    cmdline.Args(1, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
@@ -37,13 +37,13 @@ effect.`,
 func Promote(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
 		Use:   "promote ID|NAME",
-		Short: "Promote a learner that was added with `etcdctl member add --learner`",
-		Long: `Promote a learner that was added with ` + "`etcdctl member add --learner`" + `. All other
-learners are promoted automatically.
+		Short: "Give a learner a vote",
+		Long: `Give a learner a vote, even if the number of voters is then even. A member that was added
+with ` + "`etcdctl member add --learner`" + ` needs this command. Other learners are promoted when
+the policy needs them.
 
-The command is refused, with the reason, if the learner is not ready. If the
-cluster has enough voters, the learner remains ready to vote, and is promoted when
-another voter is needed.`,
+The command is refused, with the reason, if the learner is not ready. If the setting
+target-voters allows no more voters, the learner is promoted when another voter is needed.`,
 		Args: cmdline.Args(1, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
 		return s.PrintDone(s.Promote(ctx, args[0]))

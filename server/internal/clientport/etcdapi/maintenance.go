@@ -38,7 +38,7 @@ func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.Sta
 		RaftIndex:        st.Committed,
 		RaftTerm:         st.Term,
 		RaftAppliedIndex: st.Applied,
-		IsLearner:        isLearner(st, st.Self),
+		IsLearner:        isLearner(st.Self),
 		StorageVersion:   storageVersion,
 		DowngradeInfo:    &pb.DowngradeInfo{},
 	}
@@ -114,15 +114,15 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 }
 
 // MoveLeader implements etcd's Maintenance.MoveLeader. As in etcd, only the leader accepts the call, and the response
-// has no header. The target must be eligible to lead, and must be listed to clients as a voter. If it is really a
-// standby, it is promoted first.
+// has no header. The target must be eligible to lead, and must be a voter or have been added as one. If it has no
+// vote yet, it is promoted first.
 func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	st := s.cfg.Node.Status()
 	if st.Leader == 0 || st.Leader != st.Self.ID {
 		return nil, rpctypes.ErrGRPCNotLeader
 	}
 	m, ok := st.Known(cluster.NodeID(r.TargetID))
-	if !ok || isLearner(st, m.Member) {
+	if !ok || !isMeantToVote(st, m.Member) {
 		return nil, rpctypes.ErrGRPCBadLeaderTransferee
 	}
 	ctx, cancel := s.withClientDeadline(ctx)

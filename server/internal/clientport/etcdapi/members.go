@@ -104,9 +104,8 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 	return &pb.MemberUpdateResponse{Header: s.headerWithoutRevision(), Members: s.members()}, nil
 }
 
-// MemberPromote implements etcd's Cluster.MemberPromote. It succeeds once the learner is ready to vote, but the
-// membership policy may keep the learner as a standby until another voter is needed. A standby is listed to clients as
-// a voter, since its promotion needs no further request.
+// MemberPromote implements etcd's Cluster.MemberPromote. It succeeds once the learner is ready to vote. If the setting
+// target-voters allows no more voters, the member stays a learner until another voter is needed, and is listed as one.
 func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
@@ -114,13 +113,8 @@ func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteR
 	if err := s.retryRefused(ctx, promote, learnerNotReady); err != nil {
 		return nil, s.toGRPC(err)
 	}
-	all, promoted := s.members(), s.knownAs(r.ID)
-	for _, m := range all {
-		if m.ID == promoted {
-			m.IsLearner = false // this member may not have applied the change yet
-		}
-	}
-	return &pb.MemberPromoteResponse{Header: s.headerWithoutRevision(), Members: all}, nil
+	_ = s.readIndex(ctx) // this member may not have applied the change yet; after an error, the list is only older
+	return &pb.MemberPromoteResponse{Header: s.headerWithoutRevision(), Members: s.members()}, nil
 }
 
 // retryRefused attempts a membership change, retrying temporary refusals for up to two election timeouts. A leader
@@ -157,7 +151,7 @@ func learnerNotReady(code string) bool {
 func (s *Server) standbyNotReady(code string) bool {
 	st := s.cfg.Node.Status()
 	return code == event.CodeLastVoter && slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool {
-		return m.Role == cluster.Learner && !isLearner(st, m.Member)
+		return m.Role == cluster.Learner && isMeantToVote(st, m.Member)
 	})
 }
 
@@ -192,7 +186,7 @@ func (s *Server) members() []*pb.Member {
 			Name:       m.Name,
 			PeerURLs:   formatURLs(s.peerScheme(m.Member), cmp.Or(m.MovesTo, m.PeerAddr)),
 			ClientURLs: formatURLs("http", m.ClientAddrs()...),
-			IsLearner:  isLearner(st, m.Member),
+			IsLearner:  isLearner(m.Member),
 		})
 	}
 	for _, a := range st.Announced {
@@ -215,14 +209,17 @@ func (s *Server) peerScheme(m cluster.Member) string {
 
 // announcedMember converts a member that was added but has not started yet to etcd's Member type.
 func announcedMember(a cluster.Announced) *pb.Member {
-	return &pb.Member{ID: uint64(a.ID), PeerURLs: a.PeerURLs, IsLearner: a.Learner}
+	return &pb.Member{ID: uint64(a.ID), PeerURLs: a.PeerURLs, IsLearner: a.Role() == cluster.Learner}
 }
 
-// isLearner reports whether to show m to clients as a learner. A member whose role can never vote is shown as a learner
-// even if it was added as a voter, so that tools don't count on its vote. A voting witness is shown as a voter, or
+// isLearner reports whether to show m to clients as a learner. A member without a vote is shown as one even if it
+// was added as a voter, so that tools don't count on its vote or its copy. A voting witness is shown as a voter, or
 // tools would try to promote it, wait for its promotion, or remove it.
-func isLearner(st *cluster.Status, m cluster.Member) bool {
-	return m.Awaits() || !m.NodeRole.MayVote() || outsideVotingRegion(st, m)
+func isLearner(m cluster.Member) bool { return m.Role == cluster.Learner || !m.NodeRole.MayVote() }
+
+// isMeantToVote reports whether m votes, or was added or promoted as a voter and can become one.
+func isMeantToVote(st *cluster.Status, m cluster.Member) bool {
+	return !m.Awaits() && m.NodeRole.MayVote() && !outsideVotingRegion(st, m)
 }
 
 // outsideVotingRegion reports whether m is a learner outside the policy's voter zones. If those zones have no data

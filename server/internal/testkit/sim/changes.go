@@ -69,11 +69,13 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 		w.checkFewerVoters(c, at, before, now)
 	}
 	// An automatic change may turn an odd number of voters into an even number only to satisfy the setting min-copies,
-	// or as the step before the removal of a dead voter.
+	// for a member that was added as a voter, or as the step before the removal of a dead voter.
 	policy := before.Policy.Or(w.plan.policy)
 	forCopies, forRemoval := now > old && policy.MinCopies > 1, now < old && now >= 4 && policy.RemoveAfter != cluster.Never
 	forMove := old == 1 && votersOutside(before) == 1 // the only voter can hand over only to a second one
-	if own && now%2 == 0 && old%2 == 1 && !forCopies && !forRemoval && !forMove {
+	promoted, _ := before.Member(c.Steps[0].Member.ID)
+	forRequest := now == old+1 && promoted.Wanted == cluster.Voter && now <= cmp.Or(policy.TargetVoters, now)
+	if own && now%2 == 0 && old%2 == 1 && !forCopies && !forRequest && !forRemoval && !forMove {
 		w.fail("the change at index %d makes %d voters of %d: an even number", at, now, old)
 	}
 	if floor := w.floorOf(before); now < old && now < floor && (own || c.Why == whyAsked) {

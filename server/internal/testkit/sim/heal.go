@@ -251,11 +251,14 @@ func (w *World) unfinished(l *process) string {
 
 // checkVoterCount returns "" if m has as many voters as the policy requires, and otherwise describes the mismatch. A
 // cluster with two voters may keep both. After an operator has removed a member or transferred leadership to a learner,
-// any number up to the setting target-voters is allowed.
+// any number up to the setting target-voters is allowed. Its default doesn't apply if a member was added as a voter.
 func (w *World) checkVoterCount(m *cluster.Membership) string {
 	voters, want, floor := len(m.Voters()), w.targetOf(m), w.floorOf(m)
-	requested := slices.ContainsFunc(m.Members, func(x cluster.Member) bool { return x.Role == cluster.Voter && x.Wanted == cluster.Voter })
+	requested := slices.ContainsFunc(m.Members, func(x cluster.Member) bool { return x.Wanted == cluster.Voter })
 	policy := m.Policy.Or(w.plan.policy)
+	if requested {
+		policy.TargetVoters = cmp.Or(policy.TargetVoters, len(m.Members))
+	}
 	changed := len(m.Removed) > 0 || m.Size > 0 || requested
 	kept := voters <= max(2, policy.MinCopies+1) || changed && voters <= cmp.Or(policy.TargetVoters, cluster.DefaultTargetVoters)
 	if voters < want || voters > max(want, floor+1-floor%2) && !kept {

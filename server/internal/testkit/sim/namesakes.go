@@ -76,13 +76,14 @@ func (w *World) hasRival(n *node, role cluster.Role) bool {
 // only after that member has been silent for the dead-after period.
 func (p *process) checkAdmission(e *raftpb.Entry) {
 	c, ok := changeIn(e)
-	if !ok || len(c.Steps) == 0 || c.Steps[0].Op != wire.OpAdd {
+	add := slices.IndexFunc(c.Steps, func(s wire.Step) bool { return s.Op == wire.OpAdd })
+	if !ok || add < 0 {
 		return
 	}
 	if leader, term := p.m.Leader(); leader != p.self.NodeID || term != e.GetTerm() {
 		return
 	}
-	w, all, added := p.node.w, p.m.Membership(), c.Steps[0].Member
+	w, all, added := p.node.w, p.m.Membership(), c.Steps[add].Member
 	dead := membership.PolicyOf(all.Policy.Or(w.plan.policy), cluster.Duration(heartbeat)).DeadTicks
 	for _, m := range all.Members {
 		if m.Name != added.Name || m.PeerAddr == added.PeerAddr {

@@ -246,8 +246,8 @@ func (o *operators) set(p *process, edits map[string]string) {
 	o.ask(p, "policy "+strings.Join(words, " "), wire.Change{Policy: edits})
 }
 
-// announce simulates `etcdctl member add`, usually with the address of the next node that
-// will be created.
+// announce simulates `etcdctl member add` or `muster approve`, usually with the address of the next
+// node that will be created.
 func (w *World) announce(f Fault) {
 	p := w.node(f.A).member()
 	if p == nil {
@@ -258,6 +258,9 @@ func (w *World) announce(f Fault) {
 		at = w.node(f.B).host // there may be a member at this address
 	}
 	a := cluster.Announced{ID: cluster.NodeID(f.N), PeerURLs: []string{"http://" + at}, Learner: f.N%3 > 0}
+	if !a.Learner && f.B%4 == 0 {
+		a.At = cluster.Approval
+	}
 	w.ops.ask(p, "announce "+at, wire.Change{Steps: []wire.Step{{Op: wire.OpAnnounce, Member: cluster.Member{ID: a.ID}, Announced: &a}}})
 }
 
