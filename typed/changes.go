@@ -2,6 +2,7 @@ package typed
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -42,10 +43,7 @@ func (r *Replica[S, C, R]) Changes(ctx context.Context, reload func(state *S)) i
 		m, q := r.machine, &changeQueue[R]{added: make(chan struct{}, 1), discarded: true}
 		defer m.addReader(q)()
 		for more := true; more; {
-			if err == nil {
-				err = ctx.Err()
-			}
-			if err != nil {
+			if err = cmp.Or(err, ctx.Err(), r.checkState()); err != nil {
 				yield(Change[C, R]{}, r.explainIfLeaderless(err))
 				return
 			}

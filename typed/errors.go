@@ -46,4 +46,5 @@ var (
 var nodeErrors = []error{
 	muster.ErrUnknownOutcome, muster.ErrNotLeader, muster.ErrOverloaded, muster.ErrDiskFull, muster.ErrNotMember,
 	muster.ErrRefused, muster.ErrStopped, muster.ErrTooLarge, muster.ErrConfig, muster.ErrTooFewCopies, muster.ErrWitness,
+	muster.ErrStateDiffers,
 }

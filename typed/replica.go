@@ -144,6 +144,7 @@ func (r *Replica[S, C, R]) Attach(node *muster.Node) {
 	case r.machine.format.node.CompareAndSwap(nil, node):
 		close(r.attached)
 		go r.machine.sendReports(node)
+		go r.machine.wakeWhileDiffering(node)
 		go r.ageKeys(node)
 		go func() { // catch up now, so that a first Wait works even if the quorum is lost later
 			if ctx := context.Background(); retry(ctx, func() error { return node.Ready(ctx) }) == nil {
@@ -181,8 +182,10 @@ func (r *Replica[S, C, R]) explain(err error) error {
 // Read performs a linearizable read: the state passed to the callback includes every command that any member applied
 // before the call. Without a leader, Read waits until ctx ends, and returns a [*muster.WaitError] that says why. If it
 // returns an error, the callback has not run. The callback must follow the rules of [Replica.ReadStale].
+//
+// A member whose state is known to differ from the majority's returns [muster.ErrStateDiffers].
 func (r *Replica[S, C, R]) Read(ctx context.Context, read func(state *S)) error {
-	if err := r.catchUp(ctx); err != nil {
+	if err := cmp.Or(r.catchUp(ctx), r.checkState()); err != nil {
 		return r.explain(err)
 	}
 	r.ReadStale(read)
@@ -192,7 +195,7 @@ func (r *Replica[S, C, R]) Read(ctx context.Context, read func(state *S)) error 
 // applyCommitted waits until the machine has applied everything that was committed before the call.
 func (r *Replica[S, C, R]) applyCommitted(ctx context.Context) error {
 	node, err := r.waitForNode(ctx)
-	if err != nil {
+	if err = cmp.Or(err, r.checkState()); err != nil {
 		return err
 	}
 	if err := retry(ctx, func() error { _, err := node.ReadIndex(ctx); return err }); err != nil {
@@ -222,7 +225,8 @@ func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
 
 // ReadStale calls read with this member's local state, without contacting other members. The state may be arbitrarily
 // stale, but reflects every command that was successfully submitted to this replica. After a restart, it passes
-// through the past while the log is replayed. On a witness, it is always empty.
+// through the past while the log is replayed. On a witness, it is always empty. ReadStale is the only method that shows
+// a state that is known to differ from the majority's; see [muster.Node.CheckState].
 //
 // No command is applied while the callback runs, so it should be quick, and must not call the replica or its node. It
 // must not modify the state, and must copy any maps, slices and pointed-to values that it wants to keep.

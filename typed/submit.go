@@ -1,6 +1,7 @@
 package typed
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -24,7 +25,8 @@ import (
 // ctx ended or the node stopped too early. Use [Replica.SubmitOnce] to be able to try again then.
 // With any other error the command was not applied and will not be. [muster.ErrRefused] means that
 // the command needs an application version that a member lacks. If ctx ends while there is no cluster,
-// leader or quorum, the error contains a [*muster.WaitError] that says why.
+// leader or quorum, the error contains a [*muster.WaitError] that says why. A member whose state differs from the
+// majority's returns no result, but [muster.ErrStateDiffers], which may also be an unknown outcome.
 func (r *Replica[S, C, R]) Submit(ctx context.Context, command C) (R, error) {
 	return r.submit(ctx, envelope{kind: kindSession}, &command)
 }
@@ -49,7 +51,7 @@ func (r *Replica[S, C, R]) SubmitOnce(ctx context.Context, key string, command C
 
 func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (zero R, err error) {
 	m := r.machine
-	if err := ctx.Err(); err != nil {
+	if err := cmp.Or(ctx.Err(), r.checkState()); err != nil {
 		return zero, err
 	}
 	s, err := r.takeSlot(ctx)
@@ -71,6 +73,9 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 		if reportErr := m.reports.await(ctx, r.Node(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
 			return zero, r.explain(unknownOutcome(ctx, reportErr))
 		}
+	}
+	if differs := r.checkState(); differs != nil {
+		return zero, unknownOutcome(ctx, differs) // the majority may have another result
 	}
 	return result, err
 }
@@ -137,8 +142,12 @@ func notProposed(ctx context.Context, err error) error {
 }
 
 // unknownOutcome returns the error for a command that may have been applied before err occurred. It doesn't wrap err,
-// because callers that match err would conclude that the command was not applied.
+// because callers that match err would conclude that the command was not applied. The exception is
+// muster.ErrStateDiffers, which is documented to accompany an unknown outcome.
 func unknownOutcome(ctx context.Context, err error) error {
+	if errors.Is(err, muster.ErrStateDiffers) {
+		return withContext(ctx, fmt.Errorf("%w: %w", muster.ErrUnknownOutcome, muster.ErrStateDiffers))
+	}
 	return withContext(ctx, fmt.Errorf("%w: %s", muster.ErrUnknownOutcome, withoutReasons(err)))
 }
 

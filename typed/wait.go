@@ -13,8 +13,8 @@ import (
 
 // Wait calls done with this member's state, and again after changes, until done returns true. Several commands may be
 // applied between two calls. The rules of [Replica.ReadStale] apply to done.
-// Errors: [muster.ErrStopped], [muster.ErrWitness], and the error of ctx. While the member has no leader, a
-// [*muster.WaitError] wraps the error of ctx, and says why.
+// Errors: [muster.ErrStopped], [muster.ErrWitness], [muster.ErrStateDiffers], and the error of ctx. While the member
+// has no leader, a [*muster.WaitError] wraps the error of ctx, and says why.
 //
 // The state is never older than what was committed when the node started, so done doesn't see the replay of the log
 // after a restart. For that, Wait blocks until the member has reached a leader once. From then on it needs no quorum,
@@ -47,6 +47,9 @@ type topical[C, R any] interface{ Topics(C, R) []string }
 func (r *Replica[S, C, R]) wait(ctx context.Context, topic string, done func(*S) bool) error {
 	node, err := r.awaitReplay(ctx)
 	for waiters := &r.machine.waiters; err == nil && ctx.Err() == nil; {
+		if err := r.checkState(); err != nil {
+			return err
+		}
 		var s *signal
 		r.ReadStale(func(state *S) {
 			if !done(state) {
