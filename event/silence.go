@@ -9,10 +9,13 @@ import (
 // MemberSilent reports that a member has not responded to the leader for an election timeout, or that its disk hangs.
 // The member may be down, or only unreachable.
 //
-// Only the leader emits the event, once for each silence. A new leader emits it again for the members that are still
-// silent, including its predecessor. A leader that is cut off may emit it for all members before it steps down, so act
-// on it with the context of Node.Lead. [cluster.MemberStatus.Inactive] has the same information as a state. A new leader
-// counts a member's silence from its own election.
+// Only the leader emits the event. About an election timeout after each election, the leader emits either MemberSilent
+// or [MemberBack] for every member, including itself. After that it emits them when a member's state changes, and for
+// each new member. So the last event for an ID is that member's state, whatever earlier leaders have reported.
+//
+// A leader that is cut off may emit MemberSilent for all others before it steps down, so act on the event with the
+// context of Node.Lead. [cluster.MemberStatus.Inactive] has the same information as a state. A new leader counts a
+// member's silence from its own election.
 type MemberSilent struct {
 	ID   cluster.NodeID `json:"id"`
 	Name string         `json:"name"`
@@ -28,13 +31,16 @@ func (e MemberSilent) Text() string {
 	return fmt.Sprintf("%s has been silent for %s", nameOr(e.Name, e.ID), Span(e.For))
 }
 
-// MemberBack reports that a member responds again. A node emits it after its own [MemberSilent] for that member, even
-// if it no longer leads. A member that returns with an empty data directory has a new ID, so [MemberAdded] and
-// [MemberRemoved] are emitted instead.
+// MemberBack reports that a member responds. The leader emits it when a silence ends, and once in each term for a
+// member that may never have been silent; see [MemberSilent]. A former leader emits it too, when it hears from a member
+// that it has reported as silent.
+//
+// A member that returns with an empty data directory has a new ID. Its old ID stays silent until [MemberRemoved].
 type MemberBack struct {
 	ID   cluster.NodeID `json:"id"`
 	Name string         `json:"name"`
-	For  int64          `json:"for_ms"` // how long it was silent
+	Term uint64         `json:"term"`   // the last term in which this node was the leader
+	For  int64          `json:"for_ms"` // how long the member was silent; 0 if this node has not reported a silence
 }
 
 // Kind implements [Event].
@@ -42,5 +48,8 @@ func (MemberBack) Kind() string { return "member_back" }
 
 // Text implements [Event].
 func (e MemberBack) Text() string {
+	if e.For == 0 {
+		return nameOr(e.Name, e.ID) + " responds"
+	}
 	return fmt.Sprintf("%s is back after %s", nameOr(e.Name, e.ID), Span(e.For))
 }

@@ -119,7 +119,7 @@ type Node struct {
 	lag      lag
 	sources  []*source
 	streams  streams
-	silent   map[cluster.NodeID]silence // used only by the event loop
+	silences silences
 	disk     diskMonitor
 	reserve  reserve
 	tracer   tracer
@@ -152,7 +152,7 @@ func newNode(cfg Config) *Node {
 		applies:   newQueue[member.ApplyJob](),
 		events:    newQueue[event.Event](),
 		reading:   map[uint64]*read{},
-		silent:    map[cluster.NodeID]silence{},
+		silences:  silences{reports: map[cluster.NodeID]report{}},
 		lag:       lag{start: time.Now()},
 		loopEnded: make(chan struct{}),
 	}
@@ -303,6 +303,10 @@ func logLevel(e event.Event) slog.Level {
 	switch e := e.(type) {
 	case event.TwoClusters, event.ReformedTwice, event.LogsDiffer, event.DamageFound:
 		return slog.LevelError
+	case event.MemberBack:
+		if e.For == 0 {
+			return slog.LevelDebug
+		}
 	case event.CopiesChanged:
 		if e.Degraded != nil {
 			return slog.LevelWarn

@@ -142,7 +142,10 @@ func (b *runtime) ReadDone(r replica.ReadDone) {
 }
 
 // Emit implements member.Watcher.
-func (b *runtime) Emit(e event.Event) { (*Node)(b).emit(e) }
+func (b *runtime) Emit(e event.Event) {
+	(*Node)(b).emit(e)
+	(*Node)(b).forgetRemoved(e)
+}
 
 // Warn implements member.Watcher.
 func (b *runtime) Warn(text string, err error) { b.log.Warn(text, "err", err) }

@@ -7,46 +7,80 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// silence describes a member for which this node has emitted [event.MemberSilent].
-type silence struct {
-	term  uint64 // the term in which the event was last emitted
-	since time.Time
+// silences holds what this node has reported about the silence of members. Only the event loop uses it.
+type silences struct {
+	reports map[cluster.NodeID]report
+	term    uint64    // the last term in which this node has led
+	began   time.Time // of that term
+}
+
+// report describes the last [event.MemberSilent] or [event.MemberBack] that this node has emitted for a member.
+type report struct {
+	term        uint64
+	silentSince time.Time // zero after MemberBack
+}
+
+// silence returns how long the member has been silent, in milliseconds, or 0 if it responds.
+func (r report) silence() int64 {
+	if r.silentSince.IsZero() {
+		return 0
+	}
+	return time.Since(r.silentSince).Milliseconds()
 }
 
 // reportSilence emits [event.MemberSilent] and [event.MemberBack]. It runs on the event loop, after each tick.
+//
+// A leader can't know what earlier leaders have reported, so it reports every member in each term. It first waits an
+// election timeout. By then it can tell who is silent, and the work of Node.Lead has normally started.
 func (n *Node) reportSilence() {
-	st := &n.live.View().Status
-	leads := st.Leader == st.Self.ID
-	if !leads && len(n.silent) == 0 {
+	s, st := &n.silences, &n.live.View().Status
+	leads := st.Leader != 0 && st.Leader == st.Self.ID
+	if leads && s.term != st.Term {
+		s.term, s.began = st.Term, time.Now()
+	}
+	if leads && time.Since(s.began) < n.live.ElectionTimeout {
 		return
 	}
-	for id := range n.silent {
-		if _, ok := st.Member(id); !ok {
-			delete(n.silent, id)
-		}
-	}
 	for _, m := range st.Members {
-		last, reported := n.silent[m.ID]
-		switch inactive := time.Duration(m.Inactive) * time.Millisecond; {
-		case leads && inactive > n.live.ElectionTimeout && last.term != st.Term:
-			if !reported {
-				last.since = time.Now().Add(-inactive)
+		last := s.reports[m.ID]
+		wasSilent, inactive := !last.silentSince.IsZero(), time.Duration(m.Inactive)*time.Millisecond
+		switch {
+		case leads && inactive > n.live.ElectionTimeout && (!wasSilent || last.term != st.Term):
+			if !wasSilent {
+				last.silentSince = time.Now().Add(-inactive)
 			}
-			n.silent[m.ID] = silence{st.Term, last.since}
-			n.emit(event.MemberSilent{ID: m.ID, Name: m.Name, Term: st.Term, For: time.Since(last.since).Milliseconds()})
-		case reported && (m.Active || !leads && st.Leader != 0 && n.hears(m.ID)):
-			delete(n.silent, m.ID)
-			n.emit(event.MemberBack{ID: m.ID, Name: m.Name, For: time.Since(last.since).Milliseconds()})
+			s.reports[m.ID] = report{st.Term, last.silentSince}
+			n.emit(event.MemberSilent{ID: m.ID, Name: m.Name, Term: st.Term, For: last.silence()})
+		case leads && m.Active && (wasSilent || last.term != st.Term),
+			!leads && wasSilent && st.Leader != 0 && n.hears(m.ID, last.silentSince):
+			s.reports[m.ID] = report{term: s.term}
+			n.emit(event.MemberBack{ID: m.ID, Name: m.Name, Term: s.term, For: last.silence()})
 		}
 	}
 }
 
 // hears reports whether this node is connected to a member, and has heard from it since the member fell silent.
-func (n *Node) hears(id cluster.NodeID) bool {
+func (n *Node) hears(id cluster.NodeID, silentSince time.Time) bool {
 	for _, p := range n.tr.Peers() {
 		if p.ID == id {
-			return p.Connected && p.Heard.After(n.silent[id].since.Add(n.live.ElectionTimeout))
+			return p.Connected && p.Heard.After(silentSince.Add(n.live.ElectionTimeout))
 		}
 	}
 	return false
+}
+
+// forgetRemoved drops the reports about the members that e has removed. If a snapshot has replaced the log entry that
+// removed such a member, forgetRemoved emits the missing [event.MemberRemoved]. It runs on the event loop.
+func (n *Node) forgetRemoved(e event.Event) {
+	switch e := e.(type) {
+	case event.MemberRemoved:
+		delete(n.silences.reports, e.ID)
+	case event.SnapshotInstalled:
+		for _, removed := range n.m.Membership().Removed {
+			if _, ok := n.silences.reports[removed.ID]; ok && removed.Index <= e.Index {
+				delete(n.silences.reports, removed.ID)
+				n.emit(event.MemberRemoved{ID: removed.ID, Name: removed.Name, Index: removed.Index})
+			}
+		}
+	}
 }

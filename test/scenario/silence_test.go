@@ -2,10 +2,13 @@ package scenario_test
 
 import (
 	"fmt"
+	"maps"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -20,7 +23,9 @@ func wantSilences(t *testing.T, m *mustertest.Member, want ...string) {
 		case event.MemberSilent:
 			got = append(got, fmt.Sprint("silent ", e.Name))
 		case event.MemberBack:
-			got = append(got, fmt.Sprint("back ", e.Name))
+			if e.For > 0 {
+				got = append(got, fmt.Sprint("back ", e.Name))
+			}
 		}
 	}
 	if !slices.Equal(got, want) {
@@ -65,5 +70,96 @@ func TestSilenceOutlastsTheLeader(t *testing.T) {
 		c.Start(first)
 		wantSilences(t, third, "silent "+first, "back "+first)
 		wantSilences(t, second, "silent "+first, "back "+first)
+	})
+}
+
+// shunList is the state of a program that follows the events of all nodes, as if it replicated them with commands.
+type shunList struct {
+	mu     sync.Mutex
+	silent map[string]bool
+}
+
+func (l *shunList) onEvent(e event.Event) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch e := e.(type) {
+	case event.MemberSilent:
+		l.silent[e.Name] = true
+	case event.MemberBack:
+		l.silent[e.Name] = false
+	}
+}
+
+// want waits a while, checks that the events have given exactly these states, and forgets them.
+func (l *shunList) want(t *testing.T, after string, silent map[string]bool) {
+	t.Helper()
+	time.Sleep(10 * time.Second)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !maps.Equal(l.silent, silent) {
+		t.Fatalf("after %s, the events say silent: %v, want %v", after, l.silent, silent)
+	}
+	clear(l.silent)
+}
+
+func TestEachElectionReportsEveryMember(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, l := t.Context(), &shunList{silent: map[string]bool{}}
+		c := startCluster(t, mustertest.Options{Config: func(_ string, cfg *muster.Config) { cfg.OnEvent = l.onEvent }})
+		only := func(silent string) map[string]bool {
+			return map[string]bool{"n1": silent == "n1", "n2": silent == "n2", "n3": silent == "n3"}
+		}
+		l.want(t, "the founding", only(""))
+
+		leader := c.Leader(ctx).Name
+		x, other := c.Others(leader)[0], c.Others(leader)[1]
+		c.Crash(x)
+		l.want(t, "a crash", map[string]bool{x: true})
+		c.Crash(leader)
+		c.Start(leader, x)
+		l.want(t, "a restart of the leader with the silent member", only(""))
+
+		c.Crash(x)
+		c.Restart(leader, other)
+		l.want(t, "a restart without the silent member", only(x))
+
+		first := c.Leader(ctx)
+		for _, to := range []*mustertest.Member{c.Member(c.Others(first.Name, x)[0]), first} {
+			if err := first.Transfer(ctx, id(to)); err != nil {
+				t.Fatal(err)
+			}
+			l.want(t, "a transfer", only(x))
+		}
+
+		c.Start(x)
+		l.want(t, "the return", map[string]bool{x: false})
+		c.Join(ctx, "n4")
+		l.want(t, "a join", map[string]bool{"n4": false})
+	})
+}
+
+// The former leader never applies the entry that removes the member.
+func TestRemovalInASnapshotEndsASilence(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := startCluster(t, mustertest.Options{Config: func(_ string, cfg *muster.Config) { cfg.SnapshotLogBytes = 64 << 10 }})
+		first, gone := c.Leader(ctx), id(c.Join(ctx, "n4"))
+		c.Crash("n4")
+		wantSilences(t, first, "silent n4")
+		c.Isolate(first.Name)
+		time.Sleep(5 * time.Second)
+		second := c.Leader(ctx)
+		if err := second.Remove(ctx, gone); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 {
+			proposeMany(t, second, "x", 40, 16<<10)
+			time.Sleep(time.Minute)
+		}
+		c.Heal()
+		c.Until(ctx, "the snapshot is installed", func() bool { return saw(first, "snapshot_installed") })
+		if !saw(first, "member_removed") {
+			t.Error("the removal of n4 is not reported")
+		}
 	})
 }
