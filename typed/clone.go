@@ -15,36 +15,79 @@ import (
 // cloningMachine is a machine whose state has a Clone method.
 type cloningMachine[S, C, R any] struct{ *machine[S, C, R] }
 
-// cloneCheck records whether the state's Clone method has ever returned a faulty copy. If so, Capture encodes the
-// original state instead.
+// cloneCheck records what is known about the state's Clone method.
+//
+// A clone may share memory with the state, which is correct only if Apply never changes that memory. Nothing in the
+// types says so. Therefore such a state is hashed between two commands, and a snapshot of such a clone must decode to
+// the fingerprint that the clone had when it was made.
 type cloneCheck struct {
-	failed bool
-	took   time.Duration // time for the last save within Capture
-	wanted atomic.Bool   // the node has tried to save a capture that had no snapshot
+	shares  bool        // a clone has shared memory with the state
+	failed  bool        // a clone has differed from the state
+	changed atomic.Bool // a snapshot has lacked the fingerprint of its clone
 }
 
 const (
 	// cloneSample is the number of elements that are spot-checked against the original state before a clone is hashed.
 	cloneSample = 5000
-	// quickSave is the longest encoding time that counts as cheap. If Clone is faulty, Capture must encode the state
-	// instead. If that was not cheap last time, Capture skips it until the node needs a snapshot.
-	quickSave = 100 * time.Millisecond
+	// quickFingerprint is the time for a fingerprint below which commands may wait for the whole snapshot.
+	quickFingerprint = 20 * time.Millisecond
 )
 
-// Capture implements statemachine.MemoryCapturer.
+// Capture implements statemachine.MemoryCapturer. Only a true clone that shares nothing is a statemachine.Hasher.
 func (m cloningMachine[S, C, R]) Capture() statemachine.Saver {
+	if m.clones.failed || m.clones.changed.Load() {
+		return m.saveNow()
+	}
 	c := m.capture()
-	if c.err == nil && !m.isTrueClone(c.contents.state) {
-		c.write = m.saveNow()
+	if c.err != nil {
+		return c
+	} else if !m.isTrueClone(c.contents.state) {
+		return m.saveNow()
+	} else if sharing := exact.FindSharing(m.contents.state, c.contents.state); sharing != exact.SharesNothing {
+		return m.saveShared(&c.contents, sharing)
 	}
 	return c
 }
 
-// Summarize implements statemachine.Summarizer by hashing a clone of the state. It only spot-checks the clone, because
-// a wrong hash, unlike a wrong snapshot, loses no data.
+// saveFunc is a statemachine.Saver.
+type saveFunc func(io.Writer) error
+
+func (save saveFunc) Save(w io.Writer) error { return save(w) }
+
+// saveShared returns a function that writes a snapshot of a clone that shares memory with the state. The function
+// fails if Apply has changed that memory in the meantime.
+func (m cloningMachine[S, C, R]) saveShared(clone *contents[S, R], sharing exact.Sharing) saveFunc {
+	began := time.Now()
+	fingerprint := exact.Fingerprint(clone.state)
+	if fingerprint == 0 {
+		return m.saveNow()
+	}
+	// If Apply wrote to a map while it is saved, the process would end. A short pause rules that out.
+	pause := sharing == exact.SharesMaps && time.Since(began) < quickFingerprint
+	return func(w io.Writer) error {
+		if pause {
+			m.mu.RLock()
+			defer m.mu.RUnlock()
+		}
+		err := m.save(w, clone, fingerprint)
+		if errors.Is(err, exact.ErrChanged) || errors.Is(err, statemachine.ErrUnsavable) && exact.Fingerprint(clone.state) != fingerprint {
+			m.clones.changed.Store(true)
+			m.opt.Logger.Error(errSharedClone.Error())
+			return unsavable(errSharedClone)
+		}
+		return err
+	}
+}
+
+// Summarize implements statemachine.Summarizer. It hashes a clone of the state, unless the clone shares memory with the
+// state. It only spot-checks the clone, because a wrong hash, unlike a wrong snapshot, loses no data.
 func (m cloningMachine[S, C, R]) Summarize() func() (statemachine.Summary, error) {
+	if m.clones.shares {
+		return m.machine.Summarize()
+	}
 	c := m.capture()
-	if c.err != nil || exact.Sample(m.contents.state, cloneSample) != exact.Sample(c.contents.state, cloneSample) {
+	m.clones.shares = c.err == nil && exact.FindSharing(m.contents.state, c.contents.state) != exact.SharesNothing
+	if c.err != nil || m.clones.shares || exact.Sample(m.contents.state, cloneSample) != exact.Sample(c.contents.state, cloneSample) {
 		return m.machine.Summarize()
 	} else if m.clones.failed {
 		// Clone is known to be faulty, so return no hash. Hashing the real state instead would cause a false mismatch:
@@ -54,7 +97,11 @@ func (m cloningMachine[S, C, R]) Summarize() func() (statemachine.Summary, error
 	return func() (statemachine.Summary, error) { return m.summarize(&c.contents, unlimited) }
 }
 
-var errFaultyClone = errors.New("the result of Clone differs from the state")
+var (
+	errFaultyClone = errors.New("the result of Clone differs from the state")
+	errSharedClone = errors.New("the result of Clone shares memory that Apply changes, so its snapshot was discarded, " +
+		"and this member now pauses for each snapshot; Clone must also copy the records behind pointers, slices and maps")
+)
 
 func (m cloningMachine[S, C, R]) capture() *captured[S, C, R] {
 	if m.isPaused() {
@@ -83,36 +130,20 @@ func (m cloningMachine[S, C, R]) cloneState() (_ *S, err error) {
 // from it. The snapshot is later verified only against the clone, so only this check can find a field that Clone
 // forgets. The check blocks commands, but skips the memory that the clone shares with the state.
 func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
-	if m.clones.failed {
-		return false
-	}
-	_, err := exact.Rules{Level: exact.Equivalent}.Compare(m.contents.state, clone)
+	err := exact.Rules{Level: exact.Equivalent}.Compare(m.contents.state, clone)
 	if m.clones.failed = err != nil; err != nil {
 		m.opt.Logger.Error("the result of Clone differs from the state, so this member pauses for each snapshot", "error", err)
 	}
 	return err == nil
 }
 
-// saveNow is Capture's fallback when the state's Clone method is faulty. It encodes the state into a buffer and returns
-// a function that writes the buffer.
-//
-// The buffer may go unused: if a wrapper hides the machine's Summarize method, the node also calls Capture just to hash
-// the state. So saveNow skips the encoding if it was slow last time. If the returned function is called after all, it
-// fails and forces the next saveNow to encode.
-func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
-	check := &m.clones
-	if check.took > quickSave && !check.wanted.Load() {
-		return func(io.Writer) error {
-			check.wanted.Store(true)
-			return unsavable(fmt.Errorf("%w; the next attempt does without Clone", errFaultyClone))
-		}
-	}
+// saveNow is Capture's fallback if it can't rely on a clone. It encodes the state into a buffer, and returns a function
+// that writes the buffer.
+func (m cloningMachine[S, C, R]) saveNow() saveFunc {
 	var saved bytes.Buffer
-	began := time.Now()
 	err := m.Save(&saved)
-	check.took = time.Since(began)
 	return func(w io.Writer) error {
-		if check.wanted.Store(false); err != nil {
+		if err != nil {
 			return err
 		}
 		return writeAll(w, saved.Bytes())
@@ -123,19 +154,15 @@ func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
 type captured[S, C, R any] struct {
 	program  *program[S, C, R]
 	contents contents[S, R]
-	write    func(io.Writer) error // if not nil, it writes the snapshot
-	err      error                 // why there is no copy
+	err      error // why there is no copy
 }
 
 // Save implements statemachine.Saver.
 func (c *captured[S, C, R]) Save(w io.Writer) error {
-	switch {
-	case c.err != nil:
+	if c.err != nil {
 		return c.err
-	case c.write != nil:
-		return c.write(w)
 	}
-	return c.program.save(w, &c.contents)
+	return c.program.save(w, &c.contents, 0)
 }
 
 // Hash implements statemachine.Hasher.

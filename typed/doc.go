@@ -42,12 +42,16 @@
 //
 //	typed:"keep"     store it, although it is unexported or tagged `json:"-"`
 //	typed:"derived"  don't store it; the state's Rebuild method builds it, in the empty state and after each load
-//	typed:"-"        don't store it; it may be lost, as a cache may. `json:"-"` alone does that with a warning.
+//	typed:"-"        don't store it; it may be lost, as a cache may
+//	typed:"json"     for a type of another module: store what its JSON has, and let the rest be lost
+//
+// [Start] refuses a field that has only `json:"-"`, because it could be a secret or a cache. If that field is in a
+// type of another package, "keep" or "json" on an enclosing field decides for it. So does a wrapper: a struct with one
+// field, which encodes itself.
 //
 // A snapshot replaces the log only if it decodes to an equal state. Otherwise the member keeps its log, and Node.Why
-// names the field. Unexported fields are compared too. A tree, a list, a heap, a ring buffer or an index may come back
-// in another shape, if it holds the same items and encodes to the same bytes. One of these methods, on the type of the
-// field or on one that holds it, replaces that comparison:
+// names the field. Unexported fields are compared too. A container, such as a tree, a list or a ring buffer, may come
+// back in another shape. So it needs one of these methods, on its own type or on one that holds it:
 //
 //	func (x *T) Equal(*T) bool
 //	func (x *T) Hash() (uint64, error)
@@ -64,9 +68,10 @@
 //	func (s *State) Topics(Command, Result) []string // see Replica.WaitFor
 //	func (c Command) MinVersion() int
 //
-// Clone returns a copy that later commands don't change. With it, snapshots are written and hashes
-// computed while further commands are applied, after a pause to compare the copy with the state. Without it,
-// a member pauses for the whole snapshot.
+// Clone returns a copy that later commands don't change. With it, snapshots are written while further commands are
+// applied, after a pause to check the copy. Without it, a member pauses for the whole snapshot. The copy may share
+// records that the apply function replaces instead of changing them. If a shared record changes, the snapshot is
+// discarded. Only a copy that shares nothing is hashed in the background.
 //
 // Hash replaces the hash by which the members compare their states; see [statemachine.Hasher].
 // The default calls the Hash methods of inner types, and leaves out a container that has none.
@@ -83,7 +88,7 @@
 // empty; tag it omitzero. A member stops, and continues after an upgrade, if a command or a snapshot needs a later
 // version, or if a later version has accepted a command that this member doesn't understand.
 //
-// A member refuses a snapshot with data that its types have no place for, and the error names the field. See
-// [Migrate] to convert a state, and [Dropped] to discard a field. Never remove or rename a field of a command,
-// because the log is applied again after a restart.
+// A member refuses a snapshot with data that its types have no place for, also inside a container, and the error names
+// the field. See [Migrate] to convert a state, and [Dropped] to discard a field. Never remove or rename a field of a
+// command, because the log is applied again after a restart.
 package typed

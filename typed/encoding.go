@@ -98,7 +98,7 @@ func encodeWithoutLoss[T any](c coder, v *T) ([]byte, error) {
 	}
 	decoded := new(T)
 	if err = c.decode(data, decoded, exact.TrustMethods); err == nil {
-		_, err = exact.Rules{Level: exact.NoLoss}.Compare(v, decoded)
+		err = exact.Rules{Level: exact.NoLoss}.Compare(v, decoded)
 	}
 	return data, err
 }

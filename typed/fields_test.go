@@ -2,13 +2,10 @@ package typed
 
 import (
 	"bytes"
-	"container/list"
 	"errors"
 	"io"
-	"log/slog"
 	"net/url"
 	"reflect"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,19 +17,6 @@ import (
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
-
-func TestListThatGobOmitsPreventsTheSnapshot(t *testing.T) {
-	type backlog struct {
-		Count   int
-		pending *list.List
-	}
-	s := backlog{1, list.New()}
-	s.pending.PushBack("job")
-	for _, format := range []int{format1, format2} {
-		m := captureOf(t, &s, format, Options{Codec: gobCodec{}})
-		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "pending")
-	}
-}
 
 type (
 	binaryField struct{ text string }
@@ -116,7 +100,7 @@ type directory struct {
 	Names    []string
 	Position map[string]int `typed:"derived"`
 	Cache    string         `typed:"-"`
-	Token    string         `json:"-"`
+	Token    string         `json:"-" typed:"-"`
 	Password string         `json:"-" typed:"keep"`
 }
 
@@ -132,12 +116,8 @@ func (d *directory) Rebuild() error {
 }
 
 func TestTagsDecideWhatIsStored(t *testing.T) {
-	var log strings.Builder
 	s := directory{Names: []string{"a", "b"}, Cache: "cache", Token: "token", Password: "password"}
-	m := holding(t, &s, format2, Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	if strings.Count(log.String(), "WARN") != 1 || !strings.Contains(log.String(), "directory.Token") {
-		t.Errorf("want one warning, about Token:\n%s", &log)
-	}
+	m := holding(t, &s, format2, Options{})
 	got, err := loadAs[directory](t, saved(t, m), Options{})
 	want := directory{Names: s.Names, Position: map[string]int{"a": 0, "b": 1}, Password: "password"}
 	if err != nil || !reflect.DeepEqual(*got, want) || stateHash(t, *got) != stateHash(t, s) {

@@ -2,10 +2,7 @@ package typed
 
 import (
 	"math"
-	"slices"
 	"time"
-
-	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 // A command with an idempotency key makes all keys expire that are older than the command's window. Members may have
@@ -63,41 +60,4 @@ func (e *envelope) ownWindow() time.Duration {
 		return min(time.Duration(seconds)*time.Second, e.window)
 	}
 	return e.window
-}
-
-// insertInto adds the windows to the output of reports.save, for a snapshot at the sequence number seq.
-//
-// muster 0.6.0 refuses a snapshot with an additional field. So each window is stored as a failure of the last command
-// whose outcome needs no report, which reports never looks up.
-func (ws keyWindows) insertInto(unreported []byte, seq uint64) []byte {
-	if len(unreported) == 0 {
-		unreported = []byte{0}
-	}
-	reported, failures := splitUnreported(unreported, seq)
-	b := slices.Clone(unreported[:len(unreported)-len(failures.Buffered())])
-	for _, w := range ws {
-		b = appendUvarints(b, reported, uint64(w.window), w.seq)
-	}
-	return append(b, failures.Buffered()...)
-}
-
-// extractWindows returns the windows that insertInto has added.
-func extractWindows(unreported []byte, seq uint64) (ws keyWindows) {
-	reported, failures := splitUnreported(unreported, seq)
-	for _, f := range readFailures(&failures) {
-		if f.seq == reported {
-			ws = append(ws, keyWindow{time.Duration(f.cause), f.state})
-		}
-	}
-	return ws
-}
-
-// splitUnreported parses the output of reports.save, for a snapshot at the sequence number seq. It returns the sequence
-// number up to which no outcome needs a report, and the encoded failures.
-func splitUnreported(unreported []byte, seq uint64) (reported uint64, failures exact.Input) {
-	in := exact.NewInput(unreported, nil)
-	for range in.Length() {
-		seq = min(seq, in.Uvarint()-1)
-	}
-	return seq, in
 }

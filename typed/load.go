@@ -39,6 +39,8 @@ type encodedState struct {
 	stream    io.Reader // from package exact; nil if the state's coder has written data
 	data      []byte
 	inventory *exact.Inventory // only in format 2
+
+	itemFields []string // see exact.ItemFields
 }
 
 // read decodes a snapshot's metadata and duplicate-detection tables into c, and returns the application's state
@@ -68,7 +70,8 @@ func (c *contents[S, R]) read(from io.Reader, maxResultBytes int) (s encodedStat
 		valid = valid && len(s.data) == size
 	} else {
 		c.unreported = bytes.Clone(head.Bytes())
-		c.keys.windows = extractWindows(c.unreported, c.seq)
+		x := readExtension(c.unreported, c.seq)
+		c.keys.windows, s.itemFields = x.windows, x.itemFields
 		switch head.Uvarint() {
 		case stateExact:
 			s.stream = unread.R
@@ -89,14 +92,20 @@ func (c *contents[S, R]) read(from io.Reader, maxResultBytes int) (s encodedStat
 	return s, err
 }
 
-func (s encodedState) decode(c coder, state any) error {
+// decode decodes s into state. It returns an error if the type of state has no place for a part of the data.
+func (s encodedState) decode(c coder, state any) (err error) {
 	if s.stream != nil {
-		return exact.Decode(s.stream, state, exact.Strict)
+		err = exact.Decode(s.stream, state, exact.Strict)
+	} else if err = c.decode(s.data, state, exact.Strict); err == nil && c.codec != nil {
+		err = exact.CheckLoss(s.data, state, c.codec.Marshal, c.codec.Unmarshal)
 	}
-	if err := c.decode(s.data, state, exact.Strict); err != nil || s.inventory == nil {
+	if err == nil && s.inventory != nil {
+		err = s.inventory.Check(state)
+	}
+	if err != nil {
 		return err
 	}
-	return s.inventory.Check(state)
+	return exact.CheckItemFields(s.itemFields, state)
 }
 
 // decodeState decodes the application's state from a snapshot.

@@ -210,7 +210,7 @@ func (m *machine[S, C, R]) Save(w io.Writer) error {
 	}
 	c := m.contents
 	c.unreported = m.reports.save()
-	return m.save(w, &c)
+	return m.save(w, &c, 0)
 }
 
 // Load implements statemachine.Memory. After an error the machine is unchanged.

@@ -2,11 +2,13 @@ package typed
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/gob"
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"strings"
@@ -46,6 +48,7 @@ func (c *counts) apply(command count, info Info) (int, error) {
 
 func newReplica[S, C, R any](t testing.TB, apply func(*S, C, Info) (R, error), opt Options) *Replica[S, C, R] {
 	t.Helper()
+	opt.Logger = cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
 	r, err := New(apply, &opt)
 	if err != nil {
 		t.Fatal(err)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -61,7 +60,8 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 	if p.states.Derived != "" && !exact.Implements[interface{ Rebuild() }](state) && !exact.Implements[interface{ Rebuild() error }](state) {
 		return nil, fmt.Errorf("%s is derived, so %v needs the method Rebuild() error, which builds it", p.states.Derived, state)
 	}
-	return p, errors.Join(errs[0], errs[1], errs[2], opt.Migration.check(state, opt.AppVersion, opt.Codec),
+	return p, errors.Join(cmp.Or(errs[0], p.states.Container), errs[1], errs[2],
+		p.states.Excluded, p.commands.Excluded, p.results.Excluded, opt.Migration.check(state, opt.AppVersion, opt.Codec),
 		checkMethod(state, "Clone", p.clone != nil, fmt.Sprintf("Clone() *%v", state)),
 		checkMethod(state, "Hash", p.hashes, "Hash() (uint64, error)"),
 		checkMethod(command, "MinVersion", exact.Implements[versioned](command), "MinVersion() int"))
@@ -69,7 +69,7 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 
 // Check implements statemachine.Checker.
 func (p *program[S, C, R]) Check() (warnings []string, err error) {
-	return slices.Concat(p.states.Ignored, p.commands.Ignored, p.results.Ignored, p.states.Unhashed), nil
+	return p.states.Unhashed, nil
 }
 
 // checkMethod returns an error if t has the named method but with the wrong signature. Such a method would be silently

@@ -17,7 +17,7 @@ import (
 // A snapshot has one of two formats. Numbers with a stated size are big-endian, and the others are uvarints:
 //
 //	format 1: snapshotMagic, format, head, the state from its coder
-//	format 2: snapshotMagic, format, length up to the state, head, unreported (see keyWindows.insertInto), and one of
+//	format 2: snapshotMagic, format, length up to the state, head, unreported (see extension), and one of
 //	          stateExact, the state from package exact
 //	          stateCoded, inventory (values, count, paths), the state from its coder
 //
@@ -33,21 +33,10 @@ const (
 )
 
 // save writes c as a snapshot. Because the snapshot will replace the log, save verifies that it decodes back to the
-// same state.
-func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R]) error {
+// same state. If fingerprint is not 0, the decoded state must also have that [exact.Fingerprint].
+func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R], fingerprint uint64) error {
 	out := bufio.NewWriter(w) // keeps the first error for Flush
-	shared, err := exact.FindShared(c.state)
-	rules := exact.Rules{Level: exact.Equivalent, Shared: shared}
-	if p.states.exact {
-		rules.Level = exact.Same
-	}
-	switch {
-	case err != nil:
-	case p.format.isRequired():
-		err = p.saveFormat2(out, c, rules)
-	default:
-		err = p.saveFormat1(out, c, rules)
-	}
+	err := p.saveInFormat(out, c, fingerprint)
 	if writeErr := out.Flush(); writeErr != nil {
 		return writeErr
 	}
@@ -56,6 +45,20 @@ func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R]) error {
 		return nil
 	}
 	return unsavable(fmt.Errorf("the snapshot of %v would not load as the same state: %w", reflect.TypeFor[S](), err))
+}
+
+func (p *program[S, C, R]) saveInFormat(out io.Writer, c *contents[S, R], fingerprint uint64) (err error) {
+	defer exact.Recover(&err) // Apply may change a faulty clone while it is read
+	rules := exact.Rules{Level: exact.Equivalent, Fingerprint: fingerprint}
+	if p.states.exact {
+		rules.Level = exact.Same
+	}
+	if rules.Shared, err = exact.FindShared(c.state); err != nil {
+		return err
+	} else if p.format.isRequired() {
+		return p.saveFormat2(out, c, rules)
+	}
+	return p.saveFormat1(out, c, rules)
 }
 
 func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], rules exact.Rules) error {
@@ -80,28 +83,48 @@ func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], rules e
 func (p *program[S, C, R]) saveFormat2(out io.Writer, c *contents[S, R], rules exact.Rules) error {
 	unchanged := func(stored []byte) []byte { return stored }
 	// begin writes everything before the state. The keys can take hundreds of megabytes, so they are not buffered.
-	begin := func(afterKeys []byte) error {
+	begin := func(itemFields []string, last []byte) error {
 		beforeKeys := p.appendHead(nil, c, unchanged)
+		afterKeys := append(appendBytes(nil, extension{c.keys.windows, itemFields}.insertInto(c.unreported, c.seq)), last...)
 		size, _ := c.keys.write(io.Discard, unchanged)
 		size += len(beforeKeys) + len(afterKeys)
 		err := writeAll(out, appendUvarints([]byte(snapshotMagic), format2, uint64(size)), beforeKeys)
 		_, keysErr := c.keys.write(out, unchanged)
 		return cmp.Or(err, keysErr, writeAll(out, afterKeys))
 	}
-	head := appendBytes(nil, c.keys.windows.insertInto(c.unreported, c.seq))
-	if p.states.exact {
-		return cmp.Or(begin(append(head, stateExact)), p.streamState(out, c.state, rules))
+	if p.states.exact && !p.states.HasItems {
+		if err := begin(nil, []byte{stateExact}); err != nil {
+			return err
+		}
+		_, err := p.streamState(out, c.state, rules)
+		return err
 	}
-	state, decoded, err := p.encodeState(c.state, rules)
+	// What precedes the state describes its decoded copy, so the state is encoded into memory first.
+	state, decoded, last, err := p.describeState(c.state, rules)
 	if err != nil {
 		return err
 	}
+	itemFields, err := exact.ItemFields(decoded)
+	return cmp.Or(err, begin(itemFields, last), writeAll(out, state))
+}
+
+// describeState encodes and verifies the state for format 2. head is the part of the snapshot that says how the state
+// is encoded.
+func (p *program[S, C, R]) describeState(state *S, rules exact.Rules) (data []byte, decoded *S, head []byte, err error) {
+	if p.states.exact {
+		var b bytes.Buffer
+		decoded, err = p.streamState(&b, state, rules)
+		return b.Bytes(), decoded, []byte{stateExact}, err
+	}
+	if data, decoded, err = p.encodeState(state, rules); err != nil {
+		return nil, nil, nil, err
+	}
 	inventory, err := exact.TakeInventory(decoded)
-	head = appendUvarints(head, stateCoded, uint64(inventory.Values), uint64(len(inventory.Fields)))
+	head = appendUvarints(nil, stateCoded, uint64(inventory.Values), uint64(len(inventory.Fields)))
 	for _, path := range inventory.Fields {
 		head = appendBytes(head, path)
 	}
-	return cmp.Or(err, begin(head), writeAll(out, state))
+	return data, decoded, head, err
 }
 
 func writeAll(w io.Writer, parts ...[]byte) error {
@@ -149,23 +172,24 @@ func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) (data []byte
 
 // streamState writes the state with package exact, and verifies the result. It decodes while it writes, so
 // the encoded state is never in memory.
-func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rules) error {
+func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rules) (decoded *S, err error) {
 	r, w := io.Pipe()
-	decoded, done := newState[S](), make(chan error)
+	defer w.Close() // ends the decoder after a panic
+	decoded, done := newState[S](), make(chan error, 1)
 	go func() {
 		err := exact.Decode(r, decoded, exact.Strict)
 		r.CloseWithError(io.ErrClosedPipe)
 		done <- err
 	}()
-	err := exact.Encode(io.MultiWriter(out, w), state, rules.Shared)
+	err = exact.Encode(io.MultiWriter(out, w), state, rules.Shared)
 	w.CloseWithError(err)
 	if decodeErr := <-done; err == nil || errors.Is(err, io.ErrClosedPipe) {
 		err = cmp.Or(decodeErr, err)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return p.compareStates(state, decoded, rules)
+	return decoded, p.compareStates(state, decoded, rules)
 }
 
 // compareStates checks that a decoded state equals the original, after rebuilding its derived fields as Load would.
@@ -173,22 +197,5 @@ func (p *program[S, C, R]) compareStates(state, decoded *S, rules exact.Rules) e
 	if err := p.states.rebuild(decoded); err != nil {
 		return err
 	}
-	byItems, err := rules.Compare(state, decoded)
-	if err != nil || !byItems {
-		return err
-	}
-	// The hash of a type with only one field depends on the order of its items. A member that loaded them in another
-	// order would be reported as diverged.
-	for _, budget := range []int{pauseBudget, unlimited} {
-		before, _, partial, _ := exact.Hash(state, budget)
-		if after, _, _, _ := exact.Hash(decoded, budget); after != before && !p.hashes {
-			return errors.New("the copy has the same items, but another hash; encode them in their order, or add a Hash method")
-		} else if !partial {
-			break
-		}
-	}
-	if _, ownMethods := p.states.codec.(binaryCodec); p.states.codec != nil && !ownMethods {
-		return exact.SameEncoding(p.states.encode, state, decoded) // Compare knows only the methods of types
-	}
-	return nil
+	return rules.Compare(state, decoded)
 }

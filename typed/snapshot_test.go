@@ -2,7 +2,6 @@ package typed
 
 import (
 	"bytes"
-	"container/list"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/statemachine"
@@ -100,44 +98,39 @@ func TestHashesNoticeWhatJSONHides(t *testing.T) {
 // queue encodes itself, but leaves out the field forgotten.
 type queue struct {
 	mu        sync.Mutex
-	items     list.List
+	items     []byte
 	forgotten int
-	cache     []int `json:"-"`
+	cache     []int `typed:"-"`
 }
 
-func (q *queue) MarshalBinary() (data []byte, _ error) {
+func (q *queue) MarshalBinary() ([]byte, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for e := q.items.Front(); e != nil; e = e.Next() {
-		data = append(data, e.Value.(byte))
-	}
-	return data, nil
+	return bytes.Clone(q.items), nil
 }
 
 // UnmarshalBinary loses items that are 0.
 func (q *queue) UnmarshalBinary(data []byte) error {
-	for _, item := range bytes.ReplaceAll(data, []byte{0}, nil) {
-		q.items.PushBack(item)
-	}
+	q.items = bytes.ReplaceAll(data, []byte{0}, nil)
 	return nil
 }
 
 type equalQueue struct{ queue }
 
-func (q *equalQueue) Equal(other *equalQueue) bool { return q.items.Len() == other.items.Len() }
+func (q *equalQueue) Equal(other *equalQueue) bool { return len(q.items) == len(other.items) }
 
 func TestOwnEncodingIsVerified(t *testing.T) {
 	for _, format := range []int{format1, format2} {
 		q := &equalQueue{queue{cache: []int{1}}}
 		m := captureOf(t, &q.queue, format, Options{})
-		q.items.PushBack(byte(1))
+		q.items = []byte{1}
 		saved(t, m)
 		q.forgotten = 1
 		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "forgotten: ")
 		saved(t, captureOf(t, q, format, Options{}))
 		q.forgotten = 0
-		q.items.PushBack(byte(0))
-		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "another hash")
+		q.items = []byte{1, 0}
+		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "items: ")
 
 		wantError(t, captureOf(t, new(opaque), format, Options{}).Save(io.Discard), statemachine.ErrUnsavable, "unsupported")
 		zero := captureOf(t, &struct{ P *int }{new(0)}, format, Options{Codec: gobCodec{}})
@@ -175,10 +168,7 @@ func TestFaultyCloneOrHashLosesNothingAndStopsNobody(t *testing.T) {
 	wantError(t, err, statemachine.ErrUnsavable, "panic")
 	wantError(t, m.Capture().Save(io.Discard), statemachine.ErrUnsavable, "panic")
 	state.Divisor = 1
-	for _, took := range []time.Duration{0, time.Minute} {
-		if m.clones.took = took; took > 0 {
-			wantError(t, m.Capture().Save(io.Discard), statemachine.ErrUnsavable, "the next attempt")
-		}
+	for range 2 { // before and after the fault is known
 		if got, err := loadAs[careless](t, saved(t, m.Capture()), Options{}); err != nil || !reflect.DeepEqual(got, state) {
 			t.Errorf("got %v, %v", got.New, err)
 		}

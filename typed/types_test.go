@@ -86,7 +86,7 @@ func TestTypesThatWouldLoseDataAreRefused(t *testing.T) {
 		Times   map[netip.Addr]time.Time
 		Numbers map[uint8]*big.Int
 		Raw     json.RawMessage
-		Cache   any `json:"-"`
+		Cache   any `json:"-" typed:"-"`
 		Binary  opaque
 		Keys    map[inner]big.Int
 		Stamped stamped

@@ -6,9 +6,12 @@ import (
 	"container/list"
 	"encoding/json"
 	"fmt"
+	"hash/fnv"
 	"io"
 	"maps"
+	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,8 +29,6 @@ import (
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
 )
-
-// The programs in this file have no tags, and no Hash or Equal methods.
 
 // change adds or removes an entry.
 type change struct {
@@ -80,6 +81,12 @@ func (j *jsonTree) UnmarshalJSON(data []byte) error {
 	return err
 }
 
+func (j *jsonTree) Hash() uint64 {
+	h := fnv.New64a()
+	cmp.Or(j.tree, newEntryTree()).Ascend(func(e entry) bool { fmt.Fprintln(h, e); return true })
+	return h.Sum64()
+}
+
 // clonedTree shares its nodes with its clones.
 type clonedTree struct{ jsonTree }
 
@@ -97,7 +104,7 @@ type registry struct {
 	byTime  *tidwall.BTreeG[*entry]
 	owners  tidwall.Map[int, string]
 	ids     tidwall.Set[int]
-	Count   map[string]int `json:"-"`
+	Count   map[string]int `typed:"-"`
 }
 
 func (r *registry) Apply(c change, _ typed.Info) (int, error) {
@@ -123,6 +130,8 @@ func (r *registry) Apply(c change, _ typed.Info) (int, error) {
 	}
 	return r.byTime.Len(), nil
 }
+
+func (r *registry) Equal(other *registry) bool { return reflect.DeepEqual(r.Entries, other.Entries) }
 
 func (r *registry) MarshalBinary() ([]byte, error) { return gobCodec{}.Marshal(r.Entries) }
 
@@ -186,6 +195,12 @@ func (w *words) MarshalText() (text []byte, _ error) {
 		text = fmt.Appendln(text, e.Value)
 	}
 	return text, nil
+}
+
+func (w *words) Equal(other *words) bool {
+	a, _ := w.MarshalText()
+	b, _ := other.MarshalText()
+	return bytes.Equal(a, b)
 }
 
 func (w *words) UnmarshalText(text []byte) error {
@@ -256,8 +271,43 @@ func testProgram[S any](t *testing.T, apply func(*S, change, typed.Info) (int, e
 	})
 }
 
-func TestTreeWithJSONNeedsNoProof(t *testing.T)    { testProgram(t, (*jsonTree).Apply) }
-func TestClonedTreeNeedsNoProof(t *testing.T)      { testProgram(t, (*clonedTree).Apply) }
-func TestCloneMayOmitIndexes(t *testing.T)         { testProgram(t, (*partlyCloned).Apply) }
-func TestRebuiltIndexesNeedNoProof(t *testing.T)   { testProgram(t, (*registry).Apply) }
-func TestNestedContainersNeedNoProof(t *testing.T) { testProgram(t, (*nested).Apply) }
+func TestTreeWithJSON(t *testing.T)        { testProgram(t, (*jsonTree).Apply) }
+func TestClonedTree(t *testing.T)          { testProgram(t, (*clonedTree).Apply) }
+func TestCloneMayOmitIndexes(t *testing.T) { testProgram(t, (*partlyCloned).Apply) }
+func TestRebuiltIndexes(t *testing.T)      { testProgram(t, (*registry).Apply) }
+func TestNestedContainers(t *testing.T)    { testProgram(t, (*nested).Apply) }
+
+// renamedTree is a later version of jsonTree, whose items have Holder in place of Owner.
+type renamedTree struct{ tree *btree.BTreeG[renamedEntry] }
+
+type renamedEntry struct {
+	ID     int
+	Holder string
+	At     time.Time
+}
+
+func (r *renamedTree) all() []renamedEntry {
+	return slices.Collect(func(yield func(renamedEntry) bool) { r.tree.Ascend(yield) })
+}
+
+func (r *renamedTree) Equal(other *renamedTree) bool { return slices.Equal(r.all(), other.all()) }
+func (r *renamedTree) MarshalJSON() ([]byte, error)  { return json.Marshal(r.all()) }
+
+func (r *renamedTree) UnmarshalJSON(data []byte) error {
+	var all []renamedEntry
+	err := json.Unmarshal(data, &all)
+	r.tree = btree.NewG(2, func(a, b renamedEntry) bool { return a.ID < b.ID })
+	for _, e := range all {
+		r.tree.ReplaceOrInsert(e)
+	}
+	return err
+}
+
+func TestRenamedFieldInATreeIsRefused(t *testing.T) {
+	old, dir := newMember[jsonTree](t, nil), t.TempDir()
+	old.apply(func(j *jsonTree) { _, _ = j.Apply(change{ID: 1}, typed.Info{}) })
+	check(t, old.Checkpoint(dir))
+	if err := newMember[renamedTree](t, nil).Restore(dir, 1); err == nil || !strings.Contains(err.Error(), "Owner: the data has this field") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -103,7 +103,6 @@ func (w *withHash[C]) Hash() (uint64, error) {
 
 // holders has a slice of containers for each kind of proof.
 type holders[C any] struct {
-	None  []*encoded[C]
 	Equal []*withEqual[C]
 	Hash  []*withHash[C]
 }
@@ -137,7 +136,7 @@ func containerOf(holder reflect.Value) container {
 
 // addContainer adds an empty container to the field that the program uses.
 func (s *state) addContainer() container {
-	field := s.field(strings.Replace(program.proof, "derived", "None", 1))
+	field := s.field(strings.Replace(program.proof, "derived", "Equal", 1))
 	holder := reflect.New(field.Type().Elem().Elem())
 	c := containerOf(holder)
 	c.reset()

@@ -137,7 +137,9 @@ func save(t *testing.T, m member[state], dir string) error {
 	check(t, err)
 	var saving sync.WaitGroup
 	saving.Go(func() {
-		_, _ = captured.(statemachine.Hasher).Hash() // for the race detector
+		if hasher, ok := captured.(statemachine.Hasher); ok {
+			_, _ = hasher.Hash() // for the race detector
+		}
 		err = errors.Join(captured.Checkpoint(t.Context(), dir), captured.Close())
 	})
 	for range 3 {
@@ -158,7 +160,7 @@ func eachVariant(t *testing.T, test func(t *testing.T, seed uint64)) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		program = variant{
 			library:  pick(random, "Google", "Tidwall", "Ordered", "RedBlack", "List", "SyncMap", "Ring", "Radix", "Atomic"),
-			proof:    pick(random, "None", "None", "None", "Equal", "Hash", "derived"),
+			proof:    pick(random, "Equal", "Equal", "Hash", "Hash", "derived"),
 			encoding: pick(random, "default", "gob", "binary"),
 			shared:   pick(random, "", "map", "second"),
 			loses:    pick(random, "", "", "", "", "", "", "note", "zone", "record"),

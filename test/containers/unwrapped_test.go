@@ -2,44 +2,129 @@ package containers
 
 import (
 	"errors"
+	"fmt"
+	"hash/fnv"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/emirpasic/gods/lists/arraylist"
 	"github.com/emirpasic/gods/lists/doublylinkedlist"
+	"github.com/emirpasic/gods/trees/redblacktree"
 	orderedmap "github.com/wk8/go-ordered-map/v2"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/statemachine"
+	"github.com/musterhq/muster/test/containers/account"
+	"github.com/musterhq/muster/typed"
 )
 
-// These libraries have methods for JSON, so a program may put them into its state without a wrapper.
-func TestJSONOfALibraryLosesNothingSilently(t *testing.T) {
-	type event struct{ At time.Time }
-	type unwrapped struct {
-		Events  *orderedmap.OrderedMap[int, *event]
-		Records *orderedmap.OrderedMap[int, record]
-		Values  *doublylinkedlist.List
-		Latest  *event
+func wantRefusal[S any](t *testing.T, text string) {
+	t.Helper()
+	_, err := typed.New(func(*S, int, typed.Info) (int, error) { return 0, nil }, nil)
+	if !errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), text) {
+		t.Errorf("%T: got %v, want %q", new(S), err, text)
 	}
-	with := func(change func(*unwrapped)) member[unwrapped] {
-		m := newMember[unwrapped](t, nil)
-		m.apply(func(s *unwrapped) {
-			s.Events, s.Records, s.Values = orderedmap.New[int, *event](), orderedmap.New[int, record](), doublylinkedlist.New("a")
-			s.Events.Set(1, &event{})
-			s.Records.Set(1, record{ID: 1})
-			change(s)
-		})
-		return m
+}
+
+func TestContainerOfALibraryIsRefusedWithoutAMethod(t *testing.T) {
+	const text = "the method Hash() uint64"
+	wantRefusal[encoded[googleTree]](t, text)
+	wantRefusal[encoded[tidwallTree]](t, text)
+	wantRefusal[encoded[orderedMap]](t, text)
+	wantRefusal[encoded[redBlackTree]](t, text)
+	wantRefusal[encoded[linkedList]](t, text)
+	wantRefusal[encoded[ring]](t, text)
+	wantRefusal[encoded[radixTree]](t, text)
+	wantRefusal[struct {
+		M *orderedmap.OrderedMap[int, int]
+	}](t, text)
+	wantRefusal[struct{ L *arraylist.List }](t, text)
+	wantRefusal[struct{ T *redblacktree.Tree }](t, text)
+}
+
+// These libraries have methods for JSON, so a tag can take the place of a wrapper.
+func TestTagTrustsTheJSONOfALibrary(t *testing.T) {
+	type tagged struct {
+		Entries *orderedmap.OrderedMap[int, *entry] `typed:"json"`
+		values  map[string]*doublylinkedlist.List   `typed:"json"`
+		Latest  *entry
 	}
-	reloaded(t, with(func(*unwrapped) {}))
-	for field, change := range map[string]func(*unwrapped){
-		"Events":  func(s *unwrapped) { s.Events.Set(2, &event{time.Unix(1, 0).In(time.FixedZone("CET", 3600))}) },
-		"Records": func(s *unwrapped) { s.Records.Set(2, record{note: "unexported"}) },
-		"Values":  func(s *unwrapped) { s.Values.Add(1) }, // becomes a float64
-		"Latest":  func(s *unwrapped) { s.Latest = s.Events.Value(1) },
-	} {
-		if err := with(change).Checkpoint(t.TempDir()); !errors.Is(err, statemachine.ErrUnsavable) || !strings.Contains(err.Error(), field) {
-			t.Errorf("%s: got %v", field, err)
+	m := newMember[tagged](t, nil)
+	m.apply(func(s *tagged) {
+		s.Entries, s.values = orderedmap.New[int, *entry](), map[string]*doublylinkedlist.List{"a": doublylinkedlist.New("b")}
+		s.Entries.Set(1, &entry{Owner: "c"})
+	})
+	reloaded(t, m).read(func(s *tagged) {
+		if got := fmt.Sprint(s.Entries.Value(1).Owner, s.values["a"].Values()); got != "c[b]" {
+			t.Errorf("got %q", got)
 		}
+	})
+	m.apply(func(s *tagged) { s.Latest = s.Entries.Value(1) })
+	if err := m.Checkpoint(t.TempDir()); !errors.Is(err, statemachine.ErrUnsavable) || !strings.Contains(err.Error(), "no longer shares") {
+		t.Errorf("a record that the library shares with another field: %v", err)
 	}
+}
+
+type (
+	// embeddedUser and hiddenUser are wrappers whose encoding has the password.
+	embeddedUser struct{ account.User }
+	hiddenUser   struct{ user account.User }
+	// carelessUser is a wrapper whose encoding forgets it.
+	carelessUser struct{ user account.User }
+	// userList has a Hash method, which could hide that its encoding forgets it.
+	userList struct{ users []account.User }
+)
+
+func marshalUser(u account.User) ([]byte, error)        { return gobCodec{}.Marshal(u) }
+func (u *embeddedUser) MarshalBinary() ([]byte, error)  { return marshalUser(u.User) }
+func (u *embeddedUser) UnmarshalBinary(b []byte) error  { return gobCodec{}.Unmarshal(b, &u.User) }
+func (u *hiddenUser) MarshalBinary() ([]byte, error)    { return marshalUser(u.user) }
+func (u *hiddenUser) UnmarshalBinary(b []byte) error    { return gobCodec{}.Unmarshal(b, &u.user) }
+func (u *carelessUser) MarshalText() ([]byte, error)    { return []byte(u.user.Name), nil }
+func (u *carelessUser) UnmarshalText(text []byte) error { u.user.Name = string(text); return nil }
+func (l *userList) MarshalText() ([]byte, error)        { return fmt.Append(nil, len(l.users)), nil }
+func (l *userList) UnmarshalText([]byte) error          { return nil }
+func (l *userList) Hash() uint64                        { return fnv.New64().Sum64() }
+
+func TestTagOrWrapperSettlesTheExcludedFieldsOfALibrary(t *testing.T) {
+	const text = "Password is tagged"
+	wantRefusal[struct{ User account.User }](t, text)
+	wantRefusal[struct{ Users userList }](t, text)
+	wantRefusal[struct {
+		Kept  account.User `typed:"keep"`
+		Other account.User
+	}](t, "Other.Login."+text)
+
+	type state struct {
+		Kept     []account.User `typed:"keep"`
+		Last     []account.User `typed:"keep"`
+		Public   *account.User  `typed:"json"`
+		Embedded embeddedUser
+		Hidden   hiddenUser
+		Careless carelessUser
+	}
+	user := account.User{Name: "name", Login: account.Login{Password: "secret"}}
+	m := newMember[state](t, nil)
+	m.apply(func(s *state) {
+		*s = state{Kept: []account.User{user, user}, Public: new(user), Embedded: embeddedUser{user}, Hidden: hiddenUser{user}}
+		s.Last = s.Kept[1:]
+	})
+	reloaded(t, m).read(func(s *state) {
+		if s.Kept[0] != user || s.Last[0] != user || s.Embedded.User != user || s.Hidden.user != user || *s.Public != (account.User{Name: "name"}) {
+			t.Errorf("got %+v, %+v", s, s.Public)
+		}
+	})
+
+	m.apply(func(s *state) { s.Careless.user = user })
+	if err := m.Checkpoint(t.TempDir()); !errors.Is(err, statemachine.ErrUnsavable) || !strings.Contains(err.Error(), "Password") {
+		t.Errorf("a snapshot with a wrapper that forgets the field: %v", err)
+	}
+	r, err := typed.New(func(*int, carelessUser, typed.Info) (int, error) { return 0, nil }, nil)
+	check(t, err)
+	defer func() {
+		if p := recover(); !strings.Contains(fmt.Sprint(p), "Password: the value is lost") {
+			t.Errorf("a command with a wrapper that forgets the field: %v", p)
+		}
+	}()
+	r.Encode(0, carelessUser{user})
 }

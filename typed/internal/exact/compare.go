@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"reflect"
-	"slices"
 	"time"
 	"unicode/utf8"
 )
@@ -28,7 +27,7 @@ const (
 	// Same is like Equivalent, but tells -0 from 0, and nil from empty in exported fields.
 	Same
 
-	// identical is like Same, but doesn't call the application's Equal or Hash methods, and ignores function values.
+	// identical is like Same, but doesn't call the application's Equal or Hash methods.
 	identical
 )
 
@@ -37,35 +36,33 @@ type Rules struct {
 	Level        Level
 	Shared       Shared // of the original; if it is set, the comparison needs less time and memory
 	ExportedOnly bool   // ignore unexported fields and shared memory, and call no Equal or Hash method of the program
-
-	byItems bool // see items.go
+	Fingerprint  uint64 // if it is not 0, the copy must have this [Fingerprint]
 }
 
 // Compare returns nil only if it can show that two values of the same type are equal. Otherwise the error has the path
-// of the difference. byItems reports whether the values were compared by their items (see items.go), because their
-// private memory is not identical.
-func (r Rules) Compare(original, copied any) (byItems bool, err error) {
+// of the difference.
+func (r Rules) Compare(original, copied any) error {
 	t, a := root(original)
 	b := reflect.ValueOf(copied).Elem()
 	private, err := r.compare(t, a, b)
-	if !private {
-		return false, err
-	}
-	if r.byItems = t.hash == nil || t.proves; !r.byItems {
+	if private && t.hash != nil && !t.proves {
 		t = new(*t) // the Hash method of a state is the proof for all of its parts
 		t.proves, t.equal = true, nil
+		private, err = r.compare(t, a, b)
 	}
-	if private, err = r.compare(t, a, b); private {
-		err = fmt.Errorf("%w; correct the encoding if it loses data, or else %s", err, choices)
+	if private {
+		return fmt.Errorf("%w; correct the encoding if it loses data, or else give the type that encodes it %s", err, remedies)
+	} else if err == nil && r.Fingerprint != 0 && Fingerprint(copied) != r.Fingerprint {
+		return ErrChanged
 	}
-	return r.byItems, err
+	return err
 }
 
 // compare compares a and b once. private reports whether the difference is in private memory; see proof.go.
 func (r Rules) compare(t *typeInfo, a, b reflect.Value) (private bool, err error) {
 	defer Recover(&err)
 	c := comparer{Rules: r, tracks: (t.references || t.recursive) && r.Level > NoLoss && !r.ExportedOnly}
-	c.encoder, c.strict = t, !r.ExportedOnly && (r.Level == Equivalent || r.Level == Same)
+	c.strict = !r.ExportedOnly && (r.Level == Equivalent || r.Level == Same)
 	if !t.visible {
 		c.Shared = nil // it lacks the references in private memory
 	}
@@ -73,15 +70,11 @@ func (r Rules) compare(t *typeInfo, a, b reflect.Value) (private bool, err error
 		c.links.add(span{a.UnsafeAddr(), a.UnsafeAddr() + t.typ.Size()}, b.UnsafeAddr())
 	}
 	if err = c.value(t, a, b); err == nil && c.tracks && (!c.links.sort() || c.scans) {
-		c.second, c.entered, c.visited, c.place = true, nil, [2]map[visit]bool{}, place{encoder: t}
+		c.second, c.entered, c.place = true, nil, place{}
 		err = c.value(t, a, b)
 	}
 	return c.private && c.strict, err
 }
-
-// maxPrivateDepth is the depth at which a comparison gives up on private memory, so that a long list is compared by
-// items, which needs no deep stack.
-const maxPrivateDepth = 10_000
 
 var (
 	errChanged = errors.New("the copy has another value")
@@ -104,11 +97,6 @@ type comparer struct {
 
 	place
 	private bool // the difference is in private memory
-
-	// These fields are used only to compare containers by their items; see items.go.
-	visited  [2]map[visit]bool // the nodes of the original and of the copy
-	reshaped int               // the number of containers in which items may have moved
-	hasher   hasher
 }
 
 // place holds the properties of the enclosing fields and types that affect how a nested value is compared.
@@ -116,10 +104,7 @@ type place struct {
 	decodes bool // the nearest outer type with methods has only one that decodes
 	covered bool // an outer type brings the proof for private memory
 	hidden  bool // the value is directly in an unexported field, or with NoLoss anywhere below one
-
-	inside  bool      // the value is anywhere in private memory
-	index   bool      // the value is in a field that may be an index
-	encoder *typeInfo // the nearest type with methods outside private memory, or else the type of the whole value
+	inside  bool // the value is anywhere in private memory
 }
 
 // errIf returns err if differ is true. At level NoLoss, which checks only for lost data, it always returns nil.
@@ -132,13 +117,6 @@ func (c *comparer) errIf(differ bool, err error) error {
 
 // value compares the original a with the copy b. Both are addressable.
 func (c *comparer) value(t *typeInfo, a, b reflect.Value) error {
-	if c.byItems && c.inside && !t.flat {
-		if done, err := c.byShape(t, a, b); done {
-			return err
-		}
-	} else if c.inside && c.strict && !c.byItems && c.depth > maxPrivateDepth {
-		return errTooDeep
-	}
 	switch {
 	case t.kind == reflect.String:
 		differ := a.String() != b.String()
@@ -155,9 +133,14 @@ func (c *comparer) value(t *typeInfo, a, b reflect.Value) error {
 	case t.typ == timeType:
 		x, y := *(*time.Time)(a.Addr().UnsafePointer()), *(*time.Time)(b.Addr().UnsafePointer())
 		return cmp.Or(c.errIf(!x.Equal(y), errChanged), c.errIf(!sameZone(x, y), errZone))
-	case t.isUnreadable(): // Value.Pointer would ignore the variables of a closure
-		x, y := (*uintptr)(a.Addr().UnsafePointer()), (*uintptr)(b.Addr().UnsafePointer())
-		return c.errIf(c.strict && !c.covered && *x != *y, errChanged)
+	case t.kind == reflect.Func, t.kind == reflect.Chan && a.Len() == 0: // they hold no data
+		return nil
+	case t.isUnreadable():
+		return c.errIf(c.strict && !c.covered && a.Pointer() != b.Pointer(), errChanged)
+	case t.isConcurrent() && c.strict:
+		x, y := c.load(a), c.load(b)
+		t, a := root(&x)
+		return c.value(t, a, reflect.ValueOf(&y).Elem())
 	case t.kind == reflect.Interface && (a.IsNil() || b.IsNil() || a.Elem().Type() != b.Elem().Type()):
 		return c.errIf(!a.IsNil() || !b.IsNil(), errChanged)
 	case t.isReference():
@@ -187,7 +170,8 @@ func (c *comparer) reference(t *typeInfo, a, b reflect.Value) (enter bool, err e
 	case a.Len() != b.Len():
 		return false, c.errIf(true, errChanged)
 	case a.IsNil() != b.IsNil():
-		return false, c.errIf(c.Level >= Same && !c.hidden || t.kind == reflect.Map && b.IsNil(), errNil)
+		differ := c.Level >= Same && !c.hidden || t.kind == reflect.Map && b.IsNil()
+		return false, c.errIf(differ && !(c.inside && c.strict), errNil)
 	}
 	if s, ok := spanOf(t, a); ok {
 		if err := c.track(s, b.Pointer()); err != nil {
@@ -217,28 +201,13 @@ func (c *comparer) parts(t *typeInfo, a, b reflect.Value) error {
 	if t.hasJSONMethods() {
 		at.decodes = !t.marshals
 	}
-	at.index = at.index && (t.kind == reflect.Struct || t.kind == reflect.Pointer)
-	encodes, reshaped := t.methods != nil && !at.inside, c.reshaped
-	if encodes {
-		at.encoder = t
-	}
-	var done []*field
-	var err error
-	if c.place = at; c.byItems && !at.covered && t.hasPrivate() {
-		if err = c.withLock(t, a, func() error { done, err = c.container(t, a, b); return err }); err != nil {
-			return err
-		}
-	}
 	var entry reflect.Value
-	err = c.each(t, a, !c.ExportedOnly, func(p part) error {
+	err := c.each(t, a, !c.ExportedOnly, func(p part) error {
 		switch c.place = at; t.kind {
 		case reflect.Struct:
-			if slices.Contains(done, p.field) {
-				return nil
-			}
 			return c.field(p.field, p.v, p.field.of(b))
 		case reflect.Pointer, reflect.Interface:
-			return c.value(p.t, p.v, targetOf(b))
+			return c.value(p.t, p.v, addressable(b.Elem()))
 		case reflect.Slice, reflect.Array:
 			return c.value(p.t, p.v, b.Index(p.index))
 		}
@@ -255,14 +224,11 @@ func (c *comparer) parts(t *typeInfo, a, b reflect.Value) error {
 	})
 	if err == nil && proves && !c.second && c.Level > NoLoss {
 		return t.prove(a, b)
-	} else if err == nil && encodes && c.reshaped > reshaped && !c.second {
-		return SameEncoding(t.methods[0].marshal, a.Addr().Interface(), b.Addr().Interface())
 	}
 	return err
 }
 
 func (c *comparer) field(f *field, a, b reflect.Value) error {
-	c.index = f.private && (c.index || f.mayRepeat)
 	c.inside = c.inside || f.private
 	switch c.hidden = f.hidden || c.hidden && c.Level == NoLoss; {
 	case f.private && c.covered:
@@ -273,7 +239,7 @@ func (c *comparer) field(f *field, a, b reflect.Value) error {
 		return nil
 	case c.Level == NoLoss && f.hidden && f.linked:
 		return nil
-	case c.Level == NoLoss && !c.hidden && !c.decodes && f.holdsData() && isEmpty(b) && !isEmpty(a):
+	case c.Level == NoLoss && (!c.hidden || f.wrapped) && !c.decodes && f.holdsData() && isEmpty(b) && !isEmpty(a):
 		return errLost
 	}
 	err := c.value(f.typeInfo, a, b)

@@ -164,7 +164,7 @@ func (d *decoder) part(t *typeInfo, v reflect.Value) error {
 	if t.kind != reflect.Slice && t.kind != reflect.Pointer {
 		return errSharedTypeChanged
 	}
-	slice := infoOf(reflect.SliceOf(t.elem.typ))
+	slice := t.elem.slice()
 	whole := slice.zero()
 	if err := d.next(slice, whole); err != nil {
 		return err

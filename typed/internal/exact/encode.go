@@ -170,7 +170,7 @@ func (e *encoder) part(r *region, t *typeInfo, v reflect.Value) error {
 		start := unsafe.Add(v.UnsafePointer(), -offset*int(size))
 		whole := reflect.SliceAt(t.elem.typ, start, int((r.limit-r.start)/size)).Slice(0, total)
 		e.depth++
-		if err := e.plain(infoOf(whole.Type()), whole); err != nil {
+		if err := e.plain(t.elem.slice(), whole); err != nil {
 			return err
 		}
 		e.depth--

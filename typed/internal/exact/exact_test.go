@@ -20,7 +20,7 @@ func roundTrip[T any](t *testing.T, value *T) *T {
 		t.Fatal(err)
 	}
 	shared, _ := FindShared(value)
-	if _, err := (Rules{Level: Same, Shared: shared}).Compare(value, decoded); err != nil {
+	if err := (Rules{Level: Same, Shared: shared}).Compare(value, decoded); err != nil {
 		t.Fatal(err)
 	}
 	return decoded
@@ -303,6 +303,6 @@ func TestSharingThatAMethodLosesIsADifference(t *testing.T) {
 	state.All.byName = map[string]*Meta{"a": state.First}
 	wantError(t, Unmarshal(encoded(t, &state), &decoded, Strict), "")
 	shared, _ := FindShared(&state)
-	_, err := Rules{Level: Equivalent, Shared: shared}.Compare(&state, &decoded)
+	err := Rules{Level: Equivalent, Shared: shared}.Compare(&state, &decoded)
 	wantError(t, err, "All.byName[]: the copy no longer shares")
 }

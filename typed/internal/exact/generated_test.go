@@ -179,7 +179,7 @@ func TestGeneratedValuesComeBackExactly(t *testing.T) {
 		decoded := reflect.New(typ).Interface()
 		MakeMaps(decoded)
 		err := Decode(iotest.OneByteReader(bytes.NewReader(encoded(t, value))), decoded, Strict)
-		if _, differs := (Rules{Level: Same}).Compare(value, decoded); err != nil || differs != nil || !reflect.DeepEqual(value, decoded) {
+		if differs := (Rules{Level: Same}).Compare(value, decoded); err != nil || differs != nil || !reflect.DeepEqual(value, decoded) {
 			t.Errorf("got %#v, %v, %v", decoded, err, differs)
 		}
 	})
@@ -194,7 +194,7 @@ func TestComparisonFindsWhatJSONChanges(t *testing.T) {
 		if err != nil || UnmarshalJSON(data, decoded, Strict) != nil {
 			decoded = g.value(typ).Addr().Interface()
 		}
-		_, err = Rules{Level: Same}.Compare(value, decoded)
+		err = Rules{Level: Same}.Compare(value, decoded)
 		if equal := reflect.DeepEqual(value, decoded); equal != (err == nil) {
 			t.Errorf("got %v for %#v", err, decoded)
 		}
@@ -239,7 +239,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		err := Decode(bytes.NewReader(encoded(t, value)), again, Strict)
-		if _, differs := (Rules{Level: Equivalent}).Compare(value, again); err != nil || differs != nil {
+		if differs := (Rules{Level: Equivalent}).Compare(value, again); err != nil || differs != nil {
 			t.Errorf("%#v: %v, %v", value, err, differs)
 		}
 	})

@@ -62,6 +62,8 @@ type hasher struct {
 	shallow  bool // leave out what is deeper than shallowDepth
 	anyOrder bool // the hashes of fields don't depend on the order of slices
 
+	fingerprint bool // see Fingerprint
+
 	cuts  int                     // how often the budget or the depth has left something out
 	err   error                   // why the hash is invalid
 	known map[pointed]pointedHash // the hashes of deep pointers, which may be reached on many paths
@@ -159,8 +161,16 @@ func (h *hasher) value(t *typeInfo, v reflect.Value, s scope) (sum uint64) {
 		return hashString(v.String()[:h.prefix(v.Len(), s)])
 	case t.kind == reflect.Slice && t.elem.kind == reflect.Uint8:
 		return HashBytes(v.Bytes()[:h.prefix(v.Len(), s)])
+	case h.fingerprint && t.isConcurrent():
+		t, v := root(new(h.load(v)))
+		return h.value(t, v, s)
+	case h.fingerprint && t.proves && !t.known && !s.covered && !v.IsZero(): // only an Equal method covers private memory
+		s.covered = true
+		return h.hashEncoding(t, v) + h.value(t, v, s)
 	case t.kind == reflect.Struct:
 		return h.fields(t, v, s)
+	case h.fingerprint && t.kind == reflect.Pointer:
+		return h.sum(t, v, s, func(p part) uint64 { return Mix(1, h.target(p, s)) })
 	case t.kind == reflect.Pointer || t.kind == reflect.Interface:
 		return h.sum(t, v, s, func(p part) uint64 { return h.target(p, s) })
 	case t.elem != nil:
@@ -226,6 +236,9 @@ func (h *hasher) fields(t *typeInfo, v reflect.Value, s scope) uint64 {
 		s.budget /= max(1, s.usedContainers(t, v))
 	}
 	s.private = s.private || h.command && t.methods != nil && t.methods[0] == gobMethod // its output varies for equal values
+	if h.fingerprint {
+		s.private = !s.covered && !t.proves
+	}
 	return h.sum(t, v, s, func(p part) uint64 {
 		name := p.field.hashes[1]
 		if h.command {

@@ -16,11 +16,13 @@ import (
 type Report struct {
 	Refused    error // why this package can't encode the type
 	BadTag     error
-	Ignored    []string // a warning for each field that only `json:"-"` leaves out
+	Excluded   error    // a field that only `json:"-"` leaves out, which may not be what the program means
+	Container  error    // a container whose snapshots can't be verified
 	Unhashed   []string // a warning for each type whose private memory is not hashed
 	Derived    string   // the path of a derived field, if there is one
 	BeyondJSON bool     // package json would refuse values, or lose a part of them
 	Fallible   bool     // decoding may fail for data that the same program has encoded, or give another value
+	HasItems   bool     // [ItemFields] may return paths
 	Shape      string   // equal for types that are hashed alike
 	CallsHash  bool     // the hash depends on a Hash method of the program
 	NewHash    bool     // muster 0.4.0 may have another hash for the same value
@@ -29,15 +31,16 @@ type Report struct {
 // Inspect checks whether values of a type can be encoded, verified and hashed.
 func Inspect(typ reflect.Type) Report {
 	root := infoOf(typ)
-	r, noted := Report{Shape: root.shape(), CallsHash: root.callsHash()}, map[*field]bool{}
+	r, noted := Report{Shape: root.shape(), CallsHash: root.callsHash(), Container: root.findContainer()}, map[*field]bool{}
 	root.eachType(typ.String(), func(t *typeInfo, _ *field, path string) bool {
 		r.Fallible = r.Fallible || t.cyclic || t.methods != nil && t.typ != timeType || Embedded(t.typ, isPointer) >= 0
+		r.HasItems = r.HasItems || t.methods != nil && !t.hasJSONMethods() && !t.visible && !t.known
 		r.NewHash = r.NewHash || t.typ != timeType && t.typ != rawType && (t.marshals || t.marshalsBinary || t.known) ||
 			!t.visible || t.hasOwnTags() || t.zero().CanComplex()
 		for _, f := range t.omitted {
 			if !noted[f] {
 				noted[f] = true
-				r.noteOmitted(f, path+"."+f.name)
+				r.noteOmitted(t, f, path+"."+f.name)
 			}
 		}
 		return true
@@ -60,16 +63,15 @@ func Inspect(typ reflect.Type) Report {
 
 func isPointer(t reflect.Type) bool { return t.Kind() == reflect.Pointer }
 
-func (r *Report) noteOmitted(f *field, path string) {
+// noteOmitted checks the tags of the field f, which the struct t doesn't store.
+func (r *Report) noteOmitted(t *typeInfo, f *field, path string) {
 	switch tag := f.tag.Get("typed"); {
 	case tag == "derived":
 		r.Derived = path
-	case tag == "" && !isLock(f.typ):
-		r.Ignored = append(r.Ignored, path+" is tagged `json:\"-\"`, so it is lost in commands and snapshots; "+
-			"add `typed:\"-\"` if that is intended, or else `typed:\"keep\"`; in a running cluster that adds a field, "+
-			"so raise AppVersion, and give the commands that fill it a MinVersion")
+	case t.outer.tag != "json" && isExcluded(t.typ, t.typ.FieldByIndex(f.index)):
+		r.Excluded = errors.Join(r.Excluded, errors.New(path+" is tagged `json:\"-\"`, so it would be lost; "+excludedRemedies))
 	case tag != "" && tag != "-":
-		r.BadTag = fmt.Errorf(`%s has the tag typed:%q; use "keep", "derived" or "-"`, path, tag)
+		r.BadTag = fmt.Errorf(`%s has the tag typed:%q; use "keep", "derived", "json" or "-"`, path, tag)
 	}
 }
 

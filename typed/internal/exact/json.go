@@ -126,15 +126,25 @@ func (c jsonCheck) leaf(t *typeInfo, raw []byte) error {
 		return nil
 	case t.methods == nil && isFloat && isRounded(string(raw), t.typ.Bits()):
 		return doesNotFit(t.typ)
-	case t.methods == nil || raw[0] != '{' && raw[0] != '[':
+	case t.methods == nil || !isJSONContainer(raw):
 		return nil
 	}
-	whole, err := decodeWithMaps(t, raw)
+	return c.decodedBy(jsonMethod, t, raw)
+}
+
+// isJSONContainer reports whether data is a JSON object or array.
+func isJSONContainer(data []byte) bool {
+	return len(data) > 0 && (data[0] == '{' || data[0] == '[') && json.Valid(data)
+}
+
+// decodedBy checks that the method m of t loses no field of the JSON document raw.
+func (c jsonCheck) decodedBy(m *method, t *typeInfo, raw []byte) error {
+	whole, err := m.decodeWithMaps(t, raw)
 	if err != nil {
 		return nil // there is nothing to compare with
 	}
-	again, err := jsonMethod.encode(whole)
-	if err != nil || bytes.Equal(again, raw) {
+	again, err := m.encode(whole)
+	if err != nil || sameBytes(again, raw) || m != jsonMethod && !isJSONContainer(again) {
 		return nil
 	}
 	// A JSON field may vanish in a round trip without being lost, if the type's unmarshaler moved its data to another
@@ -142,27 +152,31 @@ func (c jsonCheck) leaf(t *typeInfo, raw []byte) error {
 	before, missing := parseJSON(raw), map[string]missingField{}
 	c.findMissing(missing, t, "", before, parseJSON(again))
 	if len(missing) > max(16, (64<<20)/len(raw)) { // each name costs a pass over the document
-		if len(again) == len(raw) {
-			return nil // MarshalJSON writes the elements in varying order, and such data of muster 0.4.0 must load
-		}
 		return errors.New("UnmarshalJSON renames or drops too many fields or keys to check that it loses none")
 	}
 	for _, name := range slices.Sorted(maps.Keys(missing)) {
-		without, err := decodeWithMaps(t, missing[name].without(before, name))
+		without, err := m.decodeWithMaps(t, missing[name].without(before, name))
 		if err != nil {
 			continue
 		}
-		if _, err := (Rules{Level: Equivalent}).compare(t, whole, without); err == nil {
+		private, err := Rules{Level: Equivalent}.compare(t, whole, without)
+		ignored := err == nil
+		if private && c.strictness == Strict { // two containers may differ in memory although they have the same items
+			rest, _ := m.encode(without)
+			ignored = sameBytes(rest, again)
+		}
+		if ignored && (c.strictness != Strict || !dropsName(t, whole, name)) {
 			return within(missing[name].path, ErrUnknownField)
 		}
 	}
 	return nil
 }
 
-func decodeWithMaps(t *typeInfo, data []byte) (reflect.Value, error) {
+// decodeWithMaps decodes data into a new value whose exported maps begin empty.
+func (m *method) decodeWithMaps(t *typeInfo, data []byte) (reflect.Value, error) {
 	v := t.zero()
 	makeMaps(v)
-	return v, jsonMethod.decode(v, data)
+	return v, m.decode(v, data)
 }
 
 // parseJSON parses a valid JSON document.

@@ -132,8 +132,8 @@ func (l *links) scan(w *walk, side int, t *typeInfo, v reflect.Value) (counts ma
 			}
 		} else if !p.t.references && !p.t.recursive {
 			return nil
-		} else if content, ok := w.load(p.t, p.v); ok {
-			t, v := root(&content)
+		} else if p.t.isConcurrent() {
+			t, v := root(new(w.load(p.v)))
 			todo = append(todo, part{t: t, v: v})
 			return nil
 		}

@@ -188,7 +188,10 @@ func (d *decoder) withMethods(tag byte, t *typeInfo, v reflect.Value) error {
 			if d.err != nil {
 				return d.err
 			}
-			return m.decode(v, data)
+			if err := m.decode(v, data); err != nil || d.strictness != Strict || t.known {
+				return err
+			}
+			return m.checkLoss(t, v, data)
 		}
 	}
 	return d.throughJSON(tag, t, v)

@@ -13,7 +13,7 @@ func patchFor(t *typeInfo, original, decoded reflect.Value) []byte {
 	if _, err := (Rules{Level: Same, ExportedOnly: true}).compare(t, original, decoded); err == nil || t.known {
 		return nil
 	}
-	if t.hasField(func(f *field) bool { return f.role == asRoot && !f.hidden && !f.visible }) {
+	if t.hasField(func(f *field) bool { return f.private && !f.hidden && f.cyclic && !f.visible }) {
 		return nil // a patch would move the items of a tree, but not the unexported fields of its nodes
 	}
 	e := encoder{outer: map[span]bool{}}

@@ -15,12 +15,13 @@ import (
 
 // In this package, "private memory" means the internals of a type: its unexported fields, and any tree or list nodes
 // that such a type exports. Equal values may differ there, for example in the shape of a tree. A copy therefore counts
-// as proven equal in three cases: the Equal or Hash method of an enclosing type says so, the private memory is
-// identical, or it holds the same items (see items.go).
+// as proven equal in two cases: the Equal or Hash method of an enclosing type says so, or the private memory is
+// identical.
 
-// choices tells the user how to fix a field whose snapshots can't be verified.
-const choices = "give the type that encodes it a Hash method, which returns another hash for other data, or at least an " +
-	"Equal method; or tag the field `typed:\"derived\"` and build it in Rebuild; or tag it `typed:\"-\"` if it may be lost"
+// remedies tells the user how to fix a field whose snapshots can't be verified.
+const remedies = "the method Hash() uint64, which covers all of its data, or an Equal method; " +
+	"if that type is from another module, wrap it, or tag the field that holds it `typed:\"json\"`; " +
+	"tag an index `typed:\"derived\"`, and a cache `typed:\"-\"`"
 
 // proof describes how to hash values of a type, and how to verify that a copy equals its original.
 type proof struct {
@@ -110,7 +111,7 @@ func (t *typeInfo) lacksProof() bool { return t.equal == nil && t.hash == nil }
 func (t *typeInfo) findPrivate() {
 	ownsNodes := slices.ContainsFunc(t.declared, func(f *field) bool { return f.hidden }) || t.methods != nil && !t.lacksProof()
 	for _, f := range t.declared {
-		f.private = f.hidden || t.known || f.isUnreadable() || ownsNodes && f.innermost().cyclic && f.innermost().lacksProof()
+		f.private = f.hidden || f.wrapped || t.known || f.isUnreadable() || ownsNodes && f.innermost().cyclic && f.innermost().lacksProof()
 	}
 }
 

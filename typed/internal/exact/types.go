@@ -60,12 +60,7 @@ type typeInfo struct {
 	marshals, unmarshals bool      // it has such a method for JSON or text
 	marshalsBinary       bool
 	proof
-	ringFields
-	layout layout
-
-	holdsNodes  bool // it is or contains a tree or a list
-	ownsNodes   bool // it has private fields with nodes from its own package
-	isContainer bool // it holds nodes in private memory, or has the fields of a ring buffer
+	outer outerTag
 
 	dropped      bool
 	isBytes      bool // a slice or an array of plain bytes
@@ -74,6 +69,7 @@ type typeInfo struct {
 	complete     bool // a value can be encoded without the methods of this type
 	completeJSON bool // it is complete without the binary methods of inner types, which muster 0.4.0 ignores
 	references   bool // a value may hold pointers, slices or maps that FindShared looks at
+	holdsMemory  bool // a value may refer to memory that can change, even if FindShared can't see it
 	cyclic       bool // it is built from itself
 	recursive    bool // it is cyclic, or may be so through an interface or an unsafe pointer
 	linked       bool // it is or contains a recursive type
@@ -88,9 +84,7 @@ type field struct {
 	hidden    bool // not exported, and not tagged "keep"
 	private   bool // equal values may differ in it; see proof.go
 	derived   bool
-	role      role
-	mayRepeat bool      // it may be an index of another field
-	link      bool      // it leads to values of the type that has this field
+	wrapped   bool      // tagged `json:"-"`, and left to the encoding of a wrapper; see outerTag
 	omittable bool      // tagged omitempty or omitzero
 	hashes    [2]uint64 // of name, and of the JSON name in lower case
 }
@@ -122,6 +116,17 @@ func (t *typeInfo) target() *typeInfo {
 
 var unknownType = &typeInfo{}
 
+// slice returns the type of a slice of t.
+func (t *typeInfo) slice() *typeInfo {
+	slice := *infoOf(reflect.SliceOf(t.typ))
+	slice.elem = t // infoOf knows no outerTag
+	return &slice
+}
+
+func (t *typeInfo) hasField(match func(*field) bool) bool {
+	return slices.ContainsFunc(t.declared, match)
+}
+
 // zero returns an addressable zero value.
 func (t *typeInfo) zero() reflect.Value { return reflect.New(t.typ).Elem() }
 
@@ -152,11 +157,11 @@ func infoOf(typ reflect.Type) *typeInfo {
 		return t.(*typeInfo)
 	}
 	graph := typeGraph{}
-	result := graph.add(typ)
+	result := graph.add(typ, outerTag{})
 	// Finish each step for all types before starting the next, because a step uses earlier results for nested types.
 	for _, step := range []func(*typeInfo){
-		(*typeInfo).findCycles, (*typeInfo).findPrivate, (*typeInfo).chooseMethods, (*typeInfo).chooseProof,
-		(*typeInfo).describeEncoding, (*typeInfo).describeKey, (*typeInfo).findRing, (*typeInfo).findRoles, (*typeInfo).findLayout,
+		(*typeInfo).findCycles, (*typeInfo).findPrivate, (*typeInfo).chooseMethods, (*typeInfo).trustJSON,
+		(*typeInfo).chooseProof, (*typeInfo).describeEncoding, (*typeInfo).describeKey,
 	} {
 		for _, t := range graph {
 			step(t)
@@ -166,15 +171,24 @@ func infoOf(typ reflect.Type) *typeInfo {
 	return result
 }
 
-// typeGraph holds a type and all types that it is built from.
-type typeGraph map[reflect.Type]*typeInfo
+// typeGraph holds a type and all types that it is built from. A type occurs once for each outerTag that applies to it.
+type typeGraph map[taggedType]*typeInfo
 
-func (g typeGraph) add(typ reflect.Type) *typeInfo {
-	if t := g[typ]; t != nil {
+type taggedType struct {
+	reflect.Type
+	outerTag
+}
+
+func (g typeGraph) add(typ reflect.Type, outer outerTag) *typeInfo {
+	if outer.pkg != "" && outer.pkg == typ.PkgPath() {
+		outer = outerTag{}
+	}
+	if t := g[taggedType{typ, outer}]; t != nil {
 		return t
 	}
 	t := &typeInfo{
 		typ:            typ,
+		outer:          outer,
 		kind:           typ.Kind(),
 		methods:        methodsOf(typ),
 		marshals:       Implements[json.Marshaler](typ) || Implements[encoding.TextMarshaler](typ),
@@ -184,13 +198,13 @@ func (g typeGraph) add(typ reflect.Type) *typeInfo {
 		flat:           IsFlat(typ),
 		dropped:        typ.Kind() == reflect.Struct && typ.NumField() == 1 && typ.Field(0).Type == reflect.TypeFor[Dropped](),
 	}
-	g[typ] = t
+	g[taggedType{typ, outer}] = t
 	t.opaque = t.known || t.kind == reflect.Interface || t.isUnreadable()
 	switch t.kind {
 	case reflect.Map:
-		t.key, t.elem = g.add(typ.Key()), g.add(typ.Elem())
+		t.key, t.elem = g.add(typ.Key(), outer), g.add(typ.Elem(), outer)
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		t.elem = g.add(typ.Elem())
+		t.elem = g.add(typ.Elem(), outer)
 		t.isBytes = t.kind != reflect.Pointer && t.elem.kind == reflect.Uint8 && !t.elem.hasJSONMethods()
 	case reflect.Struct:
 		for f := range typ.Fields() {
@@ -207,10 +221,15 @@ func (g typeGraph) addField(t *typeInfo, from reflect.StructField) {
 	tag, isEmbedded := from.Tag.Get("typed"), from.Anonymous && from.Type.Kind() == reflect.Struct
 	name, options, _ := strings.Cut(from.Tag.Get("json"), ",")
 	f := &field{name: from.Name, index: from.Index, tag: from.Tag, omittable: strings.Contains(options, "omit")}
-	f.hidden, f.inlined = !from.IsExported() && !isEmbedded && tag != "keep", isEmbedded && name == ""
+	stored := tag == "keep" || tag == "json"
+	f.hidden, f.inlined = !from.IsExported() && !isEmbedded && !stored, isEmbedded && name == ""
 	f.hashes = [2]uint64{hashString(f.name), hashString(strings.ToLower(f.jsonName()))}
-	if tag == "keep" || tag == "" && from.Tag.Get("json") != "-" && !isLock(from.Type) {
-		f.typeInfo = g.add(from.Type)
+	if isExcluded(t.typ, from) {
+		stored, f.wrapped = t.outer.tag == "keep" || t.outer.tag == wrapperTag, t.outer.tag == wrapperTag
+		f.hidden = f.hidden && t.outer.tag != "keep"
+	}
+	if stored || tag == "" && from.Tag.Get("json") != "-" && !isLock(from.Type) {
+		f.typeInfo = g.add(from.Type, t.outerTagOf(f, from.Type))
 		t.declared, t.opaque = append(t.declared, f), t.opaque || f.hidden
 		return
 	}
@@ -230,7 +249,7 @@ func isLock(t reflect.Type) bool {
 }
 
 func (t *typeInfo) findCycles() {
-	t.cyclic = t.reaches(always, func(p *typeInfo) bool { return p == t })
+	t.cyclic = t.reaches(always, func(p *typeInfo) bool { return p.typ == t.typ })
 	t.recursive = t.cyclic || t.contains(always, func(p *typeInfo) bool {
 		return p.kind == reflect.Interface || p.kind == reflect.UnsafePointer
 	})
@@ -254,6 +273,7 @@ func (t *typeInfo) describeEncoding() {
 	t.completeJSON = !t.contains(func(p *typeInfo) bool { return !p.hasJSONMethods() }, isOpaque)
 	t.linked = t.contains(always, func(p *typeInfo) bool { return p.recursive })
 	t.references = t.contains(always, (*typeInfo).isReference)
+	t.holdsMemory = t.recursive || t.contains(always, func(p *typeInfo) bool { return p.isReference() || p.known && !p.flat })
 }
 
 // describeKey decides how the keys of map type t are encoded. As in package json, the key type's marshaling methods are

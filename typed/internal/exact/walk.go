@@ -64,14 +64,14 @@ func (w *walk) each(t *typeInfo, v reflect.Value, hidden bool, visit func(part) 
 	case t.kind == reflect.Pointer && !v.IsNil():
 		return visit(part{t: t.elem, v: v.Elem()})
 	case t.kind == reflect.Interface && !v.IsNil():
-		return visit(part{t: infoOf(v.Elem().Type()), v: targetOf(v)})
+		return visit(part{t: infoOf(v.Elem().Type()), v: addressable(v.Elem())})
 	}
 	return nil
 }
 
-// targetOf returns what a pointer or an interface refers to, as an addressable value.
-func targetOf(v reflect.Value) reflect.Value {
-	if v = v.Elem(); v.CanAddr() {
+// addressable returns v if it is addressable, or else a copy that is.
+func addressable(v reflect.Value) reflect.Value {
+	if v.CanAddr() {
 		return v
 	}
 	copied := reflect.New(v.Type()).Elem()
@@ -79,18 +79,19 @@ func targetOf(v reflect.Value) reflect.Value {
 	return copied
 }
 
-// load returns the content of a sync.Map, an atomic.Pointer or an atomic.Value, which reflection can't reach. It
-// returns false for other types.
-func (w *walk) load(t *typeInfo, v reflect.Value) (content any, ok bool) {
-	switch {
-	case t.kind != reflect.Struct || !t.recursive:
-	case t.typ == reflect.TypeFor[sync.Map]():
-		w.loaded = append(w.loaded, maps.Collect(v.Addr().Interface().(*sync.Map).Range))
-		return w.loaded[len(w.loaded)-1], true
-	case t.typ.PkgPath() == "sync/atomic":
-		return v.Addr().MethodByName("Load").Call(nil)[0].Interface(), true
+// isConcurrent reports whether t is a sync.Map, an atomic.Pointer or an atomic.Value. Reflection can't reach the content
+// of such a value; see walk.load.
+func (t *typeInfo) isConcurrent() bool {
+	return t.kind == reflect.Struct && t.recursive && (t.typ == reflect.TypeFor[sync.Map]() || t.typ.PkgPath() == "sync/atomic")
+}
+
+// load returns the content of a sync.Map, an atomic.Pointer or an atomic.Value.
+func (w *walk) load(v reflect.Value) any {
+	if m, ok := v.Addr().Interface().(*sync.Map); ok {
+		w.loaded = append(w.loaded, maps.Collect(m.Range))
+		return w.loaded[len(w.loaded)-1]
 	}
-	return nil, false
+	return v.Addr().MethodByName("Load").Call(nil)[0].Interface()
 }
 
 // withLock calls f while holding the mutex of the struct v, if it has one. The lock is needed because other goroutines
