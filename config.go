@@ -151,7 +151,8 @@ type Config struct {
 	Features cluster.Features
 	// HashInterval is how often members compare their states, if the state machine is a [statemachine.Hasher]. The
 	// default is 10 seconds or 100 times the duration of a hash, whichever is longer. An idle cluster waits 30 times as
-	// long. A negative value disables both the comparison and the check of a replayed log.
+	// long. A negative value disables both the comparison and the check of a replayed log. A member that differs from
+	// the majority serves no data; see [Node.CheckState].
 	HashInterval time.Duration
 	// ScrubInterval is the pause between two passes of the scrub, which reads all files of the data
 	// directory to find damage, at up to 8 MiB per second. Default 1 minute; negative: no scrub.

@@ -111,6 +111,13 @@ func TestDifferingMemberServesNoData(t *testing.T) {
 				t.Errorf("%s: %s, %v", path, text, err)
 			}
 		}
+		lease, err := client.Grant(ctx, 60)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := etcdClientOf(t, c, bad).KeepAliveOnce(ctx, lease.ID); err != nil {
+			t.Errorf("the member doesn't pass a renewal to the leader: %v", err)
+		}
 		if _, err := pb.NewMaintenanceClient(bad.Conn()).HashKV(ctx, &pb.HashKVRequest{}); err != nil {
 			t.Errorf("the operator can't inspect the member: %v", err)
 		}
