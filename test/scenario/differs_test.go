@@ -107,7 +107,7 @@ func TestDifferingLeaderDoesNoWork(t *testing.T) {
 		c.Join(ctx, "n2")
 		c.Join(ctx, "n3")
 		var working atomic.Bool
-		go c.Member("n1").Lead(ctx, func(ctx context.Context, _ uint64) { //nolint:errcheck // it ends with the test
+		go c.Member("n1").Lead(ctx, func(ctx context.Context, _ uint64) {
 			working.Store(true)
 			<-ctx.Done()
 			working.Store(false)
