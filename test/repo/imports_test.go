@@ -14,7 +14,7 @@ const (
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
 	// files is access to the disk, which knows nothing of Raft.
-	files = "internal/storage/ballast internal/storage/fsys internal/storage/filekind "
+	files = "internal/storage/ballast internal/storage/fsys internal/storage/filekind internal/storage/unpack "
 )
 
 // allowed lists the folders that the packages in each folder may import, besides each other.

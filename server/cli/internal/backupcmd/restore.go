@@ -252,7 +252,7 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 }
 
 func (c *restoreCall) fromSnapshot(ctx context.Context, path string) (r restore.Result, err error) {
-	c.read.Library, c.read.TempDir = true, snapshot.TempDirFor(fsys.OS, c.dir)
+	c.read.Library, c.read.TempDir = true, fsys.TempDirFor(fsys.OS, c.dir)
 	err = readSnapshotFile(ctx, c.proc, path, func(ctx context.Context, in io.Reader) error {
 		file, err := snapshot.Open(ctx, in, c.read)
 		if err != nil {

@@ -16,11 +16,11 @@ import (
 // Snapshot is a snapshot file of muster or etcd, which may be compressed or in an archive.
 type Snapshot struct {
 	File io.Reader
-	Read snapshot.Options // the default of TempDir is the result of [snapshot.TempDirFor]
+	Read snapshot.Options // the default of TempDir is the result of [fsys.TempDirFor]
 }
 
 func (s Snapshot) restore(ctx context.Context, j *job) error {
-	s.Read.TempDir = cmp.Or(s.Read.TempDir, snapshot.TempDirFor(j.fs, j.dir))
+	s.Read.TempDir = cmp.Or(s.Read.TempDir, fsys.TempDirFor(j.fs, j.dir))
 	file, err := snapshot.Open(ctx, s.File, s.Read)
 	if err != nil {
 		return err
@@ -66,7 +66,7 @@ func (m Member) restore(ctx context.Context, j *job) error {
 	if to, err := j.fs.Stat(j.dir); cmp.Or(fromErr, err) == nil && fsys.SameFile(from, to) {
 		j.opt.BeforeWrite = m.retire
 	}
-	report, err := snapshot.StreamSalvaged(ctx, m.Dir, snapshot.TempDirFor(j.fs, j.dir), m.Save, func(file io.Reader) error {
+	report, err := snapshot.StreamSalvaged(ctx, m.Dir, fsys.TempDirFor(j.fs, j.dir), m.Save, func(file io.Reader) error {
 		return Snapshot{File: file, Read: m.Read}.restore(ctx, j)
 	})
 	j.result.Source, j.result.FromMember, j.result.Missing = KindMember, &report, report.Doubt

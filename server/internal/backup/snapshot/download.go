@@ -71,9 +71,9 @@ func writeFile(
 	p := packingOf(name)
 	err = produce(func(plain content, plainSize int64) error {
 		size = plainSize
-		w := &fileWriter{fs: fs, dir: filepath.Dir(path), file: file}
+		w := &fsys.LargeWriter{FS: fs, Dir: filepath.Dir(path), File: file}
 		if !p.compresses() {
-			if err := w.expect(size); err != nil {
+			if err := w.Expect(size); err != nil {
 				return err
 			}
 		}

@@ -1,14 +1,17 @@
 package snapshot
 
 import (
+	"bufio"
 	"context"
 	"io"
 
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	library "github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/storage/unpack"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -84,8 +87,8 @@ type File struct {
 
 	input    io.Reader
 	digest   *digest
-	path     string    // of the plain snapshot
-	temp     *tempFile // nil if the input is the plain snapshot
+	path     string         // of the plain snapshot
+	temp     *fsys.TempFile // nil if the input is the plain snapshot
 	progress func(percent int)
 }
 
@@ -93,15 +96,15 @@ type File struct {
 // those of [Verify].
 func Open(ctx context.Context, r io.Reader, opt Options) (*File, error) {
 	f, fs := &File{input: r, progress: opt.Progress}, fsys.FromContext(ctx)
-	plain := reopenable(fs, r)
-	err := unpack(ctx, r, opt, func(snapshot io.Reader, size int64) (err error) {
+	plain := fsys.Reopenable(fs, r)
+	err := find(ctx, r, opt, func(snapshot io.Reader, size int64) (err error) {
 		if plain != nil && isSnapshot(plain) {
 			f.path = plain.Name()
 		} else {
-			if f.temp, err = createTemp(fs, opt.TempDir, size); err != nil {
+			if f.temp, err = fsys.NewTempFile(fs, opt.TempDir, size); err != nil {
 				return err
 			}
-			f.path, snapshot = f.temp.path, io.TeeReader(snapshot, f.temp)
+			f.path, snapshot = f.temp.Path, io.TeeReader(snapshot, f.temp)
 		}
 		if opt.Verified != nil {
 			snapshot = io.TeeReader(snapshot, &counter{report: opt.Verified})
@@ -141,7 +144,28 @@ func (f *File) Close() {
 func isSnapshot(f io.ReaderAt) bool {
 	start := make([]byte, blockLen)
 	n, _ := f.ReadAt(start, 0) // after an error, n is too small for a snapshot
-	return detect(start[:n]) == formatSnapshot || filekind.Of(start[:n]) == filekind.LibraryBackup
+	accepts := Options{Library: true}.accepts
+	return accepts(start[:n]) && !unpack.IsPacked(start[:n], accepts)
+}
+
+// accepts reports whether a file with these first bytes is a snapshot that the caller can use.
+func (opt Options) accepts(start []byte) bool {
+	return etcdsnap.Detect(start) || snapshotv1.Detect(start) || opt.Library && filekind.Of(start) == filekind.LibraryBackup
+}
+
+// find calls [unpack.Find] for a snapshot of the store. The callback gets a lower bound on the snapshot's size.
+func find(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.Reader, size int64) error) error {
+	return unpack.Find(ctx, r, unpack.Options{
+		IsSnapshot: opt.accepts,
+		Entry:      opt.Entry,
+		Choose:     "choose one with --entry",
+		TempDir:    opt.TempDir,
+		ErrForeign: etcdsnap.ErrForeign,
+		ErrDamaged: etcdsnap.ErrDamaged,
+	}, func(snapshot *bufio.Reader, size int64) error {
+		start, _ := snapshot.Peek(blockLen) // the callback gets the error again
+		return use(snapshot, max(size, etcdsnap.MinSize(start)))
+	})
 }
 
 func (f *File) extract(ctx context.Context, dir string) error {
@@ -165,7 +189,7 @@ func (f *File) ReadPlain(ctx context.Context, read func(io.Reader) error) error 
 		return err
 	}
 	defer file.Close()
-	var in io.Reader = contextReader{ctx, io.NewSectionReader(file, 0, f.digest.size)}
+	var in io.Reader = unpack.ContextReader(ctx, io.NewSectionReader(file, 0, f.digest.size))
 	if f.progress != nil {
 		in = io.TeeReader(in, &counter{report: func(n int64) { f.progress(int(100 * n / f.digest.size)) }})
 	}

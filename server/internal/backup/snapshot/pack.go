@@ -10,28 +10,30 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/musterhq/muster/internal/storage/unpack"
 )
 
 // packing says how a snapshot is stored in a file. The zero value stands for the plain snapshot.
 type packing struct {
-	compression format // gzip, zstd or ""
-	archive     format // tar, zip or ""
-	entry       string // name of the snapshot in the archive
+	compression unpack.Format // gzip, zstd or ""
+	archive     unpack.Format // tar, zip or ""
+	entry       string        // name of the snapshot in the archive
 }
 
 // extensions maps the extensions of file names to the formats that they stand for.
 var extensions = map[string]packing{
-	".gz":   {compression: formatGzip},
-	".gzip": {compression: formatGzip},
-	".zst":  {compression: formatZstd},
-	".zstd": {compression: formatZstd},
-	".tgz":  {compression: formatGzip, archive: formatTar},
-	".tzst": {compression: formatZstd, archive: formatTar},
-	".tar":  {archive: formatTar},
-	".zip":  {archive: formatZip},
+	".gz":   {compression: unpack.Gzip},
+	".gzip": {compression: unpack.Gzip},
+	".zst":  {compression: unpack.Zstd},
+	".zstd": {compression: unpack.Zstd},
+	".tgz":  {compression: unpack.Gzip, archive: unpack.Tar},
+	".tzst": {compression: unpack.Zstd, archive: unpack.Tar},
+	".tar":  {archive: unpack.Tar},
+	".zip":  {archive: unpack.Zip},
 }
 
-// packingOf derives the archive format and the compression from a file name's extensions.
+// packingOf derives the archive unpack.Format and the compression from a file name's extensions.
 func packingOf(name string) packing {
 	cut := func() packing {
 		ext := filepath.Ext(name)
@@ -49,16 +51,16 @@ func packingOf(name string) packing {
 }
 
 // compresses reports whether p uses compression, either explicitly or as part of a zip archive.
-func (p packing) compresses() bool { return p.compression != "" || p.archive == formatZip }
+func (p packing) compresses() bool { return p.compression != "" || p.archive == unpack.Zip }
 
 // write writes a snapshot of the given size to w.
 func (p packing) write(w io.Writer, snapshot content, size int64) (err error) {
 	var layers []io.Closer // the outermost first
 	switch p.compression {
-	case formatGzip:
+	case unpack.Gzip:
 		z := gzip.NewWriter(w)
 		w, layers = z, append(layers, z)
-	case formatZstd:
+	case unpack.Zstd:
 		z, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
 		if err != nil {
 			return err
@@ -66,11 +68,11 @@ func (p packing) write(w io.Writer, snapshot content, size int64) (err error) {
 		w, layers = z, append(layers, z)
 	}
 	switch p.archive {
-	case formatTar:
+	case unpack.Tar:
 		t := tar.NewWriter(w)
 		w, layers = t, append(layers, t)
 		err = t.WriteHeader(&tar.Header{Name: p.entry, Size: size, Mode: 0o600, ModTime: time.Now().Truncate(time.Second)})
-	case formatZip:
+	case unpack.Zip:
 		z, h := zip.NewWriter(w), &zip.FileHeader{Name: p.entry, Method: zip.Deflate, Modified: time.Now()}
 		h.SetMode(0o600)
 		layers = append(layers, z)

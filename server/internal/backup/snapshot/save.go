@@ -22,6 +22,7 @@ import (
 	"io"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/unpack"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -55,9 +56,9 @@ func Save(ctx context.Context, w io.Writer, s Store, opt SaveOptions) error {
 		opt.Prepared(db.Size+ChecksumLen, db.Revision)
 	}
 	if opt.NoChecksum {
-		return contentOf(contextReader{ctx, db})(w)
+		return contentOf(unpack.ContextReader(ctx, db))(w)
 	}
-	return contentOf(contextReader{ctx, db}).withChecksum(w)
+	return contentOf(unpack.ContextReader(ctx, db)).withChecksum(w)
 }
 
 // SaveAs is like [Download.SaveAs] for a store in this process. It ignores opt.Prepared and opt.NoChecksum.
@@ -68,7 +69,7 @@ func SaveAs(ctx context.Context, s Store, path, name string, opt SaveOptions) (s
 	}
 	defer db.Close()
 	return writeFile(ctx, path, name, opt.Format, func(write func(content, int64) error) error {
-		return write(contentOf(contextReader{ctx, db}).withChecksum, db.Size+ChecksumLen)
+		return write(contentOf(unpack.ContextReader(ctx, db)).withChecksum, db.Size+ChecksumLen)
 	})
 }
 
@@ -118,16 +119,3 @@ func (q bufferQueue) Write(b []byte) (int, error) {
 
 // bufferSize is small enough for a buffer to stay in the processor's cache.
 const bufferSize = 256 << 10
-
-// contextReader is a reader that fails once its context has ended.
-type contextReader struct {
-	ctx context.Context
-	r   io.Reader
-}
-
-func (r contextReader) Read(b []byte) (int, error) {
-	if err := r.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return r.r.Read(b)
-}

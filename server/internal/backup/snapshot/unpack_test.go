@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storage/unpack"
 )
 
 // packed returns content in the format that the name stands for.
@@ -98,11 +99,11 @@ func TestPackedSnapshotsGiveTheSameResult(t *testing.T) {
 func TestNameSelectsTheFormat(t *testing.T) {
 	for name, want := range map[string]packing{
 		"dir.gz/a.db":    {entry: "a"},
-		"dir/a.db.GZ":    {formatGzip, "", "a.db"},
-		"a.db.tar.zst":   {formatZstd, formatTar, "a.db"},
-		"a.tgz":          {formatGzip, formatTar, "a"},
-		"snapshot-1.zip": {"", formatZip, "snapshot-1"},
-		"dir/.tar":       {"", formatTar, "snapshot.db"},
+		"dir/a.db.GZ":    {unpack.Gzip, "", "a.db"},
+		"a.db.tar.zst":   {unpack.Zstd, unpack.Tar, "a.db"},
+		"a.tgz":          {unpack.Gzip, unpack.Tar, "a"},
+		"snapshot-1.zip": {"", unpack.Zip, "snapshot-1"},
+		"dir/.tar":       {"", unpack.Tar, "snapshot.db"},
 	} {
 		if got := packingOf(name); got != want {
 			t.Errorf("%s: %+v, want %+v", name, got, want)
@@ -164,7 +165,7 @@ func TestTruncatedArchivesAreRefused(t *testing.T) {
 
 func TestNestingIsLimited(t *testing.T) {
 	_, file, _ := sample(t, 100)
-	for range maxDepth + 1 {
+	for range 7 {
 		file = packed(t, ".gz", file)
 	}
 	if err := Verify(t.Context(), bytes.NewReader(file)); err == nil || !strings.Contains(err.Error(), "nested") {
@@ -188,13 +189,13 @@ func TestSpaceIsCheckedBeforeUnpacking(t *testing.T) {
 
 // A container often can write only to the volume that is its data directory.
 func TestCopyInTheDataDirectoryDoesNotDisturbARestore(t *testing.T) {
-	if _, err := os.Stat(descriptors); err != nil {
+	if _, err := os.Stat("/proc/self/fd"); err != nil {
 		t.Skip("the copy is in the temporary directory:", err)
 	}
 	_, saved, _ := sample(t, 100)
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", "")
-	if got := TempDirFor(fsys.OS, filepath.Join(dir, "a", "b")); got != dir {
+	if got := fsys.TempDirFor(fsys.OS, filepath.Join(dir, "a", "b")); got != dir {
 		t.Errorf("the copy is in %s, want %s", got, dir)
 	}
 	f, err := Open(t.Context(), bytes.NewReader(packed(t, ".gz", saved)), Options{TempDir: dir})

@@ -13,7 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/internal/storage/filekind"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	library "github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/storage/unpack"
 )
 
 // ErrNoChecksum means that a snapshot file has no checksum after its database.
@@ -25,7 +27,7 @@ var ErrNoChecksum = errors.New("the file does not end with a checksum: it is inc
 func Verify(ctx context.Context, r io.Reader) error { return verify(ctx, r, Options{}) }
 
 func verify(ctx context.Context, r io.Reader, opt Options) error {
-	return withName(r, unpack(ctx, r, opt, func(snapshot io.Reader, _ int64) error {
+	return withName(r, find(ctx, r, opt, func(snapshot io.Reader, _ int64) error {
 		_, err := scan(ctx, snapshot, false)
 		return err
 	}))
@@ -33,7 +35,7 @@ func verify(ctx context.Context, r io.Reader, opt Options) error {
 
 // withName adds the name of r to err, if r is a file.
 func withName(r io.Reader, err error) error {
-	if f, ok := r.(osFile); ok && err != nil {
+	if f, ok := r.(fsys.OSFile); ok && err != nil {
 		return fmt.Errorf("%s: %w", f.Name(), err)
 	}
 	return err
@@ -62,7 +64,7 @@ func (d *digest) Write(b []byte) (int, error) {
 // scan reads a plain snapshot to its end, and verifies its checksums.
 func scan(ctx context.Context, r io.Reader, skipHashCheck bool) (*digest, error) {
 	d := &digest{sum: sha256.New()}
-	in := bufio.NewReaderSize(io.TeeReader(contextReader{ctx, r}, d), bufferSize)
+	in := bufio.NewReaderSize(io.TeeReader(unpack.ContextReader(ctx, r), d), bufferSize)
 	start, err := in.Peek(blockLen)
 	switch d.native = snapshotv1.Detect(start); {
 	case err != nil && err != io.EOF:
