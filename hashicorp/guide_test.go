@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/hashicorp"
 )
 
@@ -69,4 +70,29 @@ func move() {
 		}
 		os.Exit(0)
 	}
+}
+
+func awaitVoters(ctx context.Context, node *muster.Node, voters int) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return node.WaitForVoters(ctx, voters) // the error says what is missing
+}
+
+// gossip returns the peer addresses of the live nodes, for example from their Serf tags.
+type gossip func() []string
+
+func (g gossip) String() string { return "gossip" }
+
+func (g gossip) Find(ctx context.Context, _ string, report func([]string, error)) {
+	for ctx.Err() == nil {
+		report(g(), nil)
+		select {
+		case <-ctx.Done():
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+func discover(cfg *muster.Config, peers gossip, bootstrapExpect int) {
+	cfg.Discovery, cfg.Expect = []discovery.Provider{peers}, bootstrapExpect
 }

@@ -52,7 +52,8 @@ type Imported struct {
 //
 // Call Import for one node, or with the same sources for several. Then start all nodes, the others with empty
 // directories, as after [muster.RestoreFrom]. The new cluster has every acknowledged write. A write whose caller got no
-// response is kept too, unless the sources show that it was not committed.
+// response is kept too, unless the sources show that it was not committed. If the old cluster had several voters, a
+// node with other seeds accepts no command until a second node votes.
 //
 // After an error or a crash, call Import again, and don't start the nodes: they may found an empty cluster. Errors:
 // [ErrInUse], [ErrNoMajority], errors that name a source that can't be used, and those of muster.RestoreWithFeatures, such as
@@ -98,7 +99,12 @@ func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err
 	// never goes back, so a timestamp that is years ahead could not be corrected.
 	head := header{At: position{Index: out.Index, Term: out.Term}, SnapshotSize: h.baseSize}
 	through := max(out.Index, 2)
-	restore := muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster}
+	restore := muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster, Safeguards: new(cluster.Safeguards)}
+	for _, s := range h.configuration.Servers {
+		if s.Suffrage == raft.Voter {
+			restore.Safeguards.Voters++
+		}
+	}
 	_, err = muster.RestoreWithFeatures(ctx, dir, restore, func(dir string) (uint64, cluster.Features, error) {
 		return through, nil, writeCheckpoint(ctx, dir, through, head, func(w io.Writer) error { return h.write(ctx, w, &out) })
 	})
