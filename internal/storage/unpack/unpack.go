@@ -54,6 +54,8 @@ const plainSnapshot Format = "snapshot"
 
 // Options says what [Find] looks for. Only Entry and TempDir are optional.
 type Options struct {
+	FS fsys.FS // has TempDir, and the input if that is a file
+
 	// IsSnapshot reports whether a file is a snapshot, given up to [HeadLen] of its first bytes.
 	IsSnapshot func(start []byte) bool
 
@@ -105,7 +107,7 @@ func Find(ctx context.Context, r io.Reader, opt Options, use func(snapshot *bufi
 		s.opt.Entry = entryName("", opt.Entry)
 	}
 	source := &errorRecorder{r: ContextReader(ctx, r)}
-	err := s.walk(item{Reader: source, file: fsys.Reopenable(fsys.FromContext(ctx), r)})
+	err := s.walk(item{Reader: source, file: fsys.Reopenable(opt.FS, r)})
 	// If no snapshot was found, try to tell the user what kind of file the input is. Do so even if the first read has
 	// failed, because the input may be a directory.
 	if len(s.found) == 0 && ctx.Err() == nil && (err == nil || len(s.head) == 0) {
@@ -148,7 +150,7 @@ type search struct {
 
 // nameOtherKind returns an error naming r's file type if r is a muster file but not a snapshot, and nil otherwise.
 func (s *search) nameOtherKind(r io.Reader) *filekind.Error {
-	text := filekind.DescribeInput(fsys.FromContext(s.ctx), r, s.head,
+	text := filekind.DescribeInput(s.opt.FS, r, s.head,
 		filekind.Packed, filekind.Tar, filekind.Snapshot, filekind.NativeSnapshot)
 	if text != "" && s.other == nil {
 		return &filekind.Error{Input: "not a snapshot: it", Description: text}
@@ -269,7 +271,7 @@ func (s *search) walkTar(it item) error {
 func (s *search) walkZip(it item) (err error) {
 	s.archive = true
 	if it.file == nil { // the list of files is at the end
-		temp, err := fsys.NewTempFile(fsys.FromContext(s.ctx), s.opt.TempDir, it.size)
+		temp, err := fsys.NewTempFile(s.opt.FS, s.opt.TempDir, it.size)
 		if err != nil {
 			return err
 		}

@@ -156,6 +156,7 @@ func (opt Options) accepts(start []byte) bool {
 // find calls [unpack.Find] for a snapshot of the store. The callback gets a lower bound on the snapshot's size.
 func find(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.Reader, size int64) error) error {
 	return unpack.Find(ctx, r, unpack.Options{
+		FS:         fsys.FromContext(ctx),
 		IsSnapshot: opt.accepts,
 		Entry:      opt.Entry,
 		Choose:     "choose one with --entry",
