@@ -42,21 +42,27 @@ var (
 		"each file takes an inode, whatever its size: delete files of other programs on that file system; "+
 			"if the data directory has most of the files, compact the history")
 	DiskReserveSnapshot = reason[func(name, available, reserve string) Reason](event.CodeDiskReserve,
-		"{name} has {available} left on its disk, and keeps {reserve} to start and to take a snapshot; "+
+		"{name} has {available} left on its disk, and keeps {reserve} to start and to take a snapshot, or to install one; "+
 			"commands are refused unless a quorum of voters has room",
 		"free some space there, outside the data directory, or enlarge the disk; "+
-			"or let the program delete data")
+			"or let the program delete data. If the state is in a file that never shrinks, such as bbolt's, and deleting "+
+			"is not enough, stop one member at a time and compact that file, which is in the folder \"machine\" of its data directory")
 	DiskReserveUnsavable = reason[func(name, available, reserve string) Reason](event.CodeDiskReserve,
 		"{name} can't take a snapshot, so its log has grown until only {available} are left on its disk; "+
 			"it keeps {reserve} to start and to take a snapshot. Commands are refused while a voter is in this state",
 		"correct the program so that it can save its state, and restart one member at a time; "+
 			"each member then takes a snapshot, and commands are accepted again")
+	DiskReserveSending = reason[func(name, available, reserve string) Reason](event.CodeDiskReserve,
+		"{name} has {available} left on its disk, and keeps {reserve} to start and to take a snapshot; "+
+			"it can't shorten its log while it sends a snapshot to another member, so commands are refused",
+		"wait until the snapshot is sent, or enlarge the disk")
 	DiskFull = reason[func(err error) Reason](event.CodeDiskFull,
 		"the disk of this node's data directory is full, and it takes no writes: {error}",
 		"free some space there, outside the data directory, or raise the file system's quota; the node then continues by itself")
 	DiskFullSnapshot = reason[func(name string, time time.Duration, err error) Reason](event.CodeDiskFull,
 		"a snapshot from {name} could not be received, {time} ago: {error}",
-		"free some space on the disk of the data directory; the snapshot is sent again by itself")
+		"free some space on the disk of the data directory; the snapshot is sent again by itself. If the disk can't hold "+
+			"both the old data and the snapshot, and the other voters have a quorum, restart this node with an empty data directory")
 )
 
 // IsDiskFull reports whether r says that a write of this node waits for space.

@@ -203,7 +203,11 @@ func Start(cfg Config) (*Node, error) {
 	n := newNode(cfg)
 	n.cfg.Surroundings = n.surroundings
 	n.Clocks.Machine, _ = cfg.Disk.Machine.(statemachine.Timekeeper)
-	m, err := member.New(n.cfg.Config, (*runtime)(n))
+	cfg.Disk.Snapshots.BeforeReceive = n.makeRoomToReceive
+	if cfg.KeepsReserve {
+		n.cfg.BeforeSnapshot = n.makeRoomToTake
+	}
+	m, err := n.newMember()
 	if err != nil {
 		n.live.Stop(err)
 		return nil, n.scrubber.RecordStop(err)

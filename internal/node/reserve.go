@@ -20,7 +20,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// reserve keeps enough disk space to start and to take a snapshot, which is the only way to shorten the log.
+// reserve keeps enough disk space to start and to take a snapshot, which is the only way to shorten the log. The same
+// space lets a member that has fallen behind install the leader's snapshot; see snapshot_space.go.
 //
 // A member whose space gets tight takes its snapshots early. If that doesn't help, commands are refused. A command
 // fills the disks of all members, so the member on which it is proposed asks the voters how much room they have. A large
@@ -35,6 +36,10 @@ type reserve struct {
 	largest  atomic.Int64 // bytes of the largest append, which a start after a crash may have to copy
 	inFlight atomic.Int64 // bytes of the commands between admit and done
 	wanted   atomic.Int64 // bytes of room that the next check should make for a waiting command
+
+	// The state machine's files are measured once for each snapshot, and at each check while the disk is nearly full.
+	machineBytes atomic.Int64
+	measuredAt   atomic.Uint64 // index of that snapshot
 
 	// connects counts the connections to peers. A new peer may have less space than the others. It isn't asked at once,
 	// because a program that starts many groups has enough connections to make.
@@ -79,6 +84,8 @@ func (d diskRoom) why() event.Reason {
 	explain := diagnose.DiskReserveSnapshot
 	if d.Unsavable {
 		explain = diagnose.DiskReserveUnsavable
+	} else if d.Sending {
+		explain = diagnose.DiskReserveSending
 	}
 	return diagnose.About(d.member.ID, "", explain(d.member.Name, event.Bytes(d.Available), event.Bytes(d.Needed)))
 }
@@ -216,13 +223,19 @@ func (r *reserve) measure() diskRoom {
 		return d
 	}
 	d.Available, d.Margin, d.Unsavable = min(free, plenty.Available), ballast.Margin(total), member.IsUnsavable(v.SnapshotErr)
+	d.Sending = r.n.streams.isSending()
 	var index uint64
 	var saved int64
 	if newest != nil {
 		index, saved = newest.Index, newest.Size()
 	}
 	logged := disk.Log.Size()
-	if d.Available < 8*(d.Margin+saved+logged) { // only then is it worth the time to be exact
+	whole := saved
+	exact := d.Available < 8*(d.Margin+saved+logged+r.machineBytes.Load()) // only then is it worth the time
+	if r.measuredAt.Swap(index) != index || exact {
+		r.machineBytes.Store(r.n.machineBytes())
+	}
+	if exact {
 		var temporary int64
 		saved, temporary = disk.Snapshots.Space()
 		logged = disk.Log.BytesAfter(index)
@@ -238,6 +251,11 @@ func (r *reserve) measure() diskRoom {
 		growth += logged
 	}
 	d.Needed = d.Margin + max(saved+growth, disk.Snapshots.AbortedBytes())
+	// A member that falls behind receives a snapshot, which shares no files with its state, and then writes the new state
+	// beside the old one. This disk stands in for that member's, which can't be asked while the member is down.
+	if slices.ContainsFunc(v.Membership.Members, func(m cluster.Member) bool { return m.ID != d.member.ID && m.NodeRole.StoresData() }) {
+		d.Needed = max(d.Needed, d.Margin+max(whole, r.machineBytes.Load())+logged)
+	}
 	return d
 }
 
@@ -280,12 +298,13 @@ func (r *reserve) check(ctx context.Context) {
 
 // limitingDisk returns the disk that must have room for a command to be accepted. A command needs the given number of
 // the voters, so the others may run out of space: they can still catch up from a snapshot when they have room again.
-// That doesn't hold for a voter whose state can't be saved.
+// That doesn't hold for a voter whose state can't be saved. Nor does it for a voter that sends a snapshot: it can't
+// shorten its log meanwhile, and the receiver, which has room, commits nothing yet.
 func limitingDisk(voters []diskRoom, needed int) diskRoom {
 	slices.SortStableFunc(voters, func(a, b diskRoom) int { return cmp.Compare(b.spare(), a.spare()) })
 	limiting := diskRoom{RoomReply: plenty}
 	for i, d := range voters {
-		if i < needed || d.Unsavable {
+		if i < needed || d.Unsavable || d.Sending {
 			limiting = d
 		}
 	}

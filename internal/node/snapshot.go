@@ -121,13 +121,13 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 		}
 	}
 	snap, message, err := n.cfg.Disk.Snapshots.Receive(ctx, conn, received)
-	p := n.streams.received(from, err)
 	if err != nil {
+		p := n.streams.received(from, err)
 		n.emit(event.SnapshotReceiving{From: from, Name: peer.Self.Name, Index: index, Have: p.at, Total: p.total, Err: err.Error()})
 		switch {
 		case errors.Is(err, snapshot.ErrStorage):
 			n.live.Stop(err)
-		case errors.Is(err, snapshot.ErrStale):
+		case errors.Is(err, snapshot.ErrStale), errors.Is(err, snapshot.ErrNoSpace):
 			n.call(func() { n.m.Snapshots.Declined(peer, message) })
 		case peer.Agreed() < wire.RepairProtocol && (errors.Is(err, snapshot.ErrDamaged) || errors.Is(err, snapshot.ErrSender)):
 			n.call(func() { n.m.Snapshots.SenderDamaged(from) })
@@ -139,12 +139,19 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 	if !n.call(func() { n.m.Snapshots.Received(peer, snap, release, message) }) {
 		release()
 	}
+	n.streams.received(from, nil) // only now, so that makeRoomToReceive can't miss the snapshot
 }
 
 func (s *streams) send(to cluster.NodeID, p progress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sending[to] = p.withMarks(s.sending[to], time.Now())
+}
+
+func (s *streams) isSending() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.sending) > 0
 }
 
 func (s *streams) progressTo(id cluster.NodeID) (progress, bool) {
@@ -173,6 +180,13 @@ func (s *streams) receive(from cluster.NodeID, p progress) {
 		s.receiving = progress{}
 	}
 	s.receiving, s.from = p.withMarks(s.receiving, time.Now()), from
+}
+
+// incoming reports whether a snapshot is being received, and how many of its bytes are still to come.
+func (s *streams) incoming() (toCome int64, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.receiving.total - s.receiving.at, s.receiving.total > 0
 }
 
 // received records the result of receiving a snapshot, and returns how much had arrived.

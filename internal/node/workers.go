@@ -85,8 +85,11 @@ func (n *Node) applier(a *member.Applier) {
 
 // applyBatch carries out jobs from the front of the slice, and returns how many it has finished.
 func (n *Node) applyBatch(a *member.Applier, jobs []member.ApplyJob) (finished int, err error) {
-	if jobs[0].Restore != nil {
+	if snap := jobs[0].Restore; snap != nil {
 		n.captures.interrupt()
+		if err := n.makeRoomToRestore(snap); err != nil {
+			return 0, err
+		}
 	}
 	a.MaxCommands = n.backlog.batches.limit
 	start := time.Now()

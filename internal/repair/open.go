@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -63,6 +64,7 @@ type Disk struct {
 // Open opens the data directory at path and the state machine. It returns an error for damage
 // that can't be repaired, and leaves the damaged files in place.
 func Open(path string, opt Options) (*Disk, error) {
+	freeFullDisk(path, cmp.Or(opt.Dir.FS, fsys.OS))
 	dir, identityErr := datadir.Open(path, opt.Dir)
 	// If the identity file is damaged, don't generate a new identity: the existing log belongs to the old one.
 	if errors.Is(identityErr, datadir.ErrDamaged) {
@@ -90,6 +92,31 @@ func Open(path string, opt Options) (*Disk, error) {
 		return nil, err
 	}
 	return d, nil
+}
+
+// freeFullDisk deletes snapshots that a start doesn't need, if the disk has no room to start. A state machine that ran
+// out of space in Restore leaves such a disk, and can't remove its incomplete copy until it is opened. Errors are left to
+// the start, which meets them again.
+func freeFullDisk(path string, fs fsys.FS) {
+	if u, err := fs.Usage(path); err != nil || u.Free >= ballast.StartBytes/2 {
+		return
+	}
+	dir, err := datadir.OpenDamaged(path, fs) // takes the lock without writing
+	if err != nil {
+		return
+	}
+	defer dir.Close()
+	store, err := snapshot.Open(dir.SnapshotPath(), fs)
+	if err != nil {
+		return
+	}
+	_ = store.DiscardPartial()
+	// Keep the older snapshots if they may be the only copy: the state is in memory, or the newest snapshot is damaged.
+	_, older := store.Space()
+	newest, onDisk := store.Newest(), fsys.TreeBytes(fs, dir.MachinePath()) > 0
+	if older > 0 && newest != nil && onDisk && store.Verify(newest, snapshot.FullSpeed) == nil {
+		_ = store.Prune(1)
+	}
 }
 
 // Program returns the program that runs the node. It is unknown for a witness, which applies no commands, and may run

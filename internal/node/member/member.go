@@ -59,6 +59,10 @@ type Config struct {
 	// compaction of the log is delayed for a member that lags. It may be nil.
 	Surroundings func() Surroundings
 
+	// BeforeSnapshot is called outside the event loop before each attempt to take a snapshot. An error, such as
+	// [ErrCaptureBusy], ends the attempt. It may be nil.
+	BeforeSnapshot func() error
+
 	// IsWrong reports whether a member's data is known to differ from that of a majority. It may be nil.
 	IsWrong func(cluster.NodeID) bool
 

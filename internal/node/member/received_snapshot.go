@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -44,10 +45,17 @@ func sentMembership(snap *snapshot.Snapshot) []byte {
 	return replica.EncodeMembership(all)
 }
 
-// Declined handles a MsgSnap whose snapshot this member declined because it has a newer one on disk. Raft must still
-// respond, or the leader would offer the snapshot forever. If the offered index is already committed here, Declined
-// passes the message to Raft unchanged. If not, Raft must have ignored the newer snapshot because a deposed leader sent
-// it, so Declined installs it now.
+// PrepareToReceive compacts the log, because a snapshot is about to arrive on a small disk. It reports whether another
+// snapshot needs the space first: one that is being taken, or that was received and is not installed yet.
+func (s *Snapshots) PrepareToReceive() (busy bool) {
+	s.FreeSpace(math.MaxInt64, false)
+	return s.taking || s.received.snap != nil
+}
+
+// Declined handles a MsgSnap whose snapshot this member declined because of another one on disk, which is newer or takes
+// the space. Raft must still respond, or the leader would offer the snapshot forever. If the offered index is already
+// committed here, Declined passes the message to Raft unchanged. If not, Raft may have ignored the other snapshot
+// because a deposed leader sent it, so Declined installs it now.
 func (s *Snapshots) Declined(peer wire.Hello, message []byte) {
 	if x := s.decodeMessage(peer, message); x != nil && s.rep != nil {
 		s.offerNewest(x)
@@ -57,18 +65,19 @@ func (s *Snapshots) Declined(peer wire.Hello, message []byte) {
 // offerNewest implements Declined for the decoded message x.
 func (s *Snapshots) offerNewest(x *raftpb.Message) {
 	index := x.GetSnapshot().GetMetadata().GetIndex()
-	if _, committed := s.rep.Indexes(); index <= committed {
+	_, committed := s.rep.Indexes()
+	if index <= committed {
 		// This member has already committed the snapshot's index. Raft then responds to the leader without installing
 		// the snapshot, so pass on the message although its files were not received.
 		s.rep.Step(x)
 		return
 	}
 	newest, release := s.disk.Snapshots.AcquireNewest()
-	if newest == nil || newest.Index < index || newest.Term > x.GetTerm() { // in the last case, the sender is deposed
+	if newest == nil || newest.Index <= committed || newest.Term > x.GetTerm() { // in the last case, the sender is deposed
 		release()
 		return
 	}
-	// Give raft the newer snapshot on disk in place of the one that the leader has offered. That is safe even if it
+	// Give raft the snapshot on disk in place of the one that the leader has offered. That is safe even if it
 	// came from a deposed leader, because a snapshot holds only committed entries.
 	x.Snapshot = raftSnapshot(newest)
 	s.offer(x, newest, release)
@@ -110,6 +119,14 @@ func (s *Snapshots) beginInstall(index uint64) *snapshot.Snapshot {
 	}
 	s.installing = true
 	return s.received.snap
+}
+
+// ReleaseReplaced stops holding the snapshot that the one being installed replaces, so that it can be deleted. Until the
+// installation ends, the member has no current snapshot, like a new member, and takes none.
+func (s *Snapshots) ReleaseReplaced() {
+	if s.installing {
+		s.current.set(nil, nil)
+	}
 }
 
 // installed makes the received snapshot the current snapshot. It is called after raft,

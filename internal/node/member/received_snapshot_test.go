@@ -164,3 +164,40 @@ func TestFirstImage(t *testing.T) {
 		t.Errorf("%d images were taken; %q", s.shots, s.warned)
 	}
 }
+
+// Raft has ignored a snapshot of a deposed leader, which leaves no disk space for the newer one of the next leader.
+func TestIgnoredSnapshotIsInstalledWhenTheNextDoesNotFit(t *testing.T) {
+	s := newStill(t, 1<<20)
+	s.propose(10)
+	_, committed := s.m.Indexes()
+	draft, err := s.m.disk.Snapshots.Draft()
+	must(t, err)
+	ignored, err := draft.Commit(s.meta(committed + 20))
+	must(t, err)
+	s.m.Snapshots.Declined(s.offered(s.meta(committed + 50)))
+	s.rest()
+	if _, others := s.m.disk.Snapshots.Space(); s.restored != ignored.Index || others > 0 {
+		t.Errorf("restored %d, want %d; other snapshots take %d bytes", s.restored, ignored.Index, others)
+	}
+}
+
+// A member that has caught up from the log must not keep an ignored snapshot and its own.
+func TestIgnoredSnapshotReplacesTheOlderOneOnceItIsApplied(t *testing.T) {
+	s := newStill(t, 1<<20)
+	s.propose(10)
+	applied, _ := s.m.Indexes()
+	meta := s.meta(applied + 5)
+	_, meta.Term = s.m.Leader()
+	draft, err := s.m.disk.Snapshots.Draft()
+	must(t, err)
+	ignored, err := draft.Commit(meta)
+	must(t, err)
+	for _, want := range []bool{false, true} {
+		s.m.Snapshots.UseNewest()
+		s.rest()
+		if _, others := s.m.disk.Snapshots.Space(); (s.m.Snapshots.Current() == ignored) != want || (others == 0) != want {
+			t.Errorf("the current snapshot is at %d, and others take %d bytes", s.m.Snapshots.Current().Index, others)
+		}
+		s.propose(10)
+	}
+}

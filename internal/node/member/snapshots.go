@@ -188,7 +188,8 @@ func (s *Snapshots) FreeSpace(minBytes int64, urgent bool) (busy bool) {
 	applied, _ := s.Indexes()
 	due := s.disk.Log.BytesAfter(index) >= minBytes
 	pauseIsOver := s.ticks > s.began+pauseFactor*s.took
-	if applied > index && (due && s.err == nil || (due || urgent) && pauseIsOver) { // a new snapshot needs a higher index
+	possible := applied > index && applied >= s.disk.Opened // it needs a higher index, and a log that has been replayed
+	if possible && (due && s.err == nil || (due || urgent) && pauseIsOver) {
 		s.take()
 	}
 	return s.taking || s.disk.Log.FirstIndex() <= index
@@ -201,12 +202,19 @@ func (s *Snapshots) take() {
 	}
 	s.taking, s.began = true, s.ticks
 	s.attempts++
-	var err error
+	var roomErr, err error
 	s.runtime.Later(func() {
-		if p, ok := s.disk.Machine.(statemachine.Preparer); ok {
+		if s.cfg.BeforeSnapshot != nil {
+			roomErr = s.cfg.BeforeSnapshot()
+		}
+		if p, ok := s.disk.Machine.(statemachine.Preparer); ok && roomErr == nil {
 			err = p.Prepare()
 		}
 	}, func() {
+		if roomErr != nil {
+			s.endAttempt(roomErr)
+			return
+		}
 		if err == nil {
 			// The job goes through the applier's queue, so it runs between two batches, at a known index.
 			s.runtime.Apply(ApplyJob{Checkpoint: true})
@@ -342,6 +350,18 @@ func (s *Snapshots) use(taken heldSnapshot, meta *raftpb.Snapshot, logged int64)
 	// Compact the log only as far as a snapshot, not the applied index. The state machine isn't synced, so after a
 	// crash it may have to replay every entry since the snapshot.
 	s.retention.compactLog(previous)
+}
+
+// UseNewest makes the newest snapshot on disk the current one, if this member has applied all of its entries. Such a
+// snapshot was received, but raft had no use for it. The store never deletes it, so two snapshots would stay on disk.
+func (s *Snapshots) UseNewest() {
+	newest, release := s.disk.Snapshots.AcquireNewest()
+	applied, _ := s.Indexes()
+	if s.current.snap == nil || s.received.snap != nil || newest == s.current.snap || newest.Index > applied {
+		release()
+		return
+	}
+	s.use(heldSnapshot{newest, release}, raftSnapshot(newest), s.loggedBytes-s.disk.Log.BytesAfter(newest.Index))
 }
 
 func (s *Snapshots) prune() {

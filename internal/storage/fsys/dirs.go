@@ -33,3 +33,17 @@ func SyncAncestors(fs FS, dir string) error {
 	}
 	return nil
 }
+
+// TreeBytes returns the disk space that the files below dir take. Files that can't be read don't count.
+func TreeBytes(fs FS, dir string) (size int64) {
+	names, _ := fs.List(dir)
+	for _, name := range names {
+		path := filepath.Join(dir, name)
+		if info, err := fs.Stat(path); err == nil && info.IsDir() {
+			size += TreeBytes(fs, path)
+		} else if err == nil {
+			size += allocated(info)
+		}
+	}
+	return size
+}

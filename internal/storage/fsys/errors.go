@@ -7,6 +7,9 @@ import (
 	"syscall"
 )
 
+// ErrFull is an error for which [IsFull] is true.
+var ErrFull error = full[0]
+
 // IsFull reports whether err says that the disk is full: no space is left on
 // the file system, or the quota of the user, group or project is used up.
 func IsFull(err error) bool { return isOneOf(err, full) }

@@ -63,6 +63,14 @@ func IsHardLinked(info os.FileInfo) bool {
 	return ok && s.Nlink > 1
 }
 
+// allocated returns the size of a file without its holes.
+func allocated(info os.FileInfo) int64 {
+	if s, ok := info.Sys().(*syscall.Stat_t); ok {
+		return min(info.Size(), s.Blocks*512)
+	}
+	return info.Size()
+}
+
 func ownerOf(info os.FileInfo) Owner {
 	s := info.Sys().(*syscall.Stat_t)
 	return Owner{int(s.Uid), int(s.Gid)}

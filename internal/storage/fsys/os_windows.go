@@ -80,6 +80,8 @@ func hasName(os.FileInfo) bool { return true }
 // IsHardLinked reports whether a file is known to have several names.
 func IsHardLinked(os.FileInfo) bool { return false }
 
+func allocated(info os.FileInfo) int64 { return info.Size() }
+
 // Windows has no user IDs, so its files count as root's, and as accessible.
 
 func ownerOf(os.FileInfo) Owner { return Owner{} }

@@ -16,8 +16,8 @@ var (
 	ErrSender = errors.New("the sender gave up")
 	// ErrStale is returned if the store already has a newer snapshot.
 	ErrStale = errors.New("a newer snapshot already exists")
-	// ErrBusy is returned if the store is already receiving a snapshot.
-	ErrBusy = errors.New("another snapshot is being received")
+	// ErrBusy is returned if the store is already receiving a snapshot, or if another one needs the disk space first.
+	ErrBusy = errors.New("another snapshot is in progress")
 	// ErrNoSpace is returned if the disk is full. The incomplete snapshot is removed,
 	// and the operation can be repeated when there is space.
 	ErrNoSpace = errors.New("no space left for a snapshot")
@@ -71,7 +71,7 @@ func (r *Refusal) Error() string {
 type RefusalCode string
 
 const (
-	RefusedBusy    RefusalCode = "busy"  // it is receiving another snapshot: try again later
+	RefusedBusy    RefusalCode = "busy"  // another snapshot is in progress: try again later
 	RefusedStale   RefusalCode = "stale" // it has a newer one
 	RefusedInvalid RefusalCode = "invalid"
 	RefusedDamaged RefusalCode = "damaged" // the data does not match the manifest

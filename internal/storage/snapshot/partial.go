@@ -103,6 +103,16 @@ func (s *Store) removePartial() error {
 	return s.disk.remove(s.partialDir())
 }
 
+// DiscardPartial removes a partly received snapshot, so that its transfer starts over. It does nothing while a Receive
+// is running.
+func (s *Store) DiscardPartial() error {
+	if !s.receiving.TryLock() {
+		return nil
+	}
+	defer s.receiving.Unlock()
+	return s.removePartial()
+}
+
 // removeStalePartial removes a partly received snapshot if the store has a complete
 // snapshot that is at least as new. It does nothing while a Receive is running.
 func (s *Store) removeStalePartial() error {

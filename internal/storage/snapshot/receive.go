@@ -20,8 +20,8 @@ import (
 //
 // After an error, the snapshot is not visible. If the connection broke, the next Receive of the same snapshot resumes
 // the transfer, even after a restart. After [ErrStorage] or [ErrNoSpace], it starts over. Other errors are
-// [ErrInvalid], [ErrDamaged] and [ErrStale]; with ErrStale, the Raft message is still returned. Receive closes conn
-// only if ctx ends.
+// [ErrInvalid], [ErrDamaged] and [ErrStale]; with ErrStale and ErrNoSpace, the Raft message is still returned. Receive
+// closes conn only if ctx ends.
 func (s *Store) Receive(ctx context.Context, conn net.Conn, progress func(snap Meta, have, total int64)) (*Snapshot, []byte, error) {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
@@ -37,7 +37,7 @@ func (s *Store) Receive(ctx context.Context, conn net.Conn, progress func(snap M
 		if ctx.Err() != nil {
 			err = fmt.Errorf("%w (%w)", context.Cause(ctx), err)
 		}
-		if !errors.Is(err, ErrStale) {
+		if !errors.Is(err, ErrStale) && !errors.Is(err, ErrNoSpace) {
 			message = nil
 		}
 		return nil, message, fmt.Errorf("receive snapshot: %w", err)
@@ -73,7 +73,9 @@ func (r *receiver) receive() (*Snapshot, []byte, error) {
 	}
 	var p *partial
 	err = r.withKeepalive(func() error {
-		p, err = s.openPartial(offer)
+		if p, err = s.openPartial(offer); err == nil && s.BeforeReceive != nil {
+			err = s.BeforeReceive(totalSize(offer.Files) - p.have())
+		}
 		return err
 	})
 	var snap *Snapshot

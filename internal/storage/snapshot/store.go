@@ -16,6 +16,10 @@ import (
 // Store holds the snapshots of one member. Its methods may be called concurrently.
 // Those that write to disk may take long.
 type Store struct {
+	// BeforeReceive is called with the number of bytes that [Store.Receive] is about to write. An error refuses the
+	// transfer. It may be nil, and must not change once Receive may be called.
+	BeforeReceive func(bytes int64) error
+
 	disk       disk
 	dir        string
 	saveEvery  int64 // bytes received between two records of the progress

@@ -283,6 +283,7 @@ var followedElsewhere = map[string]string{
 	"test/scenario TestOnlyAChangedProgramIsRefused":                   "ReplayDiffers",
 	"test/scenario TestStateThatFillsTheDisksCanBeDeleted":             "DiskReserveSnapshot",
 	"test/scenario TestCorrectedProgramRecoversFromFullDisks":          "DiskReserveUnsavable",
+	"test/scenario TestSlowTransferUnderLoadFitsTheDisks":              "DiskReserveSending",
 	"test/process TestOrchestratorStopsNoTask":                         "RefusedProgram",
 	"test/scenario TestRequiredFeature":                                "RefusedFeature",
 	"server/cli TestMigrationAdvice":                                   "Migrating MigratingCopying MigrationAborted MigrationDiffers",
