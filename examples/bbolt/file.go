@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -138,37 +139,45 @@ func catchDamage(f func() error) (err error) {
 	return f()
 }
 
-// writeFile writes content to a file and syncs it. It gives up when ctx ends.
-func writeFile(ctx context.Context, name string, content io.WriterTo) error {
+// writeCompact writes the keys and values of src to a new database. It gives up when ctx ends.
+//
+// Tx.WriteTo would copy the free pages too. A file of bbolt never shrinks, so snapshots would stay as large as the store
+// has ever been, and deleting keys would not help when the disk is full.
+func writeCompact(ctx context.Context, name string, src *bolt.Tx) error {
+	db, err := bolt.Open(name, 0o600, &bolt.Options{NoGrowSync: true}) // the file grows only as far as it is written
+	if err != nil {
+		return err
+	}
+	err = src.ForEach(func(bucket []byte, b *bolt.Bucket) (err error) {
+		c := b.Cursor()
+		key, value := c.First()
+		for more := true; more && err == nil; more = key != nil {
+			err = db.Update(func(tx *bolt.Tx) error {
+				dst, err := tx.CreateBucketIfNotExists(bucket)
+				for size := 0; err == nil && key != nil && size < syncBytes; key, value = c.Next() {
+					dst.FillPercent = 1 // the keys arrive in order
+					size, err = size+len(key)+len(value), dst.Put(key, value)
+				}
+				return cmp.Or(err, ctx.Err())
+			})
+		}
+		return err
+	})
+	return errors.Join(err, db.Close())
+}
+
+// writeFile copies content to a file, which it syncs after every syncBytes and at the end.
+func writeFile(name string, content io.Reader) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
-	w := &syncingWriter{ctx: ctx, file: f}
-	if _, err = content.WriteTo(w); err == nil {
-		err = f.Sync()
-	} else if w.err != nil {
-		err = w.err // bbolt doesn't wrap all errors, and the node must recognise a full disk
+	for n := int64(syncBytes); n == syncBytes && err == nil; {
+		if n, err = io.Copy(f, io.LimitReader(content, syncBytes)); err == nil {
+			err = f.Sync()
+		}
 	}
 	return errors.Join(err, f.Close())
-}
-
-// syncingWriter syncs its file after every syncBytes.
-type syncingWriter struct {
-	ctx      context.Context
-	file     *os.File
-	unsynced int
-	err      error // of the last Write
-}
-
-func (w *syncingWriter) Write(p []byte) (n int, err error) {
-	if w.err = w.ctx.Err(); w.err == nil {
-		n, w.err = w.file.Write(p)
-	}
-	if w.unsynced += n; w.err == nil && w.unsynced >= syncBytes {
-		w.unsynced, w.err = 0, w.file.Sync()
-	}
-	return n, w.err
 }
 
 // rename renames a file within its directory, and makes the new name durable.

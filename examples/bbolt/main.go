@@ -60,7 +60,7 @@ func (s service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		err = s.propose(ctx, command{Key: key, Value: body})
 	case http.MethodDelete:
-		err = s.propose(ctx, command{Key: key, Delete: true})
+		err = s.propose(muster.WithReserve(ctx), command{Key: key, Delete: true}) // works on a nearly full disk too
 	default:
 		w.Header().Set("Allow", "GET, PUT, DELETE")
 		http.Error(w, "use GET, PUT or DELETE", http.StatusMethodNotAllowed)

@@ -167,7 +167,7 @@ func (c capture) Checkpoint(ctx context.Context, dir string) error {
 	if _, err := verify(ctx, c.tx); err != nil { // damage must not reach other members
 		return err
 	}
-	return writeFile(ctx, filepath.Join(dir, dbFile), c.tx)
+	return writeCompact(ctx, filepath.Join(dir, dbFile), c.tx)
 }
 
 func (c capture) Close() error { return c.tx.Rollback() }
@@ -185,7 +185,8 @@ func (s *store) Restore(dir string, through uint64) error {
 	}
 	defer checkpoint.Close()
 	name := filepath.Join(s.dir, restoredFile)
-	if err := writeFile(context.Background(), name, checkpoint); err != nil {
+	defer os.Remove(name) // after an error, the copy must not fill the disk
+	if err := writeFile(name, checkpoint); err != nil {
 		return err
 	}
 	db, h, err := openDB(name)
