@@ -28,7 +28,8 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 // get [ErrDiskFull] when only that space is left. Use the context for commands that delete data or correct a state that
 // can't be saved, and for rare, small commands that must not wait. A command still fails if the disk is completely full.
 //
-// Deleting data frees no space in a file that never shrinks, such as bbolt's.
+// Deleting data helps only if the next snapshot is smaller. If the state is in a file that never shrinks, such as bbolt's,
+// let Checkpoint write only the live data, as examples/bbolt does.
 func WithReserve(ctx context.Context) context.Context { return node.WithReserve(ctx) }
 
 // maxSegmentBytes is the size of a segment of the log on a large disk.
