@@ -187,7 +187,8 @@ type ForceNewOptions struct {
 	Cluster string
 	// Outdated lets ForceNew use a member that an earlier ForceNew excluded (see ErrOldGeneration). Set it if the
 	// earlier call kept the wrong member; the wrongly kept member is then excluded in turn. Outdated also allows a
-	// rolled-back disk (see ErrRolledBack), which is useful when no other member has more data.
+	// rolled-back disk (see ErrRolledBack), which is useful when no other member has more data, and a member whose
+	// state differs from the majority's (see ErrStateDiffers).
 	Outdated bool
 }
 

@@ -1,41 +1,36 @@
 package node
 
-import "github.com/musterhq/muster/cluster"
-
-// differsRecord is the content of the file "differs". It records whether the last comparison found that this member's
-// state differs from the majority's, so that a restart doesn't make the member serve again.
-type differsRecord struct {
-	// The record is valid only while these two fields stay the same. A member from which an operator has re-formed the
-	// cluster is right by definition.
-	Self       cluster.NodeID `json:"self"`
-	Generation uint64         `json:"generation"`
-
-	Differs bool   `json:"differs"`
-	Index   uint64 `json:"index,omitzero"` // see compare.Guard.Index
-}
+import (
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/datadir"
+)
 
 // CheckState returns compare.ErrWrong if this member's state is known to differ from the majority's.
 func (n *Node) CheckState() error { return n.cfg.Guard.Check(n.cfg.Self.NodeID) }
 
-// loadDiffers marks this member as wrong if it was so before this start. If the record is unreadable, the member counts
-// as wrong too, because only a member that has differed has the file. The next comparison corrects that.
-func (n *Node) loadDiffers() (r differsRecord) {
-	if _, err := n.cfg.Dir.LoadDiffers(&r); err != nil {
-		r = differsRecord{Differs: true}
+// loadDiffers marks this member as wrong if it was so before this start.
+func (n *Node) loadDiffers() datadir.Differs {
+	r, err := n.cfg.Dir.LoadDiffers(n.cfg.Self.NodeID, n.live.View().Status.Generation)
+	if err != nil {
 		n.log.Warn("can't read whether this member's state differs; it serves no data until it agrees with a majority", "err", err)
-	} else if !r.Differs || r.Self != n.cfg.Self.NodeID || r.Generation != n.live.View().Status.Generation {
-		return differsRecord{}
 	}
-	n.cfg.Guard.SetWrong([]cluster.NodeID{n.cfg.Self.NodeID}, r.Index)
+	if r.Differs {
+		n.cfg.Guard.SetWrong([]cluster.NodeID{n.cfg.Self.NodeID}, r.Index)
+	}
 	return r
 }
 
 // runGuard runs the node's compare.Guard until the node stops, and keeps the file "differs" up to date.
 // saved is the result of loadDiffers.
-func (n *Node) runGuard(saved differsRecord) {
+func (n *Node) runGuard(saved datadir.Differs) {
 	warned := false
 	save := func() {
-		r := differsRecord{n.cfg.Self.NodeID, n.live.View().Status.Generation, n.CheckState() != nil, n.cfg.Guard.Index()}
+		r := datadir.Differs{
+			Self:       n.cfg.Self.NodeID,
+			Generation: n.live.View().Status.Generation,
+			Differs:    n.CheckState() != nil,
+			Index:      n.cfg.Guard.Index(),
+		}
 		if r.Differs == saved.Differs && (!r.Differs || r.Index == saved.Index) {
 			return
 		}

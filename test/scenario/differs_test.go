@@ -3,6 +3,7 @@ package scenario_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -89,7 +90,10 @@ func TestMemberOfAReformedClusterServes(t *testing.T) {
 		fault.Store(1000)
 		c.Until(t.Context(), "n1 refuses", func() bool { return c.Member("n1").CheckState() != nil })
 		c.Crash("n1", "n2", "n3")
-		if _, err := muster.ForceNew(c.Dir("n1"), muster.ForceNewOptions{}); err != nil {
+		if _, err := muster.ForceNew(c.Dir("n1"), muster.ForceNewOptions{}); err == nil || !strings.Contains(err.Error(), "its state differs") {
+			t.Fatalf("a recovery has kept the wrong state without being told to: %v", err)
+		}
+		if _, err := muster.ForceNew(c.Dir("n1"), muster.ForceNewOptions{Outdated: true}); err != nil {
 			t.Fatal(err)
 		}
 		c.Start("n1")

@@ -234,13 +234,6 @@ func (d *Dir) LoadLag(v any) (bool, error) { return d.loadDocument(lagFile, v) }
 // optional, so errors are handled as in [Dir.SaveHashes].
 func (d *Dir) SaveLag(v any) error { return d.saveOptional(lagFile, v) }
 
-// LoadDiffers is like LoadState, but reads the file that SaveDiffers writes.
-func (d *Dir) LoadDiffers(v any) (bool, error) { return d.loadDocument(differsFile, v) }
-
-// SaveDiffers durably replaces the file that records whether this node's state differs from that of the majority. The
-// file is optional, so errors are handled as in [Dir.SaveHashes].
-func (d *Dir) SaveDiffers(v any) error { return d.saveOptional(differsFile, v) }
-
 func (d *Dir) saveOptional(name string, v any) error {
 	b, err := encode(v)
 	if err = cmp.Or(err, d.failure()); err != nil {

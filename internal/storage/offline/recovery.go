@@ -279,16 +279,17 @@ func (p *stopped) completeAsOf(r *Report) time.Time {
 }
 
 // These are the reasons for which ForceNew refuses a member unless Options.Outdated is set: an earlier ForceNew
-// excluded the member, its disk was rolled back, or it lacks acknowledged writes.
+// excluded the member, its disk was rolled back, it lacks acknowledged writes, or its state is wrong.
 const (
 	outdated   = "the cluster was re-formed without it: take a member of the new one, unless that was a mistake"
 	rolledBack = "its data directory is an old copy: re-form the cluster around another member, unless this one has the most data"
 	diverged   = "another member has acknowledged writes that it lacks, whatever their last terms are: take that member"
+	differs    = "its state differs from that of the majority: re-form the cluster around another member, unless none is left"
 )
 
 // NeedsOutdated reports whether ForceNew accepts the member only with Options.Outdated.
 func (r *Report) NeedsOutdated() bool {
-	return r.Unfit == outdated || r.Unfit == rolledBack || r.Unfit == diverged
+	return r.Unfit == outdated || r.Unfit == rolledBack || r.Unfit == diverged || r.Unfit == differs
 }
 
 // LacksWrites reports whether this member is known to lack acknowledged writes that another member has.
@@ -315,6 +316,9 @@ func (p *stopped) unfit(r *Report) string {
 		return diverged
 	case h.State.RolledBack != "":
 		return rolledBack
+	}
+	if record, _ := p.dir.LoadDiffers(r.ID, r.Generation); record.Differs {
+		return differs
 	}
 	return ""
 }

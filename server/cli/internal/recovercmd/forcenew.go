@@ -81,7 +81,7 @@ failure, run it again or start the member: both complete the change.
 	})
 	check = newBackupCheck(p, cmd.Flags())
 	cmd.Flags().BoolVar(&opt.Outdated, "outdated", false,
-		"use this member although its disk was put back, or the cluster was re-formed from another one; that one is given up")
+		"use this member although its disk was put back, its state differs, or the cluster was re-formed from another one; that one is given up")
 	cmd.Flags().StringVar(&opt.Cluster, "cluster", "", "name of the cluster, to confirm the change and the directory")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the change without the name of the cluster")
 	cmd.Flags().Int64Var(&bump, "bump-revision", 0, cmdline.BumpUsage)

@@ -208,6 +208,8 @@ func etcdMembers(stored *muster.Inspection, ownURL string, given map[string][]st
 		return nil, refuse(fmt.Errorf("%s is no voter with data, so it may lack acknowledged writes", stored.Name), addLater)
 	case stored.Outdated != "":
 		return nil, refuse(fmt.Errorf("the data of %s is outdated: %s", stored.Name, stored.Outdated), addLater)
+	case stored.NeedsOutdated():
+		return nil, refuse(fmt.Errorf("the data of %s can't be used: %s", stored.Name, stored.Unfit), addLater)
 	case stored.Joint || stored.LogInDoubt || len(list) > len(voters):
 		return nil, refuse(errors.New("this member was stopped during a change of the members, or the end of its log is incomplete"),
 			"Start the cluster, wait until `muster why` reports nothing, stop it, and repeat the command.")
