@@ -307,7 +307,7 @@ func TestFieldThatOnlyJSONExcludesIsRefused(t *testing.T) {
 // oldMessage is a protobuf message as gogo/protobuf generates it.
 type oldMessage struct {
 	Name          string
-	XXX_sizecache int32 `json:"-"` //nolint:staticcheck,revive // the generator chooses the name
+	XXX_sizecache int32 `json:"-"` //nolint:revive // the generator chooses the name
 }
 
 func (*oldMessage) ProtoMessage() {}
