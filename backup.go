@@ -75,6 +75,7 @@ func (n *Node) backup(ctx context.Context, w io.Writer, force bool) (BackupInfo,
 // RestoreFrom restores a snapshot file that [Node.Backup] has written. It creates the data directory dir for a
 // founder of a new cluster. dir must have no files of a node, and is complete and durable when RestoreFrom returns.
 // RestoreFrom reads r once, to its end. It needs no state machine: Start gives the restored state to the machine.
+// The file may be compressed or in an archive, as `muster snapshot save` writes it.
 //
 // Call it for one node, or with the same file for several. Then start all nodes with their usual Config, the others
 // with empty directories. When all seeds, or Config.Expect nodes, have responded, the restored nodes found one

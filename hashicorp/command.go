@@ -98,7 +98,7 @@ func importCommand(ctx context.Context, flags *flag.FlagSet, args []string, out 
 func exportCommand(ctx context.Context, flags *flag.FlagSet, args []string, out io.Writer) error {
 	opt := ExportOptions{LogStore: raft.NewInmemStore()} // an export has no log entries
 	dir := flags.String("dir", "", "the new directory, which the old program passes to raft.NewFileSnapshotStore")
-	backup := flags.String("backup", "", "the file that BackupFile or Node.Backup has written")
+	backup := flags.String("backup", "", "the file of BackupFile, Node.Backup or \"muster snapshot save\", or - for standard input")
 	bolt := flags.String("bolt", "", "the file of raft-boltdb that the old program opens as its StableStore, relative to -dir")
 	wal := flags.String("wal", "", "in place of -bolt, the directory of raft-wal, relative to -dir")
 	flags.StringVar(&opt.TempDir, "temp-dir", "", "where the backup is unpacked (default: the system's directory)")
@@ -118,11 +118,13 @@ func exportCommand(ctx context.Context, flags *flag.FlagSet, args []string, out 
 	if *backup == "" || (*bolt == "") == (*wal == "") || !filepath.IsLocal(*bolt+*wal) {
 		return usageError(errors.New("-backup is required, and either -bolt or -wal with a path within -dir"))
 	}
-	file, err := os.Open(*backup)
-	if err != nil {
-		return err
+	file := os.Stdin
+	if *backup != "-" {
+		if file, err = os.Open(*backup); err != nil {
+			return err
+		}
+		defer file.Close()
 	}
-	defer file.Close()
 	if err := checkNoFiles(*dir); err != nil {
 		return err
 	}

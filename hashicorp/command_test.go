@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/hashicorp"
@@ -58,12 +59,22 @@ func TestCommandMovesDataBothWays(t *testing.T) {
 		check(t, os.WriteFile("bad", []byte("no backup"), 0o600))
 		run(muster.ErrBadBackup, export+" -backup bad n1=n1")
 		run(nil, export+" -backup backup n1=n1 n2=n2,nonvoter")
+		plain, err := os.ReadFile("backup")
+		check(t, err)
+		z, err := zstd.NewWriter(nil)
+		check(t, err)
+		check(t, os.WriteFile("backup.zst", z.EncodeAll(plain, nil), 0o600))
+		run(nil, "export -dir zstd -bolt raft.db -backup backup.zst n1=n1")
+		defer func(stdin *os.File) { os.Stdin = stdin }(os.Stdin)
+		os.Stdin, err = os.Open("backup.zst")
+		check(t, err)
+		defer os.Stdin.Close()
+		run(nil, "export -dir stdin -bolt raft.db -backup - n1=n1")
 		run(raft.ErrCantBootstrap, export+" -backup backup n1=n1")
 
 		n, cfg := &oldNode{fsm: new(kv), store: open(t, "back")}, raft.DefaultConfig()
 		cfg.LocalID, cfg.LogOutput = "n1", io.Discard
 		_, n.transport = raft.NewInmemTransport("n1")
-		var err error
 		n.Raft, err = raft.NewRaft(cfg, n.fsm, n.store, n.store, openSnapshots(t, "back"), n.transport)
 		check(t, err)
 		defer n.stop()

@@ -28,8 +28,8 @@ type ExportOptions struct {
 }
 
 // Export initializes one member of a new hashicorp/raft cluster from a snapshot of a [Machine], as written by
-// Node.Backup. Call it instead of raft.BootstrapCluster on every member, with the same file. Indexes and terms continue
-// from the last command in the snapshot.
+// Node.Backup or `muster snapshot save`. The file may be compressed or in an archive. Call Export instead of
+// raft.BootstrapCluster on every member, with the same file. Indexes and terms continue from the snapshot's last command.
 //
 // After an error or a crash, call Export again. Errors: raft.ErrCantBootstrap if the stores have entries or snapshots,
 // muster.ErrConfig, muster.ErrBadBackup, and errors from the stores.

@@ -105,9 +105,9 @@ func extractSnapshot(path, dir string) (index uint64, err error) {
 		return 0, err
 	}
 	defer f.Close()
-	b, err := snapshot.ReadSaved(f)
-	if err != nil {
-		return 0, err
-	}
-	return b.Index, b.Extract(fsys.OS, dir)
+	err = snapshot.UseSaved(f, func(b *snapshot.Saved) error {
+		index = b.Index
+		return b.Extract(fsys.OS, dir)
+	})
+	return index, err
 }

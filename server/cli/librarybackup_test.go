@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -99,6 +101,11 @@ func TestAProgramIsSavedAndRestoredInEachFormat(t *testing.T) {
 			p.try(cmdline.ExitOK, "snapshot status "+file, "orders", "n1,n2,n3")
 			p.try(cmdline.ExitOK, "snapshot status -o json "+file, `"app_version": 2`)
 			p.try(cmdline.ExitFailed, "snapshot print "+file, "doesn't use package typed")
+			content, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			wantReadable(t, name, content)
 			command := []string{"restore ", "snapshot restore "}[i%2] + file + " --name n2 --data-dir " + dir
 			out := p.try(cmdline.ExitOK, command, `Name: "n2", Cluster: "orders"`, "AppVersion must be at least 2")
 			if _, err := os.Stat(filepath.Join(dir, "member")); err == nil || strings.Contains(out, "muster serve") {
@@ -117,6 +124,31 @@ func TestAProgramIsSavedAndRestoredInEachFormat(t *testing.T) {
 			node.Close()
 		}
 	})
+}
+
+// wantReadable checks that the library, and the commands through standard input, read the program's snapshot file.
+func wantReadable(t testing.TB, name string, file []byte) {
+	t.Helper()
+	restore := func(file []byte) error {
+		_, err := muster.RestoreFrom(t.TempDir(), muster.RestoreOptions{Name: "n1"}, bytes.NewReader(file))
+		return err
+	}
+	if err := restore(file); err != nil {
+		t.Errorf("RestoreFrom %s: %v", name, err)
+	}
+	if err := restore(file[:len(file)-1]); !errors.Is(err, muster.ErrBadBackup) {
+		t.Errorf("RestoreFrom %s without its last byte: %v", name, err)
+	}
+	if err := mustertest.LoadSnapshot(t, fileWith(t, string(file)), new(mustertest.Journal)); err != nil {
+		t.Errorf("LoadSnapshot %s: %v", name, err)
+	}
+	for command, want := range map[string]string{"status": "n1,n2,n3", "print": "doesn't use package typed"} {
+		var out strings.Builder
+		run(&cmdline.Process{In: bytes.NewReader(file), Out: &out, Err: &out, Env: environment(nil)}, []string{"snapshot", command, "-"})
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("snapshot %s - <%s: %s", command, name, &out)
+		}
+	}
 }
 
 func TestSnapshotSaveSaysWhatAProgramMustAdd(t *testing.T) {

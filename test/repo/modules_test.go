@@ -17,7 +17,10 @@ func TestLinkedModules(t *testing.T) {
 	}
 	modules := strings.Fields(string(out))
 	slices.Sort(modules)
-	want := []string{modulePath, "go.etcd.io/raft/v3", "golang.org/x/sys", "golang.org/x/time", "google.golang.org/protobuf"}
+	want := []string{
+		"github.com/klauspost/compress", modulePath, "go.etcd.io/raft/v3", "golang.org/x/sys", "golang.org/x/time",
+		"google.golang.org/protobuf",
+	}
 	if got := slices.Compact(modules); !slices.Equal(got, want) {
 		t.Errorf("linked modules:\n%q\nwant\n%q", got, want)
 	}

@@ -101,11 +101,15 @@ func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Fe
 // RestoreFrom is like [Restore] for a snapshot file that [snapshot.Snapshot.Save] has written. It
 // takes the required features and the safeguards from the backup, and the name of the cluster too if opt has none.
 // It also returns [snapshot.ErrBadBackup] and the errors of r.
-func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
-	b, err := snapshot.ReadSaved(r)
-	if err != nil {
-		return Restored{}, err
-	}
+func RestoreFrom(dir string, opt Founder, r io.Reader) (out Restored, err error) {
+	err = snapshot.UseSaved(r, func(b *snapshot.Saved) error {
+		out, err = restoreSaved(dir, opt, b)
+		return err
+	})
+	return out, err
+}
+
+func restoreSaved(dir string, opt Founder, b *snapshot.Saved) (Restored, error) {
 	if b.Index <= member.GenesisIndex || b.Index > maxRestoredIndex {
 		return Restored{}, fmt.Errorf("%w: it has the index %d", snapshot.ErrBadBackup, b.Index)
 	}

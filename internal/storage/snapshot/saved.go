@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storage/unpack"
 )
 
 // A snapshot file is a snapshot in one stream:
@@ -70,10 +72,46 @@ type Saved struct {
 	r     io.Reader
 }
 
-// ReadSaved reads the header and manifest of a snapshot file, stopping before the data. An error either comes from r or
-// wraps [ErrBadBackup].
+// UseSaved is like [ReadSaved], but the snapshot file may be compressed or in an archive. It passes the result to the
+// callback, and returns the callback's error.
+func UseSaved(r io.Reader, use func(*Saved) error) error {
+	read := func(saved *Saved, err error) error {
+		if err != nil {
+			return err
+		}
+		return use(saved)
+	}
+	head, err := io.ReadAll(io.LimitReader(r, unpack.HeadLen))
+	if err != nil || !unpack.IsPacked(head, isSnapshotFile) {
+		return read(readSaved(r, head, err))
+	}
+	opt := unpack.Options{
+		FS:         fsys.OS,
+		IsSnapshot: isSnapshotFile,
+		Choose:     "unpack one of them",
+		ErrForeign: fmt.Errorf("%w: the input is compressed or an archive, but was not written by Node.Backup", ErrBadBackup),
+		ErrDamaged: ErrBadBackup,
+	}
+	return unpack.Read(context.Background(), io.MultiReader(bytes.NewReader(head), r), opt, func(plain io.Reader) error {
+		return read(ReadSaved(plain))
+	})
+}
+
+// isSnapshotFile reports whether head begins a snapshot file. That includes those of the server, which [ReadSaved]
+// refuses with advice.
+func isSnapshotFile(head []byte) bool {
+	return bytes.HasPrefix(head, []byte(savedMagic)) || filekind.Of(head) == filekind.Snapshot
+}
+
+// ReadSaved reads the header and manifest of a plain snapshot file, stopping before the data. An error either comes from
+// r or wraps [ErrBadBackup].
 func ReadSaved(r io.Reader) (*Saved, error) {
 	head, err := io.ReadAll(io.LimitReader(r, filekind.HeadLen))
+	return readSaved(r, head, err)
+}
+
+// readSaved implements ReadSaved. head and err are the results of reading the first bytes of r.
+func readSaved(r io.Reader, head []byte, err error) (*Saved, error) {
 	if err := checkSavedHead(r, head, err); err != nil {
 		return nil, err
 	}

@@ -37,12 +37,12 @@ func backupWith(manifest, data []byte) []byte {
 }
 
 // extract extracts a backup to the directory /out.
-func extract(fs fsys.FS, r io.Reader) (*Saved, error) {
-	b, err := ReadSaved(r)
-	if err != nil {
-		return nil, err
-	}
-	return b, b.Extract(fs, "/out")
+func extract(fs fsys.FS, r io.Reader) (saved *Saved, err error) {
+	err = UseSaved(r, func(b *Saved) error {
+		saved = b
+		return b.Extract(fs, "/out")
+	})
+	return saved, err
 }
 
 func TestBackupHoldsAllFiles(t *testing.T) {
@@ -82,14 +82,23 @@ const manifestWithFile = `{"version":1,"meta":{"index":5,"conf_state":{}},"files
 
 func TestBadBackupIsExplained(t *testing.T) {
 	backup := backupOf(t, contents{"a": noise(1, 20)})
-	var zipped bytes.Buffer
-	_ = gzip.NewWriter(&zipped).Close()
+	zipped := func(plain []byte) []byte {
+		var b bytes.Buffer
+		z := gzip.NewWriter(&b)
+		_, _ = z.Write(plain)
+		_ = z.Close()
+		return b.Bytes()
+	}
+	wrongSum := zipped(backup)
+	wrongSum[len(wrongSum)-5]++
 	withFile := func(name string) []byte {
 		return backupWith([]byte(strings.Replace(manifestWithFile, "NAME", name, 1)), nil)
 	}
 	for want, input := range map[string][]byte{
 		"is empty":                   nil,
-		"gzip":                       zipped.Bytes(),
+		"gzip":                       wrongSum,
+		"compressed or an archive":   zipped(nil),
+		"etcd's format":              zipped(append(make([]byte, 16), "\xed\xda\x0c\xed and the rest"...)),
 		"not written by Node.Backup": make([]byte, 4096), // as the first bytes of a bbolt file
 		"later release":              slices.Concat([]byte(savedMagic+"2"), backup[len(savedMagic)+1:]),
 		`truncated in the file "a"`:  backup[:len(backup)-1],

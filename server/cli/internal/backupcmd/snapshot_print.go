@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	packed "github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
 )
@@ -36,31 +35,18 @@ DIR is the data directory of a member, which may be running. The command only re
 newest snapshot. Later commands are in the log, and are not in the output.`,
 		Args: cmdline.Args(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			kind := filekind.OfPath(fsys.OS, args[0])
-			if kind == filekind.LibraryDir {
+			if filekind.OfPath(fsys.OS, args[0]) == filekind.LibraryDir {
 				return printNewest(cmd.Context(), p, args[0])
 			}
 			return readSnapshotFile(cmd.Context(), p, args[0], func(ctx context.Context, r io.Reader) error {
-				if kind != filekind.Packed && kind != filekind.Tar {
-					return printFile(ctx, p.Out, r)
-				}
-				file, err := packed.Open(ctx, r, packed.Options{Library: true})
-				if err != nil {
-					return err
-				}
-				defer file.Close()
-				return file.ReadPlain(ctx, func(r io.Reader) error { return printFile(ctx, p.Out, r) })
+				return snapshot.UseSaved(r, func(saved *snapshot.Saved) error { return printFile(ctx, p.Out, saved) })
 			})
 		},
 	}
 }
 
 // printFile prints the state in a snapshot file that Node.Backup wrote.
-func printFile(ctx context.Context, w io.Writer, r io.Reader) (err error) {
-	saved, err := snapshot.ReadSaved(r)
-	if err != nil {
-		return err
-	}
+func printFile(ctx context.Context, w io.Writer, saved *snapshot.Saved) (err error) {
 	dir, err := os.MkdirTemp("", "muster-print-")
 	if err != nil {
 		return err
