@@ -45,9 +45,9 @@ var (
 	// writes without it. The request did not happen.
 	ErrTooFewCopies = live.ErrTooFewCopies
 
-	// ErrApprovalHeld accompanies [ErrUnknownOutcome] from [Node.Announce] while a write waits for the copies that
-	// [cluster.Policy.MinCopies] requires. The leader admits the node, and records the announcement once that write is
-	// committed. If the leader changes before that, the announcement is lost.
+	// ErrApprovalHeld accompanies [ErrUnknownOutcome] from [Node.Approve] or [Node.Announce] while a write waits for
+	// the copies that [cluster.Policy.MinCopies] requires. The leader admits the node, and records the announcement
+	// once that write is committed. If the leader changes before that, the announcement is lost.
 	ErrApprovalHeld = live.ErrApprovalHeld
 
 	// ErrWitness means that the request needs the state machine, but this node is a witness. The request had no effect.

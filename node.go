@@ -42,7 +42,7 @@ import (
 //
 // muster's etcd server is built on these. Most applications don't need them.
 //
-//   - Adding members by hand, as in etcd: [Node.Announce], [Node.Readdress], [Node.Promote].
+//   - Adding members by hand, as in etcd: [Node.Announce], [Node.Readdress], [Node.Promote], [Node.Approve].
 //   - Bypassing a busy state machine: [Node.ReadAhead], [Node.Commit], [Node.CommitAll].
 //   - Details for responses to clients: [Node.Glance], [Node.MovingToTLS].
 type Node struct {
@@ -230,12 +230,13 @@ func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
 }
 
 // Announce announces a new member that will be reached at one of the peer URLs, which have
-// the form scheme://host:port. It is what `etcdctl member add` does. An application needs it only
-// if joins must be approved ([cluster.JoinApproved]): by default, nodes join without being announced.
+// the form scheme://host:port. It is what `etcdctl member add` does. By default, nodes join without
+// being announced. To let a node join without giving it a vote, call [Node.Approve].
 //
 // The node that joins with one of these addresses is the announced member,
 // and keeps the announced ID as its alias. If learner is true, the member stays a learner
-// until [Node.Promote] is called. Otherwise the policy decides when it becomes a voter.
+// until [Node.Promote] is called. Otherwise it becomes a voter when it has caught up, even if the
+// number of voters is then even, unless [cluster.Policy.TargetVoters] is reached.
 //
 // ErrRefused, as a *[RefusedError] with the code peer_addr_taken, means that another member has
 // the address or is announced there. An announcement is valid until the member joins, or until
@@ -248,8 +249,8 @@ func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (c
 }
 
 // Promote requests the promotion of the learner with the given ID or alias. It returns nil
-// if the member is now a voter. It also returns nil if the cluster already has enough
-// voters; the learner is then promoted when the policy needs another voter. Otherwise
+// if the member is now a voter. It also returns nil if the policy's TargetVoters is reached,
+// or another voter is down; the learner is then promoted as soon as that is possible. Otherwise
 // Promote returns ErrRefused, as a *[RefusedError] with a code that docs/reference/why.md explains.
 // Codes such as catching_up, not_active and would_lose_quorum are temporary, not_learner
 // and unknown_member are not.

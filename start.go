@@ -49,6 +49,9 @@ const Version = "0.7.0"
 // If the machine refuses the stored snapshot, Start returns the machine's error and keeps the snapshot and the log.
 // Errors: ErrConfig, ErrData, ErrNeedsRepair, ErrRolledBack, ErrDisk, ErrRemoved, and those of the network.
 func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node, error) {
+	if m, ok := machine.(PolicyDefaulter); ok {
+		cfg.Policy = cfg.Policy.Or(m.DefaultPolicy())
+	}
 	d := deps.Of(cfg.Internal)
 	d.FS, d.Descriptors = cmp.Or(d.FS, fsys.OS), cmp.Or(d.Descriptors, descriptors.Process)
 	if err := configError(cfg.faults(d.FS)); err != nil {
@@ -88,6 +91,12 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 		return nil, classify(err)
 	}
 	return n, nil
+}
+
+// PolicyDefaulter is implemented by a state machine whose programs expect other defaults of [Config.Policy].
+type PolicyDefaulter interface {
+	// DefaultPolicy returns the values for the fields that Config.Policy leaves unset.
+	DefaultPolicy() cluster.Policy
 }
 
 // logBytesWithoutData applies to members without data, such as witnesses. It is both their log file size and the

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -90,6 +91,10 @@ func (m *Machine) AppliedIndex() uint64 { return m.at.Load().Index }
 
 // ReplicatedTime implements [statemachine.Timekeeper].
 func (m *Machine) ReplicatedTime() time.Time { return m.at.Load().time() }
+
+// DefaultPolicy implements muster.PolicyDefaulter. As after raft.Raft.AddVoter, each member votes, unless it is a read
+// replica. So a write is stored on a majority of the members, even if their number is even or above five.
+func (m *Machine) DefaultPolicy() cluster.Policy { return cluster.Policy{AllVote: true} }
 
 // Open implements [statemachine.Machine].
 func (m *Machine) Open(dir string) (uint64, error) {

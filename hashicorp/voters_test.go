@@ -71,6 +71,66 @@ func wantMajority(t *testing.T, c *mustertest.Cluster, n int) {
 	}
 }
 
+// In hashicorp/raft, each member that a program adds as a voter votes. The policy's own default is 1, 3 or 5 voters.
+func TestEachMemberVotes(t *testing.T) {
+	for _, size := range [][2]int{{2, 0}, {1, 1}, {4, 0}, {3, 1}, {1, 5}, {7, 0}} {
+		founders, joiners := size[0], size[1]
+		t.Run(fmt.Sprint(founders, " founders and ", joiners, " more"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := configuredCluster(t, founders, nil)
+				c.Start()
+				for i := range joiners {
+					c.Join(t.Context(), fmt.Sprint("joiner", i))
+				}
+				wantMajority(t, c, founders+joiners)
+			})
+		})
+	}
+}
+
+// This test calls muster.Start itself, because package mustertest applies the machine's policy on its own.
+func TestStartGivesTheSecondMemberAVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := configuredCluster(t, 1, nil)
+		for i, name := range []string{"n1", "n2"} {
+			node, err := muster.Start(t.Context(), c.Config(name), hashicorp.NewMachine(new(kv), nil))
+			check(t, err)
+			defer node.Close()
+			check(t, awaitVoters(t.Context(), node, i+1))
+		}
+	})
+}
+
+func TestRemovalLeavesTheOtherVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := configuredCluster(t, 5, nil)
+		c.Start()
+		for n := 4; n >= 2; n-- {
+			wantVoters(t, c, n+1)
+			leader := c.Leader(t.Context())
+			gone := c.Member(c.Others(leader.Name)[0])
+			c.Crash(gone.Name)
+			check(t, leader.RemoveBelowFloor(t.Context(), gone.Glance().Self))
+		}
+		wantMajority(t, c, 2)
+	})
+}
+
+func TestNonvoterAndTargetVotersLimitTheVotes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := configuredCluster(t, 1, func(name string, cfg *muster.Config) {
+			if cfg.Policy.TargetVoters = 3; name == "nonvoter" {
+				cfg.Role = cluster.ReadReplica
+			}
+		})
+		c.Start()
+		for i, name := range []string{"nonvoter", "n2", "n3", "n4"} {
+			c.Join(t.Context(), name)
+			wantVoters(t, c, min(i+1, 3))
+		}
+	})
+}
+
 // importCluster imports a cluster with n voters into the directory of n1.
 func importCluster(t *testing.T, c *mustertest.Cluster, n int) {
 	logs := make([]string, n)

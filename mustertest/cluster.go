@@ -162,6 +162,9 @@ func (c *Cluster) TryStart(name string) (*Member, error) {
 	}
 	cfg := c.Config(name)
 	m := &Member{Name: name, Machine: c.opt.Machine(name), dir: cfg.DataDir}
+	if d, ok := m.Machine.(muster.PolicyDefaulter); ok { // the node gets a wrapper without this method
+		cfg.Policy = cfg.Policy.Or(d.DefaultPolicy())
+	}
 	cfg.OnEvent = m.listen(cfg.OnEvent)
 	c.net.Up(name)
 	node, err := muster.Start(context.Background(), cfg, c.guardMachine(m, cfg))
