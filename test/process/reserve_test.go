@@ -200,3 +200,25 @@ func TestOneFullDiskFailsNoPut(t *testing.T) {
 		})
 	}
 }
+
+// The reserve of a small store has room for a second copy of it.
+func TestMemberReturnsToAFullStore(t *testing.T) {
+	depth.Slow(t)
+	ms := founders(t, 3)
+	for _, m := range ms {
+		smallDisk(t, m, 200)
+		m.start()
+	}
+	ready(t, ms...)
+	c, away := dial(t, ms[:2]...), ms[2]
+	for i := range 1000 {
+		if i == 150 {
+			away.term()
+		}
+		if err := putRandom(c, fmt.Sprint("key/", i), 250_000); errors.Is(err, rpctypes.ErrNoSpace) {
+			break
+		}
+	}
+	away.start()
+	same(t, ms[0], away)
+}
