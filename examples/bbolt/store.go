@@ -185,7 +185,7 @@ func (s *store) Restore(dir string, through uint64) error {
 	}
 	defer checkpoint.Close()
 	name := filepath.Join(s.dir, restoredFile)
-	defer os.Remove(name) // after an error, the copy must not fill the disk
+	defer func() { _ = os.Remove(name) }() // after an error, the copy must not fill the disk
 	if err := writeFile(name, checkpoint); err != nil {
 		return err
 	}
