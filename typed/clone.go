@@ -23,17 +23,18 @@ type cloningMachine[S, C, R any] struct{ *machine[S, C, R] }
 type cloneCheck struct {
 	shares  bool        // a clone has shared memory with the state
 	failed  bool        // a clone has differed from the state
-	changed atomic.Bool // a snapshot has lacked the fingerprint of its clone
+	changed atomic.Bool // a clone has changed while it was being saved
 }
 
 const (
 	// cloneSample is the number of elements that are spot-checked against the original state before a clone is hashed.
 	cloneSample = 5000
-	// quickFingerprint is the time for a fingerprint below which commands may wait for the whole snapshot.
+	// quickFingerprint tells a small state from a large one, by the time that its fingerprint takes.
 	quickFingerprint = 20 * time.Millisecond
 )
 
-// Capture implements statemachine.MemoryCapturer. Only a true clone that shares nothing is a statemachine.Hasher.
+// Capture implements statemachine.MemoryCapturer. The result implements statemachine.Hasher only if the clone equals the
+// state and shares no memory with it.
 func (m cloningMachine[S, C, R]) Capture() statemachine.Saver {
 	if m.clones.failed || m.clones.changed.Load() {
 		return m.saveNow()
@@ -62,7 +63,7 @@ func (m cloningMachine[S, C, R]) saveShared(clone *contents[S, R], sharing exact
 	if fingerprint == 0 {
 		return m.saveNow()
 	}
-	// If Apply wrote to a map while it is saved, the process would end. A short pause rules that out.
+	// If Apply wrote to a map while it is saved, the process would end. For a small state, commands wait instead.
 	pause := sharing == exact.SharesMaps && time.Since(began) < quickFingerprint
 	return func(w io.Writer) error {
 		if pause {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -49,11 +51,6 @@ func testShallowClone[T any](t *testing.T, record func() T, change func(T)) {
 	})
 }
 
-// equalRing has only an Equal method, so the hash of a state leaves out its content.
-type equalRing struct{ ring }
-
-func (r *equalRing) Equal(other *equalRing) bool { return reflect.DeepEqual(r.slots, other.slots) }
-
 func TestChangeToMemoryThatCloneSharesIsCaught(t *testing.T) {
 	type optional struct{ Limit *int }
 	type container = listOf[int, inJSON]
@@ -63,8 +60,23 @@ func TestChangeToMemoryThatCloneSharesIsCaught(t *testing.T) {
 	testShallowClone(t, func() *optional { return &optional{} }, func(r *optional) { r.Limit = new(0) })
 	testShallowClone(t, func() big.Int { return *big.NewInt(1) }, func(r big.Int) { r.SetInt64(2) })
 	testShallowClone(t, func() ring { return ring{slots: []int{1}} }, func(r ring) { r.slots[0]++ })
-	testShallowClone(t, func() *equalRing { return &equalRing{ring{slots: []int{1}}} }, func(r *equalRing) { r.slots[0]++ })
+	testShallowClone(t, func() map[int]int { return numbers(0) }, func(r map[int]int) { r[1] = 0 })
+	testShallowClone(t, func() *durationpb.Duration { return durationpb.New(1) }, func(r *durationpb.Duration) { r.Nanos++ })
 	testShallowClone(t, func() (c container) { c.set(1); return c }, func(c container) { c.items.PushBack(2) })
+}
+
+// equalRing has only an Equal method, so no hash covers its content.
+type equalRing struct{ ring }
+
+func (r *equalRing) Equal(other *equalRing) bool { return reflect.DeepEqual(r.slots, other.slots) }
+
+func TestCloneWithoutAFingerprintIsNotUsed(t *testing.T) {
+	state := &shallow[*equalRing]{map[int]*equalRing{1: {ring{slots: []int{1}}}}}
+	captured := cloningMachine[shallow[*equalRing], int, int]{holding(t, state, format2, Options{})}.Capture()
+	state.Records[1].slots[0]++
+	if got, err := loadAs[shallow[*equalRing]](t, saved(t, captured), Options{}); err != nil || got.Records[1].slots[0] != 1 {
+		t.Errorf("got %+v, %v", got, err)
+	}
 }
 
 func TestCloneMayShareRecordsThatAreReplaced(t *testing.T) {

@@ -9,9 +9,11 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"maps"
 	"math/big"
 	"net/netip"
 	"net/url"
+	"reflect"
 	"regexp"
 	"slices"
 	"sync"
@@ -73,17 +75,19 @@ func TestContainerThatCannotBeCheckedIsRefused(t *testing.T) {
 		left, right *node
 	}
 	needsMethod[*node](t)
+	needsMethod[*tree](t)
 	needsMethod[list.List](t)
+	needsMethod[struct {
+		slots   []int
+		head, n int
+	}](t)
 	needsMethod[bytes.Buffer](t)
 	needsMethod[map[*inner]bool](t)
 	needsMethod[struct {
 		items []any
 		size  int
 	}](t)
-	needsMethod[struct {
-		byID map[int]*inner
-		next jobHeap
-	}](t)
+	needsMethod[jobHeap](t)
 	needsMethod[struct {
 		byID    map[int]*inner
 		byOwner map[string][]*inner
@@ -92,13 +96,14 @@ func TestContainerThatCannotBeCheckedIsRefused(t *testing.T) {
 
 //nolint:unused // only the types of the fields matter
 func TestPlainPrivateMemoryNeedsNoMethod(t *testing.T) {
+	type folder struct{ Inner []folder }
 	type plain struct {
 		mu       sync.RWMutex
 		byID     map[int]*inner
 		order    []*inner
 		next     int
 		document map[string]any
-		root     *tree
+		root     *folder
 		less     func(a, b int) bool
 		wake     chan struct{}
 		message  *structpb.Struct
@@ -110,7 +115,7 @@ func TestPlainPrivateMemoryNeedsNoMethod(t *testing.T) {
 		current  atomic.Pointer[inner]
 		shared   sync.Map
 	}
-	if err := errors.Join(newError[sealed[plain]](), newError[sealed[jobHeap]]()); err != nil {
+	if err := errors.Join(newError[sealed[plain]](), newError[struct{ Next jobHeap }]()); err != nil {
 		t.Error(err)
 	}
 }
@@ -266,6 +271,62 @@ func TestFieldInAContainerCanBeDropped(t *testing.T) {
 		Stock Dropped `json:",omitzero"`
 	}](t, old, Options{}); err != nil {
 		t.Errorf("a dropped container: %v", err)
+	}
+}
+
+func TestChangedTagOrRecursiveFieldInAContainerIsRefused(t *testing.T) {
+	type retagged struct {
+		ID    int
+		Count int `xml:"units"`
+	}
+	old := saved(t, captureOf(t, warehouseWith[inXML](itemV1{2, 20}), format2, Options{}))
+	_, err := loadAs[warehouse[retagged, inXML]](t, old, Options{})
+	wantError(t, err, nil, "Stock.Count: ")
+
+	type withSubs struct{ Subs []withSubs }
+	type withParts struct{ Parts []withParts }
+	old = saved(t, captureOf(t, warehouseWith[inXML](withSubs{make([]withSubs, 1)}), format2, Options{}))
+	_, err = loadAs[warehouse[withParts, inXML]](t, old, Options{})
+	wantError(t, err, nil, "Stock.Subs: ")
+}
+
+// table writes its rows in random order. It also writes a serial number and a statistic, which it doesn't read back.
+type table struct {
+	rows map[int]map[string]int
+	hits int
+}
+
+type storedTable struct {
+	Serial uint64
+	Hits   int `json:",omitempty"`
+	Rows   []map[string]int
+}
+
+var tableSerial atomic.Uint64
+
+func (t *table) Equal(other *table) bool { return reflect.DeepEqual(t.rows, other.rows) }
+
+func (t *table) MarshalBinary() ([]byte, error) {
+	return json.Marshal(storedTable{tableSerial.Add(1), t.hits, slices.Collect(maps.Values(t.rows))})
+}
+
+func (t *table) UnmarshalBinary(data []byte) error {
+	var stored storedTable
+	err := json.Unmarshal(data, &stored)
+	t.rows = map[int]map[string]int{}
+	for _, row := range stored.Rows {
+		t.rows[row["id"]] = row
+	}
+	return err
+}
+
+func TestProgramLoadsItsOwnSnapshotAlthoughItsEncodingVaries(t *testing.T) {
+	state := table{rows: map[int]map[string]int{}, hits: 1}
+	for id := range 5000 {
+		state.rows[id] = map[string]int{"id": id, fmt.Sprint("column", id): 1}
+	}
+	if got, err := loadAs[table](t, saved(t, captureOf(t, &state, format2, Options{})), Options{}); err != nil || !got.Equal(&state) {
+		t.Error(err)
 	}
 }
 

@@ -46,8 +46,8 @@
 //	typed:"json"     for a type of another module: store what its JSON has, and let the rest be lost
 //
 // [Start] refuses a field that has only `json:"-"`, because it could be a secret or a cache. If that field is in a
-// type of another package, "keep" or "json" on an enclosing field decides for it. So does a wrapper: a struct with one
-// field, which encodes itself.
+// type of another package, "keep" or "json" on an enclosing field decides for it. So does a wrapper: a struct with only
+// that type as its field, and with methods that encode it.
 //
 // A snapshot replaces the log only if it decodes to an equal state. Otherwise the member keeps its log, and Node.Why
 // names the field. Unexported fields are compared too. A container, such as a tree, a list or a ring buffer, may come
@@ -70,8 +70,8 @@
 //
 // Clone returns a copy that later commands don't change. With it, snapshots are written while further commands are
 // applied, after a pause to check the copy. Without it, a member pauses for the whole snapshot. The copy may share
-// records that the apply function replaces instead of changing them. If a shared record changes, the snapshot is
-// discarded. Only a copy that shares nothing is hashed in the background.
+// records that the apply function replaces instead of changing them. Changing a shared record is a data race; the
+// member then discards the snapshot. Only a copy that shares nothing is hashed in the background.
 //
 // Hash replaces the hash by which the members compare their states; see [statemachine.Hasher].
 // The default calls the Hash methods of inner types, and leaves out a container that has none.

@@ -14,8 +14,8 @@ import (
 //	item fields: count, and each path
 //
 // That release refuses a snapshot with an additional field, but must load snapshots during an upgrade. So the extension
-// is stored among the failures of reports.save, 16 bytes in each, padded with zeros. These failures have the sequence
-// number of the last command whose outcome needs no report, which is never looked up.
+// is encoded as dummy entries in the snapshot's list of failed commands (see reports.save), 16 bytes in each, padded
+// with zeros. Their sequence number is that of the last command whose outcome needs no report, so they are never used.
 type extension struct {
 	windows    keyWindows
 	itemFields []string // see exact.ItemFields

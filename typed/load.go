@@ -22,7 +22,7 @@ func (p *program[S, C, R]) load(from io.Reader) (contents[S, R], error) {
 	}
 	if err := p.decodeState(state, c.state); err != nil {
 		if err = p.notUnderstood("the snapshot", state.writer, err); state.writer <= p.opt.AppVersion {
-			err = fmt.Errorf("%w, convert the state with Options.Migration, or give an obsolete field the type typed.Dropped", err)
+			err = fmt.Errorf("%w, convert the state with Options.Migration, or give an obsolete field the type typed.Dropped (not with gob)", err)
 		}
 		return c, err
 	}

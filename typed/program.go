@@ -61,7 +61,7 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 		return nil, fmt.Errorf("%s is derived, so %v needs the method Rebuild() error, which builds it", p.states.Derived, state)
 	}
 	return p, errors.Join(cmp.Or(errs[0], p.states.Container), errs[1], errs[2],
-		p.states.Excluded, p.commands.Excluded, p.results.Excluded, opt.Migration.check(state, opt.AppVersion, opt.Codec),
+		p.states.JSONDash, p.commands.JSONDash, p.results.JSONDash, opt.Migration.check(state, opt.AppVersion, opt.Codec),
 		checkMethod(state, "Clone", p.clone != nil, fmt.Sprintf("Clone() *%v", state)),
 		checkMethod(state, "Hash", p.hashes, "Hash() (uint64, error)"),
 		checkMethod(command, "MinVersion", exact.Implements[versioned](command), "MinVersion() int"))

@@ -62,7 +62,10 @@ func (p *program[S, C, R]) saveInFormat(out io.Writer, c *contents[S, R], finger
 }
 
 func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], rules exact.Rules) error {
-	state, _, err := p.encodeState(c.state, rules)
+	state, decoded, err := p.encodeState(c.state)
+	if err == nil {
+		err = p.compareStates(c.state, decoded, rules)
+	}
 	if err != nil && !p.states.exact {
 		return err
 	}
@@ -96,27 +99,33 @@ func (p *program[S, C, R]) saveFormat2(out io.Writer, c *contents[S, R], rules e
 		if err := begin(nil, []byte{stateExact}); err != nil {
 			return err
 		}
-		_, err := p.streamState(out, c.state, rules)
-		return err
+		decoded, err := streamState(out, c.state, rules.Shared)
+		if err != nil {
+			return err
+		}
+		return p.compareStates(c.state, decoded, rules)
 	}
 	// What precedes the state describes its decoded copy, so the state is encoded into memory first.
-	state, decoded, last, err := p.describeState(c.state, rules)
+	state, decoded, last, err := p.describeState(c.state, rules.Shared)
 	if err != nil {
 		return err
 	}
-	itemFields, err := exact.ItemFields(decoded)
-	return cmp.Or(err, begin(itemFields, last), writeAll(out, state))
+	itemFields, err := exact.ItemFields(decoded) // before the comparison can fill a cache, as in encodedState.decode
+	if err = cmp.Or(err, p.compareStates(c.state, decoded, rules)); err != nil {
+		return err
+	}
+	return cmp.Or(begin(itemFields, last), writeAll(out, state))
 }
 
-// describeState encodes and verifies the state for format 2. head is the part of the snapshot that says how the state
-// is encoded.
-func (p *program[S, C, R]) describeState(state *S, rules exact.Rules) (data []byte, decoded *S, head []byte, err error) {
+// describeState encodes the state for format 2, and decodes it again. head is the part of the snapshot that says how
+// the state is encoded.
+func (p *program[S, C, R]) describeState(state *S, shared exact.Shared) (data []byte, decoded *S, head []byte, err error) {
 	if p.states.exact {
 		var b bytes.Buffer
-		decoded, err = p.streamState(&b, state, rules)
+		decoded, err = streamState(&b, state, shared)
 		return b.Bytes(), decoded, []byte{stateExact}, err
 	}
-	if data, decoded, err = p.encodeState(state, rules); err != nil {
+	if data, decoded, err = p.encodeState(state); err != nil {
 		return nil, nil, nil, err
 	}
 	inventory, err := exact.TakeInventory(decoded)
@@ -151,12 +160,12 @@ func (p *program[S, C, R]) appendHead(b []byte, c *contents[S, R], convert func(
 	return b
 }
 
-// encodeState encodes the state as JSON or with the program's own encoding, and verifies that it decodes unchanged.
-func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) (data []byte, decoded *S, err error) {
+// encodeState encodes the state as JSON or with the program's own encoding, and decodes it again.
+func (p *program[S, C, R]) encodeState(state *S) (data []byte, decoded *S, err error) {
 	decoded = newState[S]()
 	data, err = p.states.encode(state)
 	if err == nil {
-		err = p.states.decode(data, decoded, exact.Strict)
+		err = encodedState{data: data}.decode(p.states, decoded)
 	}
 	if err != nil {
 		if p.states.codec == nil {
@@ -167,12 +176,12 @@ func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) (data []byte
 		}
 		return nil, nil, err
 	}
-	return data, decoded, p.compareStates(state, decoded, rules)
+	return data, decoded, nil
 }
 
-// streamState writes the state with package exact, and verifies the result. It decodes while it writes, so
+// streamState writes the state with package exact, and returns a decoded copy. It decodes while it writes, so
 // the encoded state is never in memory.
-func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rules) (decoded *S, err error) {
+func streamState[S any](out io.Writer, state *S, shared exact.Shared) (decoded *S, err error) {
 	r, w := io.Pipe()
 	defer w.Close() // ends the decoder after a panic
 	decoded, done := newState[S](), make(chan error, 1)
@@ -181,15 +190,12 @@ func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rule
 		r.CloseWithError(io.ErrClosedPipe)
 		done <- err
 	}()
-	err = exact.Encode(io.MultiWriter(out, w), state, rules.Shared)
+	err = exact.Encode(io.MultiWriter(out, w), state, shared)
 	w.CloseWithError(err)
 	if decodeErr := <-done; err == nil || errors.Is(err, io.ErrClosedPipe) {
 		err = cmp.Or(decodeErr, err)
 	}
-	if err != nil {
-		return nil, err
-	}
-	return decoded, p.compareStates(state, decoded, rules)
+	return decoded, err
 }
 
 // compareStates checks that a decoded state equals the original, after rebuilding its derived fields as Load would.

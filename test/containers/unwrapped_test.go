@@ -42,6 +42,17 @@ func TestContainerOfALibraryIsRefusedWithoutAMethod(t *testing.T) {
 	wantRefusal[struct{ T *redblacktree.Tree }](t, text)
 }
 
+func TestTagDoesNotHideTheFieldsOfOwnItems(t *testing.T) {
+	type withUnexported struct {
+		Records *orderedmap.OrderedMap[int, record] `typed:"json"`
+	}
+	type withKept struct {
+		Jobs *orderedmap.OrderedMap[int, Job] `typed:"json"`
+	}
+	wantRefusal[withUnexported](t, "Records.pairs is a container")
+	wantRefusal[withKept](t, "Jobs.pairs is a container")
+}
+
 // These libraries have methods for JSON, so a tag can take the place of a wrapper.
 func TestTagTrustsTheJSONOfALibrary(t *testing.T) {
 	type tagged struct {
@@ -69,27 +80,31 @@ type (
 	// embeddedUser and hiddenUser are wrappers whose encoding has the password.
 	embeddedUser struct{ account.User }
 	hiddenUser   struct{ user account.User }
-	// carelessUser is a wrapper whose encoding forgets it.
-	carelessUser struct{ user account.User }
-	// userList has a Hash method, which could hide that its encoding forgets it.
-	userList struct{ users []account.User }
+	// nameOnly is a wrapper that leaves it out.
+	nameOnly struct{ user account.User }
+	// validated and userList are no wrappers: one only decodes, and the other is a collection.
+	validated struct{ User account.User }
+	userList  struct{ users []account.User }
 )
 
-func marshalUser(u account.User) ([]byte, error)        { return gobCodec{}.Marshal(u) }
-func (u *embeddedUser) MarshalBinary() ([]byte, error)  { return marshalUser(u.User) }
-func (u *embeddedUser) UnmarshalBinary(b []byte) error  { return gobCodec{}.Unmarshal(b, &u.User) }
-func (u *hiddenUser) MarshalBinary() ([]byte, error)    { return marshalUser(u.user) }
-func (u *hiddenUser) UnmarshalBinary(b []byte) error    { return gobCodec{}.Unmarshal(b, &u.user) }
-func (u *carelessUser) MarshalText() ([]byte, error)    { return []byte(u.user.Name), nil }
-func (u *carelessUser) UnmarshalText(text []byte) error { u.user.Name = string(text); return nil }
-func (l *userList) MarshalText() ([]byte, error)        { return fmt.Append(nil, len(l.users)), nil }
-func (l *userList) UnmarshalText([]byte) error          { return nil }
-func (l *userList) Hash() uint64                        { return fnv.New64().Sum64() }
+func marshalUser(u account.User) ([]byte, error)       { return gobCodec{}.Marshal(u) }
+func (u *embeddedUser) MarshalBinary() ([]byte, error) { return marshalUser(u.User) }
+func (u *embeddedUser) UnmarshalBinary(b []byte) error { return gobCodec{}.Unmarshal(b, &u.User) }
+func (u *hiddenUser) MarshalBinary() ([]byte, error)   { return marshalUser(u.user) }
+func (u *hiddenUser) UnmarshalBinary(b []byte) error   { return gobCodec{}.Unmarshal(b, &u.user) }
+func (u *nameOnly) MarshalText() ([]byte, error)       { return []byte(u.user.Name), nil }
+func (u *nameOnly) UnmarshalText(text []byte) error    { u.user.Name = string(text); return nil }
+func (v *validated) UnmarshalJSON([]byte) error        { return nil }
+func (l *userList) MarshalText() ([]byte, error)       { return fmt.Append(nil, len(l.users)), nil }
+func (l *userList) UnmarshalText([]byte) error         { return nil }
+func (l *userList) Hash() uint64                       { return fnv.New64().Sum64() }
 
 func TestTagOrWrapperSettlesTheExcludedFieldsOfALibrary(t *testing.T) {
 	const text = "Password is tagged"
 	wantRefusal[struct{ User account.User }](t, text)
 	wantRefusal[struct{ Users userList }](t, text)
+	wantRefusal[struct{ User validated }](t, text)
+	wantRefusal[nameOnly](t, text) // a state with one field is no wrapper
 	wantRefusal[struct {
 		Kept  account.User `typed:"keep"`
 		Other account.User
@@ -101,30 +116,17 @@ func TestTagOrWrapperSettlesTheExcludedFieldsOfALibrary(t *testing.T) {
 		Public   *account.User  `typed:"json"`
 		Embedded embeddedUser
 		Hidden   hiddenUser
-		Careless carelessUser
+		NameOnly nameOnly
 	}
 	user := account.User{Name: "name", Login: account.Login{Password: "secret"}}
 	m := newMember[state](t, nil)
 	m.apply(func(s *state) {
 		*s = state{Kept: []account.User{user, user}, Public: new(user), Embedded: embeddedUser{user}, Hidden: hiddenUser{user}}
-		s.Last = s.Kept[1:]
+		s.Last, s.NameOnly.user = s.Kept[1:], user
 	})
 	reloaded(t, m).read(func(s *state) {
 		if s.Kept[0] != user || s.Last[0] != user || s.Embedded.User != user || s.Hidden.user != user || *s.Public != (account.User{Name: "name"}) {
 			t.Errorf("got %+v, %+v", s, s.Public)
 		}
 	})
-
-	m.apply(func(s *state) { s.Careless.user = user })
-	if err := m.Checkpoint(t.TempDir()); !errors.Is(err, statemachine.ErrUnsavable) || !strings.Contains(err.Error(), "Password") {
-		t.Errorf("a snapshot with a wrapper that forgets the field: %v", err)
-	}
-	r, err := typed.New(func(*int, carelessUser, typed.Info) (int, error) { return 0, nil }, nil)
-	check(t, err)
-	defer func() {
-		if p := recover(); !strings.Contains(fmt.Sprint(p), "Password: the value is lost") {
-			t.Errorf("a command with a wrapper that forgets the field: %v", p)
-		}
-	}()
-	r.Encode(0, carelessUser{user})
 }

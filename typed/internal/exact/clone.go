@@ -1,8 +1,11 @@
 package exact
 
 import (
+	"cmp"
 	"errors"
 	"reflect"
+
+	"google.golang.org/protobuf/proto"
 )
 
 // Sharing says what a clone may have in common with its original. Each value includes the one before.
@@ -27,10 +30,12 @@ func FindSharing(original, clone any) Sharing {
 	return new(walk).sharing(t, a, reflect.ValueOf(clone).Elem())
 }
 
-var errFound = errors.New("found")
+var errStopWalk = errors.New("the walk has ended early")
 
 func (w *walk) sharing(t *typeInfo, a, b reflect.Value) (found Sharing) {
 	switch {
+	case t.kind == reflect.Map && !a.IsNil() && a.Pointer() == b.Pointer(): // even an empty one
+		return SharesMaps
 	case !t.holdsMemory || isEmpty(a) || isEmpty(b):
 		return SharesNothing
 	case t.isReference() && a.Pointer() == b.Pointer(), t.proves, t.isUnreadable(), t.isConcurrent(),
@@ -49,19 +54,19 @@ func (w *walk) sharing(t *typeInfo, a, b reflect.Value) (found Sharing) {
 			other = b.Index(p.index)
 		case reflect.Map:
 			if other = b.MapIndex(p.key); !other.IsValid() {
-				return errFound
+				return errStopWalk
 			}
 			other = addressable(other)
 		default:
 			other = addressable(b.Elem())
 		}
 		if found = w.sharing(p.t, p.v, other); found != SharesNothing && t.kind != reflect.Pointer {
-			return errFound // the type says what the other elements may share
+			return errStopWalk // the type says what the other elements may share
 		}
 		return nil
 	})
 	switch {
-	case errors.Is(err, errFound) && t.elem != nil:
+	case errors.Is(err, errStopWalk) && t.elem != nil:
 		return max(found, t.elem.mostSharing())
 	case err != nil:
 		return t.mostSharing()
@@ -81,7 +86,8 @@ func (t *typeInfo) mostSharing() Sharing {
 var ErrChanged = errors.New("the value has changed while it was saved")
 
 // Fingerprint returns a hash of all data of a value, which is equal for a copy that passes [Rules.Compare]. Unlike
-// [Hash], it covers private memory, and is never stored. It returns 0 if it can't cover all data, as with a cycle.
+// [Hash], it covers private memory, and is never stored. It returns 0 if it can't cover all data: in a cycle, or in a
+// container that has only an Equal method.
 func Fingerprint(value any) uint64 {
 	t, _ := root(value)
 	var own uint64
@@ -96,18 +102,9 @@ func Fingerprint(value any) uint64 {
 	return Mix(own, sum) | 1
 }
 
-// hashEncoding returns a hash of the bytes to which v encodes itself, in any order.
-func (h *hasher) hashEncoding(t *typeInfo, v reflect.Value) (sum uint64) {
-	if t.methods == nil {
-		h.err = errors.ErrUnsupported
-		return 0
-	}
-	data, err := t.methods[0].encode(v)
-	if err != nil {
-		h.err = err
-	}
-	for _, b := range data {
-		sum += Mix(0, uint64(b))
-	}
-	return sum
+// hashMessage returns a hash of a protobuf message. Its fields may be unexported, so it hashes the encoding.
+func (h *hasher) hashMessage(m proto.Message) uint64 {
+	data, err := proto.MarshalOptions{Deterministic: true, AllowPartial: true}.Marshal(m)
+	h.err = cmp.Or(h.err, err)
+	return HashBytes(data)
 }

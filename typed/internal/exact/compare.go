@@ -239,7 +239,7 @@ func (c *comparer) field(f *field, a, b reflect.Value) error {
 		return nil
 	case c.Level == NoLoss && f.hidden && f.linked:
 		return nil
-	case c.Level == NoLoss && (!c.hidden || f.wrapped) && !c.decodes && f.holdsData() && isEmpty(b) && !isEmpty(a):
+	case c.Level == NoLoss && !c.hidden && !c.decodes && f.holdsData() && isEmpty(b) && !isEmpty(a):
 		return errLost
 	}
 	err := c.value(f.typeInfo, a, b)

@@ -27,7 +27,7 @@ func (t *typeInfo) findContainer() error {
 		if seen[p] = true; p.methods != nil && !pathEnds {
 			encoder = p.typeInfo
 		}
-		if p.private && p.hasNodes() || p.hasSpareSlots(pkg) {
+		if p.private && p.hasNodes() || p.looksLikeRingBuffer(pkg) {
 			return refuse(path, encoder)
 		}
 		for _, f := range p.declared {
@@ -35,7 +35,7 @@ func (t *typeInfo) findContainer() error {
 			if !pathEnds {
 				inner += "." + f.name
 			}
-			if !f.proves && p.isIndex(f) {
+			if !f.proves && p.isReordered(f) {
 				return refuse(inner, encoder)
 			} else if err := find(step{f.typeInfo, p.private || f.private}, p.typ.PkgPath(), encoder, inner, pathEnds || f.private); err != nil {
 				return err
@@ -49,28 +49,43 @@ func (t *typeInfo) findContainer() error {
 	return find(step{typeInfo: t}, t.typ.PkgPath(), t, t.typ.String(), false)
 }
 
-// hasNodes reports whether a value of type t is made of addresses: it is a node of a tree or a list, an unsafe pointer,
-// or a map with pointers as keys. A recursive type with only exported fields is plain data.
+// hasNodes reports whether equal values of t can differ in their pointers: t is a node of a tree or a list, an unsafe
+// pointer, or a map with pointers as keys. A recursive type with only exported fields is plain data, unless it has two
+// pointers to its own type, as a search tree does.
 func (t *typeInfo) hasNodes() bool {
-	return t.cyclic && !t.visible || t.kind == reflect.UnsafePointer || t.key != nil && t.key.kind == reflect.Pointer
+	links := t.countFields(func(f *field) bool { return f.kind == reflect.Pointer && f.elem.typ == t.typ })
+	return t.cyclic && (!t.visible || links > 1) || t.kind == reflect.UnsafePointer || t.key != nil && t.key.kind == reflect.Pointer
 }
 
-// hasSpareSlots reports whether t has an unexported buffer and an integer, as a ring buffer does, and an encoding is
-// unlikely to keep their layout. That is so for a buffer of interfaces, and for a type that the package pkg can encode
-// only through its API.
-func (t *typeInfo) hasSpareSlots(pkg string) bool {
+// looksLikeRingBuffer reports whether t has an unexported buffer and a position, whose layout an encoding is unlikely
+// to keep. That is so if t has nothing but a buffer and several positions, if the buffer holds interfaces, or if the
+// package pkg can encode t only through its API.
+func (t *typeInfo) looksLikeRingBuffer(pkg string) bool {
+	positions := t.countFields(func(f *field) bool { return f.hidden && f.kind == reflect.Int })
+	flags := t.countFields(func(f *field) bool { return f.kind == reflect.Bool })
+	isBare := positions > 1 && len(t.declared) == 1+positions+flags
 	isForeign := t.methods == nil && t.typ.PkgPath() != pkg && t.typ.PkgPath() != ""
-	return t.hasField(func(f *field) bool { return f.hidden && f.kind >= reflect.Int && f.kind <= reflect.Uint64 }) &&
-		t.hasField(func(f *field) bool {
-			return f.hidden && f.kind == reflect.Slice && (isForeign || f.elem.kind == reflect.Interface)
-		})
+	return positions > 0 && t.hasField(func(f *field) bool {
+		isList := f.kind == reflect.Slice || f.kind == reflect.Array && !f.isBytes
+		return f.hidden && isList && (isBare || isForeign || f.elem.kind == reflect.Interface)
+	})
 }
 
-// isIndex reports whether the field f of t is an unexported heap, or a map of slices, with records that another field
-// holds too. A decoder usually rebuilds such a field in another order.
-func (t *typeInfo) isIndex(f *field) bool {
+func (t *typeInfo) countFields(match func(*field) bool) (n int) {
+	for _, f := range t.declared {
+		if match(f) {
+			n++
+		}
+	}
+	return n
+}
+
+// isReordered reports whether a decoder usually rebuilds the field f of t in another order. That is so for an unexported
+// heap, and for an unexported map of slices whose records another field holds too.
+func (t *typeInfo) isReordered(f *field) bool {
 	records := f.innermost()
-	isOrdered := Implements[heap.Interface](f.target().typ) || f.kind == reflect.Map && f.elem.kind == reflect.Slice
-	return f.hidden && isOrdered && records.kind == reflect.Struct && !records.known &&
+	isHeap := f.target().kind == reflect.Slice && (Implements[heap.Interface](f.target().typ) || Implements[heap.Interface](t.typ))
+	isIndex := f.kind == reflect.Map && f.elem.kind == reflect.Slice && records.kind == reflect.Struct && !records.known &&
 		t.hasField(func(g *field) bool { return g != f && g.target().elem != nil && g.innermost().typ == records.typ })
+	return f.hidden && (isHeap || isIndex)
 }

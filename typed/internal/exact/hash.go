@@ -9,6 +9,8 @@ import (
 	"math"
 	"reflect"
 	"slices"
+
+	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -164,9 +166,10 @@ func (h *hasher) value(t *typeInfo, v reflect.Value, s scope) (sum uint64) {
 	case h.fingerprint && t.isConcurrent():
 		t, v := root(new(h.load(v)))
 		return h.value(t, v, s)
-	case h.fingerprint && t.proves && !t.known && !s.covered && !v.IsZero(): // only an Equal method covers private memory
-		s.covered = true
-		return h.hashEncoding(t, v) + h.value(t, v, s)
+	case h.fingerprint && t.known:
+		return h.hashMessage(v.Addr().Interface().(proto.Message))
+	case h.fingerprint && t.proves && !s.covered && !v.IsZero(): // only an Equal method covers its private memory
+		h.err = errors.ErrUnsupported
 	case t.kind == reflect.Struct:
 		return h.fields(t, v, s)
 	case h.fingerprint && t.kind == reflect.Pointer:

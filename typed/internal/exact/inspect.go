@@ -16,7 +16,7 @@ import (
 type Report struct {
 	Refused    error // why this package can't encode the type
 	BadTag     error
-	Excluded   error    // a field that only `json:"-"` leaves out, which may not be what the program means
+	JSONDash   error    // a field that only `json:"-"` leaves out, which may not be what the program means
 	Container  error    // a container whose snapshots can't be verified
 	Unhashed   []string // a warning for each type whose private memory is not hashed
 	Derived    string   // the path of a derived field, if there is one
@@ -31,16 +31,17 @@ type Report struct {
 // Inspect checks whether values of a type can be encoded, verified and hashed.
 func Inspect(typ reflect.Type) Report {
 	root := infoOf(typ)
-	r, noted := Report{Shape: root.shape(), CallsHash: root.callsHash(), Container: root.findContainer()}, map[*field]bool{}
+	r, noted := Report{Shape: root.shape(), CallsHash: root.callsHash()}, map[*field]bool{}
+	r.JSONDash, r.Container = root.findJSONDash(), root.findContainer()
 	root.eachType(typ.String(), func(t *typeInfo, _ *field, path string) bool {
 		r.Fallible = r.Fallible || t.cyclic || t.methods != nil && t.typ != timeType || Embedded(t.typ, isPointer) >= 0
-		r.HasItems = r.HasItems || t.methods != nil && !t.hasJSONMethods() && !t.visible && !t.known
+		r.HasItems = r.HasItems || t.methods != nil && !t.visible && !t.known
 		r.NewHash = r.NewHash || t.typ != timeType && t.typ != rawType && (t.marshals || t.marshalsBinary || t.known) ||
 			!t.visible || t.hasOwnTags() || t.zero().CanComplex()
 		for _, f := range t.omitted {
 			if !noted[f] {
 				noted[f] = true
-				r.noteOmitted(t, f, path+"."+f.name)
+				r.noteOmitted(f, path+"."+f.name)
 			}
 		}
 		return true
@@ -63,13 +64,11 @@ func Inspect(typ reflect.Type) Report {
 
 func isPointer(t reflect.Type) bool { return t.Kind() == reflect.Pointer }
 
-// noteOmitted checks the tags of the field f, which the struct t doesn't store.
-func (r *Report) noteOmitted(t *typeInfo, f *field, path string) {
+// noteOmitted checks the tag of a field that is not stored.
+func (r *Report) noteOmitted(f *field, path string) {
 	switch tag := f.tag.Get("typed"); {
 	case tag == "derived":
 		r.Derived = path
-	case t.outer.tag != "json" && isExcluded(t.typ, t.typ.FieldByIndex(f.index)):
-		r.Excluded = errors.Join(r.Excluded, errors.New(path+" is tagged `json:\"-\"`, so it would be lost; "+excludedRemedies))
 	case tag != "" && tag != "-":
 		r.BadTag = fmt.Errorf(`%s has the tag typed:%q; use "keep", "derived", "json" or "-"`, path, tag)
 	}

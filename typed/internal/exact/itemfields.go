@@ -8,12 +8,11 @@ import (
 )
 
 // ItemFields returns the paths of the exported fields that hold data inside a value's containers, such as "Jobs.Owner"
-// for the jobs in a tree. A snapshot stores them, because most decoders silently skip a field that was renamed. The
-// fields that are encoded as JSON are left out, since jsonCheck finds such a loss in the data itself.
+// for the jobs in a tree. A snapshot stores them, because most decoders silently skip a field that was renamed.
 func ItemFields(value any) (used []string, err error) {
 	paths, err := findPaths(root(value))
 	for _, path := range slices.Sorted(maps.Keys(paths)) {
-		if paths[path].used && !paths[path].inJSON {
+		if paths[path].used {
 			used = append(used, path)
 		}
 	}
@@ -21,8 +20,8 @@ func ItemFields(value any) (used []string, err error) {
 }
 
 // CheckItemFields returns an [ErrUnknownField] if a decoded value has lost one of the fields that [ItemFields] returned
-// for the original. A missing field counts as renamed if the data is in as many new fields, as with an encoding by
-// position.
+// for the original. It accepts missing fields if at least as many new fields have data, because an encoding by position
+// survives a rename.
 func CheckItemFields(saved []string, decoded any) error {
 	if len(saved) == 0 {
 		return nil
@@ -31,7 +30,7 @@ func CheckItemFields(saved []string, decoded any) error {
 	paths, err := findPaths(t, v)
 	var missing []string
 	for _, path := range saved {
-		if paths[path] == nil && !paths.drops(path) && !t.drops(path) {
+		if p := paths[path]; (p == nil || p.stable && !p.used) && !paths.drops(path) && !t.drops(path) {
 			missing = append(missing, path)
 		}
 	}
@@ -47,8 +46,12 @@ func CheckItemFields(saved []string, decoded any) error {
 	return err
 }
 
-// dropsName reports whether v has a field with the given name, at any depth, whose data is discarded on purpose.
+// dropsName reports whether v may ignore a stored field with the given name on purpose. It may if it discards a field
+// of that name, at any depth, or has an unexported one, such as a statistic that is written but not read back.
 func dropsName(t *typeInfo, v reflect.Value, name string) bool {
+	if t.hasField(func(f *field) bool { return f.hidden && f.flat && t.proves && strings.EqualFold(f.name, name) }) {
+		return true
+	}
 	paths, _ := findPaths(t, v)
 	for _, p := range paths {
 		if p.dropped && (strings.EqualFold(p.field.name, name) || strings.EqualFold(p.field.jsonName(), name)) {
@@ -66,8 +69,8 @@ type fieldPath struct {
 	field   *field
 	inner   map[*field]*fieldPath
 	used    bool // the field is inside a container, and is not empty in at least one item
+	stable  bool // it belongs to an item, so its value depends only on the stored data
 	dropped bool
-	inJSON  bool
 }
 
 // maxPathLength limits a path, which interfaces could extend without end.
@@ -97,8 +100,8 @@ func findPaths(t *typeInfo, v reflect.Value) (paths fieldPaths, err error) {
 	defer Recover(&err)
 	type step struct {
 		part
-		at             *fieldPath
-		inside, inJSON bool
+		at               *fieldPath
+		inside, repeated bool // within a container; within one of its items
 	}
 	type reference struct {
 		span
@@ -111,7 +114,8 @@ func findPaths(t *typeInfo, v reflect.Value) (paths fieldPaths, err error) {
 	paths = fieldPaths{}
 	visit = func(s step) error {
 		t, v := s.t, s.v
-		s.inside, s.inJSON = s.inside || t.methods != nil && !t.visible, s.inJSON || t.hasJSONMethods()
+		s.inside = s.inside || t.methods != nil && !t.visible
+		s.repeated = s.repeated || s.inside && (t.cyclic || t.elem != nil && t.kind != reflect.Pointer)
 		switch {
 		case t.known || t.isBytes || t.visible && !s.inside || t.flat && t.kind != reflect.Struct && t.kind != reflect.Array:
 			return nil
@@ -136,16 +140,19 @@ func findPaths(t *typeInfo, v reflect.Value) (paths fieldPaths, err error) {
 			paths.enter(s.at, f)
 		}
 		return w.each(t, v, true, func(p part) error {
-			next, f := step{p, s.at, s.inside, s.inJSON}, p.field
+			next, f := step{p, s.at, s.inside, s.repeated}, p.field
 			switch {
 			case f == nil:
 			case f.hidden && f.kind == reflect.Interface, strings.Count(s.at.path, ".") == maxPathLength:
 				return nil // such an interface is more likely a logger than an item
-			case f.hidden || f.innermost().kind == reflect.Interface || t.cyclic && f.innermost().cyclic:
+			case f.hidden || f.private && f.recursive || f.innermost().kind == reflect.Interface:
 				next.inside = next.inside || f.private
 			default:
-				next.at = paths.enter(s.at, f)
-				next.at.used, next.at.inJSON = next.at.used || s.inside && !isEmpty(p.v), s.inJSON
+				path := paths.enter(s.at, f)
+				path.used, path.stable = path.used || s.inside && !isEmpty(p.v), s.repeated && !t.cyclic
+				if !t.cyclic || !f.innermost().cyclic {
+					next.at = path
+				}
 			}
 			return visit(next)
 		})

@@ -149,8 +149,13 @@ func (c jsonCheck) decodedBy(m *method, t *typeInfo, raw []byte) error {
 	}
 	// A JSON field may vanish in a round trip without being lost, if the type's unmarshaler moved its data to another
 	// field. So count the field as lost only if removing it from the input leaves the decoded value unchanged.
-	before, missing := parseJSON(raw), map[string]missingField{}
-	c.findMissing(missing, t, "", before, parseJSON(again))
+	before, after, missing := parseJSON(raw), parseJSON(again), map[string]missingField{}
+	c.findMissing(missing, t, "", before, after)
+	// If the elements of a list are in another order, names seem to be missing although they occur as often as before.
+	lost := map[string]int{}
+	countNames(lost, before, 1)
+	countNames(lost, after, -1)
+	maps.DeleteFunc(missing, func(name string, _ missingField) bool { return lost[name] <= 0 })
 	if len(missing) > max(16, (64<<20)/len(raw)) { // each name costs a pass over the document
 		return errors.New("UnmarshalJSON renames or drops too many fields or keys to check that it loses none")
 	}
@@ -170,6 +175,21 @@ func (c jsonCheck) decodedBy(m *method, t *typeInfo, raw []byte) error {
 		}
 	}
 	return nil
+}
+
+// countNames adds n to the count of each name in the objects of a parsed JSON document.
+func countNames(counts map[string]int, document any, n int) {
+	switch v := document.(type) {
+	case map[string]any:
+		for name, value := range v {
+			counts[name] += n
+			countNames(counts, value, n)
+		}
+	case []any:
+		for _, value := range v {
+			countNames(counts, value, n)
+		}
+	}
 }
 
 // decodeWithMaps decodes data into a new value whose exported maps begin empty.

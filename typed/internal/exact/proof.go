@@ -111,7 +111,7 @@ func (t *typeInfo) lacksProof() bool { return t.equal == nil && t.hash == nil }
 func (t *typeInfo) findPrivate() {
 	ownsNodes := slices.ContainsFunc(t.declared, func(f *field) bool { return f.hidden }) || t.methods != nil && !t.lacksProof()
 	for _, f := range t.declared {
-		f.private = f.hidden || f.wrapped || t.known || f.isUnreadable() || ownsNodes && f.innermost().cyclic && f.innermost().lacksProof()
+		f.private = f.hidden || t.known || f.isUnreadable() || ownsNodes && f.innermost().cyclic && f.innermost().lacksProof()
 	}
 }
 

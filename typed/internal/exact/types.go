@@ -84,7 +84,6 @@ type field struct {
 	hidden    bool // not exported, and not tagged "keep"
 	private   bool // equal values may differ in it; see proof.go
 	derived   bool
-	wrapped   bool      // tagged `json:"-"`, and left to the encoding of a wrapper; see outerTag
 	omittable bool      // tagged omitempty or omitzero
 	hashes    [2]uint64 // of name, and of the JSON name in lower case
 }
@@ -224,12 +223,11 @@ func (g typeGraph) addField(t *typeInfo, from reflect.StructField) {
 	stored := tag == "keep" || tag == "json"
 	f.hidden, f.inlined = !from.IsExported() && !isEmbedded && !stored, isEmbedded && name == ""
 	f.hashes = [2]uint64{hashString(f.name), hashString(strings.ToLower(f.jsonName()))}
-	if isExcluded(t.typ, from) {
-		stored, f.wrapped = t.outer.tag == "keep" || t.outer.tag == wrapperTag, t.outer.tag == wrapperTag
-		f.hidden = f.hidden && t.outer.tag != "keep"
+	if t.outer.tag == "keep" && hasOnlyJSONDash(t.typ, from) {
+		stored, f.hidden = true, false
 	}
 	if stored || tag == "" && from.Tag.Get("json") != "-" && !isLock(from.Type) {
-		f.typeInfo = g.add(from.Type, t.outerTagOf(f, from.Type))
+		f.typeInfo = g.add(from.Type, t.outerTagOf(f))
 		t.declared, t.opaque = append(t.declared, f), t.opaque || f.hidden
 		return
 	}
@@ -256,11 +254,11 @@ func (t *typeInfo) findCycles() {
 }
 
 // chooseMethods decides whether the encoder uses t's binary marshaling methods. They are used only if t also has JSON
-// or text methods, or if t can't be encoded field by field.
+// or text methods, or if encoding t field by field is impossible or would leave out a field tagged `json:"-"`.
 func (t *typeInfo) chooseMethods() {
 	withoutMethods := func(p *typeInfo) bool { return p.methods == nil }
 	if t.methods != nil && !t.hasJSONMethods() && !t.contains(withoutMethods, func(p *typeInfo) bool {
-		return p.known || p.refusal() != ""
+		return p.known || p.refusal() != "" || p.jsonDashFields() != nil && t.wrapsStruct()
 	}) {
 		t.methods = nil
 	}
