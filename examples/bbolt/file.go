@@ -139,31 +139,51 @@ func catchDamage(f func() error) (err error) {
 	return f()
 }
 
-// writeCompact writes the keys and values of src to a new database. It gives up when ctx ends.
+// writeCompact copies all buckets of src to a new database. It gives up when ctx ends.
 //
 // Tx.WriteTo would copy the free pages too. A file of bbolt never shrinks, so snapshots would stay as large as the store
-// has ever been, and deleting keys would not help when the disk is full.
+// has ever been, and deleting keys would not help when the disk is full. bolt.Compact can't be used either: it opens its
+// own transaction, which would see the commands applied after src began.
 func writeCompact(ctx context.Context, name string, src *bolt.Tx) error {
 	db, err := bolt.Open(name, 0o600, &bolt.Options{NoGrowSync: true}) // the file grows only as far as it is written
 	if err != nil {
 		return err
 	}
-	err = src.ForEach(func(bucket []byte, b *bolt.Bucket) (err error) {
-		c := b.Cursor()
-		key, value := c.First()
-		for more := true; more && err == nil; more = key != nil {
-			err = db.Update(func(tx *bolt.Tx) error {
-				dst, err := tx.CreateBucketIfNotExists(bucket)
-				for size := 0; err == nil && key != nil && size < syncBytes; key, value = c.Next() {
-					dst.FillPercent = 1 // the keys arrive in order
+	err = src.ForEach(func(name []byte, b *bolt.Bucket) error { return copyBucket(ctx, db, [][]byte{name}, b) })
+	return errors.Join(err, db.Close())
+}
+
+// copyBucket copies src, with its sequence and its nested buckets, to the bucket at path in db. It commits after every
+// syncBytes.
+func copyBucket(ctx context.Context, db *bolt.DB, path [][]byte, src *bolt.Bucket) (err error) {
+	var nested [][]byte
+	c := src.Cursor()
+	key, value := c.First()
+	for more := true; more && err == nil; more = key != nil {
+		err = db.Update(func(tx *bolt.Tx) error {
+			dst, err := tx.CreateBucketIfNotExists(path[0])
+			for i := 1; err == nil && i < len(path); i++ {
+				dst, err = dst.CreateBucketIfNotExists(path[i])
+			}
+			if err != nil {
+				return err
+			}
+			dst.FillPercent = 1 // the keys arrive in order
+			err = dst.SetSequence(src.Sequence())
+			for size := 0; err == nil && key != nil && size < syncBytes; key, value = c.Next() {
+				if value == nil && src.Bucket(key) != nil {
+					nested = append(nested, key)
+				} else {
 					size, err = size+len(key)+len(value), dst.Put(key, value)
 				}
-				return cmp.Or(err, ctx.Err())
-			})
-		}
-		return err
-	})
-	return errors.Join(err, db.Close())
+			}
+			return cmp.Or(err, ctx.Err())
+		})
+	}
+	for i := 0; err == nil && i < len(nested); i++ {
+		err = copyBucket(ctx, db, append(path, nested[i]), src.Bucket(nested[i]))
+	}
+	return err
 }
 
 // writeFile copies content to a file, which it syncs after every syncBytes and at the end.
