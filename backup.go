@@ -11,7 +11,7 @@ import (
 )
 
 // ErrBadBackup means that the input of [RestoreFrom] is truncated or damaged, or was not written
-// by [Node.Backup].
+// by [Node.Backup]. It is also returned for an unsupported compression, and for an archive with several snapshots.
 var ErrBadBackup = snapshot.ErrBadBackup
 
 // BackupInfo describes a snapshot file that [Node.Backup] has written.

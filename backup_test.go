@@ -1,10 +1,14 @@
 package muster_test
 
 import (
+	"archive/tar"
+	"archive/zip"
 	"bytes"
+	"compress/gzip"
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/musterhq/muster"
@@ -38,5 +42,52 @@ func TestFailedRestoreLeavesNoData(t *testing.T) {
 	}
 	if _, err := restore("", backup); !errors.Is(err, muster.ErrConfig) {
 		t.Errorf("restore without a directory: %v", err)
+	}
+}
+
+func TestUnusablePackedInputIsABadBackup(t *testing.T) {
+	node, remove := startAlone(muster.Config{Cluster: "orders"})
+	defer remove()
+	var backup, two, encrypted bytes.Buffer
+	check := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	check(node.Backup(t.Context(), &backup))
+
+	archive := tar.NewWriter(&two)
+	for _, name := range []string{"a", "b"} {
+		check(nil, archive.WriteHeader(&tar.Header{Name: name, Size: int64(backup.Len())}))
+		check(archive.Write(backup.Bytes()))
+	}
+	check(nil, archive.Close())
+
+	zipped := zip.NewWriter(&encrypted)
+	entry, err := zipped.CreateHeader(&zip.FileHeader{Name: "a", Flags: 1})
+	check(nil, err)
+	check(entry.Write(backup.Bytes()))
+	check(nil, zipped.Close())
+
+	nested := backup.Bytes()
+	for range 7 {
+		var b bytes.Buffer
+		w := gzip.NewWriter(&b)
+		check(w.Write(nested))
+		check(nil, w.Close())
+		nested = b.Bytes()
+	}
+
+	for says, input := range map[string][]byte{
+		"holds 2 snapshots":             two.Bytes(),
+		"is encrypted":                  encrypted.Bytes(),
+		"are nested":                    nested,
+		"xz: decompress the file first": []byte("\xfd7zXZ\x00data"),
+	} {
+		_, err := muster.RestoreFrom(t.TempDir(), muster.RestoreOptions{Name: "a"}, bytes.NewReader(input))
+		if !errors.Is(err, muster.ErrBadBackup) || !strings.Contains(err.Error(), says) {
+			t.Errorf("got %v, want ErrBadBackup that says %q", err, says)
+		}
 	}
 }

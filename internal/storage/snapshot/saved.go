@@ -91,6 +91,8 @@ func UseSaved(r io.Reader, use func(*Saved) error) error {
 		Choose:     "unpack one of them",
 		ErrForeign: fmt.Errorf("%w: the input is compressed or an archive, but was not written by Node.Backup", ErrBadBackup),
 		ErrDamaged: ErrBadBackup,
+
+		ErrUnsupported: ErrBadBackup,
 	}
 	return unpack.Read(context.Background(), io.MultiReader(bytes.NewReader(head), r), opt, func(plain io.Reader) error {
 		return read(ReadSaved(plain))

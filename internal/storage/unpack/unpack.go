@@ -52,7 +52,7 @@ const (
 // plainSnapshot is the format of a file that Options.IsSnapshot accepts.
 const plainSnapshot Format = "snapshot"
 
-// Options says what [Find] looks for. Only Entry and TempDir are optional.
+// Options says what [Find] looks for. Only Entry, TempDir and ErrUnsupported are optional.
 type Options struct {
 	FS fsys.FS // has TempDir, and the input if that is a file
 
@@ -65,6 +65,9 @@ type Options struct {
 
 	ErrForeign error // is wrapped if the input has no snapshot
 	ErrDamaged error // is wrapped if an archive or compressed data is damaged
+
+	// ErrUnsupported is wrapped if the input may be intact, but the user has to unpack it or choose a snapshot.
+	ErrUnsupported error
 }
 
 // detect identifies a file's format from its first [HeadLen] bytes. It returns "" for an unknown format.
@@ -122,7 +125,7 @@ func Find(ctx context.Context, r io.Reader, opt Options, use func(snapshot *bufi
 	case err != nil:
 		return cmp.Or(s.invalid, err)
 	case len(s.found) > 1:
-		return fmt.Errorf("the archive holds %d snapshots; %s: %s",
+		return s.unsupported("the archive holds %d snapshots; %s: %s",
 			len(s.found), opt.Choose, strings.Join(s.found[:min(len(s.found), maxListed)], ", "))
 	case len(s.found) == 1:
 		return s.invalid
@@ -146,6 +149,15 @@ type search struct {
 
 	head  []byte          // the first bytes of the input
 	other *filekind.Error // describes the first packed file that has another of muster's formats
+}
+
+// unsupported returns an error with the given text, which wraps Options.ErrUnsupported if that is set.
+func (s *search) unsupported(format string, args ...any) error {
+	err := fmt.Errorf(format, args...)
+	if s.opt.ErrUnsupported == nil {
+		return err
+	}
+	return fmt.Errorf("%w: %w", s.opt.ErrUnsupported, err)
 }
 
 // nameOtherKind returns an error naming r's file type if r is a muster file but not a snapshot, and nil otherwise.
@@ -195,9 +207,9 @@ func (s *search) walk(it item) error {
 	case f == plainSnapshot:
 		return s.take(it, in)
 	case f == Xz:
-		return errors.New("muster can't read the format xz: decompress the file, or pipe `xz -dc FILE` to muster and give - as the file")
+		return s.unsupported("muster can't read the format xz: decompress the file first")
 	case it.depth == maxDepth:
-		return fmt.Errorf("more than %d archives and compressions are nested", maxDepth)
+		return s.unsupported("more than %d archives and compressions are nested", maxDepth)
 	case f == Tar:
 		return s.walkTar(it)
 	case f == Zip:
@@ -352,9 +364,9 @@ func (s *search) decodeError(f Format, err error) error {
 	case err == nil, errors.Is(err, s.opt.ErrDamaged), errors.As(err, new(*os.PathError)):
 		return err
 	case errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
-		return fmt.Errorf("the zstd data needs more than %d MiB of memory: decompress it with `zstd -d --long=31`", maxZstdWindow>>20)
+		return s.unsupported("the zstd data needs more than %d MiB of memory: decompress it with `zstd -d --long=31`", maxZstdWindow>>20)
 	case errors.Is(err, zip.ErrAlgorithm):
-		return errors.New("the file is encrypted, or compressed by a method that muster can't read: extract it with unzip")
+		return s.unsupported("the file is encrypted, or compressed by a method that muster can't read: extract it with unzip")
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
 		return fmt.Errorf("%w: the %s file is incomplete", s.opt.ErrDamaged, f)
 	case errors.Is(err, zip.ErrFormat):
