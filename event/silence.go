@@ -11,7 +11,7 @@ import (
 //
 // Only the leader emits the event. About an election timeout after each election, the leader emits either MemberSilent
 // or [MemberBack] for every member, including itself. After that it emits them when a member's state changes, and for
-// each new member. So the last event for an ID is that member's state, whatever earlier leaders have reported.
+// each new member. So the current leader's last event for an ID is that member's state, whatever earlier leaders said.
 //
 // A leader that is cut off may emit MemberSilent for all others before it steps down, so act on the event with the
 // context of Node.Lead. [cluster.MemberStatus.Inactive] has the same information as a state. A new leader counts a
@@ -31,16 +31,15 @@ func (e MemberSilent) Text() string {
 	return fmt.Sprintf("%s has been silent for %s", nameOr(e.Name, e.ID), Span(e.For))
 }
 
-// MemberBack reports that a member responds. The leader emits it when a silence ends, and once in each term for a
-// member that may never have been silent; see [MemberSilent]. A former leader emits it too, when it hears from a member
-// that it has reported as silent.
+// MemberBack reports that a member responds. Only the leader emits it: when a silence ends, and once in each term for a
+// member that may never have been silent; see [MemberSilent].
 //
 // A member that returns with an empty data directory has a new ID. Its old ID stays silent until [MemberRemoved].
 type MemberBack struct {
 	ID   cluster.NodeID `json:"id"`
 	Name string         `json:"name"`
-	Term uint64         `json:"term"`   // the last term in which this node was the leader
-	For  int64          `json:"for_ms"` // how long the member was silent; 0 if this node has not reported a silence
+	Term uint64         `json:"term"`   // in which this node is the leader
+	For  int64          `json:"for_ms"` // how long the member was silent; 0 if no silence was reported in this term
 }
 
 // Kind implements [Event].

@@ -11,7 +11,7 @@ import (
 type silences struct {
 	reports map[cluster.NodeID]report
 	term    uint64    // the last term in which this node has led
-	began   time.Time // of that term
+	began   time.Time // when this node became the leader of term
 }
 
 // report describes the last [event.MemberSilent] or [event.MemberBack] that this node has emitted for a member.
@@ -34,39 +34,30 @@ func (r report) silence() int64 {
 // election timeout. By then it can tell who is silent, and the work of Node.Lead has normally started.
 func (n *Node) reportSilence() {
 	s, st := &n.silences, &n.live.View().Status
-	leads := st.Leader != 0 && st.Leader == st.Self.ID
-	if leads && s.term != st.Term {
+	if st.Leader == 0 || st.Leader != st.Self.ID {
+		return // a former leader's view of a member could contradict the current leader's
+	}
+	if s.term != st.Term {
 		s.term, s.began = st.Term, time.Now()
 	}
-	if leads && time.Since(s.began) < n.live.ElectionTimeout {
+	if time.Since(s.began) < n.live.ElectionTimeout {
 		return
 	}
 	for _, m := range st.Members {
 		last := s.reports[m.ID]
+		if last.term != st.Term {
+			last = report{} // that silence may have ended under another leader
+		}
 		wasSilent, inactive := !last.silentSince.IsZero(), time.Duration(m.Inactive)*time.Millisecond
 		switch {
-		case leads && inactive > n.live.ElectionTimeout && (!wasSilent || last.term != st.Term):
-			if !wasSilent {
-				last.silentSince = time.Now().Add(-inactive)
-			}
-			s.reports[m.ID] = report{st.Term, last.silentSince}
-			n.emit(event.MemberSilent{ID: m.ID, Name: m.Name, Term: st.Term, For: last.silence()})
-		case leads && m.Active && (wasSilent || last.term != st.Term),
-			!leads && wasSilent && st.Leader != 0 && n.hears(m.ID, last.silentSince):
-			s.reports[m.ID] = report{term: s.term}
-			n.emit(event.MemberBack{ID: m.ID, Name: m.Name, Term: s.term, For: last.silence()})
+		case inactive > n.live.ElectionTimeout && !wasSilent:
+			s.reports[m.ID] = report{st.Term, time.Now().Add(-inactive)}
+			n.emit(event.MemberSilent{ID: m.ID, Name: m.Name, Term: st.Term, For: inactive.Milliseconds()})
+		case m.Active && (wasSilent || last.term != st.Term):
+			s.reports[m.ID] = report{term: st.Term}
+			n.emit(event.MemberBack{ID: m.ID, Name: m.Name, Term: st.Term, For: last.silence()})
 		}
 	}
-}
-
-// hears reports whether this node is connected to a member, and has heard from it since the member fell silent.
-func (n *Node) hears(id cluster.NodeID, silentSince time.Time) bool {
-	for _, p := range n.tr.Peers() {
-		if p.ID == id {
-			return p.Connected && p.Heard.After(silentSince.Add(n.live.ElectionTimeout))
-		}
-	}
-	return false
 }
 
 // forgetRemoved drops the reports about the members that e has removed. If a snapshot has replaced the log entry that

@@ -69,7 +69,26 @@ func TestSilenceOutlastsTheLeader(t *testing.T) {
 		wantSilences(t, third, "silent "+first)
 		c.Start(first)
 		wantSilences(t, third, "silent "+first, "back "+first)
-		wantSilences(t, second, "silent "+first, "back "+first)
+		wantSilences(t, second, "silent "+first)
+	})
+}
+
+func TestFormerLeaderDoesNotContradictTheLeader(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, l := t.Context(), &shunList{silent: map[string]bool{}}
+		c := startCluster(t, mustertest.Options{Config: func(_ string, cfg *muster.Config) { cfg.OnEvent = l.onEvent }})
+		first := c.Leader(ctx)
+		second, x := c.Member(c.Others(first.Name)[0]), c.Others(first.Name)[1]
+		c.Crash(x)
+		wantSilences(t, first, "silent "+x)
+		if err := first.Transfer(ctx, id(second)); err != nil {
+			t.Fatal(err)
+		}
+		wantSilences(t, second, "silent "+x)
+		c.Block(x, second.Name)
+		c.Block(second.Name, x)
+		c.Start(x)
+		l.want(t, "a return that only the former leader sees", map[string]bool{first.Name: false, second.Name: false, x: true})
 	})
 }
 
