@@ -52,7 +52,8 @@ type Node struct {
 
 // Ready waits until this node is a cluster member, knows the leader, and has applied everything committed up to that
 // point. If a witness has been standing in for this node, Ready also waits for that to end. If ctx ends first, the
-// error says what the node is waiting for.
+// error says what the node is waiting for. A member that has caught up, but whose state differs from the majority's,
+// returns [ErrStateDiffers].
 //
 // A joining node is ready while still a learner, so the cluster may not tolerate a failure yet; see
 // [Node.WaitForVoters].
@@ -68,7 +69,7 @@ func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 	if err != nil && n.node() != asked { // a repair has finished meanwhile
 		err = n.node().WaitForVoters(ctx, voters)
 	}
-	return n.Explain(err)
+	return cmp.Or(n.Explain(err), n.CheckState())
 }
 
 // Propose replicates a command and returns the result of this member's state machine. It
@@ -107,8 +108,8 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 }
 
 // CheckState returns [ErrStateDiffers] if this member is known to have another state than the majority of the voters;
-// see [Config.HashInterval]. [Node.Propose] and [Node.ReadIndex] then fail, and [Node.Lead] runs no work. Call
-// CheckState where the program uses its state without them. It never blocks.
+// see [Config.HashInterval]. [Node.Ready], [Node.Propose] and [Node.ReadIndex] then fail, and [Node.Lead] runs no work.
+// Call CheckState before reading the state without ReadIndex. It never blocks.
 //
 // The member refuses until it agrees with a majority in a later comparison, even after a restart. If the states differ
 // and none has a majority, no member refuses; [Node.Why] reports the difference.

@@ -41,8 +41,9 @@ func (n instrumentedNode) Why() []event.Reason {
 }
 
 // Ready is like [muster.Node.Ready], but after a restore it also waits for the jump of the revision.
+// It succeeds on a member whose data differs, because that member's services must start; see [ignoreDifference].
 func (n instrumentedNode) Ready(ctx context.Context) error {
-	if err := n.member.Ready(ctx); err != nil {
+	if err := n.member.Ready(ctx); err != nil && !errors.Is(err, muster.ErrStateDiffers) {
 		return err
 	}
 	return n.services.AwaitJump(ctx)

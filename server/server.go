@@ -393,12 +393,16 @@ func (s *Server) stopThen(then func() error) {
 }
 
 // Ready returns nil when the member knows the leader and has caught up with it. If
-// ctx ends earlier, the error says what the member waits for.
+// ctx ends earlier, the error says what the member waits for. A member that has caught up,
+// but whose data differs from the majority's, returns [muster.ErrStateDiffers].
 func (s *Server) Ready(ctx context.Context) error {
 	if err := s.node.Ready(ctx); err != nil {
 		return err
 	}
-	return s.hasBegun(ctx) // until then, the health checks say that the member has just started
+	if err := s.hasBegun(ctx); err != nil { // until then, the health checks say that the member has just started
+		return err
+	}
+	return s.services.Guard.Check(s.node.Glance().Self)
 }
 
 // WaitForVoters is like [Server.Ready], but also waits until the cluster has at least the given number of voters. See

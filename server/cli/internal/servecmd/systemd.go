@@ -20,9 +20,14 @@ const statusInterval = time.Second
 func report(ctx context.Context, to *systemdNotifier, srv *server.Server, log *slog.Logger) {
 	ready := make(chan struct{})
 	go func() {
-		if srv.Ready(ctx) == nil {
+		switch err := srv.Ready(ctx); {
+		case err == nil:
 			// Test frameworks for etcd wait for this message.
 			log.Info("ready to serve client requests", "client_addr", srv.ClientAddr())
+			close(ready)
+		case errors.Is(err, muster.ErrStateDiffers):
+			// The start is complete, and the status says why the member serves no data. If systemd kept waiting, it
+			// would stop a member that still votes, and that the operator needs to inspect.
 			close(ready)
 		}
 	}()

@@ -23,6 +23,7 @@ package servertest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -188,7 +189,7 @@ func (c *Cluster) Found(n int, prepare func(*Host)) []*Host {
 	return hosts
 }
 
-// WaitReady waits until the servers of the hosts have caught up with a leader.
+// WaitReady waits until the servers of the hosts have caught up with a leader, even if their data differs.
 func (c *Cluster) WaitReady(hosts ...*Host) {
 	c.t.Helper()
 	for _, h := range hosts {
@@ -199,7 +200,10 @@ func (c *Cluster) WaitReady(hosts ...*Host) {
 			}
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
-			return s.Ready(ctx)
+			if err := s.Ready(ctx); !errors.Is(err, muster.ErrStateDiffers) {
+				return err
+			}
+			return nil
 		})
 	}
 }
