@@ -2,9 +2,11 @@ package server_test
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -155,4 +158,86 @@ func TestCorruptionCheckStopsTheReadsOfTheWrongMember(t *testing.T) {
 			t.Errorf("a sound member serves no reads under the alarm: %v", err)
 		}
 	})
+}
+
+// The comparison of the unversioned state includes this member in neither case, so it must not have to clear the mark.
+func TestRestartedMemberServesOnceItsKeysAgree(t *testing.T) {
+	for name, lagging := range map[string]bool{"only the corruption check": false, "lagging under load": true} {
+		t.Run(name, func(t *testing.T) {
+			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+				c.LinkDelay = func(_, _ string) time.Duration { return 30 * time.Millisecond }
+				c.Found(3, func(h *servertest.Host) {
+					if !lagging {
+						h.Config.NoDataComparison, h.Config.CorruptCheck.Every = true, 30*time.Second
+					}
+				})
+				bad := c.Followers()[0]
+				corrupt(t, c, bad)
+				time.Sleep(40 * time.Second)
+				if lagging {
+					bad.SetApplyDelay(5 * time.Millisecond)
+					bad.SetLatency(20 * time.Millisecond)
+					bad.SetSyncDelay(30 * time.Millisecond)
+					defer writeSteadily(t.Context(), pb.NewKVClient(c.Leader().Conn()))()
+				}
+				bad.Stop()
+				if err := bad.Start(); err != nil {
+					t.Fatal(err)
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				defer cancel()
+				if err := bad.Server().Ready(ctx); !errors.Is(err, muster.ErrStateDiffers) {
+					t.Errorf("Ready: %v, want ErrStateDiffers", err)
+				}
+				overwriteCorruption(t, c.Leader())
+				time.Sleep(time.Minute)
+				if _, err := pb.NewKVClient(bad.Conn()).Range(t.Context(), &pb.RangeRequest{Key: []byte("k")}); err != nil {
+					t.Error(err)
+				}
+				if err := bad.Server().Ready(t.Context()); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+// writeSteadily starts a write every 20 ms until stop is called.
+func writeSteadily(ctx context.Context, kv pb.KVClient) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var group sync.WaitGroup
+	group.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+			group.Go(func() { _, _ = kv.Put(ctx, &pb.PutRequest{Key: []byte("load")}) })
+		}
+	})
+	return func() {
+		cancel()
+		group.Wait()
+	}
+}
+
+// overwriteCorruption undoes [corrupt]. It clears the alarms, overwrites the key, and compacts the key's history.
+func overwriteCorruption(t *testing.T, h *servertest.Host) {
+	t.Helper()
+	ctx, kv, maintenance := t.Context(), pb.NewKVClient(h.Conn()), pb.NewMaintenanceClient(h.Conn())
+	alarms, err := maintenance.Alarm(ctx, &pb.AlarmRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, a := range alarms.Alarms {
+		disarm := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.MemberID, Alarm: a.Alarm}
+		if _, err := maintenance.Alarm(ctx, disarm); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var put *pb.PutResponse
+	for range 2 {
+		if put, err = kv.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("good")}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := kv.Compact(ctx, &pb.CompactionRequest{Revision: put.Header.Revision, Physical: true}); err != nil {
+		t.Fatal(err)
+	}
 }

@@ -164,7 +164,7 @@ func TestSurveyAsksFewMembers(t *testing.T) {
 func TestOnlySoundVotersSucceedAWrongLeader(t *testing.T) {
 	st, _ := parse("bb-aa+a")
 	g := NewGuard()
-	g.SetWrong(ids{1, 2}, 0)
+	g.SetWrong(ids{1, 2}, Evidence{})
 	if got := g.successors(st); !slices.Equal(got, ids{4, 5}) {
 		t.Errorf("successors %v, want 4 and 5", got)
 	}

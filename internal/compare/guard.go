@@ -20,32 +20,49 @@ var ErrWrong error = wording.Error("this member's state differs from that of the
 // lagging members copy the leader, so a wrong leader could corrupt a majority. A wrong member therefore gives up
 // leadership, and the node calls [Guard.Check] before it returns a result, confirms a read, or copies its state.
 type Guard struct {
-	wrong   atomic.Pointer[[]cluster.NodeID]
-	index   atomic.Uint64
+	marks   atomic.Pointer[marks]
 	changed chan struct{}
+}
+
+// marks holds the arguments of the last call of [Guard.SetWrong].
+type marks struct {
+	wrong    []cluster.NodeID
+	evidence Evidence
+}
+
+// Evidence says how a difference was found. A wrong member saves it, so that the same comparison can clear the mark
+// after a restart.
+type Evidence struct {
+	Index uint64 // the log index at which the hashes of a program's state machine last differed
+
+	// Keys and State say which of the server's two comparisons have found this member wrong.
+	Keys, State bool
 }
 
 // NewGuard returns a Guard in which no member is marked as having wrong data.
 func NewGuard() *Guard {
 	g := &Guard{changed: make(chan struct{}, 1)}
-	g.wrong.Store(new([]cluster.NodeID))
+	g.marks.Store(new(marks))
 	return g
 }
 
-// SetWrong replaces the list of members whose data is known to differ from the majority's. index is the log index
-// at which they last differed, or 0 if the comparison has none.
-func (g *Guard) SetWrong(ids []cluster.NodeID, index uint64) {
-	g.index.Store(index)
-	if old := g.wrong.Swap(new(slices.Clone(ids))); !slices.Equal(*old, ids) {
+// SetWrong replaces the list of members whose data is known to differ from the majority's.
+func (g *Guard) SetWrong(ids []cluster.NodeID, e Evidence) {
+	if old := g.marks.Swap(&marks{slices.Clone(ids), e}); !slices.Equal(old.wrong, ids) {
 		wait.Notify(g.changed)
 	}
 }
 
-// Index returns the index that was last passed to SetWrong.
-func (g *Guard) Index() uint64 { return g.index.Load() }
+// Evidence reports whether this member, whose ID is self, is wrong. If so, it returns the evidence passed to SetWrong.
+func (g *Guard) Evidence(self cluster.NodeID) (e Evidence, wrong bool) {
+	if m := g.marks.Load(); slices.Contains(m.wrong, self) {
+		return m.evidence, true
+	}
+	return Evidence{}, false
+}
 
 // IsWrong reports whether a member's data is known to differ from the majority's.
-func (g *Guard) IsWrong(id cluster.NodeID) bool { return slices.Contains(*g.wrong.Load(), id) }
+func (g *Guard) IsWrong(id cluster.NodeID) bool { return slices.Contains(g.marks.Load().wrong, id) }
 
 // Check returns ErrWrong if the data of this member, whose ID is self, is known to differ from the majority's.
 func (g *Guard) Check(self cluster.NodeID) error {
@@ -94,5 +111,5 @@ func (g *Guard) successors(st *cluster.Status) (ids []cluster.NodeID) {
 			ids = append(ids, m.ID)
 		}
 	}
-	return without(ids, *g.wrong.Load())
+	return without(ids, g.marks.Load().wrong)
 }

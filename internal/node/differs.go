@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/storage/datadir"
 )
 
@@ -15,7 +16,7 @@ func (n *Node) loadDiffers() datadir.Differs {
 		n.log.Warn("can't read whether this member's state differs; it serves no data until it agrees with a majority", "err", err)
 	}
 	if r.Differs {
-		n.cfg.Guard.SetWrong([]cluster.NodeID{n.cfg.Self.NodeID}, r.Index)
+		n.cfg.Guard.SetWrong([]cluster.NodeID{n.cfg.Self.NodeID}, compare.Evidence{Index: r.Index, Keys: r.Keys, State: r.State})
 	}
 	return r
 }
@@ -25,13 +26,16 @@ func (n *Node) loadDiffers() datadir.Differs {
 func (n *Node) runGuard(saved datadir.Differs) {
 	warned := false
 	save := func() {
+		e, wrong := n.cfg.Guard.Evidence(n.cfg.Self.NodeID)
 		r := datadir.Differs{
 			Self:       n.cfg.Self.NodeID,
 			Generation: n.live.View().Status.Generation,
-			Differs:    n.CheckState() != nil,
-			Index:      n.cfg.Guard.Index(),
+			Differs:    wrong,
+			Index:      e.Index,
+			Keys:       e.Keys,
+			State:      e.State,
 		}
-		if r.Differs == saved.Differs && (!r.Differs || r.Index == saved.Index) {
+		if r == saved || !r.Differs && !saved.Differs {
 			return
 		}
 		err := n.cfg.Dir.SaveDiffers(r)

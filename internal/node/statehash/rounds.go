@@ -79,9 +79,9 @@ func (rs *rounds) add(id cluster.NodeID, index uint64, s statemachine.Summary) w
 func (rs *rounds) judge(members []cluster.MemberStatus) (index uint64, complete bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	if rs.guard.IsWrong(rs.self) && !slices.Contains(rs.findings.Wrong, rs.self) { // found before this start
+	if e, wrong := rs.guard.Evidence(rs.self); wrong && !slices.Contains(rs.findings.Wrong, rs.self) { // found before this start
 		rs.findings.Add(rs.self)
-		rs.wrongAt = rs.guard.Index()
+		rs.wrongAt = e.Index
 		_, rs.majority = names(members, rs.findings.Wrong)
 	}
 	newerBegan := false
@@ -103,7 +103,7 @@ func (rs *rounds) judge(members []cluster.MemberStatus) (index uint64, complete 
 			rs.undecidedAt = index
 		}
 		rs.findings.Update(members, v)
-		rs.guard.SetWrong(rs.findings.Wrong, rs.wrongAt)
+		rs.guard.SetWrong(rs.findings.Wrong, compare.Evidence{Index: rs.wrongAt})
 		return index, complete
 	}
 	return 0, false

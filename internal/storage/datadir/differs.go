@@ -10,8 +10,12 @@ type Differs struct {
 	Self       cluster.NodeID `json:"self"`
 	Generation uint64         `json:"generation"`
 
-	Differs bool   `json:"differs"`
-	Index   uint64 `json:"index,omitzero"` // see compare.Guard.Index
+	Differs bool `json:"differs"`
+
+	// These fields are those of compare.Evidence.
+	Index uint64 `json:"index,omitzero"`
+	Keys  bool   `json:"keys,omitzero"`
+	State bool   `json:"state,omitzero"`
 }
 
 // LoadDiffers returns what SaveDiffers has recorded for the member self in the given generation, or the zero value. If

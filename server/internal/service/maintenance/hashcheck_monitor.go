@@ -307,17 +307,27 @@ func (m *HashMonitor) record(r report, wait time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before := m.reasons(st)
-	if self := st.Self.ID; m.Guard.IsWrong(self) && !slices.Contains(slices.Concat(m.keys.Wrong, m.state.Wrong), self) {
-		m.keys.Add(self) // found before this start, by either comparison
-		m.state.Add(self)
+	self := st.Self.ID
+	if e, wrong := m.Guard.Evidence(self); wrong {
+		// The mark may date from before this start. Only the comparison that set it has to clear it, because the other
+		// one may never include this member. If the saved evidence was unreadable, both have to.
+		if e.Keys || !e.State {
+			m.keys.Add(self)
+		}
+		if e.State || !e.Keys {
+			m.state.Add(self)
+		}
 	}
 	m.keys.Update(st.Members, r.Keys)
 	m.state.Update(st.Members, r.State)
-	m.Guard.SetWrong(slices.Concat(m.keys.Wrong, m.state.Wrong), 0)
+	m.Guard.SetWrong(slices.Concat(m.keys.Wrong, m.state.Wrong), compare.Evidence{
+		Keys:  slices.Contains(m.keys.Wrong, self),
+		State: slices.Contains(m.state.Wrong, self),
+	})
 	if wait > 0 {
 		m.next = time.Now().Add(wait)
 	}
-	if len(r.Keys.Compared) > 1 && slices.Contains(r.Keys.Compared, st.Self.ID) {
+	if len(r.Keys.Compared) > 1 && slices.Contains(r.Keys.Compared, self) {
 		m.compared = time.Now()
 	}
 	after := m.reasons(st)
