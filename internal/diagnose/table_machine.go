@@ -30,6 +30,12 @@ var (
 		saveFirst+"one of {others}. Then replace {names}, one member at a time: stop it, keep a copy of its data directory, and "+
 			"start it under the same name with "+emptyAndJoin+". If the program is the cause, "+findNondeterminism+
 			"then restore the cluster from FILE with the fixed program")
+	StateDiffersNotCompared = reason[func(name string, index uint64) Reason](event.CodeStateDiffers,
+		"the state of {name} differed from that of the majority at index {index}, and {name} no longer compares its state, "+
+			"so it keeps refusing reads and writes",
+		"restart all members with a state machine that has the method Hash, and a Config.HashInterval that is not negative; "+
+			"{name} serves again once it agrees with a majority. Or replace {name}: stop it, keep a copy of its data "+
+			"directory, and start it under the same name with "+emptyAndJoin)
 	StateDiffersUndecided = reason[func(names []string, index uint64, others []string) Reason](event.CodeStateDiffers,
 		"the states of {names} differ at index {index}; it is not known which is right, because {others} did not take part",
 		saveFirst+"each of {names}. Then make sure that all members run, with the same version of the program, "+

@@ -24,8 +24,14 @@ func (c offsetHash) Hash() (uint64, error) { return uint64(c.n.Load()) + c.fault
 
 // startWithFault starts a cluster in which the state of n1 differs while fault is not 0.
 func startWithFault(t *testing.T, founders int) (c *mustertest.Cluster, fault *atomic.Uint64) {
+	opt, fault := withFault(founders)
+	return startCluster(t, opt), fault
+}
+
+// withFault returns the options for [startWithFault].
+func withFault(founders int) (opt mustertest.Options, fault *atomic.Uint64) {
 	fault = new(atomic.Uint64)
-	opt := counters{}.options(0, func(name string, c *counter) statemachine.Memory {
+	opt = counters{}.options(0, func(name string, c *counter) statemachine.Memory {
 		if name == "n1" {
 			return offsetHash{c, fault}
 		}
@@ -33,7 +39,7 @@ func startWithFault(t *testing.T, founders int) (c *mustertest.Cluster, fault *a
 	})
 	opt.Founders = founders
 	opt.Config = func(_ string, cfg *muster.Config) { cfg.HashInterval, cfg.Policy.TargetVoters = time.Second, founders }
-	return startCluster(t, opt), fault
+	return opt, fault
 }
 
 // wantRefusal checks that m neither reads nor writes.
@@ -41,6 +47,7 @@ func wantRefusal(t *testing.T, m *mustertest.Member) {
 	t.Helper()
 	ctx := within(t, mustertest.Patience)
 	for name, err := range map[string]error{
+		"Ready":     m.Ready(ctx),
 		"ReadIndex": errorOf(m.ReadIndex(ctx)),
 		"ReadAhead": errorOf(m.ReadAhead(ctx)),
 		"Propose":   errorOf(m.Propose(ctx, []byte("x"))),
@@ -80,6 +87,33 @@ func TestDifferingMemberRefusesUntilItAgrees(t *testing.T) {
 		fault.Store(0)
 		c.Until(within(t, 5*time.Second), "n1 serves", func() bool { return c.Member("n1").CheckState() == nil })
 		c.Restart("n1")
+		propose(t, c.Member("n1"), "x")
+	})
+}
+
+func TestDifferingMemberSaysThatComparisonsAreOff(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		opt, fault := withFault(3)
+		interval := time.Second
+		opt.Config = func(_ string, cfg *muster.Config) { cfg.HashInterval = interval }
+		c := startCluster(t, opt)
+		restartWith := func(d time.Duration) {
+			c.Crash()
+			interval = d
+			fault.Store(0)
+			c.Start()
+			time.Sleep(time.Minute)
+		}
+		fault.Store(1000)
+		c.Until(t.Context(), "n1 refuses", func() bool { return c.Member("n1").CheckState() != nil })
+		time.Sleep(time.Second)
+
+		restartWith(-1)
+		wantRefusal(t, c.Member("n1"))
+		if !why(c.Member("n1"), event.CodeStateDiffers, "n1 no longer compares its state") {
+			t.Errorf("n1 doesn't say why it keeps refusing\n%s", c.Describe())
+		}
+		restartWith(time.Second)
 		propose(t, c.Member("n1"), "x")
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
@@ -142,7 +143,11 @@ func (h *Hashes) WhyMembersDiffer() []event.Reason {
 	if h.cfg.External {
 		return nil
 	}
-	return h.rounds.why(h.cfg.Node.Status().Members)
+	st := h.cfg.Node.Status()
+	if e, wrong := h.cfg.Guard.Evidence(h.cfg.Self); wrong && !h.Enabled() {
+		return []event.Reason{diagnose.About(h.cfg.Self, "", diagnose.StateDiffersNotCompared(st.Self.Name, e.Index))}
+	}
+	return h.rounds.why(st.Members)
 }
 
 // NoteHashPoints records the index of the last hash point (an entry at which all members hash their state) among

@@ -273,6 +273,7 @@ var followedElsewhere = map[string]string{
 	"internal/network/transport TestWrongClockIsNamed":                 "TLSClock",
 	"test/scenario TestSlowMachineRefusesEarly":                        "ApplySlow",
 	"test/scenario TestDifferenceOutlastsMissedRounds":                 "StateDiffersUndecided",
+	"test/scenario TestDifferingMemberSaysThatComparisonsAreOff":       "StateDiffersNotCompared",
 	"test/scenario TestDifferingStateIsNamed":                          "StateDiffers",
 	"test/scenario TestBackupReplacesDifferingStates":                  "StateDiffersNoMajority",
 	"test/scenario TestClockThatIsAheadIsNotUsed":                      "ClockOutvoted",
