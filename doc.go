@@ -35,7 +35,7 @@
 // happen (any other error). An error that a context has caused also matches the context's error.
 // A call whose context has already ended changes nothing.
 //
-// If a call has waited in vain for a cluster, a leader or a quorum, its error is a [*WaitError] that says why.
+// If a call gives up waiting for a cluster, a leader or a quorum, its error is a [*WaitError] that says why.
 //
 // Everything exported here is safe for concurrent use.
 //

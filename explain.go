@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// WaitError is the error of a call that has waited in vain for a cluster, a leader or a quorum. It adds the reasons of
-// [Node.Why] to the error that says what became of the call.
+// WaitError is returned by a call that gave up waiting for a cluster, a leader or a quorum. It wraps the call's error
+// and adds the reasons from [Node.Why].
 type WaitError struct {
 	Err     error          // matches ErrNotMember, ErrNotLeader, ErrUnknownOutcome, ErrTooFewCopies or a context's error
 	Reasons []event.Reason // at the time of the failure; shared with other errors, so it must not be modified
@@ -28,8 +28,9 @@ func (e *WaitError) Error() string {
 // Unwrap returns Err.
 func (e *WaitError) Unwrap() error { return e.Err }
 
-// Explain wraps an error of waiting in a [*WaitError]. It returns err unchanged if err is nil, is another kind of
-// error, or contains a WaitError already, and if the node has no reason to wait.
+// Explain adds the reasons from [Node.Why] to a timeout, or to an error about a missing cluster, leader or quorum.
+// The result is a [*WaitError]. Explain returns err unchanged if err is nil, is any other error or already contains a
+// WaitError, or if there are no reasons.
 //
 // The methods of Node and [Authority] explain their errors themselves. Call Explain where your program waits for the
 // cluster in another way, for example for a change of its state.

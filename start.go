@@ -93,7 +93,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	return n, nil
 }
 
-// PolicyDefaulter is implemented by a state machine whose programs expect other defaults of [Config.Policy].
+// PolicyDefaulter is implemented by a state machine that needs its own defaults for [Config.Policy].
 type PolicyDefaulter interface {
 	// DefaultPolicy returns the values for the fields that Config.Policy leaves unset.
 	DefaultPolicy() cluster.Policy

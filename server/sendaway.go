@@ -53,8 +53,8 @@ func (r *redirect) keeps(rule route.Redirect) bool {
 // refusal returns an error if this member must not serve a request because its data is wrong, even if no other member
 // can serve it. Requests that inspect the member or save its data are always served.
 //
-// A member of an accidental second cluster refuses all others. That includes MemberList, because clients would take
-// their endpoints from it. A member whose data differs from the majority's also serves logins, which the operator
+// A member of an accidental second cluster refuses all other requests. That includes MemberList, because clients would
+// take their endpoints from it. A member whose data differs from the majority's also serves logins, which the operator
 // needs, and passes renewals of leases to the leader.
 func (r *redirect) refusal(method string, rule route.Redirect) error {
 	switch g := r.s.node.Glance(); {

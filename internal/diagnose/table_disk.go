@@ -42,7 +42,7 @@ var (
 		"each file takes an inode, whatever its size: delete files of other programs on that file system; "+
 			"if the data directory has most of the files, compact the history")
 	DiskReserveSnapshot = reason[func(name, available, reserve string) Reason](event.CodeDiskReserve,
-		"{name} has {available} left on its disk, and keeps {reserve} to start and to take a snapshot, or to install one; "+
+		"{name} has {available} left on its disk, and keeps {reserve} to start, and to take or install a snapshot; "+
 			"commands are refused unless a quorum of voters has room",
 		"free some space there, outside the data directory, or enlarge the disk; "+
 			"or let the program delete data. If the state is in a file that never shrinks, such as bbolt's, and deleting "+

@@ -9,7 +9,7 @@ import (
 // CheckState returns compare.ErrWrong if this member's state is known to differ from the majority's.
 func (n *Node) CheckState() error { return n.cfg.Guard.Check(n.cfg.Self.NodeID) }
 
-// loadDiffers marks this member as wrong if it was so before this start.
+// loadDiffers restores the saved verdict that this member's state differs from the majority's.
 func (n *Node) loadDiffers() datadir.Differs {
 	r, err := n.cfg.Dir.LoadDiffers(n.cfg.Self.NodeID, n.live.View().Status.Generation)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 // hashedNode implements [statehash.Node].
 type hashedNode struct{ n *Node }
 
-func newHashes(n *Node, external bool) *statehash.Hashes {
+func newHashes(n *Node, serverCompares bool) *statehash.Hashes {
 	return statehash.New(statehash.Config{
 		Self:     n.cfg.Self.NodeID,
 		Features: n.cfg.Features,
@@ -21,9 +21,10 @@ func newHashes(n *Node, external bool) *statehash.Hashes {
 		Node:     hashedNode{n},
 		Captures: &n.captures,
 		Guard:    n.cfg.Guard,
-		External: external,
 		Dir:      n.cfg.Dir,
 		Log:      n.log,
+
+		ServerCompares: serverCompares,
 	})
 }
 

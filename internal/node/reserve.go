@@ -231,7 +231,7 @@ func (r *reserve) measure() diskRoom {
 	}
 	logged := disk.Log.Size()
 	whole := saved
-	exact := d.Available < 8*(d.Margin+saved+logged+r.machineBytes.Load()) // only then is it worth the time
+	exact := d.Available < 8*(d.Margin+saved+logged+r.machineBytes.Load()) // measuring is slow, so do it only on a filling disk
 	if r.measuredAt.Swap(index) != index || exact {
 		r.machineBytes.Store(r.n.machineBytes())
 	}
@@ -252,7 +252,7 @@ func (r *reserve) measure() diskRoom {
 	}
 	d.Needed = d.Margin + max(saved+growth, disk.Snapshots.AbortedBytes())
 	// A member that falls behind receives a snapshot, which shares no files with its state, and then writes the new state
-	// beside the old one. This disk stands in for that member's, which can't be asked while the member is down.
+	// beside the old one. Assume that member's disk is as large as this one, because a member that is down can't be asked.
 	if slices.ContainsFunc(v.Membership.Members, func(m cluster.Member) bool { return m.ID != d.member.ID && m.NodeRole.StoresData() }) {
 		d.Needed = max(d.Needed, d.Margin+max(whole, r.machineBytes.Load())+logged)
 	}
@@ -299,7 +299,7 @@ func (r *reserve) check(ctx context.Context) {
 // limitingDisk returns the disk that must have room for a command to be accepted. A command needs the given number of
 // the voters, so the others may run out of space: they can still catch up from a snapshot when they have room again.
 // That doesn't hold for a voter whose state can't be saved. Nor does it for a voter that sends a snapshot: it can't
-// shorten its log meanwhile, and the receiver, which has room, commits nothing yet.
+// shorten its log meanwhile, and the receiver can't acknowledge entries until it has installed the snapshot.
 func limitingDisk(voters []diskRoom, needed int) diskRoom {
 	slices.SortStableFunc(voters, func(a, b diskRoom) int { return cmp.Compare(b.spare(), a.spare()) })
 	limiting := diskRoom{RoomReply: plenty}

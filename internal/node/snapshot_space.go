@@ -14,8 +14,8 @@ import (
 // steps need that room: taking a snapshot, receiving one, and restoring the state machine from one. The functions in this
 // file make those steps take turns on a small disk, and first delete the snapshots that are no longer needed.
 
-// hasRoom reports whether the disk has the given number of bytes free, and half of its margin. It is true if the free
-// space is unknown.
+// hasRoom reports whether the disk has room for the given number of bytes plus half of its margin. It returns true if
+// the free space is unknown.
 func (n *Node) hasRoom(bytes int64) bool {
 	free, total, err := n.cfg.DiskSpace()
 	return err != nil || total <= 0 || free >= bytes+ballast.Margin(total)/2
@@ -114,7 +114,7 @@ func (n *Node) newMember() (*member.Member, error) {
 	}
 	m, err := member.New(n.cfg.Config, (*runtime)(n))
 	if restores && fsys.IsFull(err) {
-		_ = store.Prune(1) // for the next start: the state machine may have files outside its directory
+		_ = store.Prune(1) // make room for the next start; the estimate misses files outside the machine's directory
 	}
 	return m, err
 }

@@ -69,7 +69,7 @@ type RoomReply struct {
 	Needed    int64 `json:"needed"`              // to start and to take a snapshot
 	Margin    int64 `json:"margin"`              // the part of Needed that is not for the snapshot
 	Unsavable bool  `json:"unsavable,omitempty"` // the state machine has failed to write the last snapshot
-	Sending   bool  `json:"sending,omitempty"`   // it sends a snapshot, which it can't delete meanwhile
+	Sending   bool  `json:"sending,omitempty"`   // the member is sending a snapshot, and can't delete it yet
 }
 
 // StateHash is the sender's state machine hash at a [HashPoint], a log index at which every member hashes its state. In

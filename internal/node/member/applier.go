@@ -87,8 +87,8 @@ func IsHashPoint(e *raftpb.Entry) bool {
 	return e.GetType() == raftpb.EntryNormal && string(e.GetData()) == wire.HashPoint
 }
 
-// ErrCaptureBusy means that no snapshot can begin yet, because an earlier point-in-time copy of the state is in use,
-// or takes the disk space.
+// ErrCaptureBusy means that no snapshot can begin yet, because an earlier point-in-time copy of the state is still in
+// use, or occupies the disk space that the snapshot needs.
 var ErrCaptureBusy = errors.New("the state is already captured")
 
 // maxApply is a soft limit on the number of commands passed to the state machine in one call.

@@ -121,7 +121,7 @@ func (s *Snapshots) beginInstall(index uint64) *snapshot.Snapshot {
 	return s.received.snap
 }
 
-// ReleaseReplaced stops holding the snapshot that the one being installed replaces, so that it can be deleted. Until the
+// ReleaseReplaced releases the current snapshot while a newer one is installed, so that it can be deleted. Until the
 // installation ends, the member has no current snapshot, like a new member, and takes none.
 func (s *Snapshots) ReleaseReplaced() {
 	if s.installing {

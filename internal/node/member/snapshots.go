@@ -188,7 +188,7 @@ func (s *Snapshots) FreeSpace(minBytes int64, urgent bool) (busy bool) {
 	applied, _ := s.Indexes()
 	due := s.disk.Log.BytesAfter(index) >= minBytes
 	pauseIsOver := s.ticks > s.began+pauseFactor*s.took
-	possible := applied > index && applied >= s.disk.Opened // it needs a higher index, and a log that has been replayed
+	possible := applied > index && applied >= s.disk.Opened // there are new entries, and the log has been replayed
 	if possible && (due && s.err == nil || (due || urgent) && pauseIsOver) {
 		s.take()
 	}
@@ -353,7 +353,7 @@ func (s *Snapshots) use(taken heldSnapshot, meta *raftpb.Snapshot, logged int64)
 }
 
 // UseNewest makes the newest snapshot on disk the current one, if this member has applied all of its entries. Such a
-// snapshot was received, but raft had no use for it. The store never deletes it, so two snapshots would stay on disk.
+// snapshot was received, but raft ignored it. The store never deletes the newest, so two would otherwise stay on disk.
 func (s *Snapshots) UseNewest() {
 	newest, release := s.disk.Snapshots.AcquireNewest()
 	applied, _ := s.Indexes()

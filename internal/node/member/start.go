@@ -206,7 +206,7 @@ func (m *Member) startReplica() error {
 	if m.disk.Log.Doubt() == (raftlog.Doubt{}) {
 		known = m.disk.Opened
 	}
-	asEtcd := m.cfg.Policy.AllVote && m.cfg.Policy.ListedOnly // etcd's flags list the members that are wanted
+	asEtcd := m.cfg.Policy.AllVote && m.cfg.Policy.ListedOnly // started with etcd's flags, which list all members
 	restored := m.state.Backup != "" && !asEtcd
 	rep, err := replica.New(replica.Config{
 		Self:            m.cfg.Self.Member(cluster.Learner),

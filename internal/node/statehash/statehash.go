@@ -68,9 +68,11 @@ type Config struct {
 	Node     Node
 	Captures Captures
 	Guard    *compare.Guard // is told which members are wrong
-	External bool           // the server compares the members, and reports their differences
 	Dir      *datadir.Dir
 	Log      *slog.Logger
+
+	// ServerCompares is true if the server compares the members and reports their differences, so Hashes reports none.
+	ServerCompares bool
 }
 
 // Hashes computes a node's state machine hashes, saves them, and exchanges them with the other members.
@@ -140,7 +142,7 @@ func (h *Hashes) Run(ctx context.Context) {
 
 // WhyMembersDiffer returns a reason if the states of the members are known to differ.
 func (h *Hashes) WhyMembersDiffer() []event.Reason {
-	if h.cfg.External {
+	if h.cfg.ServerCompares {
 		return nil
 	}
 	st := h.cfg.Node.Status()

@@ -5,8 +5,8 @@ import "github.com/musterhq/muster/cluster"
 // Differs is the content of the file "differs". It records whether the last comparison found that this member's state
 // differs from the majority's, so that neither a restart nor a recovery makes the member serve that state by mistake.
 type Differs struct {
-	// The record is valid only while these two fields stay the same. A member from which an operator has re-formed the
-	// cluster is right by definition.
+	// The record is valid only while these two fields stay the same. Re-forming the cluster from this member changes
+	// the generation, and makes this member's state the correct one.
 	Self       cluster.NodeID `json:"self"`
 	Generation uint64         `json:"generation"`
 

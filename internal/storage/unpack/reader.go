@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// Read passes a reader of the snapshot in r to the callback, and returns the callback's error. That reader returns the
-// error of [Find] in place of io.EOF. So a callback that reads to the end can rely on the snapshot before it returns.
+// Read passes a reader of the snapshot in r to the callback, and returns the callback's error. If [Find] fails, that
+// reader returns Find's error in place of io.EOF. So a callback that has read up to io.EOF knows that Find succeeded.
 func Read(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	snapshot, w := io.Pipe()

@@ -54,14 +54,14 @@ const plainSnapshot Format = "snapshot"
 
 // Options says what [Find] looks for. Only Entry, TempDir and ErrUnsupported are optional.
 type Options struct {
-	FS fsys.FS // has TempDir, and the input if that is a file
+	FS fsys.FS // the file system of TempDir, and of the input if that is a file
 
 	// IsSnapshot reports whether a file is a snapshot, given up to [HeadLen] of its first bytes.
 	IsSnapshot func(start []byte) bool
 
 	Entry   string // name of the snapshot in an archive; needed if the archive has several
 	Choose  string // tells the user how to choose among several snapshots
-	TempDir string // gets a copy of a zip archive that is not a regular file; default: os.TempDir
+	TempDir string // where a zip archive is copied if it is not a regular file; default: os.TempDir
 
 	ErrForeign error // is wrapped if the input has no snapshot
 	ErrDamaged error // is wrapped if an archive or compressed data is damaged
@@ -186,7 +186,7 @@ func (s *search) noteKind(it item, start []byte) {
 // item is a stream to unpack: either the original input, or a file nested in it.
 type item struct {
 	io.Reader
-	file  fsys.RandomAccess // has the same bytes; nil if there is no such file
+	file  fsys.RandomAccess // the same bytes as Reader, or nil if they are not in a file
 	name  string            // path in the enclosing archives; "" outside an archive
 	size  int64             // 0 if unknown
 	depth int               // number of enclosing archives and compressions

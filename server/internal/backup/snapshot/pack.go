@@ -33,7 +33,7 @@ var extensions = map[string]packing{
 	".zip":  {archive: unpack.Zip},
 }
 
-// packingOf derives the archive unpack.Format and the compression from a file name's extensions.
+// packingOf derives the archive format and the compression from a file name's extensions.
 func packingOf(name string) packing {
 	cut := func() packing {
 		ext := filepath.Ext(name)

@@ -113,7 +113,7 @@ func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteR
 	if err := s.retryRefused(ctx, promote, learnerNotReady); err != nil {
 		return nil, s.toGRPC(err)
 	}
-	_ = s.readIndex(ctx) // this member may not have applied the change yet; after an error, the list is only older
+	_ = s.readIndex(ctx) // this member may not have applied the change yet; after an error, the list may be stale
 	return &pb.MemberPromoteResponse{Header: s.headerWithoutRevision(), Members: s.members()}, nil
 }
 

@@ -71,8 +71,8 @@ func checkForAlarm(ctx context.Context, m *service.Member, x *HashMonitor, monit
 			RaiseAlarm(ctx, m, pb.AlarmType_CORRUPT, cmp.Or(wrong.Alias, id))
 		}
 	}
-	// Tell the members, so that a wrong one stops serving even if no HashMonitor runs. Do that last, because it ends
-	// ctx on a wrong leader.
+	// Tell the members, so that a wrong one stops serving even if no HashMonitor runs. Record the result last,
+	// because that cancels ctx if this leader is the wrong member.
 	if r := (report{Keys: verdict}); err == nil {
 		x.send(ctx, r)
 		x.record(r, 0)
