@@ -86,3 +86,20 @@ func TestServeTellsSystemdWhyItDoesNotStart(t *testing.T) {
 	heard(t, c, "STOPPING=1\nSTATUS=listen for clients on "+client)
 	s.wait()
 }
+
+// Otherwise systemd would stop a member that still votes, and that the operator needs to inspect.
+func TestDifferingMemberCompletesItsStart(t *testing.T) {
+	dir := t.TempDir()
+	args := []string{"--single", "--no-data-comparison", "--data-dir", dir, "--peer-listen", nobody(t)}
+	for _, want := range []string{"STATUS=serving clients", "READY=1\nSTATUS=the data of"} {
+		c := managerSocket(t)
+		s := startServe(t, nobody(t), args...)
+		heard(t, c, want)
+		s.signals <- os.Interrupt
+		s.wait()
+		// A member that can't read this file counts as differing.
+		if err := os.WriteFile(filepath.Join(dir, "differs"), []byte("damaged"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
