@@ -120,7 +120,7 @@ func (c *smallDisks) want(ctx context.Context, command string, want error) {
 func (c *smallDisks) fill(name string, op byte) {
 	c.t.Helper()
 	for range 3 { // each snapshot frees the log
-		if err := c.flood(name, op); !errors.Is(err, muster.ErrDiskFull) || !strings.Contains(err.Error(), "to take a snapshot") {
+		if err := c.flood(name, op); !errors.Is(err, muster.ErrDiskFull) || !strings.Contains(err.Error(), "MiB to start") {
 			c.t.Fatalf("got %v, want ErrDiskFull with its cause", err)
 		}
 		time.Sleep(3 * time.Second)
