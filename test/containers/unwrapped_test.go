@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -74,6 +75,41 @@ func TestTagTrustsTheJSONOfALibrary(t *testing.T) {
 	if err := m.Checkpoint(t.TempDir()); !errors.Is(err, statemachine.ErrUnsavable) || !strings.Contains(err.Error(), "no longer shares") {
 		t.Errorf("a record that the library shares with another field: %v", err)
 	}
+}
+
+// wrappedMap adds a Hash method to the ordered map of another module.
+type wrappedMap struct {
+	Map *orderedmap.OrderedMap[int, int]
+}
+
+func (w wrappedMap) MarshalJSON() ([]byte, error)     { return json.Marshal(w.Map) }
+func (w *wrappedMap) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &w.Map) }
+
+func (w *wrappedMap) Hash() (sum uint64) {
+	for pair := w.Map.Oldest(); pair != nil; pair = pair.Next() {
+		sum = sum*31 + uint64(pair.Key<<16+pair.Value)
+	}
+	return sum
+}
+
+// During a rolling upgrade, the program without the wrapper must load the snapshots of the one with it.
+func TestWrapperKeepsTheEncodingOfItsContainer(t *testing.T) {
+	type former struct {
+		Counts *orderedmap.OrderedMap[int, int] `typed:"json"`
+	}
+	m, dir := newMember[struct{ Counts wrappedMap }](t, nil), t.TempDir()
+	m.apply(func(s *struct{ Counts wrappedMap }) {
+		s.Counts.Map = orderedmap.New[int, int]()
+		s.Counts.Map.Set(1, 20)
+	})
+	check(t, m.Checkpoint(dir))
+	old := newMember[former](t, nil)
+	check(t, old.Restore(dir, 1))
+	old.read(func(s *former) {
+		if s.Counts.Value(1) != 20 {
+			t.Errorf("got %v", s.Counts.Value(1))
+		}
+	})
 }
 
 type (

@@ -78,7 +78,7 @@ func (r *Report) noteOmitted(f *field, path string) {
 func (r *Report) findUnhashed(root *typeInfo) {
 	root.eachType(root.typ.String(), func(t *typeInfo, _ *field, path string) bool {
 		skips := t.hashing == byParts && slices.ContainsFunc(t.declared, func(f *field) bool { return !(scope{}).hashes(t, f) })
-		if skips && root.hash == nil && !(t.flat && strings.HasSuffix(path, "[key]")) {
+		if skips && root.hash == nil && t.outer.tag != "json" && !(t.flat && strings.HasSuffix(path, "[key]")) {
 			r.Unhashed = append(r.Unhashed, "the members don't compare the unexported fields of "+path+"; give it a Hash method")
 		}
 		return t.hashing == byParts && !skips
@@ -118,7 +118,7 @@ func (t *typeInfo) refusal() string {
 		return " has pointers as keys, whose addresses differ between members; use IDs"
 	case hidden >= 0:
 		return "." + t.declared[hidden].name + " is not exported, so it would be lost; export it, or tag it `typed:\"keep\"`; " +
-			"or give a type that holds it MarshalBinary and UnmarshalBinary; or tag an index `typed:\"derived\"`"
+			"or wrap its type in one with MarshalBinary, UnmarshalBinary and Hash; or tag an index `typed:\"derived\"`"
 	}
 	return ""
 }

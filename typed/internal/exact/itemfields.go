@@ -145,7 +145,8 @@ func findPaths(t *typeInfo, v reflect.Value) (paths fieldPaths, err error) {
 			case f == nil:
 			case f.hidden && f.kind == reflect.Interface, strings.Count(s.at.path, ".") == maxPathLength:
 				return nil // such an interface is more likely a logger than an item
-			case f.hidden || f.private && f.recursive || f.innermost().kind == reflect.Interface:
+			case f.hidden || f.private && f.recursive || f.innermost().kind == reflect.Interface,
+				len(t.declared) == 1 && t.methods != nil && f.target().methods != nil && !f.visible: // t wraps a container
 				next.inside = next.inside || f.private
 			default:
 				path := paths.enter(s.at, f)

@@ -107,6 +107,8 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 	rules := Rules{Level: identical}
 	if e.command {
 		rules.Level = NoLoss
+	} else if t.proves && len(t.declared) == 1 {
+		rules.Level = Same // a wrapper of a container keeps its encoding, which the program without the wrapper can read
 	}
 	var first *method // the first that has encoded v
 	var firstData []byte
