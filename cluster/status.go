@@ -107,8 +107,8 @@ type MemberStatus struct {
 	// Inactive is how long the member has been unresponsive or has failed to make progress, in milliseconds. Only the
 	// leader sets it. It is 0 if the member is Active.
 	Inactive int64 `json:"inactive_ms,omitempty"`
-	// DueToVote is set for a learner that will be promoted as soon as it has caught up: it was added as a voter, or
-	// replaces a voter that was removed or lost its disk. Until then, stopping another voter may cost the quorum.
+	// DueToVote is set for a learner that will be promoted as soon as it has caught up, to replace a voter that was
+	// removed or lost its disk. Until then, stopping another voter may cost the quorum.
 	DueToVote bool `json:"due_to_vote,omitempty"`
 
 	// Lag says how stale the member's data may be. It is set for members with data while Policy.VoterZones is set. The

@@ -140,10 +140,10 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 		add(obstacle{check: checkLinearizable, err: err, local: true, unexplained: true})
 	}
 
-	// A member that replaces a voter, or was added as one, is not ready until it votes. If it looked healthy
-	// earlier, an operator would stop the next member, and the cluster would lose its quorum.
+	// A member that replaces a voter is not ready until it votes. If it looked healthy earlier, an operator would
+	// stop the next member, and the cluster would lose its quorum.
 	if self.DueToVote || st.Joint && self.Replaces != 0 {
-		add(obstacle{check: checkVote, err: errors.New("this member is due to become a voter, and doesn't vote yet"), unexplained: true})
+		add(obstacle{check: checkVote, err: errors.New("this member replaces a voter, and doesn't vote yet"), unexplained: true})
 	}
 	// A member that has missed writes is not ready either, because it can't take over from the leader.
 	if st.Degraded.Lacks(st.Self.ID) {

@@ -9,8 +9,12 @@ import (
 var (
 	Promoting = reason[func(member string, voters, target int) Reason](event.CodePromoting,
 		"{member} becomes a voter: the cluster has {voters} of {target:voter}", "")
+	PromotingRequested = reason[func(member, other string) Reason](event.CodePromoting,
+		"{member} becomes a voter in place of {other}: it was added as a voter, and {other} was not", "")
 	Demoting = reason[func(member string, voters, target int) Reason](event.CodeDemoting,
 		"{member} becomes a learner: there are {voters:voter}, and the cluster needs {target}", "")
+	DemotingForRequested = reason[func(member, other string) Reason](event.CodeDemoting,
+		"{member} becomes a learner: {other} was added as a voter, and takes its place", "")
 	DemotingDead = reason[func(member, doesNotRespond string) Reason](event.CodeDemotingDead,
 		"{member} becomes a learner: it {does not respond}, and the quorum is easier to reach without it", "")
 	ReplacingDead = reason[func(member, other string) Reason](event.CodeReplacingDead,

@@ -74,7 +74,7 @@ func (v *view) nextChange() (Change, Why) {
 	// is removed before votes move between zones, because its replacement may then be the best learner to promote.
 	for _, rule := range []func() (Change, Why){
 		v.removeReplaced, v.removeUnseen, v.moveVotes, v.demoteSurplus, v.promoteMissing, v.replaceVoters,
-		v.promoteLast, v.demoteDead, v.spreadZones, v.removeDead, v.moveLeader,
+		v.promoteOne, v.demoteDead, v.spreadZones, v.preferRequested, v.removeDead, v.moveLeader,
 	} {
 		if c, why := rule(); !c.Empty() && v.keepsCopies(c) {
 			return c.sorted(), why

@@ -43,7 +43,9 @@ func TestPlanIsSafe(t *testing.T) {
 			}
 			bad := wrong(s, p, c, false)
 			for _, id := range slices.Concat(c.Promote, c.Demote) {
-				if touched[id] {
+				// A requested voter gets its vote first, but may then lose it to a learner in an emptier zone.
+				m, _ := find(s.Members, id)
+				if touched[id] && (m.Member.Wanted != cluster.Voter || squares(newView(apply(s, c), p)) >= squares(newView(s, p))) {
 					bad = fmt.Sprintf("n%d goes back and forth", id)
 				}
 				touched[id] = true
@@ -101,8 +103,8 @@ func restless(s State, p Policy, why Why) string {
 		return "voters are missing, and learners are ready"
 	case slices.ContainsFunc(spare, v.votesAtOnce) && (n == 1 || keepsQuorum(v.voters, 1)):
 		return "a requested voter is ready"
-	case (!p.hasRequested(s.Members) || n > v.requestLimit) && n > 2 && n > v.target &&
-		n-1-n%2 >= v.minVoters && (s.Size == 0 && len(s.Removed) == 0 || n >= v.policy.TargetVoters):
+	case n > v.requested|1 && n > 2 && n > v.target &&
+		n-1-n%2 >= v.minVoters && (s.Size == 0 && len(s.Removed) == 0 && countMembers(s.Members) == n || n >= v.policy.TargetVoters):
 		return "there are too many voters"
 	case needsCopy(v) && len(spare) > 0 && (n == 1 || keepsQuorum(v.voters, 1)):
 		return "min-copies needs a voter, and a learner is ready"

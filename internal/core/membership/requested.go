@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // A requested voter is a member that an operator has added or promoted as a voter, as in etcd. With [Policy.AllVote],
@@ -24,14 +25,70 @@ func (p Policy) requestLimit() int {
 	return (cmp.Or(p.TargetVoters, math.MaxInt32) - 1) | 1 // odd
 }
 
-// hasRequested reports whether the operator chooses the voters, because one of ms is a requested voter.
-func (p Policy) hasRequested(ms []MemberState) bool {
-	_, ok := first(ms, func(m MemberState) bool { return p.isRequested(m.Member) })
-	return ok || p.AllVote
+// requestedVoters returns how many voters the operator expects: the requested ones, in addition to the founders. It
+// returns 0 if none of ms is a requested voter. founded is [cluster.Membership.Size].
+//
+// Nothing marks a founder. So after several founders were replaced, nodes that have joined by themselves may count in
+// their place.
+func (p Policy) requestedVoters(founded int, ms []MemberState) int {
+	requested := where(ms, func(m MemberState) bool { return p.isRequested(m.Member) })
+	others := countMembers(without(ms, requested))
+	switch {
+	case p.AllVote:
+		return p.requestLimit()
+	case len(requested) == 0:
+		return 0
+	case founded == 1: // says nothing about the intended size; see knowsSize
+		others = min(others, Target(others, p))
+	case founded > 1:
+		others = min(others, founded)
+	}
+	return min(countMembers(requested)+others, p.requestLimit())
 }
 
 // votesAtOnce reports whether learner m is a requested voter for which the cluster has room. It doesn't wait for
 // Policy.StabilityTicks, because the operator expects it to vote as soon as it serves.
 func (v *view) votesAtOnce(m MemberState) bool {
-	return v.policy.isRequested(m.Member) && len(v.voters) < v.requestLimit && !v.moving()
+	return v.policy.isRequested(m.Member) && len(v.voters) < v.requested && !v.moving()
+}
+
+// lacksFounder reports whether there are fewer voters than the operator expects, although all requested voters vote.
+// That happens if a founder has passed its vote to one of them.
+func (v *view) lacksFounder() bool {
+	_, waits := first(v.learners, func(m MemberState) bool { return v.policy.isRequested(m.Member) })
+	return len(v.voters) < v.requested && !waits
+}
+
+// preferRequested moves a vote to a requested voter from a voter that nobody has requested, such as a standby that took
+// its place during a failure. It never spreads the voters worse over the zones, so spreadZones doesn't undo it.
+func (v *view) preferRequested() (Change, Why) {
+	if v.requested == 0 || v.moving() || len(v.voters) >= v.requestLimit || countActive(v.voters) < len(v.voters) {
+		return Change{}, nil
+	}
+	zones := countZoneVotes(v.voters)
+	others := where(v.voters, func(m MemberState) bool { return !v.policy.isRequested(m.Member) })
+	for _, out := range countZoneVotes(v.voters).pickDemoted(others, v.Leader, 1) {
+		kept := without(v.voters, []MemberState{out})
+		for _, in := range v.standbys {
+			if v.policy.isRequested(in.Member) && zones.gain(swap{out, in}) >= 0 && len(kept) > 1 && keepsQuorum(kept, 1) {
+				why := Why{
+					about(in, diagnose.PromotingRequested(v.label(in), v.label(out))),
+					about(out, diagnose.DemotingForRequested(v.label(out), v.label(in))),
+				}
+				return Change{Promote: []cluster.NodeID{in.Member.ID}, Demote: []cluster.NodeID{out.Member.ID}}, why
+			}
+		}
+	}
+	return Change{}, nil
+}
+
+// InheritsRequest returns a learner that replaces a requested voter and is not requested itself, or 0. The leader
+// records the request for that learner.
+func InheritsRequest(all *cluster.Membership) cluster.NodeID {
+	for _, m := range all.Members {
+		if old, _ := all.Member(m.Replaces); m.Role == cluster.Learner && m.Wanted == 0 && old.Wanted == cluster.Voter {
+			return m.ID
+		}
+	}
+	return 0
 }

@@ -9,10 +9,9 @@ import (
 )
 
 // The size of a cluster is the number of voters that its operator has asked for, in the setting "floor" or
-// "target-voters". Without those settings it is the number of voters with which the cluster was founded, or the
-// current number if the operator has requested a voter (requested.go). While machines are being replaced, the cluster
-// may have more voters than its size. It shrinks back when the extra members have gone, and never goes below its size
-// automatically.
+// "target-voters". Without those settings it is the number of voters with which the cluster was founded, plus the
+// requested voters (requested.go). While machines are being replaced, the cluster may have more voters than its size.
+// It shrinks back when the extra members have gone, and never goes below its size automatically.
 
 // minSize is the smallest number of voters that survives a failure.
 const minSize = 3
@@ -25,19 +24,19 @@ func Size(m *cluster.Membership, p Policy) int {
 			counted = append(counted, ms)
 		}
 	}
-	return size(m.Size, len(m.Voters()), counted, p)
+	return size(m.Size, len(m.Voters()), len(counted), p.requestedVoters(m.Size, counted), p)
 }
 
-// size implements [Size]. recorded is [cluster.Membership.Size], voters is the current number of voters, and counted
-// lists the members that vote or are in Policy.VoterZones.
-func size(recorded, voters int, counted []MemberState, p Policy) int {
-	if recorded == 0 || p.AllVote {
-		recorded = voters | 1 // no member has joined yet, or each member is meant to vote
-	} else if p.hasRequested(counted) {
-		recorded = max(recorded, voters|1)
+// size implements [Size]. recorded is [cluster.Membership.Size], voters is the current number of voters, counted is the
+// number of members that vote or are in Policy.VoterZones, and requested is the result of Policy.requestedVoters.
+func size(recorded, voters, counted, requested int, p Policy) int {
+	if recorded == 0 {
+		recorded = voters | 1 // no member has joined yet
+	} else if requested > 0 {
+		recorded = max(recorded, min(requested, voters)|1)
 	}
 	if len(p.VoterZones) > 0 {
-		recorded = min(recorded, len(counted)) // the founders may have been in both regions
+		recorded = min(recorded, counted) // the founders may have been in both regions
 	}
 	return cmp.Or(p.MinVoters, p.TargetVoters, max(recorded, minSize))
 }

@@ -65,10 +65,11 @@ type view struct {
 	size         int           // no automatic change leaves fewer voters; see size.go
 	minVoters    int           // no removal leaves fewer voters, unless it is forced
 	requestLimit int           // see Policy.requestLimit
+	requested    int           // see Policy.requestedVoters
 }
 
 func newView(s State, p Policy) view {
-	v := view{State: s, policy: p, statedSize: cmp.Or(p.MinVoters, p.TargetVoters, minSize), requestLimit: p.requestLimit()}
+	v := view{State: s, policy: p, statedSize: cmp.Or(p.MinVoters, p.TargetVoters, minSize)}
 	v.policy.TargetVoters = p.voterLimit()
 	v.policy.StabilityTicks = cmp.Or(p.StabilityTicks, defaultStabilityTicks)
 	for _, m := range s.Members {
@@ -85,10 +86,11 @@ func newView(s State, p Policy) view {
 		v.target = len(v.voters) // only moveVotes may add or drop healthy voters
 	}
 	counted := where(s.Members, p.counts)
-	v.size = size(s.Size, len(v.voters), counted, p)
-	// The minimum number of voters defaults to v.size, or less if there are too few members. Unresponsive members count
-	// here, so that failures never lower the minimum.
-	v.minVoters = cmp.Or(p.MinVoters, min(v.size, Target(countMembers(counted), p)))
+	v.requested, v.requestLimit = p.requestedVoters(s.Size, counted), p.requestLimit()
+	v.size = size(s.Size, len(v.voters), len(counted), v.requested, p)
+	// The minimum number of voters defaults to the size without the requested voters, which the operator may remove
+	// again, or less if there are too few members. Unresponsive members count here, so that failures never lower it.
+	v.minVoters = cmp.Or(p.MinVoters, min(size(s.Size, len(v.voters), len(counted), 0, p), Target(countMembers(counted), p)))
 	v.standbys = v.substitutes(MemberState{})
 	return v
 }

@@ -19,11 +19,11 @@ func (v *view) fillsVacancy(m MemberState) bool {
 	return len(v.voters)%2 == 0 && len(v.voters) < v.target && !v.blockedByPair(m, 0) && v.mayVote(m, 0)
 }
 
-// DueToVote returns the learners that need only catch up to be promoted: requested voters, and those that can take the
-// place of a removed or wiped voter. It uses only replicated state, so any member can call it.
+// DueToVote returns the learners that can take the place of a removed or wiped voter, and need only catch up to be
+// promoted. It uses only replicated state, so any member can call it.
 func DueToVote(all *cluster.Membership, p Policy) []cluster.NodeID {
-	mayBeDue := func(m cluster.Member) bool { return m.Replaces != 0 || m.Role == cluster.Learner && p.isRequested(m) }
-	if all.Policy.Paused != "" || len(all.Voters())%2 == 1 && !slices.ContainsFunc(all.Members, mayBeDue) {
+	paired := slices.ContainsFunc(all.Members, func(m cluster.Member) bool { return m.Replaces != 0 })
+	if all.Policy.Paused != "" || len(all.Voters())%2 == 1 && !paired {
 		return nil
 	}
 	var s State
@@ -32,6 +32,6 @@ func DueToVote(all *cluster.Membership, p Policy) []cluster.NodeID {
 	}
 	v := newView(s, p)
 	return ids(where(v.learners, func(m MemberState) bool {
-		return m.Member.Wanted != cluster.Learner && v.fillsVacancy(m) || v.votesAtOnce(m) && !v.blockedByPair(m, 0)
+		return m.Member.Wanted != cluster.Learner && v.fillsVacancy(m)
 	}))
 }

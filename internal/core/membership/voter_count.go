@@ -24,12 +24,13 @@ func (v *view) promoteMissing() (Change, Why) {
 	})
 }
 
-// promoteLast promotes a requested voter, or any learner if Policy.MinCopies or a restore calls for one, even if that
-// makes the voter count even. This includes going from one voter to two. The quorum then needs both, but the operator
-// expects every write on both disks.
-func (v *view) promoteLast() (Change, Why) {
+// promoteOne promotes a requested voter, or any learner if the requests, Policy.MinCopies or a restore call for one,
+// even if that makes the voter count even. This includes going from one voter to two. The quorum then needs both, but
+// the operator expects every write on both disks.
+func (v *view) promoteOne() (Change, Why) {
 	standbys := where(v.standbys, hasData)
-	if needsAny := v.regrowing() && !v.moving() || v.copiesAfter(Change{}) < v.policy.MinCopies; !needsAny {
+	anyLearnerWillDo := (v.regrowing() || v.lacksFounder()) && !v.moving() || v.copiesAfter(Change{}) < v.policy.MinCopies
+	if !anyLearnerWillDo {
 		standbys = where(standbys, v.votesAtOnce)
 	}
 	if len(standbys) == 0 || len(v.voters) > 1 && !keepsQuorum(v.voters, 1) {
@@ -37,7 +38,7 @@ func (v *view) promoteLast() (Change, Why) {
 	}
 	chosen := countZoneVotes(v.voters).pickPromoted(standbys, 1)
 	return Change{Promote: ids(chosen)}, aboutEach(chosen, func(m MemberState) event.Reason {
-		return diagnose.Promoting(v.label(m), len(v.voters), max(v.memberCount, len(v.voters)+1))
+		return diagnose.Promoting(v.label(m), len(v.voters), max(min(v.requested, v.memberCount), len(v.voters)+1))
 	})
 }
 
@@ -59,11 +60,8 @@ func (v *view) hasSurplus() bool {
 	if v.hasUselessVoter() {
 		return true
 	}
-	if len(v.voters) <= max(2, v.target) {
+	if len(v.voters) <= max(2, v.target, v.requested|1) {
 		return false
-	}
-	if v.policy.hasRequested(v.Members) {
-		return len(v.voters) > v.requestLimit
 	}
 	requested := slices.ContainsFunc(v.voters, func(m MemberState) bool { return m.Member.Wanted == cluster.Voter })
 	// A learner that could vote is a founder that lost its vote, for example because it is dead.
@@ -77,7 +75,7 @@ func (v *view) demoteSurplus() (Change, Why) {
 	if !v.hasSurplus() {
 		return Change{}, nil
 	}
-	left := max(v.target, v.minVoters+1-v.minVoters%2) // odd
+	left := max(v.target, v.minVoters|1, v.requested|1) // odd
 	var chosen []MemberState
 	if len(v.voters) > left && v.policy.MinCopies >= left && countActive(v.voters) == len(v.voters) {
 		chosen = where(v.voters, hasNoData) // all remaining voters need the data

@@ -144,7 +144,7 @@ func (v *view) finishMove(d destination) Change {
 	inside := without(v.voters, v.outside)
 	surplus := countZoneVotes(inside).pickDemoted(inside, v.Leader, 1-len(inside)%2)
 	c := Change{Demote: ids(slices.Concat(v.outside, surplus))}
-	if v.policy.hasRequested(inside) || len(inside) <= d.need || !v.keepsCopies(c) {
+	if len(inside) <= v.requested || len(inside) <= d.need || !v.keepsCopies(c) {
 		c.Demote = ids(v.outside)
 	}
 	return c

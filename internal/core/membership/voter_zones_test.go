@@ -60,7 +60,7 @@ func wrongInRegions(s State, p Policy, c Change) string {
 		return "the leader is demoted"
 	case len(after.voters) < min(len(before.voters), p.MinVoters):
 		return "fewer voters than the floor"
-	case before.moving() && len(before.voters) > 2 && len(after.voters) == 2 && !p.AllVote && p.MinCopies < 2:
+	case before.moving() && len(before.voters) > 2 && len(after.voters) == 2 && before.requested == 0 && p.MinCopies < 2:
 		return "a move leaves two voters"
 	case len(where(after.voters, hasNoData)) > 1 || bothVote(after.State) > bothVote(s):
 		return "two witnesses or both disks of a node vote"

@@ -57,7 +57,7 @@ func TestPlansRespectNodeRolesAndEnd(t *testing.T) {
 			}
 			story += c.words() + "\n"
 			bad := breaksRoles(s, c)
-			if second := (p.hasRequested(s.Members) || p.MinCopies > 1) && len(newView(s, p).voters) == 1; bad == "" && !second {
+			if second := (newView(s, p).requested > 0 || p.MinCopies > 1) && len(newView(s, p).voters) == 1; bad == "" && !second {
 				bad = losesQuorum(newView(apply(s, c), p), c)
 			}
 			if bad != "" || steps > maxChanges {

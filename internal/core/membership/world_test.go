@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -228,26 +229,24 @@ func fewerCopies(s State, p Policy, c Change) bool {
 
 // askedFor returns the number of voters that the operator has asked for.
 func askedFor(s State, p Policy) int {
-	switch {
-	case p.MinVoters > 0:
-		return p.MinVoters
-	case p.TargetVoters > 0:
-		return p.TargetVoters
-	case s.Size > 0 && !p.hasRequested(s.Members):
-		return max(3, s.Size)
+	if v := newView(s, p); p.MinVoters == 0 && p.TargetVoters == 0 {
+		return max(foundedWith(s, p), min(len(v.voters), v.requested)|1)
 	}
-	founded := s.Size
-	if p.AllVote {
-		founded = 0
-	}
-	return max(3, founded, len(where(s.Members, func(m MemberState) bool { return m.Member.Role == cluster.Voter }))|1)
+	return foundedWith(s, p)
+}
+
+// foundedWith is like askedFor, but leaves out the requested voters.
+func foundedWith(s State, p Policy) int {
+	voters := len(where(s.Members, func(m MemberState) bool { return m.Member.Role == cluster.Voter }))
+	return cmp.Or(p.MinVoters, p.TargetVoters, max(3, cmp.Or(s.Size, voters|1)))
 }
 
 // promotesRequested reports whether c promotes a member that the operator has asked to vote, within target-voters.
 func promotesRequested(s State, p Policy, c Change) bool {
+	v := newView(s, p)
 	fits := p.TargetVoters == 0 || len(newView(apply(s, c), p).voters) <= p.TargetVoters
 	return fits && slices.ContainsFunc(s.Members, func(m MemberState) bool {
-		return slices.Contains(c.Promote, m.Member.ID) && (p.AllVote || m.Member.Wanted == cluster.Voter)
+		return slices.Contains(c.Promote, m.Member.ID) && (p.AllVote || m.Member.Wanted == cluster.Voter || v.lacksFounder())
 	})
 }
 
@@ -315,7 +314,9 @@ func senseless(before, after view, c Change) string {
 		if !dead && !wiped && slices.ContainsFunc(after.voters, func(o MemberState) bool { return replaces(o, m) }) {
 			return "a namesake takes a vote before dead-after"
 		}
-		if slices.Contains(c.Demote, m.Member.ID) && !dead && !wiped && !surplus && !better {
+		forRequest := m.Member.Wanted != cluster.Voter && squares(after) == squares(before) &&
+			promotesRequested(before.State, before.policy, c)
+		if slices.Contains(c.Demote, m.Member.ID) && !dead && !wiped && !surplus && !better && !forRequest {
 			return "a vote is taken for nothing"
 		}
 	}
@@ -357,7 +358,7 @@ func floorOf(s State, p Policy) int {
 			n--
 		}
 	}
-	return min(Target(n, p), askedFor(s, p))
+	return min(Target(n, p), foundedWith(s, p))
 }
 
 // bothVote counts the pairs of which both vote.

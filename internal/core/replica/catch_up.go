@@ -33,11 +33,16 @@ func (p *peer) endRound(tick uint64, electionTicks int, match, last uint64) bool
 	return false
 }
 
-// fillVacancy promotes a learner the moment it catches up, if it is due to vote. Waiting for the next tick would be
-// risky, because an operator who sees the learner serving clients may stop another member right away.
+// fillVacancy promotes a learner the moment it catches up, if it is due to vote or was added as a voter. Waiting for
+// the next tick would be risky, because an operator who sees the learner serving clients may stop another member.
 func (r *Replica) fillVacancy(id cluster.NodeID) {
 	p := r.peers.known[id]
-	if r.termStart == 0 || p == nil || p.caughtUp || !slices.Contains(r.planner.dueToVote(), id) {
+	if r.termStart == 0 || p == nil || p.caughtUp {
+		return
+	}
+	m, _ := r.membership.Member(id)
+	requested := m.Role == cluster.Learner && (m.Wanted == cluster.Voter || r.cfg.Policy.AllVote)
+	if !requested && !slices.Contains(r.planner.dueToVote(), id) {
 		return
 	}
 	match, last := r.peers.progress()[id].Match, r.witnesses.expected(id)

@@ -50,6 +50,10 @@ func (r *Replica) plan() {
 		c := r.planner.ownChange(membership.Change{}, "the leader's configuration")
 		c.Policy = map[string]string{"voter-zones": r.cfg.Policy.Get("voter-zones")}
 		r.changes.queue = append(r.changes.queue, change{c: c})
+	case membership.InheritsRequest(m) != 0: // before the promotion, because a request is recorded only for a learner
+		c := r.planner.ownChange(membership.Change{}, "the member that it replaces was added as a voter")
+		c.Steps = []wire.Step{{Op: wire.OpWant, Member: cluster.Member{ID: membership.InheritsRequest(m), Wanted: cluster.Voter}}}
+		r.changes.queue = append(r.changes.queue, change{c: c})
 	case r.peers.lacksConfiguration(plan.Lead): // if that lasts, the planner sees ApplyBehind
 	case plan.Lead != 0:
 		if r.tick-r.transfers.startedAt > uint64(4*r.cfg.ElectionTicks) { // don't repeat it at once if it failed
