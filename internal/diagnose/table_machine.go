@@ -33,7 +33,7 @@ var (
 	StateDiffersNotCompared = reason[func(name string, index uint64) Reason](event.CodeStateDiffers,
 		"the state of {name} differed from that of the majority at index {index}, and {name} no longer compares its state, "+
 			"so it keeps refusing reads and writes",
-		"restart all members with a state machine that has the method Hash, and a Config.HashInterval that is not negative; "+
+		"restart all members with a state machine that has the method Hash, and with comparisons switched on; "+
 			"{name} serves again once it agrees with a majority. Or replace {name}: stop it, keep a copy of its data "+
 			"directory, and start it under the same name with "+emptyAndJoin)
 	StateDiffersUndecided = reason[func(names []string, index uint64, others []string) Reason](event.CodeStateDiffers,
