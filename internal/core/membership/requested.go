@@ -52,11 +52,10 @@ func (v *view) votesAtOnce(m MemberState) bool {
 	return v.policy.isRequested(m.Member) && len(v.voters) < v.requested && !v.moving()
 }
 
-// lacksFounder reports whether there are fewer voters than the operator expects, although all requested voters vote.
-// That happens if a founder has passed its vote to one of them.
+// lacksFounder reports whether the only voter is a requested one, although the operator expects more voters. That
+// happens if the founder has passed its vote to that member.
 func (v *view) lacksFounder() bool {
-	_, waits := first(v.learners, func(m MemberState) bool { return v.policy.isRequested(m.Member) })
-	return len(v.voters) < v.requested && !waits
+	return len(v.voters) == 1 && v.requested > 1 && v.voters[0].Member.Wanted == cluster.Voter
 }
 
 // preferRequested moves a vote to a requested voter from a voter that nobody has requested, such as a standby that took

@@ -74,7 +74,9 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	forCopies, forRemoval := now > old && policy.MinCopies > 1, now < old && now >= 4 && policy.RemoveAfter != cluster.Never
 	forMove := old == 1 && votersOutside(before) == 1 // the only voter can hand over only to a second one
 	promoted, _ := before.Member(c.Steps[0].Member.ID)
-	forRequest := now == old+1 && promoted.Wanted == cluster.Voter && now <= cmp.Or(policy.TargetVoters, now)
+	only, _ := before.Member(before.Voters()[0])
+	requested := promoted.Wanted == cluster.Voter || old == 1 && only.Wanted == cluster.Voter
+	forRequest := now == old+1 && requested && now <= cmp.Or(policy.TargetVoters, now)
 	if own && now%2 == 0 && old%2 == 1 && !forCopies && !forRequest && !forRemoval && !forMove {
 		w.fail("the change at index %d makes %d voters of %d: an even number", at, now, old)
 	}
