@@ -125,7 +125,7 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	case st.Committed > 0 && st.Committed == s.redirect.stuckAt.Load(): // reads work, because they need no disk
 		err := errors.New("new entries of the log are not being committed, because no quorum of voters has written them")
 		add(obstacle{check: checkLinearizable, err: err, unexplained: true})
-	case !s.isCaughtUp() && st.Applied < st.Committed:
+	case !s.isCaughtUp() && st.Applied < st.Committed && !s.store.JumpDue(): // the jump, below, is the lasting cause
 		err := fmt.Errorf("it has just started, and has applied the log up to index %d of %d", st.Applied, st.Committed)
 		add(obstacle{check: checkLinearizable, err: err, unexplained: true})
 	}
