@@ -65,7 +65,7 @@ var roles = []struct {
 const notWithEtcdFlags = "" +
 	// Each new member votes, so there are no standbys.
 	"CatchingUp KeptForFloor LastVoter NeedsMember NeedsPair NotActive NotLearnerWanted NotStable NotStableSlow " +
-	"RemovalWaits RemoveOrShrink Standby " +
+	"RemovalWaits RemoveOrShrink SpreadWouldLoseQuorum Standby " +
 	// --initial-cluster lists the node itself, with one address, and the node founds alone if it lists no other.
 	"AddressSilent DiscoveryFailed DiscoveryFoundNothing NoClusterFoundRefused NotASeed OneSeed SameNodeTwice " +
 	// Each URL has a scheme, which says whether the port is open.
