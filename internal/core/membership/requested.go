@@ -12,7 +12,7 @@ import (
 // every member is one. The operator expects each write on a majority of these disks, so such a member gets its vote
 // even if the number of voters is then even, or above the default target. Only Policy.TargetVoters limits that.
 //
-// Only the leader plans. So members of releases that plan differently still apply the same changes.
+// Only the leader decides on membership changes. So members of 0.6.0, which lacks these rules, apply the same changes.
 
 // isRequested reports whether m is a requested voter. m may still be a learner.
 func (p Policy) isRequested(m cluster.Member) bool {
@@ -31,13 +31,15 @@ func (p Policy) requestLimit() int {
 // Nothing marks a founder. So after several founders were replaced, nodes that have joined by themselves may count in
 // their place.
 func (p Policy) requestedVoters(founded int, ms []MemberState) int {
+	if p.AllVote {
+		return p.requestLimit()
+	}
 	requested := where(ms, func(m MemberState) bool { return p.isRequested(m.Member) })
+	if len(requested) == 0 {
+		return 0
+	}
 	others := countMembers(without(ms, requested))
 	switch {
-	case p.AllVote:
-		return p.requestLimit()
-	case len(requested) == 0:
-		return 0
 	case founded == 1: // says nothing about the intended size; see knowsSize
 		others = min(others, Target(others, p))
 	case founded > 1:

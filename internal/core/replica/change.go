@@ -251,8 +251,8 @@ func (pl *planner) promotion(c wire.Change, id cluster.NodeID) (wire.Change, *ev
 	case plan.Empty():
 		c.Steps = record
 	case m.Wanted == 0:
-		// A promotion records the request only for a member that was announced as a learner. For others, record it in
-		// a change of its own first, or the planner could demote the new voter as surplus.
+		// Applying OpPromote sets Wanted to Voter only if it was Learner. So set it in an earlier change, or the
+		// planner could demote the new voter as surplus.
 		c = pl.ownChange(membership.Change{}, c.Why)
 		c.Steps = record
 	default:
