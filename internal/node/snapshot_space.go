@@ -76,8 +76,8 @@ func (n *Node) makeRoomToReceive(bytes int64) error {
 // mustFreeToRestore reports whether the older snapshots must be deleted before the state machine is restored from snap.
 // Restore writes a second copy of the state, whose size is only a guess.
 //
-// A state in memory needs no such copy, and the older snapshot is all that the disk has if snap can't be loaded. A state
-// on disk remains in the state machine's own files.
+// It returns false for a state in memory: Restore writes no files then, and if snap can't be loaded, the older snapshot
+// is the member's only copy of its state. A state machine on disk still has its own files in that case.
 func (n *Node) mustFreeToRestore(snap *snapshot.Snapshot) bool {
 	files := n.machineBytes()
 	return files > 0 && !n.hasRoom(2*max(snap.Size(), files))
