@@ -84,7 +84,7 @@ containers-test: ## test package typed with the trees, lists and maps of other l
 
 module: ## use muster from a module of its own, as programs that import it do
 	test/module/run
-fuzz: ## fuzz every target (FUZZ=./kv selects packages; FUZZTIME=2000x; deep: 20000x)
+fuzz: ## fuzz every target (FUZZ=./internal/kv selects packages; FUZZTIME=2000x; deep: 20000x)
 	test/fuzz $(FUZZ)
 mutants: ## plant each bug of test/mutants, and require all its tests to find it
 	go run ./test/mutants -all

@@ -17,7 +17,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/console"
 	"github.com/musterhq/muster/server/internal/clientport/route"

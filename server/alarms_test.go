@@ -10,9 +10,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 

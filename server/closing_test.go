@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/bubble"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
 

@@ -4,8 +4,8 @@ import (
 	"cmp"
 
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
 

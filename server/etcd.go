@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/etcd/etcdflags"

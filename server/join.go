@@ -4,8 +4,8 @@ import (
 	"math"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/etcd/takeover"
 )
 

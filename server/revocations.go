@@ -6,8 +6,8 @@ import (
 	"math"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/pki"
 )
 

@@ -14,9 +14,9 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/pki"
 )
 

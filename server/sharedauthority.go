@@ -7,9 +7,9 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/kv"
 )
 
 // This file protects the peer port if the CA that signs members' certificates also signs those of clients. A valid

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/kv"
 )
 
 // A changeOfAccess prepares a cluster. It returns callers with their ranks after the change, and the requests that make

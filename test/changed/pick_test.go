@@ -50,15 +50,15 @@ func TestFilesSelectTheirChecks(t *testing.T) {
 		"test/etcd/kubernetes/a.go":                    {`^make compat-kubernetes$`, `^make lint-kubernetes$`, `!cd test/etcd|golangci-lint|make lint$`},
 		"test/etcd/apiserver/a_test.go":                {`^make compat-apiserver$`, `^make lint-kubernetes$`, `!cd test/etcd|golangci-lint|make lint$`},
 		"bench/lib/a.go":                               {`cd bench .* go test.* ./lib`, `bench && ../bin/golangci-lint run ./lib`},
-		"kv/a.go kv/b.go":                              {`^make compat$`, `!(?s)make compat$.*make compat$`, `!cd test/etcd .*go test`},
+		"internal/kv/a.go internal/kv/b.go":            {`^make compat$`, `!(?s)make compat$.*make compat$`, `!cd test/etcd .*go test`},
 		"server/internal/clientport/etcdapi/a.go":      {`^make compat-kubernetes$`, `^make comparison$`},
 		"server/internal/etcd/etcdflags/a.go":          {`^make kubeadm-test$`},
 		"internal/core/replica/a.go":                   {`^make mutants-fast$`, `go test.* ./test/process ./test/released`},
 		"go.mod":                                       {`^make check$`, `hashicorp mod tidy -diff`, `^make module$`, `arm-test`},
 		"unknown bench/lib/a.go":                       {`^make check$`, `cd bench .* go test.* ./lib`},
-		"kv/unknown.txt":                               {`^make check$`},
+		"internal/kv/unknown.txt":                      {`^make check$`},
 		"internal/deleted/a.go":                        {`^make check$`},
-		"unknown contrib/helm/a.yaml kv/a.go":          {`^make check$`, `^make chart-test$`, `!make compat$|test/repo`},
+		"unknown contrib/helm/a.yaml internal/kv/a.go": {`^make check$`, `^make chart-test$`, `!make compat$|test/repo`},
 	} {
 		p := pick(packages, strings.Fields(files))
 		var text string

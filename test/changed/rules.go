@@ -60,7 +60,7 @@ var rules = []rule{
 		run: []check{secondTier("crash")},
 	},
 	{ // the store and etcd's API
-		code: "kv internal/kvshared server/*.go server/internal/clientport/*api server/internal/clientport/gateway " +
+		code: "internal/kv server/*.go server/internal/clientport/*api server/internal/clientport/gateway " +
 			"server/internal/service/lessor",
 		files: "test/etcd/go.* test/etcd/tools bench/etcdserver",
 		run:   []check{moduleTargets["test/etcd"]},
@@ -85,7 +85,7 @@ var rules = []rule{
 	},
 	{ // the data of all releases, and the last release's program and examples
 		code: "*.go admin cluster discovery event hashicorp kv metrics mustertest pki server sharedport statemachine " +
-			"typed internal/core internal/kvshared internal/network internal/node internal/repair internal/storage",
+			"typed internal/core internal/kv internal/network internal/node internal/repair internal/storage",
 		files: "go.* test/process/testdata internal/testkit/testproc",
 		tests: "test/process test/released",
 	},
@@ -99,7 +99,7 @@ var rules = []rule{
 		remind: "if you changed repair or replacement, run `make drill DRILL='-for 10m'`",
 	},
 	{ // migration and snapshot files
-		code: "internal/kvshared/*snap* internal/kvshared/migrationstate server/internal/etcd/takeover " +
+		code: "internal/kv/*snap* internal/kv/migrationstate server/internal/etcd/takeover " +
 			"server/internal/etcd/etcddir server/internal/backup/snapshot server/internal/service/migration " +
 			"server/cli/internal/clustercmd/migrate*.go server/cli/internal/backupcmd/snapshot*.go " +
 			"server/cli/internal/backupcmd/etcdutl.go",
@@ -157,7 +157,7 @@ var rules = []rule{
 		remind: "if you changed the version or the monitoring files, run `make manifests`",
 	},
 	{ // fair queuing, prefix quotas, and moves between regions
-		code: "internal/fair kv/internal/mvcc/quota.go server/heavyclients.go server/internal/clientport/access " +
+		code: "internal/fair internal/kv/mvcc/quota.go server/heavyclients.go server/internal/clientport/access " +
 			"server/internal/service/space/prefix*.go " + regions,
 		suite: "test/deploy/controlplane",
 		run:   []check{secondTier("controlplane-test")},
@@ -183,7 +183,7 @@ var rules = []rule{
 		run:   []check{secondTier("release-test", "QUICK=1")},
 	},
 	{ // the requests that Kubernetes sends
-		code: "kv server/internal/clientport/etcdapi server/internal/service/maintenance/compaction*.go " +
+		code: "internal/kv server/internal/clientport/etcdapi server/internal/service/maintenance/compaction*.go " +
 			"server/internal/service/lessor server/servertest",
 		files: "go.*",
 		suite: "test/etcd/kubernetes",
@@ -206,13 +206,13 @@ var rules = []rule{
 	},
 	{files: "test/fuzz", run: []check{secondTier("fuzz")}},
 	{ // the code that the fast mutants patch
-		code:   "internal/core internal/storage/datadir internal/storage/raftlog kv/leasecommand.go",
+		code:   "internal/core internal/storage/datadir internal/storage/raftlog internal/kv/leasecommand.go",
 		files:  "test/mutants",
 		run:    []check{command("make mutants-fast")},
 		remind: "try a new or changed mutant with `go run ./test/mutants -all -only NAME`",
 	},
 	{
-		code: "kv internal/core/replica internal/node/*.go internal/network/transport internal/socket " +
+		code: "internal/kv internal/core/replica internal/node/*.go internal/network/transport internal/socket " +
 			"internal/storage/raftlog server/internal/clientport/etcdapi",
 		remind: "if you changed a fast path, run `make bench-etcd` or `make bench-lib` before and after",
 	},

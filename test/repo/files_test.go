@@ -11,7 +11,7 @@ import (
 )
 
 // fsysFolders lists the folders whose packages reach files only through package fsys.
-const fsysFolders = ". admin kv server internal/core internal/kvshared internal/node internal/repair internal/storage"
+const fsysFolders = ". admin kv server internal/core internal/kv internal/node internal/repair internal/storage"
 
 // fileCall matches the names through which a package would bypass package fsys.
 var fileCall = regexp.MustCompile(`^(os\.(Ch(dir|mod|own|times)|CopyFS|Create.*|DirFS|Link|Lstat|Mkdir.*|Open.*|` +
@@ -23,19 +23,19 @@ var realFiles = map[string]string{
 	"internal/storage/fsys":                      "it implements the file system",
 	"internal/storage/datadir/datadir.go":        "it resolves symbolic links",
 	"internal/storage/snapshot/draft.go":         "it recognises hard links",
-	"internal/kvshared/storefs":                  "it implements the file system for Pebble",
+	"internal/kv/storefs":                        "it implements the file system for Pebble",
 	"server/internal/etcd/etcddir":               "it reads the data directory of etcd",
 	"server/internal/etcd/takeover":              "it manages the data directory of etcd",
 	"server/internal/etcd/etcdflags/initial.go":  "it looks for the files of etcd",
 	"server/internal/etcd/etcdflags/solitary.go": "its record must outlive the data directory",
 	"server/internal/config/token.go":            "it reads a file of the configuration",
-	"internal/kvshared/etcdsnap/realfile.go":     "bbolt needs a real file",
+	"internal/kv/etcdsnap/realfile.go":           "bbolt needs a real file",
 	"server/internal/backup/target/directory.go": "it resolves symbolic links",
 	"server/internal/backup/target/profile.go":   "the SDK of AWS reads real files",
 	"internal/node/statehash/replay.go":          "it reads the executable",
-	"kv/options.go":                              "it sets the default",
-	"kv/internal/engine/osfs_other.go":           "it is the default",
-	"kv/internal/engine/osfs_windows.go":         "it is the default",
+	"internal/kv/options.go":                     "it sets the default",
+	"internal/kv/engine/osfs_other.go":           "it is the default",
+	"internal/kv/engine/osfs_windows.go":         "it is the default",
 	"server/restore.go":                          "it reads the file that a user names",
 	"server/cli":                                 "commands read the files that a user names",
 	"server/internal/testkit":                    "only tests use it",

@@ -60,23 +60,22 @@ var allowed = map[string]string{
 	"internal/storage/offline": "cluster internal/core internal/network/wire internal/node/member internal/storage internal/wording",
 
 	// The store and the server import neither the core nor the runtime.
-	"internal/kvshared": files,
-	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/fair internal/wait internal/warnings",
-	"server":            small + public + files + "kv internal/kvshared internal/compare internal/deps internal/diagnose internal/network/certs internal/setting",
-	"server/cli":        small + public + files + "kv server internal/deps internal/kvshared internal/network/certs internal/testkit/loopback",
+	"internal/kv":       files + "statemachine internal/descriptors internal/fair internal/wait internal/warnings",
+	"server":            small + public + files + "internal/kv internal/compare internal/deps internal/diagnose internal/network/certs internal/setting",
+	"server/cli":        small + public + files + "server internal/deps internal/kv internal/network/certs internal/testkit/loopback",
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
 	"cmd/muster":        "server/cli",
 
 	// Services import nothing of the client port.
-	"server/internal/service": small + public + files + "kv internal/kvshared internal/compare internal/diagnose " +
+	"server/internal/service": small + public + files + "internal/kv internal/compare internal/diagnose " +
 		"internal/setting server/internal/backup/archive server/internal/backup/snapshot server/internal/backup/target",
 
 	// The commands for snapshots read the library's own files.
-	"server/internal/backup":          small + public + files + "kv server internal/kvshared internal/storage/snapshot",
+	"server/internal/backup":          small + public + files + "server internal/kv internal/storage/snapshot",
 	"server/internal/backup/founding": small + public + files + "server internal/diagnose internal/storage/datadir",
-	"server/cli/internal/backupcmd":   small + public + files + "kv server internal/kvshared internal/storage/snapshot",
+	"server/cli/internal/backupcmd":   small + public + files + "server internal/kv internal/storage/snapshot",
 
-	"server/internal/testkit": public + "kv server internal",
+	"server/internal/testkit": public + "server internal",
 	"server/test":             "server/internal/testkit",
 	"cmd/mustersim":           "server/test/simcmd",
 }

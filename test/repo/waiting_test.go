@@ -15,7 +15,7 @@ import (
 // ownPolling lists the functions that may have a polling loop of their own, by file; see [polls].
 var ownPolling = map[string]string{
 	"test/etcd/apiserver/faults_test.go":       "until",        // its module does not depend on muster
-	"kv/purge_bench_test.go":                   "puts",         // paces a load
+	"internal/kv/purge_bench_test.go":          "puts",         // paces a load
 	"test/deploy/controlplane/events_test.go":  "keepProbing",  // paces requests, each of which must succeed
 	"test/deploy/controlplane/move_test.go":    "repeat",       // likewise
 	"server/test/virtual/move_clients_test.go": "repeat",       // likewise

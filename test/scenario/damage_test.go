@@ -17,9 +17,9 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 )
 
 const disarm = "muster alarm disarm"

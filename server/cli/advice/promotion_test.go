@@ -16,8 +16,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service/outage"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )

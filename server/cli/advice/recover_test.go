@@ -14,8 +14,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/kv"
 )
 
 const recoverQuorum = "muster recover quorum"

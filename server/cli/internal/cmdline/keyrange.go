@@ -3,7 +3,7 @@ package cmdline
 import (
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/internal/kv/keyrange"
 )
 
 // RangeFlags are the flags that extend a key to a range.

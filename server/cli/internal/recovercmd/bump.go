@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/storage/filekind"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 

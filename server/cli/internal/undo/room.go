@@ -9,7 +9,7 @@ import (
 	"github.com/klauspost/compress/s2"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/service/space"
 )
 

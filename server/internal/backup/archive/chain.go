@@ -7,7 +7,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kv/journal"
 )
 
 // Point identifies a state of a cluster that backups can restore.

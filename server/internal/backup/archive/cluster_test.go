@@ -14,9 +14,9 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/statemachine"
 )

@@ -3,7 +3,7 @@ package archive
 import (
 	"bytes"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 )
 
 // Event is a change of one key, or a delete of many keys in one revision.

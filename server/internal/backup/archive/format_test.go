@@ -21,11 +21,11 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/race"
 	"github.com/musterhq/muster/internal/units"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
 

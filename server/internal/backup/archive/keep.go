@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/units"
 )
 

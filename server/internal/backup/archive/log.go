@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
 

@@ -12,7 +12,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
 

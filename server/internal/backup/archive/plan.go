@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kv/journal"
 )
 
 // Moment selects a restore point. At most one field may be set. The zero value selects the newest restore point.

@@ -3,9 +3,9 @@ package archive
 import (
 	"context"
 
-	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
 

@@ -15,8 +15,8 @@ import (
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
 

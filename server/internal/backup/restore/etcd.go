@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/musterhq/muster/internal/kvshared/storefs"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/server/internal/etcd/etcddir"
 )
 

@@ -15,10 +15,10 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
-	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/snapshotv1"
+	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service/backups"

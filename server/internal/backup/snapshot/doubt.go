@@ -3,8 +3,8 @@ package snapshot
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 )
 
 // These are gRPC metadata keys of Maintenance.Snapshot. etcd, and muster up to 0.6.0, don't know them.

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/snapshotv1"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	library "github.com/musterhq/muster/internal/storage/snapshot"
 )

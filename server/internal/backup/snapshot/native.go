@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 )
 
 // Format is the format in which a snapshot is saved.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 )
 
 // Note is what a snapshot file tells a restore besides the data. It is zero in a file that etcd has written.

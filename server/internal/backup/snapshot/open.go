@@ -5,14 +5,14 @@ import (
 	"context"
 	"io"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
-	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/snapshotv1"
+	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	library "github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/storage/unpack"
-	"github.com/musterhq/muster/kv"
 )
 
 // Options configures how [Describe] and [Open] read a snapshot. The zero value is valid.

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/kv"
 )
 
 // ReadSalvaged passes the callback a temporary copy of a stopped member's newest intact state. The copy is created under temp;

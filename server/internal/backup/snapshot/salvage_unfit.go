@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/kv"
 )
 
 // Recover is like [muster.Recover], but refuses a member that would be unable to start afterwards. Otherwise the

@@ -21,9 +21,9 @@ import (
 	"crypto/sha256"
 	"io"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/storage/unpack"
-	"github.com/musterhq/muster/kv"
 )
 
 // ChecksumLen is the length of the checksum at the end of a snapshot, in bytes.

@@ -15,9 +15,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/kvshared/keyrange"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/keyrange"
 	"github.com/musterhq/muster/server/internal/service/space"
 )
 

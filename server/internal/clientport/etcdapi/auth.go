@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv"
 )
 
 type authService struct {

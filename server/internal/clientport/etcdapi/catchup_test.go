@@ -19,8 +19,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/bubble"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 	"github.com/musterhq/muster/statemachine"
 )

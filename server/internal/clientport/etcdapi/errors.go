@@ -10,8 +10,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 

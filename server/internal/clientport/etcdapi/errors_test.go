@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/bubble"
-	"github.com/musterhq/muster/kv"
 )
 
 // errorTable lists the errors of a node, and the errors that clients get for them.

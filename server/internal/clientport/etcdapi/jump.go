@@ -3,7 +3,7 @@ package etcdapi
 import (
 	"context"
 
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 

@@ -17,9 +17,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/units"
-	"github.com/musterhq/muster/kv"
 )
 
 // JWT signs and verifies login tokens that contain the user's name and the revision of users and roles. All members

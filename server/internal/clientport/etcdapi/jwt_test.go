@@ -20,8 +20,8 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/kv"
 )
 
 // keyFiles writes a key pair and returns the names of its two files.

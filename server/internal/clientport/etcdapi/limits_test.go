@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/elements"
-	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/internal/kv/keyrange"
 )
 
 // TestMetadataIsBounded: without a limit of ours, gRPC accepts 16 MiB of metadata per

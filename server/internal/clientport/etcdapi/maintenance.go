@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 )
 
 type maintenanceService struct {

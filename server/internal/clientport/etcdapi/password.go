@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/fair"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 

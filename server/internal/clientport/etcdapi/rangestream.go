@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/kvshared/keyrange"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/keyrange"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/fair"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 )
 
 const (

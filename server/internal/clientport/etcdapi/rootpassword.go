@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv"
 )
 
 // rootName is the name of both the administrator and the administrator's role.

@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/socket"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 

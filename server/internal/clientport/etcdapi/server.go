@@ -17,8 +17,8 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/kvshared/migrationstate"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 	"github.com/musterhq/muster/server/internal/service/top"

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/keyrange"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/fair"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/statemachine"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 )
 
 // The code in metrics*.go counts what the server does, and serves the numbers to Prometheus, together with those of its

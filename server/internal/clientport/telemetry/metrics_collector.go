@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/clientport/audit"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 	"github.com/musterhq/muster/server/internal/clientport/listener"

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/etcd/etcddir"

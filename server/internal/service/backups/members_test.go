@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/compare"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/maintenance"

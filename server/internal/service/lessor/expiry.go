@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 )
 
 // Expired leases are revoked in small batches at a steady pace, so that client writes never queue behind much work.

@@ -12,8 +12,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 )
 
 // Outcome is the outcome of a request about one lease. Members send each other these

@@ -12,9 +12,9 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
 )
 

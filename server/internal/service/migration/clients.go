@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/service"
 )

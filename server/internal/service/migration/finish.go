@@ -10,8 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/internal/wait"
 )
 

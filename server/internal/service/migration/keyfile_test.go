@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 

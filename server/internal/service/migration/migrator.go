@@ -12,10 +12,10 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/service/space"
 )

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/internal/kv/keyrange"
 )
 
 // A watch shows the changes of a revision, but not the request that made them. This file

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/migrationstate"
 )
 
 // Each new connection to etcd begins with a full comparison of the data, because etcd may have been restored from a

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service"
 )

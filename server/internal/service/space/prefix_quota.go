@@ -15,10 +15,10 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/keyrange"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
 )
 

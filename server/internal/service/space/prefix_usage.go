@@ -7,7 +7,7 @@ import (
 	"net/url"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/kv"
 )
 
 // These are the default and maximum number of child prefixes listed in a [Usage].

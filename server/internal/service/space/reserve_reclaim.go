@@ -11,9 +11,9 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
 )
 

@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/statemachine"
 )

@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/history"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
 

@@ -7,8 +7,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/history"
-	"github.com/musterhq/muster/kv"
 )
 
 // request sends a random request of an etcd client to p.

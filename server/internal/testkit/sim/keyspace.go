@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/history"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
 

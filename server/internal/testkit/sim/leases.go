@@ -3,8 +3,8 @@ package sim
 import (
 	"time"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/history"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service/lessor"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/history"
-	"github.com/musterhq/muster/kv"
 )
 
 // watcher is a simulated client with one watch. It switches between members, and resumes the watch at the next revision

@@ -1,0 +1,153 @@
+package kv
+
+import (
+	"github.com/cockroachdb/pebble/v2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/kv/auth"
+	"github.com/musterhq/muster/internal/kv/engine"
+)
+
+// Auth holds all users, roles and permissions at one point of the log; see [Store.Auth]. It is
+// immutable, and any goroutine may use it. It has these methods:
+//
+//	Enabled() bool    // if false, everything is permitted
+//	Revision() uint64 // rises with each change of users and roles
+//	Users() []string  // sorted, like Roles
+//	Roles() []string
+//	User(name string) (*authpb.User, bool)
+//	Role(name string) (*authpb.Role, bool)
+//	HasRole(user, role string) bool
+//	Predates(c Caller) bool // c may have used an earlier password, or be an earlier user of the same name
+//	MayRead(c Caller, key, end []byte) error // nil, ErrUserEmpty, ErrAuthOldRevision or ErrPermissionDenied
+//	MayWrite(c Caller, key, end []byte) error
+//	MayReadTxn(c Caller, t *pb.TxnRequest) error
+//	MayAdminister(c Caller) error // nil if the caller has the role root
+//
+// Its methods Apply and Check are for the store itself.
+type Auth = auth.State
+
+// Caller identifies the user who sent a request. Its fields are the user's Name, a string, and the
+// Revision of [Auth] at which the user was authenticated, a uint64. The zero Caller is anonymous.
+type Caller = auth.Caller
+
+// Tokens stores the login tokens that identify users. Its methods are called in the order of the log, by the goroutine
+// that calls Apply. Tokens are not part of the replicated state: a member does not know the tokens that were issued
+// before it started or restored a snapshot. The implementation decides when a token expires.
+type Tokens interface {
+	// Grant records that the login token identifies user.
+	Grant(token, user string)
+	// Forget invalidates the tokens of a user, who was deleted or has a new
+	// password.
+	Forget(user string)
+	// ForgetAll invalidates all tokens.
+	ForgetAll()
+}
+
+type noTokens struct{}
+
+func (noTokens) Grant(string, string) {}
+func (noTokens) Forget(string)        {}
+func (noTokens) ForgetAll()           {}
+
+// Auth returns the current users, roles and permissions. It never returns nil.
+//
+// Auth changes and key changes become visible in log order. So if the auth revision is the same before and after a
+// read, these permissions were in force for that read.
+func (s *Store) Auth() *Auth { return engineOf(s).State().Auth }
+
+func readAuth(r pebble.Reader) (*Auth, error) {
+	return auth.Load(func(lower, upper []byte, visit func(key, value []byte) error) error {
+		return engine.Scan(r, lower, upper, visit)
+	})
+}
+
+// loadAuth reads the users and roles of a database that is being opened.
+func (a *applier) loadAuth(d *engine.Database) error {
+	loaded, err := readAuth(d.DB)
+	if err != nil {
+		return err
+	}
+	a.cached.auth = loaded
+	a.cached.tokens.ForgetAll() // this member may have missed changes of users
+	return nil
+}
+
+// checkPermission returns an error if the caller may not execute the command. It skips compactions, alarms and lease
+// grants, which the proposing member has already authorized.
+func (a *applier) checkPermission(c *command) error {
+	users := a.cached.auth
+	if !users.Enabled() {
+		return nil
+	}
+	check := users.Check(c.caller, a.attached)
+	switch r := c.request.(type) {
+	case *pb.PutRequest:
+		return check.Put(r.GetKey(), r.GetLease(), r.GetPrevKv())
+	case *pb.DeleteRangeRequest:
+		return check.DeleteRange(r)
+	case *pb.TxnRequest:
+		return check.Txn(r)
+	case *pb.LeaseRevokeRequest:
+		if c.term == 0 { // not an expiry by the leader
+			return check.Revoke(r.GetID())
+		}
+	case *pb.CompactionRequest, *pb.AlarmRequest, *pb.LeaseGrantRequest, *pb.LeaseCheckpointRequest:
+	default:
+		return mayRunAuth(users, c)
+	}
+	return nil
+}
+
+// mayRunAuth returns an error if the caller may not run c, a command encoded by [EncodeAuth].
+func mayRunAuth(users *Auth, c *command) error {
+	if _, login := c.request.(*pb.InternalAuthenticateRequest); !login {
+		return users.MayAdminister(c.caller)
+	}
+	if users.Enabled() && c.caller.Revision < users.Revision() { // the password may have changed since it was checked
+		return ErrAuthOldRevision
+	}
+	return nil
+}
+
+// runAuth executes a command of [EncodeAuth].
+func (a *applier) runAuth(req proto.Message, index uint64) (proto.Message, error) {
+	next, changed, resp, err := a.cached.auth.Apply(req, index, a.header())
+	if err != nil {
+		return nil, err
+	}
+	a.setAuth(next, changed)
+	a.journalAuth(next, changed)
+	switch r := req.(type) {
+	case *pb.AuthDisableRequest:
+		a.cached.tokens.ForgetAll()
+	case *pb.InternalAuthenticateRequest:
+		a.cached.tokens.Grant(resp.(*pb.AuthenticateResponse).GetToken(), r.GetName())
+	}
+	if user, ok := loggedOutBy(req); ok {
+		a.cached.tokens.Forget(user)
+	}
+	return resp, nil
+}
+
+// loggedOutBy returns the user whose login tokens a request invalidates, if there is one.
+func loggedOutBy(req proto.Message) (user string, ok bool) {
+	switch r := req.(type) {
+	case *pb.AuthUserDeleteRequest:
+		return r.GetName(), true
+	case *pb.AuthUserChangePasswordRequest:
+		return r.GetName(), true
+	}
+	return "", false
+}
+
+// setAuth replaces the users and roles with next, and writes the changed ones to the database.
+func (a *applier) setAuth(next *Auth, changed []auth.Write) {
+	for _, r := range changed {
+		a.unversioned.set(string(r.Key), r.Value)
+	}
+	old := a.cached.auth
+	a.unversioned.onRollback(func() { a.cached.auth = old })
+	a.cached.auth = next
+}

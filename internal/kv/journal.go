@@ -1,0 +1,168 @@
+package kv
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"math"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/internal/kv/auth"
+	"github.com/musterhq/muster/internal/kv/engine"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/journal"
+)
+
+// Journal returns the interface through which muster's server backs up the store.
+//
+// Deprecated: Only muster itself can use it: it returns an internal type. Use [Store.Export].
+func (s *Store) Journal() journal.Store { return storeJournal{s} }
+
+// JournalSpace returns the interface through which muster's server measures the history that the store keeps for
+// backups.
+//
+// Deprecated: Only muster itself can use it: it returns an internal type. Use [Store.Size].
+func (s *Store) JournalSpace() journal.Space { return storeJournal{s} }
+
+// storeJournal keeps the methods of [journal.Store] and [journal.Space] out of the API of [Store].
+type storeJournal struct{ s *Store }
+
+// State implements [journal.Store].
+func (j storeJournal) State() *journal.State { return &engineOf(j.s).State().Journal }
+
+// WasEverOn implements [journal.Space].
+func (j storeJournal) WasEverOn() bool { return j.State().Version > 0 }
+
+// MeasureContent implements [journal.Space].
+func (j storeJournal) MeasureContent(ctx context.Context) (bytes int64, err error) {
+	err = engineOf(j.s).Use(func(d *engine.Database) (err error) {
+		bytes, err = engineOf(j.s).MeasureContent(ctx, d)
+		return err
+	})
+	return bytes, err
+}
+
+var _ journal.BoundedSpace = storeJournal{}
+
+// MinContent implements [journal.BoundedSpace].
+func (j storeJournal) MinContent() (bytes int64) {
+	measure(j.s, func(d *engine.Database, m *pebble.Metrics) { bytes = minContent(d, m) })
+	return bytes
+}
+
+// Held implements [journal.Space].
+func (j storeJournal) Held() int64 {
+	_, _, held := j.s.sizes()
+	return held
+}
+
+// Encode implements [journal.Store].
+func (storeJournal) Encode(c journal.Command) ([]byte, error) {
+	encoded, err := json.Marshal(c)
+	if err != nil {
+		return nil, fmt.Errorf("encode a command for the journal: %w", err)
+	}
+	return append([]byte{opJournal}, encoded...), nil
+}
+
+// stampLen is the number of bytes that a timestamp adds to a command.
+const stampLen = 1 + 8
+
+// Stamp implements [journal.Store]. It puts the timestamp at the very start of the command, even before the user name
+// that [EncodeAs] has prepended.
+func (j storeJournal) Stamp(command []byte, now int64) []byte {
+	if !j.State().On {
+		return command
+	}
+	_, command = splitStamp(command)
+	out := append(make([]byte, 0, stampLen+len(command)), opStamp)
+	return append(binary.BigEndian.AppendUint64(out, uint64(now)), command...)
+}
+
+// splitStamp reverses Stamp. If the command has no timestamp, it returns 0 and the whole command.
+func splitStamp(command []byte) (stamp int64, inner []byte) {
+	if len(command) < stampLen || command[0] != opStamp {
+		return 0, command
+	}
+	return int64(binary.BigEndian.Uint64(command[1:])), command[stampLen:]
+}
+
+// journalEntry collects what the current command has changed, for its entry in the journal that backups read.
+type journalEntry struct {
+	journal.Entry
+	compaction bool // the command is a compaction; Entry.Compacted can't show one at revision 0
+}
+
+// beginEntry starts to collect what a command changes, for its entry in the journal that backups read.
+func (a *applier) beginEntry(stamp int64) {
+	a.entry = journalEntry{Entry: journal.Entry{Stamp: stamp, Leases: a.entry.Leases[:0], Revoked: a.entry.Revoked[:0]}}
+}
+
+// endEntry adds the entry of an accepted command to the backup journal, if the command has changed something.
+func (a *applier) endEntry() error {
+	e := &a.entry
+	if a.changeCount == 0 && !e.compaction && !e.ChangesUnversioned() {
+		return nil
+	}
+	e.Revision = a.baseRevision
+	return a.journal.Add(&e.Entry)
+}
+
+// journalLease records a granted lease, or its new remaining time, in the current command's backup journal entry.
+func (a *applier) journalLease(l Lease) {
+	if a.journal.On {
+		a.entry.Leases = append(a.entry.Leases, etcdsnap.Lease(l))
+	}
+}
+
+// journalRevoked records a revoked lease in the current command's backup journal entry.
+func (a *applier) journalRevoked(id int64) {
+	if a.journal.On {
+		a.entry.Revoked = append(a.entry.Revoked, id)
+	}
+}
+
+// journalAuth records changes of users, roles or auth settings in the current command's backup journal entry. next is
+// the new state.
+func (a *applier) journalAuth(next *Auth, changed []auth.Write) {
+	if !a.journal.On || len(changed) == 0 {
+		return
+	}
+	c := &journal.AuthChange{Auth: etcdsnap.Auth{Enabled: next.Enabled(), Revision: next.Revision()}}
+	users, roles := auth.Names(changed)
+	for _, name := range users {
+		if u, exists := next.User(name); exists {
+			c.Users = append(c.Users, u)
+		} else {
+			c.DeletedUsers = append(c.DeletedUsers, name)
+		}
+	}
+	for _, name := range roles {
+		if r, exists := next.Role(name); exists {
+			c.Roles = append(c.Roles, r)
+		} else {
+			c.DeletedRoles = append(c.DeletedRoles, name)
+		}
+	}
+	a.entry.Auth = c
+}
+
+// cacheUnshipped updates the cache of the changes that are not backed up yet. It runs at the end of an Apply
+// call, before the new state is published.
+func (a *applier) cacheUnshipped() {
+	cache, before := &a.database.Unshipped, &a.database.State.Load().Journal
+	if !a.journal.On {
+		if before.On {
+			cache.Shipped(math.MaxInt64)
+		}
+		return
+	}
+	if a.partialBatches == 0 && !a.pending.Imported {
+		cache.Add(a.pending.Changes)
+	}
+	if start := a.journal.Start.Revision; start != before.StartRevision {
+		cache.Shipped(start)
+	}
+}
