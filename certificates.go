@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/trust"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -72,7 +72,7 @@ func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey
 // refused while a member runs that release.
 func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Terms) ([]byte, error) {
 	refused := func(format string, args ...any) error {
-		return &RefusedError{Code: event.CodeInvalid, Reason: fmt.Sprintf(format, args...)}
+		return &RefusedError{Code: reasoncode.Invalid, Reason: fmt.Sprintf(format, args...)}
 	}
 	switch {
 	case t.Proxy && t.User != "":

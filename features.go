@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // Require makes the cluster require a feature of [Config.Features] for good. Call it before
@@ -53,7 +53,7 @@ func (n *Node) SupportedVersion(ctx context.Context) (int, error) {
 func (n *Node) RequireVersion(ctx context.Context, v int) error {
 	switch {
 	case v < 0:
-		return &RefusedError{Code: event.CodeInvalid, Reason: fmt.Sprintf("application version %d is negative", v)}
+		return &RefusedError{Code: reasoncode.Invalid, Reason: fmt.Sprintf("application version %d is negative", v)}
 	case v == 0:
 		return nil
 	}

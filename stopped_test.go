@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // TestAdviceOfAStoppedNode: the error names a field of Config, and the reason gives the same
@@ -20,7 +20,7 @@ func TestAdviceOfAStoppedNode(t *testing.T) {
 		t.Errorf("the error is: %s", text)
 	}
 	r := whyStopped(err, "n1")
-	if r.Code != event.CodeRolledBack || !strings.HasSuffix(r.Text, "a copy is running") || !strings.Contains(r.WayOut, "Config.JoinOnly") {
+	if r.Code != reasoncode.RolledBack || !strings.HasSuffix(r.Text, "a copy is running") || !strings.Contains(r.WayOut, "Config.JoinOnly") {
 		t.Errorf("the reason is: %+v", r)
 	}
 }

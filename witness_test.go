@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
@@ -146,7 +147,7 @@ func TestWitnessIsAddedReplacedAndRemoved(t *testing.T) {
 	withRoles(t, 1, roles, func(t *testing.T, c *mustertest.Cluster) {
 		ctx, n1 := t.Context(), c.Member("n1")
 		c.Join(ctx, "n2")
-		c.Until(ctx, "the leader suggests a witness", func() bool { return hasReason(n1, event.CodeNeedsMember) })
+		c.Until(ctx, "the leader suggests a witness", func() bool { return hasReason(n1, reasoncode.NeedsMember) })
 		w1 := c.Join(ctx, "w1").Status().Self.ID
 		awaitVoters(t, c, "n1", "n2", "w1")
 		w2 := c.Join(ctx, "w2").Status().Self.ID
@@ -161,7 +162,7 @@ func TestWitnessIsAddedReplacedAndRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitVoters(t, c, "n1", "n2")
-		c.Until(ctx, "the leader says what two voters survive", func() bool { return hasReason(n1, event.CodeTwoVoters) })
+		c.Until(ctx, "the leader says what two voters survive", func() bool { return hasReason(n1, reasoncode.TwoVoters) })
 	})
 }
 
@@ -291,7 +292,7 @@ func TestLossHasNoUpperBoundAfterAMissedChangeOfVoters(t *testing.T) {
 		c.Start(behind)
 		time.Sleep(15 * time.Second)
 		why := c.Member(behind).Why()
-		i := slices.IndexFunc(why, func(r event.Reason) bool { return r.Code == event.CodeWitnessAhead })
+		i := slices.IndexFunc(why, func(r event.Reason) bool { return r.Code == reasoncode.WitnessAhead })
 		if i < 0 || !strings.Contains(why[i].Text, "the log entries from") {
 			t.Errorf("the reasons are %v", why)
 		}

@@ -29,7 +29,7 @@ func (e TwoClusters) Text() string {
 // stays halted until an operator recovers the cluster.
 type LogsDiffer struct {
 	// Keep names the best member found so far to recover the cluster from. A better one may turn up later, so check the
-	// current [CodeConflictLogsDiffer] reason before recovering.
+	// current reason with the code "conflict_logs_differ" before recovering.
 	Keep string `json:"keep"`
 }
 

@@ -20,7 +20,7 @@ type Event interface {
 // Reason explains what a node waits for, or why something is not done. Unlike
 // an event it is a state, which lasts until its cause ends.
 type Reason struct {
-	Code   string         `json:"code"`              // one of the Code constants, such as CodeSeedUnreachable
+	Code   string         `json:"code"`              // such as "seed_unreachable"; docs/reference/why.md lists the codes
 	Text   string         `json:"text"`              // what the node waits for, in one sentence
 	WayOut string         `json:"way_out,omitempty"` // what would end the wait, in one sentence
 	Peer   cluster.NodeID `json:"peer,omitempty"`    // the node that the reason is about, if known

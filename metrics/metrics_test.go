@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/metrics"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -105,7 +106,7 @@ func TestMetricsFollowTheLifeOfACluster(t *testing.T) {
 		f := newFixture(t, func(cfg *muster.Config) { cfg.SnapshotLogBytes = 4 << 10 })
 		f.start("n1")
 		time.Sleep(3 * time.Second)
-		f.want("n1", map[string]float64{"muster_member": 0, "etcd_server_has_leader": 0}, event.CodeSeedUnreachable)
+		f.want("n1", map[string]float64{"muster_member": 0, "etcd_server_has_leader": 0}, reasoncode.SeedUnreachable)
 
 		f.start("n2", "n3")
 		f.Ready(ctx)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/backup/target"
@@ -28,8 +29,8 @@ func TestMembersCompareTheClocksOfTheirContexts(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := c.Found(2, nil)
 		hosts[1].SetClockOffset(time.Minute)
-		awaitReason(t, event.CodeClockSkew, hosts[0])
-		awaitReason(t, event.CodeClockSkew, hosts[1])
+		awaitReason(t, reasoncode.ClockSkew, hosts[0])
+		awaitReason(t, reasoncode.ClockSkew, hosts[1])
 	})
 }
 
@@ -43,7 +44,7 @@ func TestCertificatesAreCheckedByTheClockOfTheConfig(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		awaitReason(t, event.CodeTLSClock, hosts...)
+		awaitReason(t, reasoncode.TLSClock, hosts...)
 		hosts[1].SetClockOffset(0)
 		c.WaitReady(hosts...)
 	})

@@ -11,7 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -48,7 +48,7 @@ func TestSilentConnectionsLeaveDescriptorsFree(t *testing.T) {
 				t.Errorf("%d connections to %s are open, want at most %d", open, addr, most)
 			}
 			putVersion(t, h, addr)
-			awaitReason(t, event.CodeDescriptorLimit, h)
+			awaitReason(t, reasoncode.DescriptorLimit, h)
 		}
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/mustertest"
@@ -84,7 +85,7 @@ func (s scene) check(t *testing.T, data byte, st *cluster.Status, why []event.Re
 		t.Errorf("%s reports no difference: %v", st.Self.Name, why)
 	}
 	// The library also refuses a backup if nobody knows whose data is right. The call of etcd records that doubt instead.
-	if refuses := wrong || !s.decided && code == event.CodeStateDiffers; refuses != (copyErr != nil) {
+	if refuses := wrong || !s.decided && code == reasoncode.StateDiffers; refuses != (copyErr != nil) {
 		t.Errorf("%s has the data %c, and copies it with the error %v", st.Self.Name, data, copyErr)
 	}
 	if st.Leader == 0 || wrong && st.Leader == st.Self.ID {
@@ -155,7 +156,7 @@ func TestLibraryComparesMembers(t *testing.T) {
 			for _, name := range c.Running() {
 				m := c.Member(name)
 				_, err := m.Backup(t.Context(), io.Discard)
-				s.check(t, data[name], m.Status(), m.Why(), event.CodeStateDiffers, err)
+				s.check(t, data[name], m.Status(), m.Why(), reasoncode.StateDiffers, err)
 				_, err = m.ReadIndex(t.Context())
 				s.checkRead(t, name, data[name], err)
 			}
@@ -214,7 +215,7 @@ func TestServerComparesMembers(t *testing.T) {
 			data := s.inServer(t, c, true)
 			for _, h := range c.Running() {
 				err := saveSnapshot(t.Context(), h)
-				s.check(t, data[h.Name], h.Server().Status(), h.Server().Why(), event.CodeDataDiffers, err)
+				s.check(t, data[h.Name], h.Server().Status(), h.Server().Why(), reasoncode.DataDiffers, err)
 				_, err = pb.NewKVClient(h.Conn()).Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true})
 				s.checkRead(t, h.Name, data[h.Name], err)
 			}
@@ -293,7 +294,7 @@ func TestLeadershipIsNotHandedToAWrongMember(t *testing.T) {
 		if n := leader.Status().Term - term; n > 0 {
 			t.Errorf("the preferred zone has caused %d elections", n)
 		}
-		if why := leader.Why(); !slices.Contains(mustertest.Reasons(why), event.CodeLeaderZoneWaits) {
+		if why := leader.Why(); !slices.Contains(mustertest.Reasons(why), reasoncode.LeaderZoneWaits) {
 			t.Errorf("the leader doesn't say why it stays: %v", why)
 		}
 	})

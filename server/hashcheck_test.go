@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
@@ -36,7 +37,7 @@ func TestCorruptCheck(t *testing.T) {
 		if a := r.store.Alarms(); len(a) != 1 || a[0].Alarm != pb.AlarmType_CORRUPT || a[0].MemberID != 3 {
 			t.Errorf("alarms: %v", a)
 		}
-		for _, code := range []string{event.CodeAlarmCorrupt, event.CodeDataDiffers} {
+		for _, code := range []string{reasoncode.AlarmCorrupt, reasoncode.DataDiffers} {
 			namesN3 := func(r event.Reason) bool { return r.Code == code && r.Peer == 3 && strings.Contains(r.Text, "n3") }
 			if why := r.Why(); len(why) != 2 || !slices.ContainsFunc(why, namesN3) {
 				t.Errorf("why lacks %s: %+v", code, why)

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/space"
@@ -72,7 +73,7 @@ func (s *Server) clientReasons() []clientReason {
 	// Report which keys fill the store, unless the members' data or logs conflict. The report advises deleting or
 	// compacting, which during a conflict could destroy the only copy of a write.
 	if public, named, ok := s.largest.Why(); ok && !slices.ContainsFunc(s.node.Why(), func(r event.Reason) bool {
-		return r.Code == event.CodeAlarmCorrupt || diagnose.IsConflict(r)
+		return r.Code == reasoncode.AlarmCorrupt || diagnose.IsConflict(r)
 	}) {
 		reasons = append(reasons, clientReason{public, named})
 	}
@@ -151,14 +152,14 @@ func (s *Server) explain(r *http.Request, all bool) admin.WhyAnswer {
 	group.Wait()
 
 	named := sync.OnceValue(func() bool { return s.maySeeNames(r) })
-	isFullQuota := func(r event.Reason) bool { return r.Code == event.CodePrefixQuotaFull }
+	isFullQuota := func(r event.Reason) bool { return r.Code == reasoncode.PrefixQuotaFull }
 	if i := slices.IndexFunc(why.Reasons, isFullQuota); i >= 0 && named() {
 		why.Reasons = slices.Replace(why.Reasons, i, i+1, space.FullQuotas(s.services, true)...)
 	}
 	filled := false // all members have the same keys, so one report of them is enough
 	with := func(reasons []event.Reason, member cluster.NodeID) []event.Reason {
 		for _, c := range heavy[member] {
-			if c.Public.Code == event.CodeStoreFilled {
+			if c.Public.Code == reasoncode.StoreFilled {
 				if filled {
 					continue
 				}
@@ -212,7 +213,7 @@ func (s *Server) heavyClientsByMember(ctx context.Context, all bool) map[cluster
 	}
 	for id, reasons := range heavy {
 		heavy[id] = slices.DeleteFunc(reasons, func(c clientReason) bool {
-			return c.Public.Code == event.CodeWriteSlow && c.Public.Addr == "" && (known || id != st.Self.ID)
+			return c.Public.Code == reasoncode.WriteSlow && c.Public.Addr == "" && (known || id != st.Self.ID)
 		})
 	}
 	return heavy

@@ -9,8 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 )
 
@@ -19,7 +19,7 @@ func TestWhyNamesASlowWrite(t *testing.T) {
 		s := newVirtualCluster(t).servers["n1"]
 		slowWrite := func() string {
 			for _, r := range s.explain(httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/why", nil), true).Reasons {
-				if r.Code == event.CodeWriteSlow {
+				if r.Code == reasoncode.WriteSlow {
 					return r.Text
 				}
 			}

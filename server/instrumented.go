@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/statemachine"
@@ -32,7 +33,7 @@ func (n instrumentedNode) Why() []event.Reason {
 	if diagnose.Halted(own) {
 		return own
 	}
-	if i := slices.IndexFunc(own, func(r event.Reason) bool { return r.Code == event.CodeWitnessAhead }); i >= 0 {
+	if i := slices.IndexFunc(own, func(r event.Reason) bool { return r.Code == reasoncode.WitnessAhead }); i >= 0 {
 		revision, _ := n.services.Store.Revision()
 		own = slices.Clone(own)
 		own[i].Text += fmt.Sprintf("; it has all writes at least up to revision %d", revision)
@@ -52,7 +53,7 @@ func (n instrumentedNode) Ready(ctx context.Context) error {
 // checkData returns an error if this member is known to hold wrong data, or to lack acknowledged writes.
 func (n instrumentedNode) checkData() error {
 	for _, r := range n.member.Why() {
-		if r.Code == event.CodeConflictLogsDiffer && r.Peer != n.Status().Self.ID {
+		if r.Code == reasoncode.ConflictLogsDiffer && r.Peer != n.Status().Self.ID {
 			return errors.New("the cluster has lost acknowledged writes, and `muster why` names the member that has them")
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
@@ -97,9 +97,9 @@ func (s *Server) awaitCluster(ctx context.Context, method string) error {
 func (s *Server) silentSeeds() (n int, ok bool) {
 	for _, why := range s.nodeWhy() {
 		switch why.Code {
-		case event.CodeSeedUnreachable:
+		case reasoncode.SeedUnreachable:
 			n++
-		case event.CodeWaitingForCoordinator, event.CodeWaitingForPromises, event.CodeWaitingForAcceptance, event.CodeCheckingTarget:
+		case reasoncode.WaitingForCoordinator, reasoncode.WaitingForPromises, reasoncode.WaitingForAcceptance, reasoncode.CheckingTarget:
 		default:
 			return 0, false
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -224,8 +225,8 @@ func (r *redirect) decideOutsideCluster() error {
 func (r *redirect) clusterExists() bool {
 	return slices.ContainsFunc(r.s.nodeWhy(), func(why event.Reason) bool {
 		switch why.Code {
-		case event.CodeJoinPending, event.CodeJoinRefused, event.CodeNotApproved, event.CodeRateLimited, event.CodeRolledBack,
-			event.CodeClusterExists, event.CodeConflictTwoClusters, event.CodeDamageNeedsQuorum, event.CodeDamageNeedsSnapshot:
+		case reasoncode.JoinPending, reasoncode.JoinRefused, reasoncode.NotApproved, reasoncode.RateLimited, reasoncode.RolledBack,
+			reasoncode.ClusterExists, reasoncode.ConflictTwoClusters, reasoncode.DamageNeedsQuorum, reasoncode.DamageNeedsSnapshot:
 			return true
 		}
 		return false

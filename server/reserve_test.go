@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -92,7 +93,7 @@ func checkOutOfSpace(t *testing.T, client *clientv3.Client, hosts []*servertest.
 	if _, err := hosts[0].Get(t.Context(), "/readyz"); err != nil { // the operator may use a load balancer
 		t.Error(err)
 	}
-	if _, err := hosts[0].Get(t.Context(), "/health"); err == nil || !hasReason(hosts[0], event.CodeAlarmNoSpace) {
+	if _, err := hosts[0].Get(t.Context(), "/health"); err == nil || !hasReason(hosts[0], reasoncode.AlarmNoSpace) {
 		t.Errorf("/health returns %v, and why says %v", err, hosts[0].Server().Why())
 	}
 }
@@ -398,7 +399,7 @@ func TestAlarmFollowsTheQuorum(t *testing.T) {
 			return putRandom(t.Context(), client, "k", 1)
 		}
 		takeFreeSpace(t, hosts[0], false)
-		if err := put(); err != nil || !hasReason(hosts[0], event.CodeDiskReserve) {
+		if err := put(); err != nil || !hasReason(hosts[0], reasoncode.DiskReserve) {
 			t.Fatalf("with one full disk: %v; why: %v", err, hosts[0].Server().Why())
 		}
 		free := takeFreeSpace(t, hosts[1], false)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -354,7 +355,7 @@ func TestCommandWaitsForTheLastUpgrade(t *testing.T) {
 
 func TestMemberWithADifferentStateIsNamed(t *testing.T) {
 	withCluster(t, typed.Options{}, func(ctx context.Context, c *listCluster) {
-		differs := func() bool { return slices.Contains(mustertest.Reasons(c.Leader(ctx).Why()), event.CodeStateDiffers) }
+		differs := func() bool { return slices.Contains(mustertest.Reasons(c.Leader(ctx).Why()), reasoncode.StateDiffers) }
 		c.fill(ctx, "n1")
 		c.Restart("n2")
 		c.submit(ctx, "n2", "", "a")

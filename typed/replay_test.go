@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
@@ -165,7 +165,7 @@ func upgradeShelf(t *testing.T, next shelfProgram, snapshot bool, differs string
 	c.Restart(name)
 	replicas[name].submit("tea")
 	c.Agree(ctx)
-	if why := c.Describe(); strings.Contains(why, event.CodeReplayDiffers) {
+	if why := c.Describe(); strings.Contains(why, reasoncode.ReplayDiffers) {
 		t.Errorf("after the rollback: %s", why)
 	}
 }

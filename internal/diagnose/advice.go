@@ -5,6 +5,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // Reconcile cross-checks the diagnostics of this member and its peers, and corrects their advice in place.
@@ -17,14 +18,14 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 		addRunning(running, w.Reach)
 	}
 	for _, r := range own {
-		if r.Code == event.CodeOneWayLink {
+		if r.Code == reasoncode.OneWayLink {
 			running[r.Peer] = true
 		}
 	}
 	reports := append([]event.MemberReport{{ID: status.Self.ID, Name: status.Self.Name, Reasons: own}}, survey.Members...)
 	for _, w := range reports {
 		adviseRepair(status, w.Name, w.Reasons, running)
-		if has(w.Reasons, event.CodeDiskStalled) || has(w.Reasons, event.CodeDiskFull) {
+		if has(w.Reasons, reasoncode.DiskStalled) || has(w.Reasons, reasoncode.DiskFull) {
 			adviseDisk(w, reports)
 		}
 	}
@@ -35,7 +36,7 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 func adviseDisk(member event.MemberReport, reports []event.MemberReport) {
 	for _, w := range reports {
 		for i, r := range w.Reasons {
-			if r.Peer == member.ID && r.Code != event.CodePeerUnreachable && slices.Contains(absenceCodes, r.Code) {
+			if r.Peer == member.ID && r.Code != reasoncode.PeerUnreachable && slices.Contains(absenceCodes, r.Code) {
 				w.Reasons[i].WayOut = string(diskFirst(member.Name))
 			}
 		}
@@ -63,7 +64,7 @@ func addRunning(running map[cluster.NodeID]bool, report *cluster.Reach) {
 func adviseRepair(status *cluster.Status, reporter string, reasons []event.Reason, running map[cluster.NodeID]bool) {
 	disconnected := map[cluster.NodeID]bool{}
 	for _, r := range reasons {
-		if running[r.Peer] && (r.Code == event.CodePeerUnreachable || r.Code == event.CodeOneWayLink) {
+		if running[r.Peer] && (r.Code == reasoncode.PeerUnreachable || r.Code == reasoncode.OneWayLink) {
 			disconnected[r.Peer] = true
 		}
 	}
@@ -81,7 +82,7 @@ func adviseRepair(status *cluster.Status, reporter string, reasons []event.Reaso
 		switch {
 		case known && disconnected[r.Peer] && slices.Contains(absenceCodes, r.Code):
 			reasons[i].WayOut = string(PeerUnreachableRuns(peer.Name, reporter))
-		case r.Code == event.CodeNoQuorumReachable && len(disconnected) > 0 && up > voters/2:
+		case r.Code == reasoncode.NoQuorumReachable && len(disconnected) > 0 && up > voters/2:
 			reasons[i].WayOut = string(NoQuorumReachableNetwork(reporter))
 		}
 	}
@@ -89,7 +90,7 @@ func adviseRepair(status *cluster.Status, reporter string, reasons []event.Reaso
 
 // absenceCodes lists the reasons whose advice assumes that a member may be down.
 var absenceCodes = []string{
-	event.CodePeerUnreachable, event.CodeVoterSilent, event.CodeNoStandby, event.CodeNotActive, event.CodeRemovalWaits,
+	reasoncode.PeerUnreachable, reasoncode.VoterSilent, reasoncode.NoStandby, reasoncode.NotActive, reasoncode.RemovalWaits,
 }
 
 // AfterElection overwrites each reason's advice to say that the cluster needs a leader first. Use it when the original
@@ -103,16 +104,16 @@ func AfterElection(reasons []event.Reason) {
 // IsConflict reports whether r means that nodes with the same cluster name have diverged, as in a split brain. Only an
 // operator can resolve such a conflict.
 func IsConflict(r Reason) bool {
-	return slices.Contains([]string{event.CodeConflictAcceptedGenesis, event.CodeConflictTwoClusters, event.CodeConflictFoundedAgain,
-		event.CodeConflictSnapshotsDiffer, event.CodeConflictRestoredNode, event.CodeConflictReformedTwice,
-		event.CodeConflictLogsDiffer}, r.Code)
+	return slices.Contains([]string{reasoncode.ConflictAcceptedGenesis, reasoncode.ConflictTwoClusters, reasoncode.ConflictFoundedAgain,
+		reasoncode.ConflictSnapshotsDiffer, reasoncode.ConflictRestoredNode, reasoncode.ConflictReformedTwice,
+		reasoncode.ConflictLogsDiffer}, r.Code)
 }
 
 // Halted reports whether the reasons include a conflict that halts the member: diverged committed logs, or a cluster
 // founded twice. If so, the caller must show only the reasons that satisfy [IsConflict], because other advice could
 // lead the operator to discard the last copy of some writes.
 func Halted(reasons []Reason) bool {
-	return has(reasons, event.CodeConflictLogsDiffer) || has(reasons, event.CodeConflictFoundedAgain)
+	return has(reasons, reasoncode.ConflictLogsDiffer) || has(reasons, reasoncode.ConflictFoundedAgain)
 }
 
 // has reports whether one of the reasons has the given code.

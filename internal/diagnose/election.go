@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // stuckElection is the time without a leader after which an election counts as stuck, in
@@ -18,7 +19,7 @@ const stuckElection = 10_000
 
 // whyNoLeader returns the reasons why there is no leader, as far as this node knows.
 func whyNoLeader(s *State) []event.Reason {
-	if len(s.Membership.Members) == 1 && has(s.Core, event.CodeConflictReformedTwice) {
+	if len(s.Membership.Members) == 1 && has(s.Core, reasoncode.ConflictReformedTwice) {
 		return nil // this member holds no election, and that reason says why
 	}
 	self, known := s.Membership.Member(s.Status.Self.ID)
@@ -38,7 +39,7 @@ func whyNoLeader(s *State) []event.Reason {
 		r = NoQuorumReachableStandby(since, e.Term, up, voters, need, missingText, s.Status.Cluster)
 	case up < need:
 		r = NoQuorumReachable(since, e.Term, up, voters, need, missingText, need-up, s.Status.Cluster)
-	case has(s.Core, event.CodeLogInDoubt), has(s.Core, event.CodeWitnessAhead):
+	case has(s.Core, reasoncode.LogInDoubt), has(s.Core, reasoncode.WitnessAhead):
 		return nil // that reason says why the elections fail
 	case e.Leaderless > stuckElection:
 		r = NoLeaderStuck(since, e.Term, up, voters, need)

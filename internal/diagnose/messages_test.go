@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -55,17 +55,17 @@ var sections = map[string]string{
 // the code's first message. List a code here if that message describes a rare situation, or if its advice could lose
 // data in the code's other situations.
 var usualCases = map[string][]string{
-	event.CodeAlarmCorrupt:        {"AlarmCorrupt", "AlarmCorruptNeeded", "AlarmCorruptLast"},
-	event.CodeBackupFailing:       {"BackupFailing"},
-	event.CodeBackupOverdue:       {"BackupFullOverdue", "BackupChangesOverdue"},
-	event.CodeConflictTwoClusters: {"ConflictTwoClusters", "ConflictTwoClustersMember"},
-	event.CodeDiskFull:            {"DiskFull", "DiskFullStopped"},
-	event.CodeNoLeader:            {"NoLeaderStuck"},
-	event.CodeNoQuorumReachable:   {"NoQuorumReachable", "NoQuorumReachableStandby"},
-	event.CodeRolledBack:          {"RolledBack", "RolledBackStopped"},
-	event.CodeStoreFilled:         {"StoreFilled", "StoreFilledByHistory"},
-	event.CodeVoterStalled:        {"VoterStalledSlow"},
-	event.CodeWouldLoseQuorum:     {"WouldLoseQuorum", "WouldLoseQuorumRemove"},
+	reasoncode.AlarmCorrupt:        {"AlarmCorrupt", "AlarmCorruptNeeded", "AlarmCorruptLast"},
+	reasoncode.BackupFailing:       {"BackupFailing"},
+	reasoncode.BackupOverdue:       {"BackupFullOverdue", "BackupChangesOverdue"},
+	reasoncode.ConflictTwoClusters: {"ConflictTwoClusters", "ConflictTwoClustersMember"},
+	reasoncode.DiskFull:            {"DiskFull", "DiskFullStopped"},
+	reasoncode.NoLeader:            {"NoLeaderStuck"},
+	reasoncode.NoQuorumReachable:   {"NoQuorumReachable", "NoQuorumReachableStandby"},
+	reasoncode.RolledBack:          {"RolledBack", "RolledBackStopped"},
+	reasoncode.StoreFilled:         {"StoreFilled", "StoreFilledByHistory"},
+	reasoncode.VoterStalled:        {"VoterStalledSlow"},
+	reasoncode.WouldLoseQuorum:     {"WouldLoseQuorum", "WouldLoseQuorumRemove"},
 }
 
 // usualFixes names the advice that the page shows for a message whose way out depends on the cause of a refusal.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // Unconfirmed describes what a snapshot may lack if its member got no read index.
@@ -15,10 +15,10 @@ const statesDiffer = "possibly correct values: the data of the members differed,
 
 // doubts maps the code of a reason to what a snapshot may lack while the member reports that reason.
 var doubts = map[string]string{
-	event.CodeConflictFoundedAgain: "the data of the original cluster: the member was in a duplicate cluster",
-	event.CodeConflictLogsDiffer:   "possibly acknowledged writes: the logs of the members differed",
-	event.CodeStateDiffers:         statesDiffer,
-	event.CodeDataDiffers:          statesDiffer,
+	reasoncode.ConflictFoundedAgain: "the data of the original cluster: the member was in a duplicate cluster",
+	reasoncode.ConflictLogsDiffer:   "possibly acknowledged writes: the logs of the members differed",
+	reasoncode.StateDiffers:         statesDiffer,
+	reasoncode.DataDiffers:          statesDiffer,
 }
 
 // Doubt describes what a snapshot may lack, even with a read index, if its member has the given status and reasons.
@@ -40,7 +40,7 @@ func Doubt(st *cluster.Status, why []Reason) (code string, lines []string) {
 		}
 	}
 	if st.Degraded != nil && st.Degraded.Refused {
-		add(event.CodeWritesRefused, "possibly the last writes: the cluster had stopped committing, with fewer copies than min-copies")
+		add(reasoncode.WritesRefused, "possibly the last writes: the cluster had stopped committing, with fewer copies than min-copies")
 	}
 	return code, lines
 }

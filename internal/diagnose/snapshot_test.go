@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 func TestDoubt(t *testing.T) {
@@ -14,13 +14,13 @@ func TestDoubt(t *testing.T) {
 		degraded *cluster.Degraded
 		want     string
 	}{
-		"unrelated reason":   {why: Reason{Code: event.CodeApplySlow}},
-		"other member wrong": {why: Reason{Code: event.CodeDataDiffers, Peer: other}},
-		"this member wrong":  {why: Reason{Code: event.CodeDataDiffers, Peer: self}, want: event.CodeDataDiffers},
-		"no majority":        {why: Reason{Code: event.CodeStateDiffers}, want: event.CodeStateDiffers},
-		"logs differ":        {why: Reason{Code: event.CodeConflictLogsDiffer, Peer: other}, want: event.CodeConflictLogsDiffer},
+		"unrelated reason":   {why: Reason{Code: reasoncode.ApplySlow}},
+		"other member wrong": {why: Reason{Code: reasoncode.DataDiffers, Peer: other}},
+		"this member wrong":  {why: Reason{Code: reasoncode.DataDiffers, Peer: self}, want: reasoncode.DataDiffers},
+		"no majority":        {why: Reason{Code: reasoncode.StateDiffers}, want: reasoncode.StateDiffers},
+		"logs differ":        {why: Reason{Code: reasoncode.ConflictLogsDiffer, Peer: other}, want: reasoncode.ConflictLogsDiffer},
 		"fewer copies":       {degraded: &cluster.Degraded{Copies: 1}},
-		"below min-copies":   {degraded: &cluster.Degraded{Copies: 1, Refused: true}, want: event.CodeWritesRefused},
+		"below min-copies":   {degraded: &cluster.Degraded{Copies: 1, Refused: true}, want: reasoncode.WritesRefused},
 	} {
 		st := &cluster.Status{Degraded: c.degraded}
 		st.Self.ID = self

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // AbandonGenesis withdraws this node's agreement to found a cluster, because the named founders are permanently lost;
@@ -32,7 +32,7 @@ func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 			return nil
 		case !errors.As(err, &no):
 			return fmt.Errorf("%w: %w", live.ErrUnknownOutcome, err)
-		case no.Code == event.CodeStopped:
+		case no.Code == reasoncode.Stopped:
 			return live.ErrStopped
 		case no.Code != wire.CodeBeingAsked:
 			return fmt.Errorf("%w: %s", live.ErrRefused, no.Reason)

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -92,7 +93,7 @@ func (n *Node) backupIndex(ctx context.Context, force bool) (index uint64, doubt
 func (n *Node) backupDoubt(force bool) ([]string, error) {
 	why := n.Why()
 	if n.CheckState() != nil {
-		why = append(why, event.Reason{Code: event.CodeStateDiffers})
+		why = append(why, event.Reason{Code: reasoncode.StateDiffers})
 	}
 	code, doubt := diagnose.Doubt(n.Status(), why)
 	if force || len(doubt) == 0 {

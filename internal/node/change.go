@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -28,13 +29,13 @@ func (n *Node) changeOnce(ctx context.Context, c wire.Change) wire.ChangeReply {
 func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeReply))) wire.ChangeReply {
 	answer := make(chan wire.ChangeReply, 1)
 	if !n.call(func() { ask(func(r wire.ChangeReply) { answer <- r }) }) {
-		return wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeStopped, Reason: "the node has stopped"}
+		return wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.Stopped, Reason: "the node has stopped"}
 	}
 	// The event loop has the request now, so without a reply its outcome is unknown.
 	r, err := live.Receive(ctx, n.live, answer)
 	switch {
 	case errors.Is(err, live.ErrStopped):
-		return wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeStopped, Reason: "the node has stopped"}
+		return wire.ChangeReply{Status: wire.ChangeUnknown, Code: reasoncode.Stopped, Reason: "the node has stopped"}
 	case err != nil:
 		return wire.ChangeReply{Status: wire.ChangeUnknown, Code: "timeout", Reason: "no answer in time"}
 	}
@@ -105,7 +106,7 @@ func membershipErr(v *member.View) error {
 func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why string) error {
 	c := wire.Change{Policy: edits, Why: why}
 	if err := c.CheckSize(); err != nil {
-		return n.cfg.RefusedError(event.CodeInvalid, err.Error())
+		return n.cfg.RefusedError(reasoncode.Invalid, err.Error())
 	}
 	for _, key := range slices.Sorted(maps.Keys(edits)) {
 		feature, ok := wire.SettingFeatures[key]
@@ -119,7 +120,7 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 			err, _ = onLoop(ctx, n, func() error { return n.m.CheckPolicy(edits) }) // if ctx has ended, Require fails
 		}
 		if err != nil {
-			return n.cfg.RefusedError(event.CodeInvalid, err.Error())
+			return n.cfg.RefusedError(reasoncode.Invalid, err.Error())
 		}
 		// Require the feature before storing the setting, because a member of an earlier release would not enforce it.
 		if err := n.Features.Require(ctx, feature); err != nil {

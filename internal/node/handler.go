@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // handler implements transport.Handler. Its methods are called on goroutines of the transport.
@@ -99,7 +100,7 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 			return r
 		}
 	}
-	return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
+	return wire.Response{Nack: &wire.Nack{Code: reasoncode.Stopped, Reason: "the node is stopping"}}
 }
 
 // roundTrip records the round-trip time to a peer, and calls Config.OnRoundTrip.

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wait"
@@ -181,7 +182,7 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 			id := datadir.Identity{Incarnation: s.Self.Incarnation, Name: s.Self.Name, Epoch: s.Epoch, Boots: s.Boots}
 			return true, r.disk.replaceIdentity(id, joined)
 		}
-		if joined != nil && joined.Code == event.CodeNotApproved {
+		if joined != nil && joined.Code == reasoncode.NotApproved {
 			r.cfg.Report(diagnose.NotApprovedSelf(r.clusterID, joined.Reason))
 			return false, nil
 		}

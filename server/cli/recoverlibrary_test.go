@@ -19,8 +19,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
@@ -299,7 +299,7 @@ func TestProgramKeepsItsDuplicateCluster(t *testing.T) {
 		proposeAll(t, c.Member("n1"), "a")
 		c.Heal()
 		c.Until(t.Context(), "n1 halts", func() bool {
-			return strings.Contains(fmt.Sprint(mustertest.Reasons(c.Member("n1").Why())), event.CodeConflictFoundedAgain)
+			return strings.Contains(fmt.Sprint(mustertest.Reasons(c.Member("n1").Why())), reasoncode.ConflictFoundedAgain)
 		})
 		c.Crash()
 		recoverProgram(t, c, cmdline.ExitOK, "is re-formed from n1", "quorum", "--data-dir", c.Dir("n1"), "--yes")

@@ -9,7 +9,7 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that import only each other.
-	small = "internal/address internal/clock internal/descriptors internal/elements internal/fair " +
+	small = "internal/address internal/clock internal/descriptors internal/elements internal/fair internal/reasoncode " +
 		"internal/socket internal/textfile internal/timeline internal/units internal/wait internal/warnings internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
@@ -32,6 +32,7 @@ var allowed = map[string]string{
 	"internal/elements":    "",
 	"internal/fair":        "",
 	"internal/wording":     "",
+	"internal/reasoncode":  "",
 	"internal/socket":      "",
 	"internal/textfile":    "",
 	"internal/timeline":    "",
@@ -42,9 +43,9 @@ var allowed = map[string]string{
 	"internal/setting":     "cluster internal/units",
 	"internal/network":     small + "cluster pki",
 	"internal/compare":     "cluster internal/wait internal/wording",
-	"internal/diagnose":    "cluster event internal/network/wire internal/wording",
-	"internal/core":        "cluster event internal/diagnose internal/network/wire internal/setting",
-	"internal/storage":     "cluster event internal/descriptors internal/diagnose internal/network/wire internal/wording internal/wait",
+	"internal/diagnose":    "cluster event internal/reasoncode internal/network/wire internal/wording",
+	"internal/core":        "cluster event internal/reasoncode internal/diagnose internal/network/wire internal/setting",
+	"internal/storage":     "cluster event internal/reasoncode internal/descriptors internal/diagnose internal/network/wire internal/wording internal/wait",
 	"internal/node":        small + "pki cluster event statemachine discovery internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting",
 	"internal/repair":      small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
 	".":                    small + public + "internal/core internal/compare internal/deps internal/diagnose internal/network internal/node internal/repair internal/storage internal/setting",

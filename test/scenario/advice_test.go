@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
@@ -95,7 +95,7 @@ func (p *adder) expect(t *testing.T, c *mustertest.Cluster, want int64) {
 		} else {
 			got = p.plain[name].n.Load()
 		}
-		if got != want || !noneSays(c, event.CodeStateDiffers) {
+		if got != want || !noneSays(c, reasoncode.StateDiffers) {
 			t.Fatalf("%s has the sum %d, want %d\n%s", name, got, want, c.Describe())
 		}
 	}
@@ -155,9 +155,9 @@ func (p *adder) diverge(t *testing.T, extra map[string]int64, words string) *mus
 	p.extra = extra
 	c := startCluster(t, p.options(t, 3))
 	p.add(t, c.Member("n1"))
-	c.Until(t.Context(), "all notice it", func() bool { return allSay(c, event.CodeStateDiffers, words) })
+	c.Until(t.Context(), "all notice it", func() bool { return allSay(c, reasoncode.StateDiffers, words) })
 	for _, r := range c.Member("n1").Why() {
-		if r.Code == event.CodeStateDiffers && !strings.HasPrefix(r.WayOut, "don't restart any member yet") {
+		if r.Code == reasoncode.StateDiffers && !strings.HasPrefix(r.WayOut, "don't restart any member yet") {
 			t.Fatalf("the advice is: %s", r.WayOut)
 		}
 	}
@@ -167,7 +167,7 @@ func (p *adder) diverge(t *testing.T, extra map[string]int64, words string) *mus
 func TestAdviceKeepsTheChosenStateWithoutAMajority(t *testing.T) {
 	withEachAdder(t, func(t *testing.T, p *adder) {
 		c := p.diverge(t, map[string]int64{"n1": 10, "n2": 20}, "no majority")
-		expectRefusedBackup(t, c.Member("n2"), event.CodeStateDiffers)
+		expectRefusedBackup(t, c.Member("n2"), reasoncode.StateDiffers)
 		backup := backUpAtOnce(t, c.Member("n2"), "differed")
 		c.Crash()
 		p.expect(t, p.restore(t, backup), 21)
@@ -186,7 +186,7 @@ func TestAdviceKeepsTheStateOfTheMajority(t *testing.T) {
 func TestAdviceKeepsTheStateOfTheMinority(t *testing.T) {
 	withEachAdder(t, func(t *testing.T, p *adder) {
 		c := p.diverge(t, map[string]int64{"n2": 20}, "n2 differs")
-		expectRefusedBackup(t, c.Member("n2"), event.CodeStateDiffers)
+		expectRefusedBackup(t, c.Member("n2"), reasoncode.StateDiffers)
 		backup := backUpAtOnce(t, c.Member("n2"), "differed")
 		c.Crash()
 		p.expect(t, p.restore(t, backup), 21)
@@ -206,8 +206,8 @@ func TestAdviceSavesADuplicateCluster(t *testing.T) {
 		p.add(t, c.Member("n1"))
 		p.add(t, c.Member("n1"))
 		c.Heal()
-		c.Until(t.Context(), "n1 halts", func() bool { return why(c.Member("n1"), event.CodeConflictFoundedAgain) })
-		expectRefusedBackup(t, c.Member("n1"), event.CodeConflictFoundedAgain)
+		c.Until(t.Context(), "n1 halts", func() bool { return why(c.Member("n1"), reasoncode.ConflictFoundedAgain) })
+		expectRefusedBackup(t, c.Member("n1"), reasoncode.ConflictFoundedAgain)
 		first, served := backUpAtOnce(t, c.Member("n1"), "duplicate"), httptest.NewRecorder()
 		request := httptest.NewRequest("GET", "/?allow_doubtful=true", nil)
 		admin.Attach(new(muster.Config)).Snapshot(c.Member("n1").Node).ServeHTTP(served, request)
@@ -254,7 +254,7 @@ func TestAdviceSavesTheUncommittedEndOfADuplicateCluster(t *testing.T) {
 		if !errors.Is(err, muster.ErrRefused) {
 			t.Fatalf("backup: %v\n%s", err, c.Describe())
 		}
-		expectRefusedBackup(t, n1, event.CodeConflictFoundedAgain)
+		expectRefusedBackup(t, n1, reasoncode.ConflictFoundedAgain)
 		backUpAtOnce(t, n1, "the last entries of the member's log")
 		c.Crash()
 		p.expect(t, p.startOnCopy(t, c, "n1"), 1)
@@ -278,8 +278,8 @@ func TestAdviceSavesBothSidesOfDifferentLogs(t *testing.T) {
 		c.Ready(t.Context(), leader, behind)
 		p.add(t, c.Member(leader))
 		c.Heal()
-		c.Until(t.Context(), "all halt", func() bool { return allSay(c, event.CodeConflictLogsDiffer) })
-		expectRefusedBackup(t, c.Member(leader), event.CodeConflictLogsDiffer)
+		c.Until(t.Context(), "all halt", func() bool { return allSay(c, reasoncode.ConflictLogsDiffer) })
+		expectRefusedBackup(t, c.Member(leader), reasoncode.ConflictLogsDiffer)
 		running := backUpAtOnce(t, c.Member(leader), "logs of the members differed")
 		c.Restart(leader)
 		restarted := backUpAtOnce(t, c.Member(leader), "logs of the members differed")

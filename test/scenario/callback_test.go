@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -193,7 +194,7 @@ func TestBlockedApplyIsNamed(t *testing.T) {
 		c := startCluster(t, opt)
 		result := make(chan error, 1)
 		go func() { result <- waitingCalls["Propose"](t.Context(), c.Member("n1").Node) }()
-		c.Until(t.Context(), "Apply is named", func() bool { return allSay(c, event.CodeApplyStalled, "Apply") })
+		c.Until(t.Context(), "Apply is named", func() bool { return allSay(c, reasoncode.ApplyStalled, "Apply") })
 		if err := <-result; err != nil {
 			t.Errorf("the caller that waited meanwhile: %v", err)
 		}

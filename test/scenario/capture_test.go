@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
@@ -199,7 +199,7 @@ func TestUnsavableStateKeepsRunning(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second)
 			reasons := mustertest.Reasons(r.Node().Why())
-			if failed := slices.Contains(reasons, event.CodeSnapshotFailed); failed != (x == 0) || r.Node().Err() != nil {
+			if failed := slices.Contains(reasons, reasoncode.SnapshotFailed); failed != (x == 0) || r.Node().Err() != nil {
 				t.Errorf("with the state 1/%v: got the reasons %v", x, reasons)
 			}
 			if _, err := r.Node().Backup(within(t, time.Minute), io.Discard); errors.Is(err, statemachine.ErrUnsavable) != (x == 0) {

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -14,17 +14,17 @@ func TestRestoredNodeIsDegradedUntilOthersVote(t *testing.T) {
 		restoreJournal(t, c, "n1", "monday")
 		c.Start("n1")
 		c.Ready(t.Context())
-		if time.Sleep(time.Minute); !why(c.Member("n1"), event.CodeDegraded) {
+		if time.Sleep(time.Minute); !why(c.Member("n1"), reasoncode.Degraded) {
 			t.Errorf("alone, n1 reports %v", c.Member("n1").Why())
 		}
 		c.Join(t.Context(), "n2")
 		c.Ready(t.Context())
-		if time.Sleep(time.Minute); !why(c.Member("n1"), event.CodeDegraded) {
+		if time.Sleep(time.Minute); !why(c.Member("n1"), reasoncode.Degraded) {
 			t.Errorf("with a learner, for which no write waits, n1 reports %v", c.Member("n1").Why())
 		}
 		c.Join(t.Context(), "n3")
 		c.Ready(t.Context())
-		if time.Sleep(time.Minute); why(c.Member("n1"), event.CodeDegraded) {
+		if time.Sleep(time.Minute); why(c.Member("n1"), reasoncode.Degraded) {
 			t.Errorf("with three voters, n1 reports %v", c.Member("n1").Why())
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -65,7 +65,7 @@ func TestDifferingMemberRefusesUntilItAgrees(t *testing.T) {
 		time.Sleep(3 * time.Second) // the members agree in a round that the restarts replay
 		fault.Store(1000)
 		propose(t, c.Member("n2"), "x")
-		c.Until(ctx, "all name n1", func() bool { return allSay(c, event.CodeStateDiffers, "n1 differs") })
+		c.Until(ctx, "all name n1", func() bool { return allSay(c, reasoncode.StateDiffers, "n1 differs") })
 		wantRefusal(t, c.Member("n1"))
 		propose(t, c.Member("n2"), "x")
 
@@ -78,7 +78,7 @@ func TestDifferingMemberRefusesUntilItAgrees(t *testing.T) {
 		c.Start("n2")
 		time.Sleep(10 * time.Second)
 		wantRefusal(t, c.Member("n1"))
-		if !why(c.Member("n1"), event.CodeStateDiffers, "n1 differs from that of n2 and n3") {
+		if !why(c.Member("n1"), reasoncode.StateDiffers, "n1 differs from that of n2 and n3") {
 			t.Errorf("n1 doesn't say why it refuses\n%s", c.Describe())
 		}
 
@@ -110,7 +110,7 @@ func TestDifferingMemberSaysThatComparisonsAreOff(t *testing.T) {
 
 		restartWith(-1)
 		wantRefusal(t, c.Member("n1"))
-		if !why(c.Member("n1"), event.CodeStateDiffers, "n1 no longer compares its state") {
+		if !why(c.Member("n1"), reasoncode.StateDiffers, "n1 no longer compares its state") {
 			t.Errorf("n1 doesn't say why it keeps refusing\n%s", c.Describe())
 		}
 		restartWith(time.Second)

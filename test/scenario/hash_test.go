@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -70,7 +70,7 @@ func TestDifferingStateIsNamed(t *testing.T) {
 				for range 100 { // the members are compared while they apply commands
 					began := time.Now()
 					propose(t, n1, "x")
-					if took := time.Since(began); took > 10*time.Millisecond || !noneSays(c, event.CodeStateDiffers) {
+					if took := time.Since(began); took > 10*time.Millisecond || !noneSays(c, reasoncode.StateDiffers) {
 						t.Fatalf("a write took %v\n%s", took, c.Describe())
 					}
 					time.Sleep(33 * time.Millisecond)
@@ -78,11 +78,11 @@ func TestDifferingStateIsNamed(t *testing.T) {
 				all["n2"].n.Add(1)
 				propose(t, n1, "x")
 				c.Until(within(t, 4*time.Second), "all name n2", func() bool {
-					return allSay(c, event.CodeStateDiffers, "the state of n2 differs from that of n1 and n3")
+					return allSay(c, reasoncode.StateDiffers, "the state of n2 differs from that of n1 and n3")
 				})
 				for range 300 {
 					time.Sleep(10 * time.Millisecond)
-					if propose(t, n1, "x"); !allSay(c, event.CodeStateDiffers, "n2 differs") {
+					if propose(t, n1, "x"); !allSay(c, reasoncode.StateDiffers, "n2 differs") {
 						t.Fatalf("the reason has disappeared\n%s", c.Describe())
 					}
 				}
@@ -95,7 +95,7 @@ func TestDifferingStateIsNamed(t *testing.T) {
 				c.Start("n2")
 				c.Ready(ctx, "n2")
 				time.Sleep(5 * time.Second)
-				if !noneSays(c, event.CodeStateDiffers) {
+				if !noneSays(c, reasoncode.StateDiffers) {
 					t.Fatalf("the reason is still there\n%s", c.Describe())
 				}
 			})
@@ -113,7 +113,7 @@ func TestIdleClusterComparesRarely(t *testing.T) {
 		before := c.Member("n1").Status().Last
 		all["n1"].n.Add(1)
 		all["n2"].n.Add(2)
-		c.Until(t.Context(), "all notice it", func() bool { return allSay(c, event.CodeStateDiffers, "n1, n2 and n3", "no majority") })
+		c.Until(t.Context(), "all notice it", func() bool { return allSay(c, reasoncode.StateDiffers, "n1, n2 and n3", "no majority") })
 		if added := c.Member("n1").Status().Last - before; added != 1 {
 			t.Errorf("the idle cluster has appended %d entries, want 1", added)
 		}
@@ -137,12 +137,12 @@ func TestOtherVersionsAreNotCompared(t *testing.T) {
 		}
 		c := startCluster(t, opt)
 		time.Sleep(6 * time.Second)
-		if !noneSays(c, event.CodeStateDiffers) {
+		if !noneSays(c, reasoncode.StateDiffers) {
 			t.Fatalf("different versions were compared\n%s", c.Describe())
 		}
 		upgraded.Store(true)
 		c.Restart("n1", "n2")
-		c.Until(t.Context(), "all name n3", func() bool { return allSay(c, event.CodeStateDiffers, "n3 differs") })
+		c.Until(t.Context(), "all name n3", func() bool { return allSay(c, reasoncode.StateDiffers, "n3 differs") })
 	})
 }
 
@@ -155,7 +155,7 @@ func TestBackupReplacesDifferingStates(t *testing.T) {
 		all["n1"].n.Add(10)
 		all["n2"].n.Add(20)
 		propose(t, c.Member("n1"), "x")
-		c.Until(ctx, "all notice it", func() bool { return allSay(c, event.CodeStateDiffers, "no majority") })
+		c.Until(ctx, "all notice it", func() bool { return allSay(c, reasoncode.StateDiffers, "no majority") })
 		var backup bytes.Buffer
 		if _, err := c.Member("n2").ForceBackup(ctx, &backup); err != nil {
 			t.Fatal(err)
@@ -169,7 +169,7 @@ func TestBackupReplacesDifferingStates(t *testing.T) {
 		c.Start()
 		c.Ready(ctx)
 		time.Sleep(5 * time.Second)
-		if got := all["n3"].n.Load(); got != 21 || !noneSays(c, event.CodeStateDiffers) {
+		if got := all["n3"].n.Load(); got != 21 || !noneSays(c, reasoncode.StateDiffers) {
 			t.Errorf("n3 has the count %d, want 21\n%s", got, c.Describe())
 		}
 	})
@@ -186,12 +186,12 @@ func TestDifferenceOutlastsMissedRounds(t *testing.T) {
 		})))
 		n1 := c.Member("n1")
 		c.Crash("n3")
-		c.Until(ctx, "n1 can't decide", func() bool { return why(n1, event.CodeStateDiffers, "n1 and n2", "n3 did not take part") })
+		c.Until(ctx, "n1 can't decide", func() bool { return why(n1, reasoncode.StateDiffers, "n1 and n2", "n3 did not take part") })
 		c.Start("n3")
-		c.Until(ctx, "all name n2", func() bool { return allSay(c, event.CodeStateDiffers, "n2 differs") })
+		c.Until(ctx, "all name n2", func() bool { return allSay(c, reasoncode.StateDiffers, "n2 differs") })
 		for _, name := range []string{"n3", "n2"} {
 			c.Crash(name)
-			if time.Sleep(6 * time.Second); !why(n1, event.CodeStateDiffers, "n2 differs") {
+			if time.Sleep(6 * time.Second); !why(n1, reasoncode.StateDiffers, "n2 differs") {
 				t.Errorf("n2 is not named while %s is down\n%s", name, c.Describe())
 			}
 			c.Start(name)
@@ -249,6 +249,6 @@ func TestUnhashableStateSkipsTheRound(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		all["n2"].n.Add(2)
 		propose(t, c.Member("n1"), "x")
-		c.Until(t.Context(), "all name n2", func() bool { return allSay(c, event.CodeStateDiffers, "n2 differs") })
+		c.Until(t.Context(), "all name n2", func() bool { return allSay(c, reasoncode.StateDiffers, "n2 differs") })
 	})
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -103,7 +103,7 @@ func TestProtectedOrWantedPortFounds(t *testing.T) {
 				onTCP(name, cfg)
 				change(name, cfg)
 			}})
-			if n4 := c.Join(t.Context(), "n4"); why(n4, event.CodeOpenPort) {
+			if n4 := c.Join(t.Context(), "n4"); why(n4, reasoncode.OpenPort) {
 				t.Errorf("n4 reports %v", n4.Why())
 			}
 		})
@@ -119,12 +119,12 @@ func checkNeedsApproval(t *testing.T, c *mustertest.Cluster) {
 	c.Wipe("n1")
 	propose(t, c.Join(ctx, "n1"), "x")
 	c.Start("n4")
-	c.Until(ctx, "the leader reports n4", func() bool { return why(c.Leader(ctx), event.CodeNotApproved, "n4") })
+	c.Until(ctx, "the leader reports n4", func() bool { return why(c.Leader(ctx), reasoncode.NotApproved, "n4") })
 	time.Sleep(10 * time.Second)
 	if c.Member("n4").Status().Stage == "member" {
 		t.Fatal("n4 has joined without approval")
 	}
-	if !why(c.Member("n1"), event.CodeOpenPort, "peer port n1:2380", "approval") {
+	if !why(c.Member("n1"), reasoncode.OpenPort, "peer port n1:2380", "approval") {
 		t.Errorf("n1 reports %v", c.Member("n1").Why())
 	}
 	if _, err := c.Leader(ctx).Announce(ctx, []string{"http://" + mustertest.Addr("n4")}, false); err != nil {
@@ -189,7 +189,7 @@ func TestReformedOpenClusterTakesItsMembersBack(t *testing.T) {
 		c.Until(ctx, "n3 is removed", func() bool { return n1.RemoveBelowFloor(ctx, removed) == nil })
 		c.Wipe("n3")
 		c.Start("n3")
-		c.Until(ctx, "the leader reports n3", func() bool { return why(c.Leader(ctx), event.CodeNotApproved, "n3") })
+		c.Until(ctx, "the leader reports n3", func() bool { return why(c.Leader(ctx), reasoncode.NotApproved, "n3") })
 	})
 }
 
@@ -215,7 +215,7 @@ func TestOpenMemberLetsNoStrangerIn(t *testing.T) {
 		c.Until(ctx, "n1 leads", func() bool { return n1.Transfer(within(t, time.Minute), id(n1)) == nil })
 		c.Start("n4")
 		time.Sleep(20 * time.Second)
-		if len(n1.Status().Members) != 3 || !why(n1, event.CodeNotApproved, "n4", "unauthenticated port") {
+		if len(n1.Status().Members) != 3 || !why(n1, reasoncode.NotApproved, "n4", "unauthenticated port") {
 			t.Fatalf("n4 does not wait for approval:\n%s", c.Describe())
 		}
 		if err := n1.SetPolicy(ctx, map[string]string{"join": string(cluster.JoinOpen)}, ""); err != nil {
@@ -260,7 +260,7 @@ func TestOpenClusterClosesWithTheToken(t *testing.T) {
 		n1 := c.Member("n1")
 		c.Until(ctx, "n1 leads", func() bool { return n1.Transfer(within(t, time.Minute), id(n1)) == nil })
 		c.Start("stranger")
-		c.Until(ctx, "n1 reports the stranger", func() bool { return why(n1, event.CodeNotApproved, "stranger") })
+		c.Until(ctx, "n1 reports the stranger", func() bool { return why(n1, reasoncode.NotApproved, "stranger") })
 		c.Crash("stranger")
 		for _, name := range []string{"n2", "n3"} {
 			tokens[name] = token
@@ -268,7 +268,7 @@ func TestOpenClusterClosesWithTheToken(t *testing.T) {
 			c.Ready(ctx)
 		}
 		for _, name := range c.Founders() {
-			c.Until(ctx, name+" is closed", func() bool { return !why(c.Member(name), event.CodeOpenPort) })
+			c.Until(ctx, name+" is closed", func() bool { return !why(c.Member(name), reasoncode.OpenPort) })
 		}
 		tokens["n4"] = token
 		c.Join(ctx, "n4")

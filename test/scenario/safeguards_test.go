@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -71,7 +71,7 @@ func TestRestoredClusterKeepsItsPolicyAndVoters(t *testing.T) {
 				c.Agree(ctx)
 				if want.Join != "" {
 					c.Start("stranger")
-					c.Until(ctx, "a stranger needs approval", func() bool { return why(c.Leader(ctx), event.CodeNotApproved, "stranger") })
+					c.Until(ctx, "a stranger needs approval", func() bool { return why(c.Leader(ctx), reasoncode.NotApproved, "stranger") })
 				}
 			})
 		}
@@ -105,12 +105,12 @@ func TestRestoredNodeAwaitsASecondVoter(t *testing.T) {
 			c.Crash("n3")
 			c.Restart("n1")
 			n1 := c.Member("n1")
-			c.Until(t.Context(), "n1 says what ends the wait", func() bool { return why(n1, event.CodeWritesRefused, "second member") })
+			c.Until(t.Context(), "n1 says what ends the wait", func() bool { return why(n1, reasoncode.WritesRefused, "second member") })
 			if _, err := n1.Propose(within(t, time.Minute), []byte("on one disk")); !errors.Is(err, muster.ErrTooFewCopies) {
 				t.Fatalf("got %v, want ErrTooFewCopies", err)
 			}
 			step(t, c)
-			c.Until(t.Context(), "the wait ends", func() bool { return !why(n1, event.CodeWritesRefused) })
+			c.Until(t.Context(), "the wait ends", func() bool { return !why(n1, reasoncode.WritesRefused) })
 			propose(t, n1, "accepted")
 		})
 	}
@@ -129,12 +129,12 @@ func TestRestoreOnASingleNodeServes(t *testing.T) {
 			time.Sleep(time.Minute)
 			n1 := c.Member("n1")
 			if s.Policy.MinCopies > 0 {
-				if !why(n1, event.CodeWritesRefused) {
+				if !why(n1, reasoncode.WritesRefused) {
 					t.Errorf("n1 reports %v", n1.Why())
 				}
 				setPolicyOn(t, n1, map[string]string{"min-copies": "1"})
 			}
-			if propose(t, n1, "alone"); why(n1, event.CodeDegraded) != (s.Voters > 1) {
+			if propose(t, n1, "alone"); why(n1, reasoncode.Degraded) != (s.Voters > 1) {
 				t.Errorf("n1 reports %v", n1.Why())
 			}
 		})

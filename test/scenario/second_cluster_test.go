@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/mustertest"
@@ -62,7 +62,7 @@ func expectNoCluster(t *testing.T, c *mustertest.Cluster, names ...string) {
 	t.Helper()
 	time.Sleep(4 * time.Second)
 	for _, name := range names {
-		if m := c.Member(name); !m.Status().ClusterID.IsZero() || !why(m, event.CodeClusterExists) {
+		if m := c.Member(name); !m.Status().ClusterID.IsZero() || !why(m, reasoncode.ClusterExists) {
 			t.Fatalf("%s is in cluster %s, and waits for %v", name, m.Status().ClusterID, m.Why())
 		}
 	}
@@ -141,7 +141,7 @@ func TestWipedSingleFounderWaitsForClusterWithoutLeader(t *testing.T) {
 		time.Sleep(12 * time.Second)
 		c.Start("n1")
 		time.Sleep(12 * time.Second)
-		if !why(c.Member("n1"), event.CodeJoinPending) {
+		if !why(c.Member("n1"), reasoncode.JoinPending) {
 			t.Fatal(c.Describe())
 		}
 	})
@@ -196,8 +196,8 @@ func TestFounderThatFoundedAgainReportsIt(t *testing.T) {
 					time.Sleep(12 * time.Second)
 					for _, name := range c.Running() {
 						m := c.Member(name)
-						if !why(m, event.CodeConflictTwoClusters) || !m.Saw("conflict_two_clusters") ||
-							why(m, event.CodeConflictFoundedAgain) != (name == "n1") {
+						if !why(m, reasoncode.ConflictTwoClusters) || !m.Saw("conflict_two_clusters") ||
+							why(m, reasoncode.ConflictFoundedAgain) != (name == "n1") {
 							t.Fatalf("%s reports %v", name, m.Why())
 						}
 						if g := m.Glance(); g.Duplicate != (name == "n1") || (g.Leader == 0) != g.Duplicate {
@@ -208,7 +208,7 @@ func TestFounderThatFoundedAgainReportsIt(t *testing.T) {
 				c.Wipe("n1")
 				c.Start("n1")
 				awaitVoters(t, c, "n1", "n2", "n3")
-				c.Until(t.Context(), "the conflict is over", func() bool { return !why(c.Member("n2"), event.CodeConflictTwoClusters) })
+				c.Until(t.Context(), "the conflict is over", func() bool { return !why(c.Member("n2"), reasoncode.ConflictTwoClusters) })
 			})
 		})
 	}
@@ -245,7 +245,7 @@ func TestReusedAddressIsNoConflict(t *testing.T) {
 					t.Fatal("the node has joined")
 				}
 				for _, name := range c.Running() {
-					if m := c.Member(name); why(m, event.CodeConflictTwoClusters) || why(m, event.CodeConflictFoundedAgain) {
+					if m := c.Member(name); why(m, reasoncode.ConflictTwoClusters) || why(m, reasoncode.ConflictFoundedAgain) {
 						t.Errorf("%s reports %v", name, m.Why())
 					}
 				}
@@ -266,7 +266,7 @@ func TestLeftoverMemberDoesNotDisturbNewCluster(t *testing.T) {
 		awaitVoters(t, c, "n1", "n2", "n4")
 		c.Start("n3")
 		time.Sleep(12 * time.Second)
-		if m := c.Member("n1"); !why(m, event.CodeConflictTwoClusters) || why(m, event.CodeConflictFoundedAgain) {
+		if m := c.Member("n1"); !why(m, reasoncode.ConflictTwoClusters) || why(m, reasoncode.ConflictFoundedAgain) {
 			t.Fatal(m.Why())
 		}
 	})
@@ -289,11 +289,11 @@ func TestOlderMemberIsNotTheNewcomer(t *testing.T) {
 			c.ReplaceDir(name, volumes[name])
 			c.Start(name)
 			time.Sleep(5 * time.Second)
-			if m := c.Member(name); !why(m, event.CodeConflictTwoClusters) || why(m, event.CodeConflictFoundedAgain) {
+			if m := c.Member(name); !why(m, reasoncode.ConflictTwoClusters) || why(m, reasoncode.ConflictFoundedAgain) {
 				t.Fatalf("%s reports %v", name, m.Why())
 			}
 		}
-		if m := c.Member("n3"); !why(m, event.CodeConflictFoundedAgain) {
+		if m := c.Member("n3"); !why(m, reasoncode.ConflictFoundedAgain) {
 			t.Fatalf("n3 reports %v", m.Why())
 		}
 	})
@@ -313,7 +313,7 @@ func TestMovedMemberIsNotTheNewcomer(t *testing.T) {
 		c.ReplaceDir("n1", c.CopyDir("x"))
 		c.Start("n1")
 		time.Sleep(5 * time.Second)
-		if m := c.Member("n1"); !why(m, event.CodeConflictTwoClusters) || why(m, event.CodeConflictFoundedAgain) {
+		if m := c.Member("n1"); !why(m, reasoncode.ConflictTwoClusters) || why(m, reasoncode.ConflictFoundedAgain) {
 			t.Fatal(m.Why())
 		}
 	})

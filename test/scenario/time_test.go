@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -111,10 +111,10 @@ func TestClockThatIsAheadIsNotUsed(t *testing.T) {
 					m.submit(0)
 					m.restart(years[0])
 					m.submit(0)
-					m.wantReason(event.CodeClockNotUsed, true)
+					m.wantReason(reasoncode.ClockNotUsed, true)
 					m.years.Store(0)
 					time.Sleep(6 * time.Second)
-					m.wantReason(event.CodeClockNotUsed, false)
+					m.wantReason(reasoncode.ClockNotUsed, false)
 				}
 			})
 		})
@@ -146,11 +146,11 @@ func TestClocksWhileMembersAreDown(t *testing.T) {
 		if got := n2.CommandTime(within(t, time.Minute)); got.Sub(began).Abs() > time.Second {
 			t.Errorf("got %v, want the replicated time %v", got, began)
 		}
-		n2.wantReason(event.CodeClockNotUsed, true)
+		n2.wantReason(reasoncode.ClockNotUsed, true)
 		n2.years.Store(0)
 		c.Heal()
 		time.Sleep(10 * time.Second)
-		n2.wantReason(event.CodeClockNotUsed, false)
+		n2.wantReason(reasoncode.ClockNotUsed, false)
 	})
 }
 
@@ -179,11 +179,11 @@ func TestTimeOfAllClocksIsUsed(t *testing.T) {
 		for _, m := range all {
 			m.years.Store(0) // or all clocks were wrong
 			m.ready()
-			m.wantReason(event.CodeTimeAhead, true)
+			m.wantReason(reasoncode.TimeAhead, true)
 		}
 		all[0].submit(0)
 		propose(t, &all[0].Member, "")
-		all[0].wantReason(event.CodeTimeAhead, false)
+		all[0].wantReason(reasoncode.TimeAhead, false)
 	})
 }
 
@@ -196,9 +196,9 @@ func TestOnlyMemberDelaysAJump(t *testing.T) {
 		m.submit(0)
 		time.Sleep(9 * time.Minute)
 		m.submit(0)
-		m.wantReason(event.CodeClockNotUsed, true)
+		m.wantReason(reasoncode.ClockNotUsed, true)
 		time.Sleep(70 * time.Second)
-		m.wantReason(event.CodeClockNotUsed, false)
+		m.wantReason(reasoncode.ClockNotUsed, false)
 		m.submit(1)
 		m.years.Store(500)
 		time.Sleep(11 * time.Minute)

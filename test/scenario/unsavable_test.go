@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -72,7 +72,7 @@ func TestUnsavableStateIsReportedAfterTwoAttempts(t *testing.T) {
 					t.Errorf("%s with %d failures: got %v, want %v", name, failures, err, want)
 				}
 			}
-			if time.Sleep(2 * time.Second); why(m, event.CodeSnapshotFailed) {
+			if time.Sleep(2 * time.Second); why(m, reasoncode.SnapshotFailed) {
 				t.Errorf("after %s, Why still reports a failure that has ended", name)
 			}
 		}

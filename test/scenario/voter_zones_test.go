@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -37,7 +37,7 @@ func TestConfiguredVoterZonesAreStoredOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if l := c.Leader(ctx); !why(l, event.CodeRemovalWaits, "n4") || !why(l, event.CodeMoveWaits, "n4") {
+		if l := c.Leader(ctx); !why(l, reasoncode.RemovalWaits, "n4") || !why(l, reasoncode.MoveWaits, "n4") {
 			t.Fatal(c.Describe())
 		}
 		c.Heal()

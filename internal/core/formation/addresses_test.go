@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -120,12 +121,12 @@ func TestDiscoveryLeadsToACluster(t *testing.T) {
 func TestJoinWithoutAddresses(t *testing.T) {
 	w := newWorld()
 	f := New(w.add("a", JoinOnly, nil, 1).cfg, Durable{})
-	if why := f.Why(); len(why) != 1 || why[0].Code != event.CodeNoClusterFound || why[0].WayOut == "" {
+	if why := f.Why(); len(why) != 1 || why[0].Code != reasoncode.NoClusterFound || why[0].WayOut == "" {
 		t.Fatalf("%+v", why)
 	}
 	f.SetDiscovered([]string{"b"})
 	f.HandleFailure("b", nil, "connection refused")
-	if !slices.ContainsFunc(f.Why(), func(r event.Reason) bool { return r.Code == event.CodeSeedUnreachable && r.Addr == "b" }) {
+	if !slices.ContainsFunc(f.Why(), func(r event.Reason) bool { return r.Code == reasoncode.SeedUnreachable && r.Addr == "b" }) {
 		t.Fatalf("%+v", f.Why())
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // TestConflictingGeneses checks two conflicting geneses: of four nodes that expect
@@ -39,7 +39,7 @@ func TestConflictingGeneses(t *testing.T) {
 	told := false
 	for _, h := range hosts {
 		for _, r := range w.at(h).f.Why() {
-			told = told || r.Code == event.CodeAcceptedGenesisBlocks &&
+			told = told || r.Code == reasoncode.AcceptedGenesisBlocks &&
 				strings.Contains(r.Text, "conflicting attempts") && strings.Contains(r.WayOut, "--gone b`")
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -119,7 +119,7 @@ func TestMoreNodesThanExpected(t *testing.T) {
 			t.Fatalf("seed %d: not all in a cluster\n%s", seed, w.state())
 		default:
 			for _, n := range w.nodes {
-				if why := n.f.Why(); len(why) != 1 || why[0].Code != event.CodeTooManyEligible {
+				if why := n.f.Why(); len(why) != 1 || why[0].Code != reasoncode.TooManyEligible {
 					t.Fatalf("seed %d: %s says %+v", seed, n.host, why)
 				}
 			}

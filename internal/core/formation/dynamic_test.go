@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // seeing returns a Formation on host a, one of six nodes that expect three. It
@@ -127,12 +128,12 @@ func TestReasonsOfDynamicFounding(t *testing.T) {
 		f    *Formation
 		want string
 	}{
-		{"ready", w.seeing("b", "c"), event.CodeWaitingForCoordinator},
-		{"alone", w.seeing(), event.CodeTooFewEligible},
-		{"not asked yet", unheard, event.CodeWaitingForFirstAnswer},
-		{"same name", twin(func(h *wire.Hello) { h.Self.Name = "a" }), event.CodeSameName},
-		{"same address", twin(func(h *wire.Hello) { h.Self.PeerAddr = "a" }), event.CodeSameAddress},
-		{"one only joins", twin(func(h *wire.Hello) { h.Expect = 0 }), event.CodeJoinsOnly},
+		{"ready", w.seeing("b", "c"), reasoncode.WaitingForCoordinator},
+		{"alone", w.seeing(), reasoncode.TooFewEligible},
+		{"not asked yet", unheard, reasoncode.WaitingForFirstAnswer},
+		{"same name", twin(func(h *wire.Hello) { h.Self.Name = "a" }), reasoncode.SameName},
+		{"same address", twin(func(h *wire.Hello) { h.Self.PeerAddr = "a" }), reasoncode.SameAddress},
+		{"one only joins", twin(func(h *wire.Hello) { h.Expect = 0 }), reasoncode.JoinsOnly},
 	} {
 		why := c.f.Why()
 		if !slices.ContainsFunc(why, func(r event.Reason) bool { return r.Code == c.want }) {

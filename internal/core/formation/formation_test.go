@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // formationAtA returns a Formation on host a with the seeds a, b and c, which
@@ -174,7 +175,7 @@ func TestSingleAfterAccept(t *testing.T) {
 	if e := f.Effects(); e.Done || e.Save != nil {
 		t.Errorf("founded: %+v", e)
 	}
-	if why := f.Why(); len(why) != 1 || why[0].Code != event.CodeSingleAfterAccept {
+	if why := f.Why(); len(why) != 1 || why[0].Code != reasoncode.SingleAfterAccept {
 		t.Errorf("says %+v", why)
 	}
 	f.HandleRequest(1, w.nodes[1].hello(), wire.Request{Commit: &wire.Commit{Genesis: w.genesisOf("x")}})
@@ -199,7 +200,7 @@ func TestUnreadableGenesisBlocks(t *testing.T) {
 			t.Errorf("asks %+v", c)
 		}
 	}
-	if why := f.Why(); e.Save != nil || len(why) != 1 || why[0].Code != event.CodeStateUnreadable {
+	if why := f.Why(); e.Save != nil || len(why) != 1 || why[0].Code != reasoncode.StateUnreadable {
 		t.Errorf("save %+v, says %+v", e.Save, why)
 	}
 }
@@ -281,7 +282,7 @@ func TestJoinKeepsAsking(t *testing.T) {
 	}
 	f.HandleResponse("c", member(2), wire.Response{Join: &wire.JoinReply{Status: wire.JoinRefused, Code: "name_taken",
 		Reason: "the name is taken"}})
-	if why := f.Why(); len(why) != 1 || why[0].Code != event.CodeJoinRefused {
+	if why := f.Why(); len(why) != 1 || why[0].Code != reasoncode.JoinRefused {
 		t.Fatalf("says %+v", why)
 	}
 	wait(slowRetries*retryTicks - 1)

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // movedWhileForming returns three founders, of which a was founded and
@@ -115,7 +115,7 @@ func TestMovedFounderDoesNotFork(t *testing.T) {
 		}
 	}
 	want := func(s string) bool {
-		return strings.HasPrefix(s, event.CodeAcceptedGenesisBlocks+" ") && strings.Contains(s, "a (incarnation 01") &&
+		return strings.HasPrefix(s, reasoncode.AcceptedGenesisBlocks+" ") && strings.Contains(s, "a (incarnation 01") &&
 			strings.Contains(s, "c (incarnation 03")
 	}
 	if !slices.ContainsFunc(says, want) {
@@ -182,7 +182,7 @@ func TestGroupsThatNeverMetBothFound(t *testing.T) {
 	late.cfg.Expect = 3
 	w.start(late)
 	w.run(100)
-	if why := late.f.Why(); late.disk.stage() != wire.Blank || len(why) != 1 || why[0].Code != event.CodeConflictTwoClusters {
+	if why := late.f.Why(); late.disk.stage() != wire.Blank || len(why) != 1 || why[0].Code != reasoncode.ConflictTwoClusters {
 		t.Fatalf("the node that sees both clusters is %s and gives the reasons %+v", describe(late.disk), why)
 	}
 }

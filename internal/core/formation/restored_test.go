@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -122,8 +122,8 @@ func TestRestoredNodeIsRemembered(t *testing.T) {
 	}
 	w.start(b)
 	w.start(c)
-	wantReason(t, w, b, event.CodeRestoredNodeMissing)
-	wantReason(t, w, c, event.CodeRestoredNodeMissing)
+	wantReason(t, w, b, reasoncode.RestoredNodeMissing)
+	wantReason(t, w, c, reasoncode.RestoredNodeMissing)
 	w.start(a)
 	if w.run(100); !w.allIn() || c.disk.ClusterID != a.disk.ClusterID {
 		t.Errorf("the nodes are not in one cluster:\n%s", w.state())
@@ -140,7 +140,7 @@ func TestAcceptedGenesisBlocksRestore(t *testing.T) {
 	w.run(2 * retryTicks)
 	w.restore(a, "monday")
 	w.start(a)
-	wantReason(t, w, a, event.CodeRestoreBlocked)
+	wantReason(t, w, a, reasoncode.RestoreBlocked)
 	w.wipe(b)
 	w.start(b)
 	if w.run(100); !w.allIn() || b.disk.Backup != "monday" {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // Of four nodes that expect two, each pair could found a cluster behind a partition. No pair does if all nodes list
@@ -44,7 +45,7 @@ func TestNewNodesWaitForSilentMembers(t *testing.T) {
 			if n.member() {
 				t.Fatalf("%s has founded a cluster\n%s", n.host, w.state())
 			}
-			if why := n.f.Why(); len(why) != 1 || why[0].Code != event.CodeSeedUnreachable || why[0].Addr != "a" {
+			if why := n.f.Why(); len(why) != 1 || why[0].Code != reasoncode.SeedUnreachable || why[0].Addr != "a" {
 				t.Fatalf("%s says %+v", n.host, why)
 			}
 		}
@@ -58,7 +59,7 @@ func TestNewNodesWaitForSilentMembers(t *testing.T) {
 func TestWhichFailuresDelayTheFounding(t *testing.T) {
 	w := dynamicWorld(4, 3, everybody)
 	waits := func(f *Formation) bool {
-		return slices.ContainsFunc(f.Why(), func(r event.Reason) bool { return r.Code == event.CodeSeedUnreachable })
+		return slices.ContainsFunc(f.Why(), func(r event.Reason) bool { return r.Code == reasoncode.SeedUnreachable })
 	}
 	for name, c := range map[string]struct {
 		addr    string

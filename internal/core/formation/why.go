@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // Why returns the reasons why this node is not in a cluster yet, sorted by code
@@ -204,11 +205,11 @@ func (f *Formation) explainJoining() event.Reason {
 		return diagnose.About(0, f.joinAddr, diagnose.JoinPendingFirst(id))
 	case j.Status == wire.JoinRefused:
 		why = diagnose.JoinRefused
-	case j.Code == event.CodeRateLimited:
+	case j.Code == reasoncode.RateLimited:
 		why = diagnose.RateLimited
-	case j.Code == event.CodeNotApproved:
+	case j.Code == reasoncode.NotApproved:
 		why = diagnose.NotApprovedSelf
-	case j.Code == event.CodeNoLeader:
+	case j.Code == reasoncode.NoLeader:
 		why = diagnose.JoinPendingNoLeader
 	case j.Code == wire.CodeUnreachable:
 		why = diagnose.JoinPendingUnreachable

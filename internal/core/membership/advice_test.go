@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -66,7 +67,7 @@ func TestAdviceEndsShortWaits(t *testing.T) {
 	for _, pending := range []bool{true, false} {
 		s := stateOf(t, voters)
 		s.Pending = pending
-		if why := remove(s, 2); pending != (len(why) > 0) || pending && why[0].Code != event.CodeChangePending {
+		if why := remove(s, 2); pending != (len(why) > 0) || pending && why[0].Code != reasoncode.ChangePending {
 			t.Errorf("another change is pending: %v; the removal gets %v", pending, why)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -56,11 +57,11 @@ func TestPlanIsSafe(t *testing.T) {
 			s = apply(s, c)
 		}
 	}
-	for _, code := range []string{event.CodePromoting, event.CodeDemoting, event.CodeDemotingDead, event.CodeReplacingDead,
-		event.CodeSwappingWiped, event.CodeSpreadingZones, event.CodeRemovingWiped, event.CodeRemovingDead,
-		event.CodeVoterStuck, event.CodeLearnerExpired, event.CodeLeaderZone, event.CodeKeptForFloor, event.CodeZoneHasHalf,
-		event.CodeSpreadWouldLoseQuorum, event.CodeReplacesLiving, event.CodeRemovalWaits, event.CodeLeaderZoneWaits,
-		event.CodeLeaderZoneEmpty} {
+	for _, code := range []string{reasoncode.Promoting, reasoncode.Demoting, reasoncode.DemotingDead, reasoncode.ReplacingDead,
+		reasoncode.SwappingWiped, reasoncode.SpreadingZones, reasoncode.RemovingWiped, reasoncode.RemovingDead,
+		reasoncode.VoterStuck, reasoncode.LearnerExpired, reasoncode.LeaderZone, reasoncode.KeptForFloor, reasoncode.ZoneHasHalf,
+		reasoncode.SpreadWouldLoseQuorum, reasoncode.ReplacesLiving, reasoncode.RemovalWaits, reasoncode.LeaderZoneWaits,
+		reasoncode.LeaderZoneEmpty} {
 		if kinds[code] == 0 {
 			t.Errorf("%s never came: the test tries too little", code)
 		}
@@ -125,7 +126,7 @@ func lopsided(v view, why Why) string {
 		return ""
 	}
 	if countActive(v.voters)-1 < majority(n) && slices.ContainsFunc(why, func(r event.Reason) bool {
-		return r.Code == event.CodeSpreadWouldLoseQuorum || r.Code == event.CodeWouldLoseQuorum
+		return r.Code == reasoncode.SpreadWouldLoseQuorum || r.Code == reasoncode.WouldLoseQuorum
 	}) {
 		return ""
 	}
@@ -172,7 +173,7 @@ func TestPaused(t *testing.T) {
 		}
 		checkReasons(t, seed, s, c, why)
 		for _, m := range s.Members {
-			told := slices.ContainsFunc(why, func(r event.Reason) bool { return r.Peer == m.Member.ID && r.Code == event.CodeHeldByPause })
+			told := slices.ContainsFunc(why, func(r event.Reason) bool { return r.Peer == m.Member.ID && r.Code == reasoncode.HeldByPause })
 			if told != would.affects(m.Member.ID) {
 				t.Fatalf("seed %d: n%d: told %v of %s", seed, m.Member.ID, told, would.words())
 			}

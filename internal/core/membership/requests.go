@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // PlanPromote handles an operator's request to promote a learner. It treats the learner as a requested voter, and
@@ -46,7 +47,7 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	// Accept the request for an additional voter while another voter is down, as etcd does. The operator may be
 	// replacing that voter, and the learner gets the vote with its removal.
 	why := v.whyLearner(m, Change{})
-	if why.Code == event.CodeWouldLoseQuorum && len(v.voters) < v.target || why.Code == event.CodeReplacesLiving {
+	if why.Code == reasoncode.WouldLoseQuorum && len(v.voters) < v.target || why.Code == reasoncode.ReplacesLiving {
 		return refuse(m, why)
 	}
 	if wanted == cluster.Voter {

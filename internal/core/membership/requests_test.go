@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -24,7 +24,7 @@ func TestRemoveIsSafe(t *testing.T) {
 			if !c.Empty() || why.Code == "" || why.WayOut == "" {
 				t.Fatalf("seed %d: refused and done: %+v %+v", seed, c, why)
 			}
-			if more, _ := PlanRemove(s, p, id, true); why.Code == event.CodeBelowFloor && (anyhow || more.Empty()) {
+			if more, _ := PlanRemove(s, p, id, true); why.Code == reasoncode.BelowFloor && (anyhow || more.Empty()) {
 				t.Fatalf("seed %d: the floor has nothing to do with it: %+v", seed, why)
 			}
 			continue
@@ -102,7 +102,7 @@ func TestPromoteIsSafe(t *testing.T) {
 		switch bad := wrong(s, p, c, false); {
 		case why != nil:
 			refused++
-			if !c.Empty() || why.Code == "" || why.WayOut == "" || why.Code == event.CodeAnnouncedLearner {
+			if !c.Empty() || why.Code == "" || why.WayOut == "" || why.Code == reasoncode.AnnouncedLearner {
 				t.Fatalf("seed %d: refused and done: %+v %+v", seed, c, why)
 			}
 		case ready.promotionBlocker(*m) != "" || m.Member.Role == cluster.Voter:

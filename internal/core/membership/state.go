@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // State is the state of the cluster as its leader sees it.
@@ -118,22 +118,22 @@ func countMembers(ms []MemberState) int {
 func (v *view) promotionBlocker(m MemberState) string {
 	switch {
 	case !m.Active:
-		return event.CodeNotActive
+		return reasoncode.NotActive
 	case !m.Member.NodeRole.MayVote():
-		return event.CodeReadReplica
+		return reasoncode.ReadReplica
 	case m.Stopping:
-		return event.CodeStopping
+		return reasoncode.Stopping
 	case m.Snapshotting:
-		return event.CodeReceivingSnapshot
+		return reasoncode.ReceivingSnapshot
 	// Don't promote a lagging learner: commits that need its acknowledgement would stall until it caught up.
 	case !m.CaughtUp:
-		return event.CodeCatchingUp
+		return reasoncode.CatchingUp
 	case m.Stalled, m.ActiveTicks < v.policy.StabilityTicks && !v.fillsVacancy(m) && !v.votesAtOnce(m):
 		// Don't promote a learner whose disk has stalled, or that hasn't been responding for long enough. If it keeps
 		// failing, it would raise the quorum without helping to reach it.
-		return event.CodeNotStable
+		return reasoncode.NotStable
 	case m.Member.Wanted == cluster.Learner:
-		return event.CodeAnnouncedLearner
+		return reasoncode.AnnouncedLearner
 	}
 	return ""
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // whyUnchanged explains the state of the members that change c doesn't affect: why each learner is not promoted, and
@@ -50,7 +51,7 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 		return diagnose.ReplacesLiving(who, partner.Member.ID, m.Member.ID)
 	case v.silentTooLong(m):
 		return diagnose.RemovalWaits(who, v.absence(m), v.neededFor(m), restartAdvice(m), v.nameOrID(m))
-	case !m.Active, unready == event.CodeAnnouncedLearner, unready == event.CodeReadReplica:
+	case !m.Active, unready == reasoncode.AnnouncedLearner, unready == reasoncode.ReadReplica:
 		return v.whyNotReady(m)
 	case !v.policy.inZones(m) && !v.healsOldRegion(m, m.Member.Replaces):
 		return v.whyOutside(m)
@@ -84,19 +85,19 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 func (v *view) whyNotReady(m MemberState) event.Reason {
 	namesake, shared := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
 	switch who, code := v.label(m), v.promotionBlocker(m); {
-	case code == event.CodeReadReplica:
+	case code == reasoncode.ReadReplica:
 		return diagnose.ReadReplica(who, name(m))
-	case code == event.CodeStopping:
+	case code == reasoncode.Stopping:
 		return diagnose.Stopping(who)
-	case code == event.CodeReceivingSnapshot:
+	case code == reasoncode.ReceivingSnapshot:
 		return diagnose.ReceivingSnapshot(who)
-	case code == event.CodeCatchingUp:
+	case code == reasoncode.CatchingUp:
 		return diagnose.CatchingUp(who, v.LastIndex-min(m.Match, v.LastIndex), v.LastIndex)
-	case code == event.CodeNotStable && m.Stalled:
+	case code == reasoncode.NotStable && m.Stalled:
 		return diagnose.NotStableSlow(who, name(m))
-	case code == event.CodeNotStable:
+	case code == reasoncode.NotStable:
 		return diagnose.NotStable(who, v.span(m.ActiveTicks), v.span(v.policy.StabilityTicks))
-	case code == event.CodeAnnouncedLearner:
+	case code == reasoncode.AnnouncedLearner:
 		return diagnose.AnnouncedLearner(who, v.nameOrID(m))
 	case shared: // from here on, m does not respond
 		return diagnose.NotActiveReplaced(who, v.absence(m), namesake.Member.PeerAddr, m.Member.ID)

@@ -6,9 +6,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // When a member fails, a command may be left with fewer copies than min-copies requires. That blocks the log: no later
@@ -46,7 +46,7 @@ func (q *changes) serveBlocked() bool {
 			q.propose(changeEntry(next.c)) == nil {
 			// The change is proposed but not applied, so respond that its outcome is unknown. The caller then retries,
 			// and gets the outcome once the entry is applied.
-			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeWritesRefused, Reason: "the change is not applied yet"}
+			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: reasoncode.WritesRefused, Reason: "the change is not applied yet"}
 		} else if invalid == "" && q.holdApproval(next.c) {
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: wire.CodeApprovalHeld,
 				Reason: "the node may join, but the approval is recorded only when a pending write has enough copies"}

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/membership"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // endRound reports whether a catch-up round has ended, and begins the next one. In a
@@ -144,12 +145,12 @@ func (ps *peers) addDetails(why membership.Why) []event.Reason {
 			continue
 		}
 		switch out[i].Code {
-		case event.CodeCatchingUp:
+		case reasoncode.CatchingUp:
 			if progress == nil {
 				progress = ps.progress()
 			}
 			out[i].Text += ps.describeCatchUp(progress[out[i].Peer].Match, c)
-		case event.CodeNotStable, event.CodeNotActive:
+		case reasoncode.NotStable, reasoncode.NotActive:
 			if c.disconnects > 0 {
 				out[i].Text += fmt.Sprintf("; it has stopped responding %s in this term, last %s ago",
 					times(c.disconnects), event.Span(ps.millis(ps.tick-c.disconnected)))

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // changes holds the membership changes that a leader has to make, one after the other.
@@ -59,7 +60,7 @@ func (q *changes) request(token uint64, c wire.Change) {
 		return
 	}
 	if q.termStart == 0 {
-		q.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader, Reason: "this member does not lead"})
+		q.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.NotLeader, Reason: "this member does not lead"})
 		return
 	}
 	// A repeated request waits for the queued change, so both callers get the same outcome.
@@ -159,7 +160,7 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			// later quorum recovery from this log would add the node, only to remove it permanently along with the
 			// other members.
 			if q.links.quorumHungUp(q.membership.Voters()) {
-				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader,
+				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.NoLeader,
 					Reason: "the leader has lost its connections to a quorum of the voters"}
 			}
 			// Record the voter count in the entry, to initialize [cluster.Membership.Size]. Counting at apply time
@@ -189,7 +190,7 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 		case wire.OpAnnounce:
 			// Members of earlier releases apply any number of announcements, so only the leader can enforce this.
 			if len(q.membership.Announced) >= maxAnnounced {
-				return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: event.CodeInvalid,
+				return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: reasoncode.Invalid,
 					Reason: fmt.Sprintf("%d members were added or approved and have not joined, which is the limit: remove some", maxAnnounced)}
 			}
 		case wire.OpVote:
@@ -215,7 +216,7 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 	// 0.4.0 apply the entry without this check, so refusing it at that point would leave the members with different
 	// policies.
 	if err := q.checkPolicy(c.Policy); err != nil {
-		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: event.CodeInvalid, Reason: err.Error()}
+		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: reasoncode.Invalid, Reason: err.Error()}
 	}
 	if code, why := check(&q.membership, c); why != "" {
 		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: code, Reason: why}
@@ -339,7 +340,7 @@ func confSingle(typ raftpb.ConfChangeType, id uint64) *raftpb.ConfChangeSingle {
 // with the same request ID.
 func (q *changes) abandon() {
 	for i, c := range q.queue {
-		reply := wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader,
+		reply := wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.NotLeader,
 			Reason: "leadership was lost before the change was proposed"}
 		if i == 0 && q.index > 0 {
 			// Report the outcome as unknown rather than refuse the change: its entry is in the log, and the next leader
@@ -365,7 +366,7 @@ func (q *changes) reply(token uint64, reply wire.ChangeReply) {
 
 func outcomeReply(o cluster.Outcome) wire.ChangeReply {
 	if o.Refused != "" {
-		return wire.ChangeReply{Status: wire.ChangeRefused, Index: o.Index, Code: event.CodeInvalid, Reason: o.Refused}
+		return wire.ChangeReply{Status: wire.ChangeRefused, Index: o.Index, Code: reasoncode.Invalid, Reason: o.Refused}
 	}
 	return wire.ChangeReply{Status: wire.ChangeApplied, Index: o.Index}
 }

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/setting"
 )
 
@@ -21,20 +21,20 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		return checkKeyring(m, c)
 	}
 	if (len(c.Steps) == 0) == (len(c.Policy) == 0) {
-		return event.CodeInvalid, "a change has either steps or settings of the policy"
+		return reasoncode.Invalid, "a change has either steps or settings of the policy"
 	}
 	if len(c.Policy) > 0 {
 		if _, err := m.Policy.Edited(c.Policy); err != nil {
-			return event.CodeInvalid, err.Error()
+			return reasoncode.Invalid, err.Error()
 		}
 		// Refuse durations that earlier releases can't parse, such as 7d. Members of those releases refuse the change,
 		// so accepting it here would leave the members with different policies.
 		if !maps.Equal(c.Policy, setting.Portable(c.Policy)) {
-			return event.CodeInvalid, "the member that got this request can't read the duration; write it as in 90s or 168h"
+			return reasoncode.Invalid, "the member that got this request can't read the duration; write it as in 90s or 168h"
 		}
 		for _, key := range slices.Sorted(maps.Keys(c.Policy)) { // order-free: sorted
 			if f, ok := wire.SettingFeatures[key]; ok && !m.Features.Has(f) {
-				return event.CodeInvalid, "the setting " + key + " needs a newer release on every member"
+				return reasoncode.Invalid, "the setting " + key + " needs a newer release on every member"
 			}
 		}
 		return "", ""
@@ -59,13 +59,13 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		// Refuse two steps for the same member. Each step is checked against the membership before the change, so the
 		// check of the second step would miss the effect of the first.
 		if slices.ContainsFunc(c.Steps[:i], func(o wire.Step) bool { return o.Member.ID == s.Member.ID }) {
-			return event.CodeInvalid, fmt.Sprintf("two steps for member %s", s.Member.ID)
+			return reasoncode.Invalid, fmt.Sprintf("two steps for member %s", s.Member.ID)
 		}
 		if code, why = checkStep(m, s); why != "" {
 			return code, why
 		}
 		if why = nameTaken(m, c, s); why != "" {
-			return event.CodeInvalid, why
+			return reasoncode.Invalid, why
 		}
 		have, _ := m.Member(s.Member.ID)
 		switch {
@@ -77,9 +77,9 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 	}
 	switch {
 	case mayLead == 0: // nothing could be committed, not even a change that adds a voter
-		return event.CodeInvalid, "the last voter can't be removed or demoted"
+		return reasoncode.Invalid, "the last voter can't be removed or demoted"
 	case withoutData > 1, mayNotVote > 0:
-		return event.CodeInvalid, "at most one witness may vote, and no read replica"
+		return reasoncode.Invalid, "at most one witness may vote, and no read replica"
 	}
 	return "", ""
 }
@@ -95,17 +95,17 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 	switch s.Op {
 	case wire.OpAnnounce:
 		if known || announced || removed || id == 0 {
-			return event.CodeIDTaken, fmt.Sprintf("the ID %s is in use", id)
+			return reasoncode.IDTaken, fmt.Sprintf("the ID %s is in use", id)
 		}
 		return checkAddrs(m, s, false)
 	case wire.OpReaddress:
 		if !isMember && !announced {
-			return event.CodeUnknownMember, unknown
+			return reasoncode.UnknownMember, unknown
 		}
 		return checkAddrs(m, s, isMember)
 	case wire.OpWithdraw:
 		if !announced {
-			return event.CodeUnknownMember, fmt.Sprintf("no announced member has the ID %s", id)
+			return reasoncode.UnknownMember, fmt.Sprintf("no announced member has the ID %s", id)
 		}
 		return "", ""
 	}
@@ -132,7 +132,7 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 	default:
 		return "", ""
 	}
-	return event.CodeInvalid, why
+	return reasoncode.Invalid, why
 }
 
 // knowsRole reports whether all members understand a node role.
@@ -143,13 +143,13 @@ func knowsRole(m *cluster.Membership, role cluster.NodeRole) bool {
 func checkAddrs(m *cluster.Membership, s wire.Step, isMember bool) (code, why string) {
 	switch a := s.Announced; {
 	case a == nil || len(a.PeerURLs) == 0 || slices.Contains(a.Addrs(), ""):
-		return event.CodeInvalid, "a member needs a peer address"
+		return reasoncode.Invalid, "a member needs a peer address"
 	case isMember && len(a.PeerURLs) > 1:
-		return event.CodeInvalid, "a member has one peer address"
+		return reasoncode.Invalid, "a member has one peer address"
 	}
 	for _, addr := range s.Announced.Addrs() {
 		if other, taken := m.At(addr, s.Member.ID); taken {
-			return event.CodePeerAddrTaken, fmt.Sprintf("the peer address %s belongs to member %s", addr, other)
+			return reasoncode.PeerAddrTaken, fmt.Sprintf("the peer address %s belongs to member %s", addr, other)
 		}
 	}
 	return "", ""

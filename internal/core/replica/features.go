@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // checkRequirement refuses a change that makes a feature required, unless every current member has recorded that
@@ -14,7 +15,7 @@ import (
 // and whose release may lack it.
 func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
 	if len(c.Steps)+len(c.Policy) > 0 || c.Keyring != nil {
-		return event.CodeInvalid, "a change that requires a feature can't change anything else"
+		return reasoncode.Invalid, "a change that requires a feature can't change anything else"
 	}
 	// Every member must support the feature, including learners, because they apply the same commands as voters.
 	for _, mem := range m.Members {
@@ -30,9 +31,9 @@ func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
 func checkKeyring(m *cluster.Membership, c wire.Change) (code, why string) {
 	switch {
 	case len(c.Steps)+len(c.Policy) > 0:
-		return event.CodeInvalid, "a change of the tokens or the authority can't change anything else"
+		return reasoncode.Invalid, "a change of the tokens or the authority can't change anything else"
 	case c.Keyring.Version != m.KeyringVersion+1:
-		return event.CodeInvalid, "the tokens or the authority were changed at the same time"
+		return reasoncode.Invalid, "the tokens or the authority were changed at the same time"
 	}
 	return "", ""
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // maxNewcomers is the number of learners that may catch up at the same time. Further
@@ -78,7 +79,7 @@ func (j *joinQueue) enqueue(m cluster.Member, queued []change) *wire.ChangeReply
 	}
 	reason := fmt.Sprintf("%d new members are catching up, which is the maximum; %d nodes that asked earlier come first",
 		max(newcomers, maxNewcomers), ahead-max(0, maxNewcomers-newcomers))
-	return &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeRateLimited, Reason: reason}
+	return &wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.RateLimited, Reason: reason}
 }
 
 // DequeueJoin removes a node from the join queue, so that an unreachable node doesn't block those behind it.

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // planner passes the leader's view of the members to package membership, which plans membership changes.
@@ -152,9 +153,9 @@ func (pl *planner) memberState(m cluster.Member, pr tracker.Progress) membership
 // its leadership.
 func (pl *planner) tooEarlyToRefuse(why *event.Reason) bool {
 	switch why.Code {
-	case event.CodeNoQuorum, event.CodeWouldLoseQuorum, event.CodeNoCandidate:
+	case reasoncode.NoQuorum, reasoncode.WouldLoseQuorum, reasoncode.NoCandidate:
 		return pl.peers.awaitsResponses()
-	case event.CodeBelowFloor, event.CodeLastVoter:
+	case reasoncode.BelowFloor, reasoncode.LastVoter:
 		return pl.tick-pl.peers.began <= uint64(2*pl.cfg.ElectionTicks) && len(pl.conf.GetLearners()) > 0
 	}
 	return false

@@ -6,9 +6,9 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // A member that is about to stop keeps asking the leader to demote it, until the leader refuses. The leader handles
@@ -41,7 +41,7 @@ func (q *changes) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wir
 		c.Steps = steps(plan)
 		return c, nil
 	case q.isVoter(id) && q.peers.awaitsResponses(), id == q.cfg.Self.ID && q.transfers.hasSuccessor():
-		return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotActive, Reason: "a member has not responded yet"}
+		return c, &wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.NotActive, Reason: "a member has not responded yet"}
 	case refused == nil:
 		return q.planner.ownChange(plan, c.Why), nil
 	}

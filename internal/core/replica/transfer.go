@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // transfers hands the leadership to another voter: on request, or because this leader is slow or has stalled.
@@ -176,7 +177,7 @@ func (t *transfers) handOverFirst(head *change, c wire.Change) (wire.Change, *wi
 		// afterwards.
 		return t.planner.ownChange(promote, c.Why), nil
 	case to.ID == 0 || head.handOverAt > 0 && t.tick-head.handOverAt > uint64(2*t.cfg.ElectionTicks):
-		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: t.applied, Code: event.CodeNoCandidate,
+		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: t.applied, Code: reasoncode.NoCandidate,
 			Reason: "this member leads, and no other voter can take over"}
 	}
 	head.handOverAt = cmp.Or(head.handOverAt, t.tick)

@@ -7,11 +7,11 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -30,7 +30,7 @@ func (k *Keeper) ListCertificate(ctx context.Context, edit trust.Edit) error {
 	select {
 	case r := <-k.Keyring.Submit(ctx, edit):
 		if r.Err == nil && r.Refusal != nil {
-			return k.RefusedError(event.CodeInvalid, r.Refusal.Error())
+			return k.RefusedError(reasoncode.Invalid, r.Refusal.Error())
 		}
 		return r.Err
 	case <-ctx.Done():

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/pki"
 )
@@ -149,7 +150,7 @@ func (k *Keeper) Why() []event.Reason {
 
 func (k *Keeper) whyOwnToken() []event.Reason {
 	keyring := k.Keyring
-	if r := k.waits.Load(); r != nil && (r.Code != event.CodeTokenPending || keyring.Version() == 0) {
+	if r := k.waits.Load(); r != nil && (r.Code != reasoncode.TokenPending || keyring.Version() == 0) {
 		return []event.Reason{*r}
 	}
 	if keyring != nil && keyring.Verdict(keyring.Own().ID()) == trust.Unknown {
@@ -179,7 +180,7 @@ func (k *Keeper) Sync(ctx context.Context) error {
 		return fmt.Errorf("the cluster has no authority yet: %w", err)
 	}
 	if err := k.adopt(k.Live.View()); err != nil {
-		return k.RefusedError(event.CodeTokenUnknown, err.Error())
+		return k.RefusedError(reasoncode.TokenUnknown, err.Error())
 	}
 	return nil
 }
@@ -201,7 +202,7 @@ func (k *Keeper) Edit(ctx context.Context, why string, edit func(*trust.Record) 
 		// change, such as a revocation.
 		sealed, version, err := k.Keyring.Edit(edit)
 		if err != nil {
-			return k.RefusedError(event.CodeInvalid, err.Error())
+			return k.RefusedError(reasoncode.Invalid, err.Error())
 		}
 		if sealed == "" {
 			return nil

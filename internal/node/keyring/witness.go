@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/pki"
 )
@@ -52,11 +53,11 @@ func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
 	}
 	w, v := t.Witness(), k.Live.View()
 	if w.Cluster != v.Status.Cluster {
-		return k.RefusedError(event.CodeInvalid, fmt.Sprintf("the token is for the cluster %q, not %q", w.Cluster, v.Status.Cluster))
+		return k.RefusedError(reasoncode.Invalid, fmt.Sprintf("the token is for the cluster %q, not %q", w.Cluster, v.Status.Cluster))
 	}
 	for _, m := range v.Membership.Members {
 		if m.Name == w.Name && m.NodeRole.StoresData() || m.Name != w.Name && strings.EqualFold(m.PeerAddr, w.Addr) {
-			return k.RefusedError(event.CodeInvalid, fmt.Sprintf("the member %s at %s has that name or address", m.Name, m.PeerAddr))
+			return k.RefusedError(reasoncode.Invalid, fmt.Sprintf("the member %s at %s has that name or address", m.Name, m.PeerAddr))
 		}
 	}
 	return k.Features.Require(ctx, wire.FeatureWitnessToken)

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // approvals decides which nodes may join, and tracks the nodes that wait for an operator's approval.
@@ -112,19 +113,19 @@ func (a *approvals) check(j wire.Join) *wire.JoinReply {
 	reply := &wire.JoinReply{Status: wire.JoinPending, Leader: a.cfg.Self.NodeID}
 	// Make the node wait until a new leader has caught up, because an unapplied entry may restrict who can join.
 	if !a.rep.KnowsMembership() {
-		reply.Code, reply.Reason = event.CodeNoLeader, "the leader has just changed"
+		reply.Code, reply.Reason = reasoncode.NoLeader, "the leader has just changed"
 		return reply
 	}
 	// Make the node wait while a removal or policy change is pending. Otherwise a member that is being removed could
 	// rejoin with a wiped disk under a new ID, and so escape the removal.
 	if a.restrictions > 0 {
-		reply.Code, reply.Reason = event.CodeChangePending, "a member is being removed, or the policy is being changed"
+		reply.Code, reply.Reason = reasoncode.ChangePending, "a member is being removed, or the policy is being changed"
 		return reply
 	}
 	all, node := a.Membership(), j.Self
 	// Only the restored founders have the old authority. A new member that led first would create another.
 	if a.state.RestoredKeyring && all.KeyringVersion == 0 {
-		reply.Code, reply.Reason = event.CodeChangePending, "the restored cluster is storing its authority"
+		reply.Code, reply.Reason = reasoncode.ChangePending, "the restored cluster is storing its authority"
 		return reply
 	}
 	if a.mayJoin(&all, j) {

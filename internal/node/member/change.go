@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // changes handles requests to change the membership. It proposes them if this member leads, and forwards them otherwise.
@@ -32,7 +33,7 @@ func (m *Member) Change(c wire.Change, reply func(wire.ChangeReply)) { m.changes
 // request implements [Member.Change].
 func (ch *changes) request(c wire.Change, reply func(wire.ChangeReply)) {
 	if err := c.CheckSize(); err != nil {
-		reply(wire.ChangeReply{Status: wire.ChangeRefused, Code: event.CodeInvalid, Reason: err.Error()})
+		reply(wire.ChangeReply{Status: wire.ChangeRefused, Code: reasoncode.Invalid, Reason: err.Error()})
 		return
 	}
 	leader := ch.view.Status.Leader
@@ -49,7 +50,7 @@ func (ch *changes) request(c wire.Change, reply func(wire.ChangeReply)) {
 	case leader == ch.cfg.Self.NodeID:
 		ch.propose(c, reply)
 	case leader == 0 || c.Forwarded:
-		reply(wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader,
+		reply(wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.NoLeader,
 			Reason: "the cluster has no leader at the moment", Leader: leader})
 	default:
 		c.Forwarded = true

@@ -1,8 +1,8 @@
 package member
 
 import (
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // Control handles a request from a peer whose connection was accepted. It calls reply once,
@@ -60,5 +60,5 @@ func NotMemberResponse() wire.Response {
 
 // stoppingNack returns the response of a node that has failed or was removed.
 func stoppingNack() *wire.Nack {
-	return &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}
+	return &wire.Nack{Code: reasoncode.Stopped, Reason: "the node is stopping"}
 }

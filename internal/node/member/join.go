@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -46,7 +46,7 @@ func (js *joins) handle(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)
 	case j.Self.NodeID != j.Self.Incarnation.NodeID():
 		refused("identity", "the node ID doesn't match the incarnation")
 	case leader == 0:
-		pending(event.CodeNoLeader, "the cluster has no leader at the moment")
+		pending(reasoncode.NoLeader, "the cluster has no leader at the moment")
 	case leader == js.cfg.Self.NodeID:
 		js.handleAsLeader(j, reply)
 	case j.Forwarded:

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // handOver transfers a stopping member's leadership and voter role to other members.
@@ -45,11 +45,11 @@ func (h *handOver) attempt(reply func(wire.ChangeReply)) {
 		c.Steps = []wire.Step{{Op: wire.OpPromote, Member: successor}, {Op: wire.OpDemote, Member: cluster.Member{ID: self}}}
 		h.changes.request(c, reply)
 	case h.rep.TransferBeforeStop():
-		reply(wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeIsLeader, Reason: "no other voter has taken over"})
+		reply(wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.IsLeader, Reason: "no other voter has taken over"})
 	case h.rep.MayStandDown():
 		h.changes.request(c, reply)
 	default:
-		reply(wire.ChangeReply{Status: wire.ChangeRefused, Code: event.CodeNoStandby})
+		reply(wire.ChangeReply{Status: wire.ChangeRefused, Code: reasoncode.NoStandby})
 	}
 }
 

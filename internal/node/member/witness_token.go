@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // This file restricts what a member accepts from a peer that authenticated with a witness token. It also verifies the
@@ -50,7 +50,7 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 		steps := []wire.Step{{Op: wire.OpUpdate, Member: self}}
 		m.control(peer, wire.Request{Change: &wire.Change{Request: c.Request, Steps: steps}}, reply)
 	case c != nil:
-		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: event.CodeInvalid, Reason: witnessMayNot}})
+		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: reasoncode.Invalid, Reason: witnessMayNot}})
 	default:
 		reply(wire.Response{Nack: &wire.Nack{Code: string(wire.RefusedWitness), Reason: witnessMayNot}})
 	}

@@ -33,7 +33,7 @@ func Read(root string, p wording.Program) ([]Message, error) {
 	constants := constants{}
 	var all []Message
 	// Constants must be read before the files that use them. They are in codes.go and in table.go, which sorts first.
-	for _, path := range append([]string{filepath.Join(root, "event/codes.go")}, paths...) {
+	for _, path := range append([]string{filepath.Join(root, "internal/reasoncode/codes.go")}, paths...) {
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 		if err != nil {
 			return nil, err

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -155,7 +156,7 @@ func TestRunningClientsOutlastRotations(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			w.goesOn(app)
 		}
-		if n := app.failed.Load(); n > 0 || w.shows(event.CodeRotationPending) {
+		if n := app.failed.Load(); n > 0 || w.shows(reasoncode.RotationPending) {
 			t.Errorf("%d writes have failed; the reasons are %v", n, w.why("n1"))
 		}
 		w.start(three)
@@ -223,7 +224,7 @@ func TestRenewedCertificateExpiresUnnoticed(t *testing.T) {
 			if time.Sleep(2 * time.Second); i%15 == 0 {
 				w.renew("app")
 			}
-			if w.shows(event.CodeClientCertificateExpiring) {
+			if w.shows(reasoncode.ClientCertificateExpiring) {
 				warnings++
 			}
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
@@ -186,7 +186,7 @@ func (w *world) approveIfAsked() {
 	for _, name := range w.running() {
 		for _, r := range w.hosts[name].server.Why() {
 			for _, m := range printedCommand.FindAllStringSubmatch(r.WayOut, -1) {
-				if args, ok := strings.CutPrefix(m[1], "muster approve "); ok && r.Code == event.CodeNotApproved {
+				if args, ok := strings.CutPrefix(m[1], "muster approve "); ok && r.Code == reasoncode.NotApproved {
 					_, _ = w.try(name, "approve "+args) // it is asked for again after a failure
 				}
 			}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // requireCopies sets on how many disks a write must be before any client sees it. A higher number applies only to later
@@ -103,7 +103,7 @@ func stopSite(e *episode, d dice) bool {
 	stopping.Wait()
 	e.restartAll(d, first)
 	e.sleep(12 * e.options.electionTimeout)
-	_, behind := m.reason(event.CodeWitnessAhead)
+	_, behind := m.reason(reasoncode.WitnessAhead)
 	if s := m.Server(); s != nil && s.Status().Leader == 0 && !behind && e.ctx.Err() == nil {
 		e.fail("%s doesn't lead with the witness: %v", m.Name, s.Node().Why())
 	}

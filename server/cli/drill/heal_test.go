@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
@@ -31,21 +32,21 @@ var advice = []struct {
 	after  time.Duration
 	follow func(e *episode, at *member, reason event.Reason) (done bool) // false: the text says to wait
 }{
-	{event.CodeNotApproved, time.Second, approve},
-	{event.CodePaused, time.Second, resume},
-	{event.CodeAlarmNoSpace, time.Second, followRunbook},
-	{event.CodeConflictLogsDiffer, 10 * time.Second, reformAfterLoss},
-	{event.CodeLogInDoubt, 20 * time.Second, reformAfterLoss},
-	{event.CodeWitnessAhead, 20 * time.Second, reformAfterLoss},
-	{event.CodeSeedRefuses, 5 * time.Second, replaceWitnessIfAdvised},
-	{event.CodePeerRefuses, 5 * time.Second, replaceWitnessIfAdvised},
-	{event.CodeWitnessNotDialled, 20 * time.Second, replaceWitnessIfAdvised},
-	{event.CodeRolledBack, 5 * time.Second, rejoinHere},
-	{event.CodeDataDiffers, 5 * time.Second, replaceNamedMember},
-	{event.CodeAlarmCorrupt, 5 * time.Second, replaceNamedMember},
-	{event.CodeDamageNeedsSnapshot, 30 * time.Second, salvageHere},
-	{event.CodeNoQuorumReachable, 30 * time.Second, reformIfAdvised},
-	{event.CodeDamageNeedsQuorum, 30 * time.Second, reformIfAdvised},
+	{reasoncode.NotApproved, time.Second, approve},
+	{reasoncode.Paused, time.Second, resume},
+	{reasoncode.AlarmNoSpace, time.Second, followRunbook},
+	{reasoncode.ConflictLogsDiffer, 10 * time.Second, reformAfterLoss},
+	{reasoncode.LogInDoubt, 20 * time.Second, reformAfterLoss},
+	{reasoncode.WitnessAhead, 20 * time.Second, reformAfterLoss},
+	{reasoncode.SeedRefuses, 5 * time.Second, replaceWitnessIfAdvised},
+	{reasoncode.PeerRefuses, 5 * time.Second, replaceWitnessIfAdvised},
+	{reasoncode.WitnessNotDialled, 20 * time.Second, replaceWitnessIfAdvised},
+	{reasoncode.RolledBack, 5 * time.Second, rejoinHere},
+	{reasoncode.DataDiffers, 5 * time.Second, replaceNamedMember},
+	{reasoncode.AlarmCorrupt, 5 * time.Second, replaceNamedMember},
+	{reasoncode.DamageNeedsSnapshot, 30 * time.Second, salvageHere},
+	{reasoncode.NoQuorumReachable, 30 * time.Second, reformIfAdvised},
+	{reasoncode.DamageNeedsQuorum, 30 * time.Second, reformIfAdvised},
 }
 
 // heal waits until the cluster is healthy, and follows `muster why` meanwhile.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // Situations that the drill notices itself.
@@ -44,10 +44,10 @@ var required = []string{
 	unknownOutcome, watchCompacted, leaseExpired, redHealth, crashDuringStart, readDamage, restored,
 	lostWrites, operatorRejoins, operatorReforms, outgrewQuota, backupsExpired, holdRestored, quotaRefusal,
 	memoryWait, floodOvertaken, damagedBlobFile, watchResumed, lockAwaited, certificateUser,
-	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
-	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
-	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,
-	event.CodeDegraded, event.CodeOpenPort, witnessTokenIssued,
+	reasoncode.NoQuorumReachable, reasoncode.NotApproved, reasoncode.AlarmNoSpace, reasoncode.DiskFull, reasoncode.DiskStalled,
+	reasoncode.ApplyStalled, reasoncode.SnapshotReceiving, reasoncode.DamageRepaired, reasoncode.ResponsesWaiting,
+	reasoncode.ConflictLogsDiffer, reasoncode.LogInDoubt, reasoncode.DiskReserve, reasoncode.DescriptorLimit, reasoncode.NotServing,
+	reasoncode.Degraded, reasoncode.OpenPort, witnessTokenIssued,
 	twoRegions, moveReversed, movePaused, moveLostLeader, moveCut,
 	promotedAfterLoss, promotedAfterCut, oldMemberRejoins, lostWriteListed,
 }

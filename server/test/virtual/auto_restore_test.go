@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
@@ -58,7 +59,7 @@ func startEmpty(t *testing.T, h *servertest.Host, ignoreBackups bool) error {
 func foundByOrder(t *testing.T, c *servertest.Cluster, n int, prepare func(*servertest.Host)) []*servertest.Host {
 	hosts := addFounders(c, n, prepare)
 	start(t, hosts...)
-	staysOut(t, event.CodeFoundingNeedsOrder, "no backups", hosts...)
+	staysOut(t, reasoncode.FoundingNeedsOrder, "no backups", hosts...)
 	check(t, startEmpty(t, hosts[0], false))
 	c.WaitReady(hosts...)
 	putAndShip(t, hosts[0], "first")
@@ -165,7 +166,7 @@ func TestNoEmptyClusterBesideItsBackups(t *testing.T) {
 			putAndShip(t, hosts[0], "old")
 			wipe(hosts...)
 			start(t, hosts...)
-			staysOut(t, event.CodeBackupsExist, "prod-", hosts...)
+			staysOut(t, reasoncode.BackupsExist, "prod-", hosts...)
 			if err := startEmpty(t, hosts[0], false); err == nil || !strings.Contains(err.Error(), "--ignore-backups") {
 				t.Fatalf("an order that doesn't mention the backups: %v", err)
 			}
@@ -176,7 +177,7 @@ func TestNoEmptyClusterBesideItsBackups(t *testing.T) {
 			// The order counts only once, and the new series replaces the old one.
 			wipe(hosts...)
 			start(t, hosts...)
-			staysOut(t, event.CodeBackupsExist, "prod-", hosts...)
+			staysOut(t, reasoncode.BackupsExist, "prod-", hosts...)
 			for _, h := range hosts {
 				h.Kill()
 				withAutoRestore(h)
@@ -240,7 +241,7 @@ func TestOneFounderThatSeesTheBackupsIsEnough(t *testing.T) {
 		wipe(hosts...)
 		hosts[0].Config.Backup.To, hosts[1].Config.Backup = "/virtual/not-mounted", server.Backup{}
 		start(t, hosts...)
-		staysOut(t, event.CodeBackupsExist, "prod-", hosts[2])
+		staysOut(t, reasoncode.BackupsExist, "prod-", hosts[2])
 	})
 }
 
@@ -260,7 +261,7 @@ func TestOnlyFoundingWaitsForTheTarget(t *testing.T) {
 		awaitKeys(t, 3, hosts[0])
 		wipe(hosts...)
 		start(t, hosts...)
-		staysOut(t, event.CodeTargetUnknown, "not a directory", hosts...)
+		staysOut(t, reasoncode.TargetUnknown, "not a directory", hosts...)
 		check(t, c.Shared.Remove(sharedBackups))
 		awaitKeys(t, 0, hosts...)
 	})
@@ -287,7 +288,7 @@ func TestClusterRestoresItselfTwice(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				hosts := addFounders(c, 3, func(h *servertest.Host) { withAutoRestore(h); prepare(h) })
 				start(t, hosts...)
-				awaitReason(t, hosts[0], event.CodeFoundingNeedsOrder, "")
+				awaitReason(t, hosts[0], reasoncode.FoundingNeedsOrder, "")
 				check(t, startEmpty(t, hosts[0], false))
 				for round := range int64(3) {
 					awaitKeys(t, 3*round, hosts[:2]...)
@@ -317,9 +318,9 @@ func TestAutoRestoreWaitsForEveryFounder(t *testing.T) {
 		hosts[2].Kill()
 		wipe(hosts[:2]...)
 		start(t, hosts[:2]...)
-		staysOut(t, event.CodeAutoRestoreWaits, "all founders", hosts[:2]...)
+		staysOut(t, reasoncode.AutoRestoreWaits, "all founders", hosts[:2]...)
 		start(t, hosts[2]) // it still has its data, which may be newer than the backups
-		staysOut(t, event.CodeJoinPending, "", hosts[:2]...)
+		staysOut(t, reasoncode.JoinPending, "", hosts[:2]...)
 		wipe(hosts[2])
 		start(t, hosts[2])
 		awaitKeys(t, 3, hosts...)
@@ -332,7 +333,7 @@ func TestAutoRestoreWaitsWhileTheSeriesGrows(t *testing.T) {
 		other := addFounders(c, 1, withAutoRestore)[0]
 		other.SetClockOffset(time.Hour)
 		start(t, other)
-		staysOut(t, event.CodeAutoRestoreWaits, "may still be running", other)
+		staysOut(t, reasoncode.AutoRestoreWaits, "may still be running", other)
 		putAndShip(t, old, "later")
 		old.Kill()
 		awaitKeys(t, 6, other)
@@ -363,7 +364,7 @@ func TestAutoRestoreRefuses(t *testing.T) {
 		"backups that were switched off": {func(t *testing.T, _ *servertest.Cluster, h *servertest.Host) {
 			_, err := backups.Client{Admin: h.Admin()}.Off(t.Context())
 			check(t, err)
-			awaitReason(t, h, event.CodeAutoRestoreWouldFail, "off")
+			awaitReason(t, h, reasoncode.AutoRestoreWouldFail, "off")
 		}, "switched off"},
 		"no key": {func(t *testing.T, c *servertest.Cluster, h *servertest.Host) {
 			_, recipient, err := archive.NewKey()
@@ -373,7 +374,7 @@ func TestAutoRestoreRefuses(t *testing.T) {
 			start(t, h)
 			c.WaitReady(h)
 			time.Sleep(6 * time.Minute)
-			awaitReason(t, h, event.CodeAutoRestoreWouldFail, "no private key")
+			awaitReason(t, h, reasoncode.AutoRestoreWouldFail, "no private key")
 		}, "no private key"},
 		"no full backup": {remove(".full"), "no full backup"},
 		"no origin":      {remove("origin.json"), "origin.json"},
@@ -391,7 +392,7 @@ func TestAutoRestoreRefuses(t *testing.T) {
 				test.spoil(t, c, h)
 				wipe(h)
 				start(t, h)
-				staysOut(t, event.CodeAutoRestoreRefused, test.want, h)
+				staysOut(t, reasoncode.AutoRestoreRefused, test.want, h)
 			})
 		})
 	}
@@ -406,12 +407,12 @@ func TestForkEndsWhenASeriesIsMovedAway(t *testing.T) {
 		rehearsal.Kill()
 		putAndShip(t, h, "later")
 		time.Sleep(6 * time.Minute)
-		if awaitReason(t, h, event.CodeAutoRestoreWouldFail, "forks"); backupStatus(t, h).OK {
+		if awaitReason(t, h, reasoncode.AutoRestoreWouldFail, "forks"); backupStatus(t, h).OK {
 			t.Error("the status of the backups is OK")
 		}
 		wipe(h)
 		start(t, h)
-		staysOut(t, event.CodeAutoRestoreRefused, "forks", h)
+		staysOut(t, reasoncode.AutoRestoreRefused, "forks", h)
 		check(t, c.Shared.Rename(folder, servertest.SharedDir+"/rehearsal"))
 		awaitKeys(t, 6, h)
 	})
@@ -446,7 +447,7 @@ func TestUnconfirmedBackupIsDoubtfulUntilTheClusterWritesAgain(t *testing.T) {
 		saveAlone()
 		wipe(hosts...)
 		start(t, hosts...)
-		staysOut(t, event.CodeAutoRestoreRefused, "no quorum", hosts...)
+		staysOut(t, reasoncode.AutoRestoreRefused, "no quorum", hosts...)
 	})
 }
 
@@ -455,12 +456,12 @@ func TestAutoRestoreFoundsNoEmptyClusterWithoutAFreshOrder(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := addFounders(c, 2, withAutoRestore)
 		start(t, hosts[0])
-		awaitReason(t, hosts[0], event.CodeFoundingNeedsOrder, "")
+		awaitReason(t, hosts[0], reasoncode.FoundingNeedsOrder, "")
 		check(t, startEmpty(t, hosts[0], false))
 		hosts[0].Kill()
 		time.Sleep(archive.OrderLifetime)
 		start(t, hosts...)
-		staysOut(t, event.CodeFoundingNeedsOrder, "", hosts...)
+		staysOut(t, reasoncode.FoundingNeedsOrder, "", hosts...)
 	})
 }
 
@@ -560,7 +561,7 @@ func TestUnusableTokenIsReportedBeforeALoss(t *testing.T) {
 				check(t, authority.RevokeToken(t.Context(), authority.Trust().Tokens[0].ID))
 			}
 			time.Sleep(11 * time.Minute)
-			awaitReason(t, h, event.CodeAutoRestoreWouldFail, want)
+			awaitReason(t, h, reasoncode.AutoRestoreWouldFail, want)
 		})
 	}
 }
@@ -573,7 +574,7 @@ func TestRehearsalDoesntReplaceAnIdleCluster(t *testing.T) {
 		time.Sleep(time.Minute)
 		wipe(h)
 		start(t, h)
-		staysOut(t, event.CodeAutoRestoreRefused, "forks", h)
+		staysOut(t, reasoncode.AutoRestoreRefused, "forks", h)
 	})
 }
 
@@ -593,10 +594,10 @@ func TestDamagedSafeguardsOfAnotherSeriesAreReportedBeforeALoss(t *testing.T) {
 			}
 		}
 		time.Sleep(6 * time.Minute)
-		awaitReason(t, h, event.CodeAutoRestoreWouldFail, "checksum")
+		awaitReason(t, h, reasoncode.AutoRestoreWouldFail, "checksum")
 		wipe(h)
 		start(t, h)
-		staysOut(t, event.CodeAutoRestoreRefused, "checksum", h)
+		staysOut(t, reasoncode.AutoRestoreRefused, "checksum", h)
 	})
 }
 
@@ -621,7 +622,7 @@ func TestSeriesStaysDoubtfulUntilItHasANewFullBackup(t *testing.T) {
 			wipe(h)
 			start(t, h)
 			if time.Sleep(2 * time.Minute); fullFails {
-				staysOut(t, event.CodeAutoRestoreRefused, "switched off", h)
+				staysOut(t, reasoncode.AutoRestoreRefused, "switched off", h)
 			} else {
 				awaitKeys(t, 6, h)
 			}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -209,7 +209,7 @@ func checkHalted(t *testing.T, c *servertest.Cluster, holders []*servertest.Host
 			t.Fatalf("%s has ended: %v", h.Name, h.Err())
 		}
 		why := h.Server().Why()
-		if len(why) != 1 || why[0].Code != event.CodeConflictLogsDiffer {
+		if len(why) != 1 || why[0].Code != reasoncode.ConflictLogsDiffer {
 			t.Fatalf("%s reports %v", h.Name, why)
 		}
 		i := slices.IndexFunc(holders, func(w *servertest.Host) bool {

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/backup/restore"
@@ -128,7 +129,7 @@ func TestWhyExplainsADelayedFormatSwitch(t *testing.T) {
 		hosts := c.Found(3, func(h *servertest.Host) { h.Config.StoreFormat = 1 })
 		explains := func() bool {
 			return slices.ContainsFunc(hosts[0].Server().Why(), func(r event.Reason) bool {
-				return r.Code == event.CodeStoreFormatPending && strings.Contains(r.Text, "member "+hosts[2].Name)
+				return r.Code == reasoncode.StoreFormatPending && strings.Contains(r.Text, "member "+hosts[2].Name)
 			})
 		}
 		hosts[2].Kill()

@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -48,7 +49,7 @@ func TestReasonForSeveralMembersIsPrintedOnce(t *testing.T) {
 
 func TestReasonFromSeveralMembersIsPrintedOnce(t *testing.T) {
 	noQuorum := func(since, advice string) []event.Reason {
-		return []event.Reason{{Code: event.CodeNoQuorumReachable, Text: "no leader for " + since, WayOut: advice}}
+		return []event.Reason{{Code: reasoncode.NoQuorumReachable, Text: "no leader for " + since, WayOut: advice}}
 	}
 	var out strings.Builder
 	Why(&out, "d:2379", admin.WhyAnswer{Node: "d", Reasons: noQuorum("5s", "promote"), Survey: &event.Survey{Members: []event.MemberReport{

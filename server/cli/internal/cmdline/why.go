@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // Why prints the output of `muster why`: what this node, its leader and the other
@@ -104,7 +105,7 @@ var elapsed = regexp.MustCompile(`for [0-9][0-9.dhms]*`)
 // sameReport reports whether two members give the same reason. Members notice the loss of their leader at slightly
 // different times, so the durations in such a reason may differ.
 func sameReport(a, b event.Reason) bool {
-	if a.Code == event.CodeNoQuorumReachable || a.Code == event.CodeNoLeader {
+	if a.Code == reasoncode.NoQuorumReachable || a.Code == reasoncode.NoLeader {
 		a.Text, b.Text = elapsed.ReplaceAllString(a.Text, ""), elapsed.ReplaceAllString(b.Text, "")
 	}
 	return a == b
@@ -122,9 +123,9 @@ func idOf(name string, ms []event.MemberReport) cluster.NodeID {
 // withoutRepeats returns the given member's reasons, minus those already printed or covered by a more informative
 // reason. The links argument lists the connection problems found by comparing all members' reports.
 func withoutRepeats(owner cluster.NodeID, reasons, links, printed []event.Reason) []event.Reason {
-	named := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == event.CodeNoQuorumReachable })
+	named := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == reasoncode.NoQuorumReachable })
 	return slices.DeleteFunc(slices.Clone(reasons), func(r event.Reason) bool {
-		if r.Code == event.CodePeerUnreachable && named {
+		if r.Code == reasoncode.PeerUnreachable && named {
 			return true
 		}
 		if slices.ContainsFunc(printed, func(s event.Reason) bool {
@@ -132,7 +133,7 @@ func withoutRepeats(owner cluster.NodeID, reasons, links, printed []event.Reason
 		}) {
 			return true
 		}
-		if r.Code == event.CodeVoteSplit && slices.ContainsFunc(links, func(l event.Reason) bool { return l.Code == r.Code }) {
+		if r.Code == reasoncode.VoteSplit && slices.ContainsFunc(links, func(l event.Reason) bool { return l.Code == r.Code }) {
 			return true
 		}
 		return aboutLink(r) && slices.ContainsFunc(links, func(l event.Reason) bool {
@@ -142,14 +143,14 @@ func withoutRepeats(owner cluster.NodeID, reasons, links, printed []event.Reason
 }
 
 func aboutLink(r event.Reason) bool {
-	return r.Code == event.CodePeerUnreachable || r.Code == event.CodeOneWayLink || r.Code == event.CodeLinkDown
+	return r.Code == reasoncode.PeerUnreachable || r.Code == reasoncode.OneWayLink || r.Code == reasoncode.LinkDown
 }
 
 // explainsSilence lists codes of `muster why` entries that explain why a member does not respond.
 var explainsSilence = []string{
-	event.CodePeerJoining, event.CodePeerMoving, event.CodePeerRefuses, event.CodePeerRefused, event.CodePeerRolledBack,
-	event.CodePeerDamaged, event.CodeOtherNodeThere, event.CodeVoterWiped, event.CodeTLSCertificateExpired, event.CodeTLSFiles,
-	event.CodeTLSNotYetValid, event.CodeTLSUnknownAuthority, event.CodeTLSCertificateRefused, event.CodeTLSExpected,
+	reasoncode.PeerJoining, reasoncode.PeerMoving, reasoncode.PeerRefuses, reasoncode.PeerRefused, reasoncode.PeerRolledBack,
+	reasoncode.PeerDamaged, reasoncode.OtherNodeThere, reasoncode.VoterWiped, reasoncode.TLSCertificateExpired, reasoncode.TLSFiles,
+	reasoncode.TLSNotYetValid, reasoncode.TLSUnknownAuthority, reasoncode.TLSCertificateRefused, reasoncode.TLSExpected,
 }
 
 // notAsked returns a line that names the members that did not respond, or "". A member is

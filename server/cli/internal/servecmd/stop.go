@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -102,7 +102,7 @@ func lateError(srv *server.Server) error {
 	}
 	cause := "the disk is too slow to close the files"
 	for _, r := range srv.Why() {
-		if r.Code == event.CodeDiskStalled || r.Code == event.CodeApplyStalled {
+		if r.Code == reasoncode.DiskStalled || r.Code == reasoncode.ApplyStalled {
 			cause = r.Text
 		}
 	}

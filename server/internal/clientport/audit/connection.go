@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
@@ -45,11 +46,11 @@ func (l *Log) NodeEvent(e event.Event) {
 
 // credentialRefusals maps each credential-related [event.PeerRefused] code to its result in the audit log.
 var credentialRefusals = map[string]result{
-	"token":                         unauthenticated, // the join token
-	event.CodeTLSToken:              unauthenticated,
-	event.CodeTLSCertificateExpired: unauthenticated,
-	event.CodeTLSNotYetValid:        unauthenticated,
-	event.CodeTLSUnknownAuthority:   unauthenticated,
-	event.CodeTLSCertificateRefused: unauthenticated,
-	event.CodeNotApproved:           denied,
+	"token":                          unauthenticated, // the join token
+	reasoncode.TLSToken:              unauthenticated,
+	reasoncode.TLSCertificateExpired: unauthenticated,
+	reasoncode.TLSNotYetValid:        unauthenticated,
+	reasoncode.TLSUnknownAuthority:   unauthenticated,
+	reasoncode.TLSCertificateRefused: unauthenticated,
+	reasoncode.NotApproved:           denied,
 }

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
@@ -126,18 +126,18 @@ func (e reopenError) CountedCode() codes.Code { return status.Code(e.cause) }
 // refusals maps muster's codes for a refused membership change to etcd's errors. For
 // other codes the client gets muster's own message.
 var refusals = map[string]error{
-	event.CodePeerAddrTaken:     rpctypes.ErrGRPCPeerURLExist,
-	event.CodeIDTaken:           rpctypes.ErrGRPCMemberExist,
-	event.CodeUnknownMember:     rpctypes.ErrGRPCMemberNotFound,
-	event.CodeAlreadyRemoved:    rpctypes.ErrGRPCMemberNotFound,
-	event.CodeNotLearner:        rpctypes.ErrGRPCMemberNotLearner,
-	event.CodeNotThere:          rpctypes.ErrGRPCLearnerNotReady,
-	event.CodeNotActive:         rpctypes.ErrGRPCLearnerNotReady,
-	event.CodeNotStable:         rpctypes.ErrGRPCLearnerNotReady,
-	event.CodeStopping:          rpctypes.ErrGRPCLearnerNotReady,
-	event.CodeCatchingUp:        rpctypes.ErrGRPCLearnerNotReady,
-	event.CodeReceivingSnapshot: rpctypes.ErrGRPCLearnerNotReady,
-	event.CodeWouldLoseQuorum:   rpctypes.ErrGRPCUnhealthy,
-	event.CodeNoQuorum:          rpctypes.ErrGRPCUnhealthy,
-	event.CodeLastVoter:         rpctypes.ErrGRPCMemberNotEnoughStarted,
+	reasoncode.PeerAddrTaken:     rpctypes.ErrGRPCPeerURLExist,
+	reasoncode.IDTaken:           rpctypes.ErrGRPCMemberExist,
+	reasoncode.UnknownMember:     rpctypes.ErrGRPCMemberNotFound,
+	reasoncode.AlreadyRemoved:    rpctypes.ErrGRPCMemberNotFound,
+	reasoncode.NotLearner:        rpctypes.ErrGRPCMemberNotLearner,
+	reasoncode.NotThere:          rpctypes.ErrGRPCLearnerNotReady,
+	reasoncode.NotActive:         rpctypes.ErrGRPCLearnerNotReady,
+	reasoncode.NotStable:         rpctypes.ErrGRPCLearnerNotReady,
+	reasoncode.Stopping:          rpctypes.ErrGRPCLearnerNotReady,
+	reasoncode.CatchingUp:        rpctypes.ErrGRPCLearnerNotReady,
+	reasoncode.ReceivingSnapshot: rpctypes.ErrGRPCLearnerNotReady,
+	reasoncode.WouldLoseQuorum:   rpctypes.ErrGRPCUnhealthy,
+	reasoncode.NoQuorum:          rpctypes.ErrGRPCUnhealthy,
+	reasoncode.LastVoter:         rpctypes.ErrGRPCMemberNotEnoughStarted,
 }

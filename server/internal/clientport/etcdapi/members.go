@@ -17,8 +17,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/elements"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -143,14 +143,14 @@ func pauseBeforeRetry(ctx context.Context, pause time.Duration) bool {
 // learnerNotReady reports whether the code of a refusal means that a learner has joined, but is not
 // ready to vote yet.
 func learnerNotReady(code string) bool {
-	return code == event.CodeNotActive || code == event.CodeCatchingUp || code == event.CodeNotStable
+	return code == reasoncode.NotActive || code == reasoncode.CatchingUp || code == reasoncode.NotStable
 }
 
 // standbyNotReady reports whether a refused removal is worth retrying: it would have removed the last voter, but a
 // standby may soon be ready to take over.
 func (s *Server) standbyNotReady(code string) bool {
 	st := s.cfg.Node.Status()
-	return code == event.CodeLastVoter && slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool {
+	return code == reasoncode.LastVoter && slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool {
 		return m.Role == cluster.Learner && isMeantToVote(st, m.Member)
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/backup/target"
@@ -27,8 +27,8 @@ func TestEachMemberEnforcesItsList(t *testing.T) {
 		c.configs[0].Backup = server.Backup{Allow: []string{allowed}}
 		c.start(0)
 		c.put("a", "1")
-		c.awaitReason(event.CodeBackupNotAllowed)
-		if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "not allowed") {
+		c.awaitReason(reasoncode.BackupNotAllowed)
+		if text := c.awaitReason(reasoncode.BackupFailing); !strings.Contains(text, "not allowed") {
 			t.Errorf("the uploader reports %q", text)
 		}
 		if files, _ := os.ReadDir(c.dir); len(files) > 0 {

@@ -16,7 +16,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -71,10 +71,10 @@ func TestOutageOfTheTargetLeavesNoGap(t *testing.T) {
 		c.compact()
 		c.stop(0)
 		c.start(0)
-		if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, c.dir) {
+		if text := c.awaitReason(reasoncode.BackupFailing); !strings.Contains(text, c.dir) {
 			t.Errorf("the reason does not name the target: %s", text)
 		}
-		c.awaitReason(event.CodeBackupOverdue)
+		c.awaitReason(reasoncode.BackupOverdue)
 		if job := c.now(); job.Error == "" {
 			t.Errorf("a backup without a target: %+v", job)
 		}
@@ -137,7 +137,7 @@ func TestPendingChangesAreBounded(t *testing.T) {
 		}
 		c.compact()
 		c.await("dropped changes", func(st backups.Status) bool { return st.PendingBytes < 1<<20 })
-		if text := c.awaitReason(event.CodeBackupOverdue); !strings.Contains(text, "were not backed up") {
+		if text := c.awaitReason(reasoncode.BackupOverdue); !strings.Contains(text, "were not backed up") {
 			t.Errorf("the reason does not mention the gap: %s", text)
 		}
 		c.awaitFailedShipping() // an attempt that began before the drop still has the changes
@@ -205,7 +205,7 @@ func TestDamageIsNoticed(t *testing.T) {
 				if tt.stopped {
 					c.start(0)
 				}
-				t.Log(c.awaitReason(event.CodeBackupDamaged))
+				t.Log(c.awaitReason(reasoncode.BackupDamaged))
 				if job := c.verify(); job.Error == "" {
 					t.Errorf("verify: %+v", job)
 				}
@@ -454,7 +454,7 @@ func TestConfigurationIsAppliedOnce(t *testing.T) {
 		c.stop(0)
 		c.configs[0].Backup = server.Backup{To: c.dir, Every: 2 * time.Hour}
 		c.start(0)
-		c.awaitReason(event.CodeBackupNotSet) // a member is down, and may run a release without backups
+		c.awaitReason(reasoncode.BackupNotSet) // a member is down, and may run a release without backups
 		if _, err := c.client().Set(c.context(), c.settings()); err == nil {
 			t.Error("backups were set without the third member")
 		}

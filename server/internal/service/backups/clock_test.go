@@ -10,7 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -177,7 +177,7 @@ func TestBackupsBecomeOverdueAfterAClockWasAhead(t *testing.T) {
 		h.Config.Backup.Allow = []string{"none"}
 		r.restart(h, 0)
 		time.Sleep(10 * time.Second)
-		overdue := slices.DeleteFunc(r.status(h).Problems, func(p backups.Problem) bool { return p.Code != event.CodeBackupOverdue })
+		overdue := slices.DeleteFunc(r.status(h).Problems, func(p backups.Problem) bool { return p.Code != reasoncode.BackupOverdue })
 		if len(overdue) != 2 {
 			t.Errorf("want overdue changes and an overdue full backup, got %+v", overdue)
 		}

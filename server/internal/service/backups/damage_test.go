@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
@@ -93,7 +93,7 @@ func TestConfiguredDirectoryIsNotCreatedAgain(t *testing.T) {
 		uploader := c.index(c.awaitOK().Member)
 		c.takeTargetAway()
 		c.stop(uploader)
-		c.awaitReason(event.CodeBackupFailing)
+		c.awaitReason(reasoncode.BackupFailing)
 		if job := c.now(); job.Error == "" {
 			t.Errorf("a backup without a target: %+v", job)
 		}
@@ -111,7 +111,7 @@ func TestNothingIsWrittenToAnEmptyMountPoint(t *testing.T) {
 		c.check(os.Mkdir(c.dir, 0o700))
 		revision := c.put("a", "")
 		c.put("b", "")
-		c.awaitReason(event.CodeBackupFailing)
+		c.awaitReason(reasoncode.BackupFailing)
 		s.Every = "2h"
 		changed, err := c.client().Set(c.context(), s)
 		if err != nil || len(changed.Warnings) != 1 {
@@ -140,9 +140,9 @@ func TestBackupsContinueInAnEmptiedDirectoryOnceItHasTheFolder(t *testing.T) {
 		series := c.set(s).Series
 		c.check(os.Rename(filepath.Join(c.dir, series), c.dir+".deleted"))
 		revision := c.put("a", "")
-		c.awaitReason(event.CodeBackupFailing)
+		c.awaitReason(reasoncode.BackupFailing)
 		c.check(os.Mkdir(filepath.Join(c.dir, series), 0o700))
-		c.awaitReason(event.CodeBackupDamaged)
+		c.awaitReason(reasoncode.BackupDamaged)
 		c.await("a new full backup", func(st backups.Status) bool { return st.LastFull != nil && st.LastFull.Revision == revision })
 		c.stop(0) // so that retention deletes no file during the restore
 		if _, err := c.restore(series, revision); err != nil {

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wait"
@@ -249,7 +249,7 @@ func TestNoPlainTextBesideEncrypted(t *testing.T) {
 			c.stop(0)
 			c.configs[0].Backup.To = s.Location
 			c.start(0)
-			if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "--encrypt-to none") {
+			if text := c.awaitReason(reasoncode.BackupFailing); !strings.Contains(text, "--encrypt-to none") {
 				t.Error(text)
 			}
 			b.setFault(nil)
@@ -273,7 +273,7 @@ func TestARequestedBackupWaitsForTheChangesOfAnOutage(t *testing.T) {
 		b.setFault(func(context.Context, string, string) error { return errors.New("down") })
 		during := c.put("a", "")
 		c.put("b", "")
-		c.awaitReason(event.CodeBackupFailing)
+		c.awaitReason(reasoncode.BackupFailing)
 		b.setFault(func(ctx context.Context, kind, name string) error {
 			if kind == "put" && strings.HasSuffix(name, ".changes") {
 				return wait.Sleep(ctx, 10*time.Second)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -38,7 +38,7 @@ func TestAHoldOutlivesASlowCopyToANewTarget(t *testing.T) {
 				s.Location, s.Keep, s.Grace = c.dir, "1s", "0s"
 				c.change(s)
 				c.takeFulls(3)
-				c.awaitReason(event.CodeBackupDamaged)
+				c.awaitReason(reasoncode.BackupDamaged)
 				c.check(archive.WriteCatalog(c.context(), dir, series, latest, files.Catalog))
 				all, err := dir.List(c.context(), series)
 				c.check(err)
@@ -76,7 +76,7 @@ func TestALostHoldIsReported(t *testing.T) {
 		c.check(os.Remove(filepath.Join(c.dir, st.LastFull.Name)))
 		c.check(os.RemoveAll(filepath.Join(c.dir, st.Series, "catalog")))
 		c.change(c.settings())
-		c.awaitReason(event.CodeBackupDamaged)
+		c.awaitReason(reasoncode.BackupDamaged)
 		_, err = c.client().Dismiss(c.context())
 		c.check(err)
 		if job := c.verify(); !strings.Contains(job.Error, "precious") {

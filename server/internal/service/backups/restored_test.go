@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/internal/backup/restore"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -36,7 +37,7 @@ func TestBackupsThatHaveNotResumed(t *testing.T) {
 					_, err := restore.Run(c.context(), from, cfg.Node.DataDir, restore.Options{Name: "n1"})
 					c.check(err)
 					c.start(0)
-					c.awaitProblem(event.CodeBackupNotResumed, "restored")
+					c.awaitProblem(reasoncode.BackupNotResumed, "restored")
 					c.stop(0)
 				}
 				c.stop(0)
@@ -57,7 +58,7 @@ func TestBackupsThatHaveNotResumed(t *testing.T) {
 					c.check(err)
 				}
 				st := c.statusAfter(5 * time.Second)
-				reported := slices.ContainsFunc(c.running().Why(), func(r event.Reason) bool { return r.Code == event.CodeBackupNotResumed })
+				reported := slices.ContainsFunc(c.running().Why(), func(r event.Reason) bool { return r.Code == reasoncode.BackupNotResumed })
 				if reported || len(st.Problems) > 0 || st.OK != (end != "off") {
 					t.Errorf("the status is %+v", st)
 				}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 )
@@ -51,7 +51,7 @@ func TestSafeguardsFollowTheCluster(t *testing.T) {
 		c.check(os.RemoveAll(folder))
 		c.check(os.WriteFile(folder, nil, 0o600))
 		c.setPaused("after a failure")
-		if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "the policy") {
+		if text := c.awaitReason(reasoncode.BackupFailing); !strings.Contains(text, "the policy") {
 			t.Errorf("the problem is %q", text)
 		}
 		c.check(os.Remove(folder))

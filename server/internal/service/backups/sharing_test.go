@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server"
@@ -132,7 +132,7 @@ func TestSeparateDirectoriesAreAcceptedOnRequest(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		c, hosts := newHosts(t, true)
 		// Without the setting, as after an upgrade, the backups go on even if their member stops.
-		first := c.index(c.awaitProblem(event.CodeBackupNotShared, "").Member)
+		first := c.index(c.awaitProblem(reasoncode.BackupNotShared, "").Member)
 		c.now()
 		c.stop(first)
 		c.put("a", "")
@@ -150,7 +150,7 @@ func TestSeparateDirectoriesAreAcceptedOnRequest(t *testing.T) {
 		}
 		other := (c.index(c.awaitOK().Member) + 1) % 3
 		hosts[other].readOnly.Store(true)
-		c.awaitProblem(event.CodeBackupFailing, c.configs[other].Node.Name+" can't")
+		c.awaitProblem(reasoncode.BackupFailing, c.configs[other].Node.Name+" can't")
 	})
 }
 
@@ -161,7 +161,7 @@ func TestForgottenMounts(t *testing.T) {
 			t.Parallel()
 			bubble.Loopback(t, func(t testing.TB) {
 				c, hosts := newHosts(t, true, mounted...)
-				c.awaitProblem(event.CodeBackupNotShared, "")
+				c.awaitProblem(reasoncode.BackupNotShared, "")
 				c.wantOnTheShare()
 				for i, h := range hosts {
 					if files := h.backupFiles(); len(files) > 0 {
@@ -188,7 +188,7 @@ func TestBackupsReturnToTheShare(t *testing.T) {
 		c.start(0)
 		c.await("the member with the share", func(st backups.Status) bool { return st.Member == "n1" })
 		c.wantOnTheShare()
-		c.awaitProblem(event.CodeBackupNotShared, "")
+		c.awaitProblem(reasoncode.BackupNotShared, "")
 	})
 }
 
@@ -203,7 +203,7 @@ func TestLostMountIsAProblem(t *testing.T) {
 			if st := c.statusAfter(0); st.OK {
 				t.Error("the status is OK after a verification")
 			}
-			c.awaitProblem(event.CodeBackupFailing, c.configs[i].Node.Name+" can't")
+			c.awaitProblem(reasoncode.BackupFailing, c.configs[i].Node.Name+" can't")
 			if left, _ := os.ReadDir(hosts[i].local); len(left) > 0 {
 				t.Errorf("the member has written %v to its own disk", left)
 			}
@@ -223,7 +223,7 @@ func TestLostMountUncoversALocalFolder(t *testing.T) {
 		c.check(os.Mkdir(filepath.Join(h.local, st.Series), 0o700))
 		h.mounted.Store(false)
 		revision := c.put("a", "")
-		c.awaitProblem(event.CodeBackupNotShared, "")
+		c.awaitProblem(reasoncode.BackupNotShared, "")
 		c.wantOnTheShare()
 		if _, err := c.restore(st.Series, revision); err != nil {
 			t.Error(err)
@@ -240,7 +240,7 @@ func TestCopyOfTheFolderIsNotTheShare(t *testing.T) {
 		c.check(os.Mkdir(filepath.Join(h.local, st.Series), 0o700))
 		c.check(os.Link(filepath.Join(c.dir, marker), filepath.Join(h.local, marker)))
 		h.mounted.Store(false)
-		c.awaitProblem(event.CodeBackupFailing, "only a copy")
+		c.awaitProblem(reasoncode.BackupFailing, "only a copy")
 		c.stop(c.index(st.Member))
 		c.wantOnTheShare()
 	})
@@ -260,7 +260,7 @@ func TestMemberThatWasDownIsProbed(t *testing.T) {
 		}
 		hosts[2].mounted.Store(false)
 		c.start(2)
-		c.awaitProblem(event.CodeBackupFailing, "n3 can't")
+		c.awaitProblem(reasoncode.BackupFailing, "n3 can't")
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -213,8 +214,8 @@ func (s *backups) gauges(gauge service.Gauge) {
 	}
 	reasons := s.reasons(st, s.uploaderTime(st))
 	for _, code := range []string{
-		event.CodeBackupFailing, event.CodeBackupOverdue, event.CodeBackupDamaged, event.CodeBackupNotSet, event.CodeBackupNotAllowed,
-		event.CodeBackupNotShared, event.CodeBackupNotResumed, event.CodeAutoRestoreWouldFail,
+		reasoncode.BackupFailing, reasoncode.BackupOverdue, reasoncode.BackupDamaged, reasoncode.BackupNotSet, reasoncode.BackupNotAllowed,
+		reasoncode.BackupNotShared, reasoncode.BackupNotResumed, reasoncode.AutoRestoreWouldFail,
 	} {
 		present := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == code })
 		gauge("muster_backup_problem", "Whether backups have the problem with this code: 1, or 0.", number(present), "code", code)

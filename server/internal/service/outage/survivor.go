@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service"
@@ -267,7 +268,7 @@ func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
 			return Leader
 		}
 	}
-	blocking := []string{event.CodeWitnessAhead, event.CodeLogInDoubt, event.CodeConflictLogsDiffer, event.CodeConflictFoundedAgain}
+	blocking := []string{reasoncode.WitnessAhead, reasoncode.LogInDoubt, reasoncode.ConflictLogsDiffer, reasoncode.ConflictFoundedAgain}
 	if slices.ContainsFunc(node.Why(), func(r event.Reason) bool { return slices.Contains(blocking, r.Code) }) {
 		return Blocked
 	}

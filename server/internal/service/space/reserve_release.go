@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/wait"
 )
@@ -56,7 +57,7 @@ func (r *Reserve) adjustBallast(context.Context) {
 // writeWaits reports whether the node can't continue without more space.
 func (r *Reserve) writeWaits(st *state) bool {
 	for _, why := range r.node.Why() {
-		if diagnose.IsDiskFull(why) || st.nearlyFull() && why.Code == event.CodeSnapshotFailed {
+		if diagnose.IsDiskFull(why) || st.nearlyFull() && why.Code == reasoncode.SnapshotFailed {
 			return true
 		}
 	}

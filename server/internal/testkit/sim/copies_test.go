@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/history"
 )
@@ -29,7 +29,7 @@ func (s *scene) block(leader, lost *node) (write *attempt) {
 	s.isolate(lost)
 	write = s.begin(leader, history.Put)
 	s.pass(3 * election)
-	if _, says := reason(leader, event.CodeWritesRefused); !says || s.checker.committed() != committed {
+	if _, says := reason(leader, reasoncode.WritesRefused); !says || s.checker.committed() != committed {
 		s.stop("the leader says that it refuses writes: %v; %d is committed, after %d", says, s.checker.committed(), committed)
 	}
 	return write
@@ -169,7 +169,7 @@ func TestWitnessOffersNothingInPlaceOfAWrite(t *testing.T) {
 
 func TestOneDiskAfterARemovalIsDegraded(t *testing.T) {
 	eachPair(t, 2, func(s pair) {
-		degraded := func() bool { _, ok := reason(s.first, event.CodeDegraded); return ok }
+		degraded := func() bool { _, ok := reason(s.first, reasoncode.Degraded); return ok }
 		s.second.kill()
 		s.pass(2 * election)
 		s.remove(s.second.inc.NodeID(), s.second.host)

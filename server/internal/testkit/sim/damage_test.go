@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
@@ -61,7 +62,7 @@ func (s *scene) waitsInDoubt(words string) {
 	s.pass(10 * second)
 	for _, p := range s.running() {
 		explained := slices.ContainsFunc(p.view.Why, func(r event.Reason) bool {
-			return r.Code == event.CodeLogInDoubt && strings.Contains(r.WayOut, words)
+			return r.Code == reasoncode.LogInDoubt && strings.Contains(r.WayOut, words)
 		})
 		if !explained || p.view.Status.Term > term {
 			s.stop("%s is in term %d, was in %d, and should say %q", p, p.view.Status.Term, term, words)
@@ -183,7 +184,7 @@ func TestDamagedOneOfTwoVotersWaitsDuringAPromotion(t *testing.T) {
 	}, 600)
 	s.startAll()
 	s.pass(10 * second)
-	if _, says := reason(leader, event.CodeLogInDoubt); !says || s.leader() != nil {
+	if _, says := reason(leader, reasoncode.LogInDoubt); !says || s.leader() != nil {
 		s.stop("the voters don't wait for an operator")
 	}
 	s.end()

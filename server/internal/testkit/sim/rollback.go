@@ -7,8 +7,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/history"
@@ -179,7 +179,7 @@ func (r *rollbacks) checkHeld(p *process) {
 func (p *process) keeps() *node {
 	for _, r := range p.view.Why {
 		for _, n := range p.node.w.nodes {
-			if r.Code == event.CodeConflictLogsDiffer && n.inc.NodeID() == r.Peer && n.twin == nil {
+			if r.Code == reasoncode.ConflictLogsDiffer && n.inc.NodeID() == r.Peer && n.twin == nil {
 				return n
 			}
 		}

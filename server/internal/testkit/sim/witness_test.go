@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/history"
@@ -93,7 +94,7 @@ func TestWritesResumeWithoutAnyOneOfThree(t *testing.T) {
 						s.stop("requests paused for %d ms", took/millisecond)
 					}
 					s.pass(2 * heartbeatTime)
-					if _, says := reason(survivor, event.CodeDegraded); says != (lost != s.witness) {
+					if _, says := reason(survivor, reasoncode.Degraded); says != (lost != s.witness) {
 						s.stop("the survivor says that writes have one copy: %v", says)
 					}
 				})
@@ -171,7 +172,7 @@ func TestMemberThatMissedWritesNeverLeads(t *testing.T) {
 		if s.checker.term != term {
 			s.stop("a leader was elected without the only current copy")
 		}
-		r, _ := reason(s.second, event.CodeWitnessAhead)
+		r, _ := reason(s.second, reasoncode.WitnessAhead)
 		if want := fmt.Sprintf("entries %d to %d", missed, missed+1); !strings.Contains(r.Text, want) || !strings.Contains(r.WayOut, "muster.Recover") {
 			s.stop("the reason doesn't name the %s and the recovery: %+v", want, r)
 		}
@@ -206,7 +207,7 @@ func TestMinCopiesRefusesWritesAndServesReads(t *testing.T) {
 		if !inFlight.over || inFlight.op.Fate == history.Happened || !later.over || later.op.Fate != history.DidNot {
 			s.stop("the writes have ended with %v and %v", inFlight.op.Fate, later.op.Fate)
 		}
-		if _, ok := reason(survivor, event.CodeWritesRefused); !ok {
+		if _, ok := reason(survivor, reasoncode.WritesRefused); !ok {
 			s.stop("the leader doesn't say that it refuses writes")
 		}
 		s.timed(survivor, history.Get)
@@ -256,7 +257,7 @@ func TestLossHasNoUpperBoundWithoutAQuorumOfCopies(t *testing.T) {
 	}
 	behind.start()
 	s.pass(10 * election)
-	if r, _ := reason(behind, event.CodeWitnessAhead); !strings.Contains(r.Text, "the log entries from") {
+	if r, _ := reason(behind, reasoncode.WitnessAhead); !strings.Contains(r.Text, "the log entries from") {
 		s.stop("the reason is %q", r.Text)
 	}
 	s.end()
