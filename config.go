@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/node"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/warnings"
 )
 
@@ -256,7 +257,7 @@ type Config struct {
 	// stored membership and this member's entry. It returns host:port, or "" to use PeerAdvertise. By default the
 	// member uses PeerAdvertise, even if that differs from its stored address. For servers and tools; most applications
 	// don't need it.
-	Readvertise func(self cluster.Member, all cluster.Membership) string
+	Readvertise func(self cluster.Member, all replicated.Membership) string
 	// PeerHTTP is called when a connection to the peer port begins with an HTTP/1 request. It may
 	// read the request, of at most 64 KiB, write one response and return true; the node then closes
 	// the connection. If it writes nothing and returns false, the node responds with status 400.

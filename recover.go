@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/offline"
@@ -25,7 +26,7 @@ type Inspection struct {
 	Cluster    string            `json:"cluster,omitempty"` // its name; "" if the node doesn't know one yet
 	ClusterID  cluster.ClusterID `json:"cluster_id"`
 	Generation uint64            `json:"generation"`
-	ReformedBy cluster.NodeID    `json:"reformed_by,omitempty"` // see [cluster.Membership.ReformedBy]
+	ReformedBy cluster.NodeID    `json:"reformed_by,omitempty"` // see [replicated.Membership.ReformedBy]
 	Stage      string            `json:"stage"`                 // blank, promised, accepted, member or removed
 
 	// Restored is true if a restore has created the directory, and the node has not yet founded or
@@ -43,10 +44,10 @@ type Inspection struct {
 
 	// Members is the membership as of the last log entry, even if that entry is not
 	// committed.
-	Members []cluster.Member    `json:"members"`
-	Removed []cluster.Tombstone `json:"removed,omitempty"`
-	Joint   bool                `json:"joint"` // the log ends in a joint configuration
-	Policy  cluster.Policy      `json:"policy,omitzero"`
+	Members []cluster.Member       `json:"members"`
+	Removed []replicated.Tombstone `json:"removed,omitempty"`
+	Joint   bool                   `json:"joint"` // the log ends in a joint configuration
+	Policy  cluster.Policy         `json:"policy,omitzero"`
 
 	// SharedIndex is the last log index that this member is known to share with a cluster that [Recover] rebuilt
 	// without it. The new cluster may lack all later entries. SharedRevision is that recovery's
@@ -128,8 +129,8 @@ func (r *Inspection) Compare(o *Inspection) int {
 
 // CompareLog is like Compare, but compares only the logs: by number of quorum recoveries, last term and last index.
 func (r *Inspection) CompareLog(o *Inspection) int {
-	end := cluster.LogEnd{Generation: r.Generation, Term: r.LastTerm, Index: r.LastIndex}
-	return end.Compare(cluster.LogEnd{Generation: o.Generation, Term: o.LastTerm, Index: o.LastIndex})
+	end := replicated.LogEnd{Generation: r.Generation, Term: r.LastTerm, Index: r.LastIndex}
+	return end.Compare(replicated.LogEnd{Generation: o.Generation, Term: o.LastTerm, Index: o.LastIndex})
 }
 
 // VoterZonesAfter returns the voter zones that would result from calling [Recover] with opt on this member, or nil if
@@ -144,12 +145,12 @@ type Report = Inspection
 
 // Reformation is the result of ForceNew.
 type Reformation struct {
-	Report                      // the data directory afterwards
-	Kept    uint64              `json:"kept"`               // index of the last entry of the old cluster
-	Unknown uint64              `json:"unknown"`            // number of entries up to Kept that were not known to be committed
-	Lost    []cluster.Tombstone `json:"lost"`               // the removed members, sorted by ID
-	Before  bool                `json:"before"`             // an earlier call had already done it
-	LostEnd bool                `json:"lost_end,omitempty"` // LogInDoubt was true, so acknowledged writes after Kept may be lost
+	Report                         // the data directory afterwards
+	Kept    uint64                 `json:"kept"`               // index of the last entry of the old cluster
+	Unknown uint64                 `json:"unknown"`            // number of entries up to Kept that were not known to be committed
+	Lost    []replicated.Tombstone `json:"lost"`               // the removed members, sorted by ID
+	Before  bool                   `json:"before"`             // an earlier call had already done it
+	LostEnd bool                   `json:"lost_end,omitempty"` // LogInDoubt was true, so acknowledged writes after Kept may be lost
 }
 
 // Inspect reads the data directory of a stopped node without changing its content. It needs no

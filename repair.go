@@ -6,11 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/repair"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/offline"
 )
@@ -93,7 +93,7 @@ func (s *starting) repairAndStart(
 		Discovery: nc.Discovery,
 		Report:    report,
 		Clock:     nc.Clock,
-		LogEnd:    cluster.LogEnd{Generation: held.Generation, Term: held.LastTerm, Index: held.LastIndex},
+		LogEnd:    replicated.LogEnd{Generation: held.Generation, Term: held.LastTerm, Index: held.LastIndex},
 
 		ReformedBy: held.ReformedBy,
 	})

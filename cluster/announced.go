@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 )
@@ -49,83 +48,8 @@ func (a Announced) Addrs() []string {
 	return out
 }
 
-// Expects reports whether addr is one of the peer addresses given to `member add` for this member.
+// Expects reports whether addr is one of the peer addresses given to `member add` for this member. Host names
+// are case-insensitive (RFC 4343).
 func (a Announced) Expects(addr string) bool {
-	return slices.ContainsFunc(a.Addrs(), func(own string) bool { return sameAddr(own, addr) })
+	return slices.ContainsFunc(a.Addrs(), func(own string) bool { return strings.EqualFold(own, addr) })
 }
-
-// sameAddr reports whether two addresses are equal. Host names are
-// case-insensitive (RFC 4343).
-func sameAddr(a, b string) bool { return strings.EqualFold(a, b) }
-
-// Announcement returns the announced member with the given ID.
-func (m *Membership) Announcement(id NodeID) (Announced, bool) {
-	return find(m.Announced, id, compareAnnounced)
-}
-
-// Announce adds an announced member, or replaces the one with the same ID.
-func (m *Membership) Announce(a Announced) {
-	m.Announced = put(m.Announced, a, a.ID, compareAnnounced)
-}
-
-// Withdraw removes the entry with the given ID from m.Announced.
-func (m *Membership) Withdraw(id NodeID) {
-	m.Announced = slices.DeleteFunc(m.Announced, func(a Announced) bool { return a.ID == id })
-}
-
-// Known returns the member with the given ID or alias.
-func (m *Membership) Known(id NodeID) (Member, bool) {
-	if mem, ok := m.Member(id); ok {
-		return mem, true
-	}
-	for _, mem := range m.Members {
-		if mem.Alias == id && id != 0 {
-			return mem, true
-		}
-	}
-	return Member{}, false
-}
-
-// At looks up a member by its current, future (MovesTo) or announced peer address. It returns the member's ID and
-// whether one was found. The besides parameter names a member to skip.
-func (m *Membership) At(addr string, besides NodeID) (NodeID, bool) {
-	for _, mem := range m.Members {
-		if mem.ID != besides && (sameAddr(mem.PeerAddr, addr) || mem.MovesTo != "" && sameAddr(mem.MovesTo, addr)) {
-			return mem.ID, true
-		}
-	}
-	for _, a := range m.Announced {
-		if a.ID != besides && a.Expects(addr) {
-			return a.ID, true
-		}
-	}
-	return 0, false
-}
-
-// Admit adds mem as a learner and returns the member as stored. If mem's address was
-// announced with `member add`, [Member.Alias] and [Member.Wanted] come from the
-// announcement. Without an announcement, they come from an existing learner with the same
-// name, so that a learner keeps them when it rejoins after losing its disk.
-func (m *Membership) Admit(mem Member) Member {
-	mem.Role = Learner
-	mem.Alias, mem.Wanted, mem.MovesTo = 0, 0, ""
-	for _, o := range m.Members {
-		if o.Name == mem.Name && o.Role == Learner && o.ID != mem.Replaces && o.ID != mem.ID {
-			mem.Alias, mem.Wanted = o.Alias, o.Wanted
-		}
-	}
-	i := slices.IndexFunc(m.Announced, func(a Announced) bool { return a.Expects(mem.PeerAddr) })
-	if i >= 0 {
-		a := m.Announced[i]
-		mem.Alias, mem.Wanted = a.ID, Voter
-		mem.HTTPS = slices.Contains(a.PeerURLs, "https://"+mem.PeerAddr)
-		if a.Learner {
-			mem.Wanted = Learner
-		}
-		m.Withdraw(a.ID)
-	}
-	m.Put(mem)
-	return mem
-}
-
-func compareAnnounced(a Announced, id NodeID) int { return cmp.Compare(a.ID, id) }

@@ -1,6 +1,9 @@
 package cluster
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Status is the state of one member at one moment. The slices in it must not be
 // modified.
@@ -140,7 +143,10 @@ func (s *Status) Known(id NodeID) (MemberStatus, bool) {
 
 // Announcement returns the announced member with the given ID.
 func (s *Status) Announcement(id NodeID) (Announced, bool) {
-	return find(s.Announced, id, compareAnnounced)
+	if i := slices.IndexFunc(s.Announced, func(a Announced) bool { return a.ID == id }); i >= 0 {
+		return s.Announced[i], true
+	}
+	return Announced{}, false
 }
 
 // Member returns the member with the given ID.

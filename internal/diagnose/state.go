@@ -9,12 +9,13 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // State is what a running node knows at one moment.
 type State struct {
 	Status     cluster.Status
-	Membership cluster.Membership // with the last known peer addresses
+	Membership replicated.Membership // with the last known peer addresses
 	Reach      cluster.Reach
 	Core       []event.Reason // what package formation or the leader's planner waits for
 

@@ -8,10 +8,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -257,7 +257,7 @@ func (n *Node) Keyrings() []*trust.Keyring {
 }
 
 // withCommittedKeyring returns m with the newest keyring that is known to be committed.
-func (p *preview) withCommittedKeyring(m cluster.Membership) cluster.Membership {
+func (p *preview) withCommittedKeyring(m replicated.Membership) replicated.Membership {
 	if k := p.keyring.Load(); k != nil && k.generation == m.Generation && k.Version > m.KeyringVersion {
 		m.Keyring, m.KeyringVersion = k.Sealed, k.Version
 	}

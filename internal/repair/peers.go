@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wait"
@@ -44,10 +45,10 @@ type Peers struct {
 	Listeners []net.Listener // at least one; closed by FromPeers
 	Discovery []discovery.Provider
 	Clock     clock.Clock
-	LogEnd    cluster.LogEnd     // of the damaged log; zero if it is unknown
+	LogEnd    replicated.LogEnd  // of the damaged log; zero if it is unknown
 	Report    func(event.Reason) // called with what the repair waits for
 
-	ReformedBy cluster.NodeID // see [cluster.Membership.ReformedBy]; of the damaged log
+	ReformedBy cluster.NodeID // see [replicated.Membership.ReformedBy]; of the damaged log
 }
 
 // remote is the state of a repair that needs other members; see [Disk.FromPeers].

@@ -5,6 +5,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // input is something that can happen to one node. The highest byte is the kind,
@@ -187,7 +188,7 @@ func (c *stateCache) arrive(n *node, m *historyRecord) []Reply {
 	case m.msg.req.Join != nil:
 		return []Reply{{Response: c.admit(n, m.msg.req.Join.Self)}}
 	default:
-		return []Reply{{Response: RespondAsMember(n.disk, cluster.Membership{}, *m.msg.req)}}
+		return []Reply{{Response: RespondAsMember(n.disk, replicated.Membership{}, *m.msg.req)}}
 	}
 	return nil
 }

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // outcome collects the new state of a node and everything that it sent.
@@ -53,7 +53,7 @@ func shown(s wire.Stage) wire.Stage {
 // and one in any other response, which doesn't contain the genesis of the
 // cluster.
 func (c *stateCache) sights(d disk, n *node) []*historyRecord {
-	probe := RespondAsMember(n.disk, cluster.Membership{}, wire.Request{Probe: &wire.Probe{}})
+	probe := RespondAsMember(n.disk, replicated.Membership{}, wire.Request{Probe: &wire.Probe{}})
 	probe.Probe.Known = c.hosts
 	var out []*historyRecord
 	for _, r := range []wire.Response{probe, {Nack: &wire.Nack{Code: codeNotBlank}}} {

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Formation takes one node from an empty data directory into a cluster. It must
@@ -230,7 +231,7 @@ func (f *Formation) PeerConnected(h wire.Hello) {
 func (f *Formation) respond(h wire.Hello, r wire.Request) wire.Response {
 	switch {
 	case f.done:
-		return RespondAsMember(f.d, cluster.Membership{}, r)
+		return RespondAsMember(f.d, replicated.Membership{}, r)
 	case r.Probe != nil:
 		p := f.ProbeReply()
 		return wire.Response{Probe: &p}

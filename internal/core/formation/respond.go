@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"fmt"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // RespondAsMember answers a Probe, Prepare, Accept or Commit request on behalf of a current or former member. Any other
 // request gets a Nack. m is the membership that this node has applied, and may be zero.
-func RespondAsMember(d Durable, m cluster.Membership, r wire.Request) wire.Response {
+func RespondAsMember(d Durable, m replicated.Membership, r wire.Request) wire.Response {
 	code, why := codeNotBlank, fmt.Sprintf("this node is a member of cluster %s", d.ClusterID)
 	if d.Stage == wire.Removed {
 		code, why = "removed", fmt.Sprintf("this node was removed from cluster %s", d.ClusterID)

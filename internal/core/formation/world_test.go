@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // world simulates nodes with disks, and a network that the test controls.
@@ -356,10 +357,10 @@ func (w *world) members(id cluster.ClusterID, up bool) int {
 	return count
 }
 
-func (w *world) membership(id cluster.ClusterID) cluster.Membership {
+func (w *world) membership(id cluster.ClusterID) replicated.Membership {
 	g, ok := w.genesis[id]
 	if !ok {
-		return cluster.Membership{}
+		return replicated.Membership{}
 	}
 	m := g.Membership(id)
 	for _, l := range w.learners[id] {

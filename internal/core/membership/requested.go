@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // A requested voter is a member that an operator has added or promoted as a voter, as in etcd. With [Policy.AllVote],
@@ -26,7 +27,7 @@ func (p Policy) requestLimit() int {
 }
 
 // requestedVoters returns how many voters the operator expects: the requested ones, in addition to the founders. It
-// returns 0 if none of ms is a requested voter. founded is [cluster.Membership.Size].
+// returns 0 if none of ms is a requested voter. founded is [replicated.Membership.Size].
 //
 // Nothing marks a founder. So after several founders were replaced, nodes that have joined by themselves may count in
 // their place.
@@ -85,7 +86,7 @@ func (v *view) preferRequested() (Change, Why) {
 
 // InheritsRequest returns a learner that replaces a requested voter and is not requested itself, or 0. The leader
 // records the request for that learner.
-func InheritsRequest(all *cluster.Membership) cluster.NodeID {
+func InheritsRequest(all *replicated.Membership) cluster.NodeID {
 	for _, m := range all.Members {
 		if old, _ := all.Member(m.Replaces); m.Role == cluster.Learner && m.Wanted == 0 && old.Wanted == cluster.Voter {
 			return m.ID

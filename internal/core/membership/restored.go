@@ -2,6 +2,7 @@ package membership
 
 import (
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // A restored cluster begins with the policy of the original, and with the original's number of voters as its size. It
@@ -9,7 +10,7 @@ import (
 // nodes that join until the size is reached, even if that is an even number.
 
 // Safeguards returns the policy and the number of voters that a cluster keeps if it is restored from the cluster m.
-func Safeguards(m *cluster.Membership) cluster.Safeguards {
+func Safeguards(m *replicated.Membership) cluster.Safeguards {
 	s := cluster.Safeguards{Cluster: m.Cluster, Policy: m.Clone().Policy}
 	if n := len(m.Outcomes); n > 0 {
 		s.Index = m.Outcomes[n-1].Index
@@ -37,6 +38,6 @@ func (v *view) completesRestore(c Change) bool {
 
 // LacksSecondVoter reports whether the restored cluster m has only one voter, although the original had more, and the
 // policy doesn't say how many copies are enough.
-func LacksSecondVoter(m *cluster.Membership, p Policy) bool {
+func LacksSecondVoter(m *replicated.Membership, p Policy) bool {
 	return m.Size > 1 && len(m.Voters()) == 1 && p.MinCopies == 0 && Size(m, p) > 1
 }

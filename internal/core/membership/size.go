@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // The size of a cluster is the number of voters that its operator has asked for, in the setting "floor" or
@@ -17,7 +18,7 @@ import (
 const minSize = 3
 
 // Size returns the number of voters that the operator has asked for, in the policy or when founding the cluster.
-func Size(m *cluster.Membership, p Policy) int {
+func Size(m *replicated.Membership, p Policy) int {
 	var counted []MemberState
 	for _, mem := range m.Members {
 		if ms := (MemberState{Member: mem}); p.counts(ms) {
@@ -27,7 +28,7 @@ func Size(m *cluster.Membership, p Policy) int {
 	return size(m.Size, len(m.Voters()), len(counted), p.requestedVoters(m.Size, counted), p)
 }
 
-// size implements [Size]. recorded is [cluster.Membership.Size], voters is the current number of voters, counted is the
+// size implements [Size]. recorded is [replicated.Membership.Size], voters is the current number of voters, counted is the
 // number of members that vote or are in Policy.VoterZones, and requested is the result of Policy.requestedVoters.
 func size(recorded, voters, counted, requested int, p Policy) int {
 	if recorded == 0 {
@@ -62,7 +63,7 @@ func (v *view) keepsCopies(c Change) bool {
 // ExpectsCopies reports whether a cluster is meant to store each write on more than one disk. It returns false if
 // target-voters is 1. Otherwise it returns true if the cluster was founded with several members, has removed a member,
 // has a witness or voter zones, or was restored.
-func ExpectsCopies(m *cluster.Membership, p cluster.Policy, restored bool) bool {
+func ExpectsCopies(m *replicated.Membership, p cluster.Policy, restored bool) bool {
 	candidates, witness := 0, false
 	for _, mem := range m.Members {
 		if witness = witness || !mem.NodeRole.StoresData(); mem.NodeRole.MayLead() {

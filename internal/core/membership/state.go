@@ -13,7 +13,7 @@ type State struct {
 	Leader    cluster.NodeID // 0 if this node doesn't lead; then nothing is planned
 	Members   []MemberState  // sorted by ID, no duplicates
 	Removed   []cluster.NodeID
-	Size      int    // see [cluster.Membership.Size]
+	Size      int    // see [replicated.Membership.Size]
 	Restored  bool   // the cluster began with the data of another one, and was not re-formed since
 	Joint     bool   // a joint configuration is in use
 	Pending   bool   // another change is in flight

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // A cluster has a vacancy if a removal has left an even number of voters, or if a voter has lost its disk. Until the
@@ -21,7 +22,7 @@ func (v *view) fillsVacancy(m MemberState) bool {
 
 // DueToVote returns the learners that can take the place of a removed or wiped voter, and need only catch up to be
 // promoted. It uses only replicated state, so any member can call it.
-func DueToVote(all *cluster.Membership, p Policy) []cluster.NodeID {
+func DueToVote(all *replicated.Membership, p Policy) []cluster.NodeID {
 	paired := slices.ContainsFunc(all.Members, func(m cluster.Member) bool { return m.Replaces != 0 })
 	if all.Policy.Paused != "" || len(all.Voters())%2 == 1 && !paired {
 		return nil

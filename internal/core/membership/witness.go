@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // A witness is a member without data. At most one witness votes, and only alongside a voter that has data. It gets a
@@ -59,11 +60,11 @@ func isCurrentCopy(m MemberState) bool { return hasData(m) && m.Active && !m.Lac
 
 // whyDegraded returns a warning if the voters with up-to-date data are fewer than a quorum or than Policy.MinCopies,
 // or if one is left where [ExpectsCopies] wants more. For the real cluster, package replica computes the same warning.
-// size is [cluster.Membership.Size] as it would be after the assumed joins.
+// size is [replicated.Membership.Size] as it would be after the assumed joins.
 func (x *simulation) whyDegraded(size int) []event.Reason {
 	v := newView(x.State, x.policy)
 	quorum, copies, least := majority(len(v.voters)), len(where(v.voters, isCurrentCopy)), v.policy.MinCopies
-	all := cluster.Membership{Members: x.assumedMembers(nil), Size: size, Removed: make([]cluster.Tombstone, len(x.Removed))}
+	all := replicated.Membership{Members: x.assumedMembers(nil), Size: size, Removed: make([]replicated.Tombstone, len(x.Removed))}
 	alone := copies == 1 && ExpectsCopies(&all, x.settings, false)
 	if countActive(v.voters) < quorum || copies == 0 || copies >= max(quorum, least) && !alone {
 		return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // applyEntry applies the membership change in an entry, if there is one. The result
@@ -74,7 +75,7 @@ func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 		return false
 	}
 	if _, why := check(m, c); why != "" {
-		m.Record(cluster.Outcome{Request: c.Request, Index: index, Refused: why})
+		m.Record(replicated.Outcome{Request: c.Request, Index: index, Refused: why})
 		return false
 	}
 	for _, s := range c.Steps {
@@ -94,7 +95,7 @@ func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 		r.eventAt(index, event.PolicyChanged{Settings: c.Policy, Why: c.Why, Index: index})
 		r.degraded.update() // min-copies must hold for the next write
 	}
-	m.Record(cluster.Outcome{Request: c.Request, Index: index})
+	m.Record(replicated.Outcome{Request: c.Request, Index: index})
 	r.out.MembershipChanged = true
 	return true
 }
@@ -135,7 +136,7 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 		}
 		r.eventAt(index, event.MemberRemoved{ID: have.ID, Name: have.Name, Namesake: r.sharesName(have), Index: index})
 	case wire.OpUpdate:
-		m.Put(have.Renewed(s.Member))
+		m.Put(replicated.Renewed(have, s.Member))
 	case wire.OpWant:
 		have.Wanted = s.Member.Wanted
 		m.Put(have)
@@ -158,7 +159,7 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 		}
 		have.MovesTo = s.Announced.Addrs()[0]
 		have.HTTPS = strings.HasPrefix(s.Announced.PeerURLs[0], "https://")
-		m.Put(have.Renewed(have)) // Renewed clears MovesTo if the member is already there
+		m.Put(replicated.Renewed(have, have)) // Renewed clears MovesTo if the member is already there
 	}
 }
 
@@ -189,4 +190,4 @@ func (r *Replica) finishRemovals() {
 }
 
 // Membership returns a copy of the membership at the applied index.
-func (r *Replica) Membership() cluster.Membership { return r.membership.Clone() }
+func (r *Replica) Membership() replicated.Membership { return r.membership.Clone() }

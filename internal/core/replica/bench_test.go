@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // BenchmarkPropose is the brain alone: logs in memory whose writes are done at
@@ -25,7 +26,7 @@ type benchNode struct {
 }
 
 func benchPropose(b *testing.B, members, batch int) {
-	conf, m := &raftpb.ConfState{}, cluster.Membership{}
+	conf, m := &raftpb.ConfState{}, replicated.Membership{}
 	for i := range members {
 		m.Put(cluster.Member{ID: cluster.NodeID(i + 1), Name: fmt.Sprint(i), Role: cluster.Voter})
 		conf.Voters = append(conf.Voters, uint64(i+1))

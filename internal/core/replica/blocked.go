@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // When a member fails, a command may be left with fewer copies than min-copies requires. That blocks the log: no later
@@ -96,18 +97,18 @@ func (r *Replica) KnowsMembership() bool {
 // added by c right away, proposes c later, and returns a membership that includes the node. It returns false if the log
 // is not blocked or the node stores no data. A later leader may not know about the node, so the node must keep asking
 // to join until it has applied c.
-func (r *Replica) JoinEarly(c wire.Change) (_ cluster.Membership, ok bool) {
+func (r *Replica) JoinEarly(c wire.Change) (_ replicated.Membership, ok bool) {
 	return r.changes.joinEarly(c)
 }
 
-func (q *changes) joinEarly(c wire.Change) (_ cluster.Membership, ok bool) {
+func (q *changes) joinEarly(c wire.Change) (_ replicated.Membership, ok bool) {
 	m := c.Steps[0].Member
 	if !q.copies.blocked() || !m.NodeRole.StoresData() || q.joint() { // raft can't add a learner to a joint configuration
-		return cluster.Membership{}, false
+		return replicated.Membership{}, false
 	}
 	whole, reply := q.complete(c)
 	if reply != nil {
-		return cluster.Membership{}, false
+		return replicated.Membership{}, false
 	}
 	if q.copies.addEarlyJoiner(m) {
 		q.earlyJoins = append(q.earlyJoins, c)

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // changes holds the membership changes that a leader has to make, one after the other.
@@ -163,7 +164,7 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.NoLeader,
 					Reason: "the leader has lost its connections to a quorum of the voters"}
 			}
-			// Record the voter count in the entry, to initialize [cluster.Membership.Size]. Counting at apply time
+			// Record the voter count in the entry, to initialize [replicated.Membership.Size]. Counting at apply time
 			// would be nondeterministic: a member replaying an earlier release's log would get a different Size than a
 			// member starting from a snapshot.
 			s.Size = len(q.membership.Voters())
@@ -364,7 +365,7 @@ func (q *changes) reply(token uint64, reply wire.ChangeReply) {
 	q.out.Replies = append(q.out.Replies, Reply{Token: token, Change: reply})
 }
 
-func outcomeReply(o cluster.Outcome) wire.ChangeReply {
+func outcomeReply(o replicated.Outcome) wire.ChangeReply {
 	if o.Refused != "" {
 		return wire.ChangeReply{Status: wire.ChangeRefused, Index: o.Index, Code: reasoncode.Invalid, Reason: o.Refused}
 	}

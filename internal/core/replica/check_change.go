@@ -8,12 +8,13 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/setting"
 )
 
 // check validates the change c against the membership m. It returns an error code and a message, both empty if c is
 // valid. It is a pure function, so the same rules hold when c is proposed and when it is applied.
-func check(m *cluster.Membership, c wire.Change) (code, why string) {
+func check(m *replicated.Membership, c wire.Change) (code, why string) {
 	if c.Require != nil {
 		return checkRequirement(m, c)
 	}
@@ -84,7 +85,7 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 	return "", ""
 }
 
-func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
+func checkStep(m *replicated.Membership, s wire.Step) (code, why string) {
 	id := s.Member.ID
 	mem, isMember := m.Member(id)
 	tombstone, removed := m.Tombstone(id)
@@ -136,11 +137,11 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 }
 
 // knowsRole reports whether all members understand a node role.
-func knowsRole(m *cluster.Membership, role cluster.NodeRole) bool {
+func knowsRole(m *replicated.Membership, role cluster.NodeRole) bool {
 	return role.Known() && (role.Feature() == "" || m.Features.Has(role.Feature()))
 }
 
-func checkAddrs(m *cluster.Membership, s wire.Step, isMember bool) (code, why string) {
+func checkAddrs(m *replicated.Membership, s wire.Step, isMember bool) (code, why string) {
 	switch a := s.Announced; {
 	case a == nil || len(a.PeerURLs) == 0 || slices.Contains(a.Addrs(), ""):
 		return reasoncode.Invalid, "a member needs a peer address"
@@ -158,7 +159,7 @@ func checkAddrs(m *cluster.Membership, s wire.Step, isMember bool) (code, why st
 // nameTaken returns an explanation if step s would give a member the name of another
 // member, and "" otherwise. The duplicate is allowed if change c removes the other
 // member, or if both are the same node with an old and a new disk.
-func nameTaken(m *cluster.Membership, c wire.Change, s wire.Step) string {
+func nameTaken(m *replicated.Membership, c wire.Change, s wire.Step) string {
 	if s.Op != wire.OpAdd && s.Op != wire.OpUpdate {
 		return ""
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Raft keeps a committed entry because each election includes a voter that has the entry, and that voter
@@ -118,7 +119,7 @@ func (d *doubts) watch() {
 		// Leaders of earlier releases understand that request too.
 		d.out.OwnChanges = append(d.out.OwnChanges, wire.Change{
 			Request: request,
-			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: self.Renewed(d.cfg.Self)}},
+			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: replicated.Renewed(self, d.cfg.Self)}},
 			Why:     "the member checks that its log is complete",
 		})
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // This file encodes everything that muster adds to raft's messages. No other file gives these fields a meaning.
@@ -234,7 +235,7 @@ func decodeLagProbe(ctx []byte, id cluster.NodeID, firstSeq uint64) (began time.
 }
 
 // EncodeMembership encodes m for the Data field of a Raft snapshot.
-func EncodeMembership(m cluster.Membership) []byte {
+func EncodeMembership(m replicated.Membership) []byte {
 	b, err := json.Marshal(m)
 	if err != nil {
 		panic(fmt.Sprintf("replica: encode membership: %v", err)) // plain data: cannot fail
@@ -242,7 +243,7 @@ func EncodeMembership(m cluster.Membership) []byte {
 	return b
 }
 
-func decodeMembership(s *raftpb.Snapshot) (m cluster.Membership, err error) {
+func decodeMembership(s *raftpb.Snapshot) (m replicated.Membership, err error) {
 	if s.GetMetadata().GetIndex() > 0 {
 		err = json.Unmarshal(s.GetData(), &m)
 	}
@@ -336,7 +337,7 @@ func witnessEntry(index uint64, term *uint64) *raftpb.Entry {
 // removeKeyring strips the keyring (cluster tokens and CAs) from an append or snapshot bound for a witness. It keeps
 // the keyring's version, so that the witness accepts and rejects the same changes as other members. For a snapshot, the
 // caller must pass the snapshot's membership.
-func removeKeyring(m *raftpb.Message, all cluster.Membership) {
+func removeKeyring(m *raftpb.Message, all replicated.Membership) {
 	if m.Snapshot != nil {
 		all.Keyring = ""
 		m.Snapshot.Data = EncodeMembership(all)

@@ -8,12 +8,13 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // checkRequirement refuses a change that makes a feature required, unless every current member has recorded that
 // feature in its data directory. This catches a member that joined after the others were asked to record the feature,
 // and whose release may lack it.
-func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
+func checkRequirement(m *replicated.Membership, c wire.Change) (code, why string) {
 	if len(c.Steps)+len(c.Policy) > 0 || c.Keyring != nil {
 		return reasoncode.Invalid, "a change that requires a feature can't change anything else"
 	}
@@ -28,7 +29,7 @@ func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
 
 // checkKeyring refuses a change of the cluster's tokens and certificate authorities unless it is based on their current
 // version. An outdated change would undo those made meanwhile, such as a revocation.
-func checkKeyring(m *cluster.Membership, c wire.Change) (code, why string) {
+func checkKeyring(m *replicated.Membership, c wire.Change) (code, why string) {
 	switch {
 	case len(c.Steps)+len(c.Policy) > 0:
 		return reasoncode.Invalid, "a change of the tokens or the authority can't change anything else"

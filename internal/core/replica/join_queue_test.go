@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 func newcomer(i int) cluster.Member {
@@ -16,7 +17,7 @@ func newcomer(i int) cluster.Member {
 func leading() *Replica {
 	r := newReplica(Config{ElectionTicks: 10, Self: cluster.Member{ID: 1}})
 	r.termStart = 1
-	r.membership = cluster.Membership{Members: []cluster.Member{{ID: 1, Role: cluster.Voter}}}
+	r.membership = replicated.Membership{Members: []cluster.Member{{ID: 1, Role: cluster.Voter}}}
 	return r
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Reform records an operator's decision to continue a cluster with one member alone, after a majority was lost for
@@ -23,7 +24,7 @@ type Reform struct {
 	Unknown    uint64 `json:"unknown"`    // number of kept entries that were not known to be committed
 
 	Command []byte            `json:"command,omitempty"` // for the state machine; its entry has the index Index-1
-	Rejoin  cluster.Rejoin    `json:"rejoin,omitzero"`
+	Rejoin  replicated.Rejoin `json:"rejoin,omitzero"`
 	Policy  map[string]string `json:"policy,omitempty"` // settings to change; needs wire.FeatureVoterZones
 }
 
@@ -93,7 +94,7 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 	if m := &r.membership; c.Require != nil && !m.Features.Has(c.Require.Feature) {
 		m.Features = append(slices.Clip(m.Features), c.Require.Feature)
 	}
-	r.membership.Record(cluster.Outcome{Request: c.Request, Index: index})
+	r.membership.Record(replicated.Outcome{Request: c.Request, Index: index})
 	r.out.MembershipChanged = true
 	r.event(event.Reformed{Generation: c.Generation, Index: index, Name: only.Name, Lost: lost})
 	r.changes.finish(index)
@@ -101,10 +102,10 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 
 // Replayed is the membership at the end of a log.
 type Replayed struct {
-	Membership cluster.Membership
+	Membership replicated.Membership
 	ConfState  *raftpb.ConfState
-	Joint      bool               // the log ends in a joint configuration
-	Removed    *cluster.Tombstone // set if the log removes the member that it belongs to
+	Joint      bool                  // the log ends in a joint configuration
+	Removed    *replicated.Tombstone // set if the log removes the member that it belongs to
 }
 
 // Replay returns the membership after all entries of a stopped member's log, committed or
@@ -146,7 +147,7 @@ func Replay(self cluster.Member, log Log, newest *raftpb.Snapshot) (out Replayed
 
 // AdmitUnapplied updates m with the member additions in log entries [lo, hi), ignoring all other changes. Unlike
 // [Replay], it may run concurrently with writes to the log.
-func AdmitUnapplied(m *cluster.Membership, log Log, lo, hi uint64) error {
+func AdmitUnapplied(m *replicated.Membership, log Log, lo, hi uint64) error {
 	for lo < hi {
 		entries, err := log.Entries(lo, hi, 1<<20)
 		if err != nil {
@@ -165,7 +166,7 @@ func AdmitUnapplied(m *cluster.Membership, log Log, lo, hi uint64) error {
 }
 
 // admit updates m with the steps of c that add a member or withdraw its approval.
-func admit(m *cluster.Membership, c wire.Change) {
+func admit(m *replicated.Membership, c wire.Change) {
 	for _, s := range c.Steps {
 		switch _, known := m.Member(s.Member.ID); {
 		case s.Op == wire.OpWithdraw:

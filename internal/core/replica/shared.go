@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/membership"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // shared holds the state common to all components of a [Replica]: raft, the log, the membership, the clock and the
@@ -28,8 +29,8 @@ type shared struct {
 	startCommit uint64   // commit index when this process started; see eventAt
 
 	applied    uint64
-	membership cluster.Membership // at the applied index
-	conf       *raftpb.ConfState  // at the applied index
+	membership replicated.Membership // at the applied index
+	conf       *raftpb.ConfState     // at the applied index
 
 	tick        uint64
 	leaderAt    uint64 // tick at which the leader was last heard from

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Status returns what this member knows about itself and the others. It is too slow to
@@ -101,7 +102,7 @@ func (r *Replica) updateOwnEntry() {
 	if r.Unlisted() {
 		have, ok = r.cfg.Admitted, r.cfg.Admitted.ID == r.cfg.Self.ID
 	}
-	want := have.Renewed(r.cfg.Self)
+	want := replicated.Renewed(have, r.cfg.Self)
 	if !ok || have == want {
 		return
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // truth is what all replicas together have shown, and must never contradict.
@@ -19,14 +20,14 @@ type truth struct {
 	requests map[wire.RequestID]uint64 // commands in log: the index
 	didnt    map[wire.RequestID]string // commands that somebody was told did not happen
 	members  map[uint64][]byte         // encoded membership by applied index
-	outcomes map[string]cluster.Outcome
+	outcomes map[string]replicated.Outcome
 	floor    map[[2]uint64]uint64 // reads that are asked: what was committed then
 }
 
 func newTruth() truth {
 	return truth{
 		leaders: map[uint64]cluster.NodeID{}, log: map[uint64]*raftpb.Entry{}, requests: map[wire.RequestID]uint64{},
-		didnt: map[wire.RequestID]string{}, members: map[uint64][]byte{}, outcomes: map[string]cluster.Outcome{},
+		didnt: map[wire.RequestID]string{}, members: map[uint64][]byte{}, outcomes: map[string]replicated.Outcome{},
 		floor: map[[2]uint64]uint64{},
 	}
 }

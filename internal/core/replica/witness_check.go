@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Raft trusts every message, but witnesses are untrusted. This file filters their messages so that raft sees only
@@ -139,7 +140,7 @@ func (wc *witnessCheck) laterTermHasLasted(term uint64) bool {
 
 // TokenHolder returns the ID of the member that joined with the given witness token, or 0 if none did. It also reports
 // whether that member has been removed.
-func TokenHolder(all *cluster.Membership, token string) (id cluster.NodeID, removed bool) {
+func TokenHolder(all *replicated.Membership, token string) (id cluster.NodeID, removed bool) {
 	if token == "" {
 		return 0, false
 	}

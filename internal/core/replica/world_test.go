@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // world is a cluster of replicas in one goroutine: a body for each, a network
@@ -53,7 +54,7 @@ type node struct {
 	appends   []Append         // at the log writer
 	applies   []Apply          // at the applier
 	wanted    bool             // an image is to be taken
-	gone      *cluster.Tombstone
+	gone      *replicated.Tombstone
 	restoring bool // a snapshot waits for what is at the applier
 	hung      bool // the disk neither writes nor fails
 	busy      bool // the applier doesn't finish
@@ -84,7 +85,7 @@ func newWorld(t *testing.T, seed uint64, founders, target int) *world {
 		nodes:  map[cluster.NodeID]*node{}, cut: map[[2]cluster.NodeID]bool{}, truth: newTruth(),
 	}
 	conf := &raftpb.ConfState{}
-	m := cluster.Membership{Cluster: "test", ID: cluster.ClusterID{1}}
+	m := replicated.Membership{Cluster: "test", ID: cluster.ClusterID{1}}
 	for i := range founders {
 		n := w.newNode(cluster.NodeID(i + 1))
 		mem := n.self

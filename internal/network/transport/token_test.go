@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // newKeyring returns the exclusive keyring of a node with the token. Its certificates last a minute.
@@ -179,7 +180,7 @@ func TestOutdatedConnectionLosesNoMessage(t *testing.T) {
 		tb := start(t, m.Node("b"), "b:1", b, func(c *Config) { c.Keyring = kb })
 		adopt := func(sealed string, version uint64) {
 			for _, k := range []*trust.Keyring{ka, kb} {
-				err := k.Adopt(&cluster.Membership{Keyring: sealed, KeyringVersion: version}, func(trust.Stored) error { return nil })
+				err := k.Adopt(&replicated.Membership{Keyring: sealed, KeyringVersion: version}, func(trust.Stored) error { return nil })
 				if err != nil {
 					t.Fatal(err)
 				}

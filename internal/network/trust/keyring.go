@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -71,7 +72,7 @@ type Stored struct {
 	Generation uint64            `json:"generation"`
 	Version    uint64            `json:"version"`
 	Key        []byte            `json:"key"`    // the cluster key
-	Sealed     string            `json:"record"` // see [cluster.Membership]
+	Sealed     string            `json:"record"` // see [replicated.Membership]
 
 	// Restored is the only field that a restore writes; see [Keyring.Restore]. The first trust record replaces it.
 	Restored []string `json:"restored,omitempty"`
@@ -113,7 +114,7 @@ func (k *Keyring) Load(s Stored) error {
 }
 
 // Adopt replaces the keyring's trust record by that of the membership m, if that is newer, and then calls save.
-func (k *Keyring) Adopt(m *cluster.Membership, save func(Stored) error) error {
+func (k *Keyring) Adopt(m *replicated.Membership, save func(Stored) error) error {
 	if m.Keyring == "" {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -58,7 +59,7 @@ func (r *Record) export(id cluster.ClusterID, now time.Time) string {
 }
 
 // Export returns the trust record of the membership m for a backup, or "" if m has none. s has the cluster key.
-func (s Stored) Export(m *cluster.Membership, now time.Time) string {
+func (s Stored) Export(m *replicated.Membership, now time.Time) string {
 	if m.Keyring == "" {
 		return ""
 	}
@@ -84,7 +85,7 @@ type cachedExport struct {
 
 // Export is like [Stored.Export], but is cheap enough to be polled. Until a restored cluster has its first trust record,
 // Export returns the record from the backup that will become the first one.
-func (k *Keyring) Export(m *cluster.Membership) string {
+func (k *Keyring) Export(m *replicated.Membership) string {
 	c, now := k.current.Load(), k.Clock.Now()
 	next := cachedExport{keys: c, sealed: m.Keyring, secrets: len(c.record.rootSecrets(now))}
 	if last := k.exported.Load(); last != nil && last.keys == c && last.sealed == next.sealed && last.secrets == next.secrets {

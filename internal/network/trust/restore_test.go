@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -153,7 +154,7 @@ func TestRestoredDataMayPredateUsersAndCertificates(t *testing.T) {
 func TestExportWithoutTheClusterKey(t *testing.T) {
 	token := newToken(time.Time{})
 	r := newRecord(token, time.Now())
-	text := Stored{}.Export(&cluster.Membership{ID: cluster.ClusterID{1}, Keyring: r.seal(newClusterKey(), time.Now())}, time.Now())
+	text := Stored{}.Export(&replicated.Membership{ID: cluster.ClusterID{1}, Keyring: r.seal(newClusterKey(), time.Now())}, time.Now())
 	if got := must(restored(token, text)); !json.Valid([]byte(text)) || got.NewestIssuer() != r.NewestIssuer() {
 		t.Errorf("restored %+v", got)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/elements"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Request is sent on a control connection. Exactly one field is set.
@@ -198,12 +199,12 @@ const (
 
 // JoinReply is the leader's response to [Join].
 type JoinReply struct {
-	Status     JoinStatus          `json:"status"`
-	Code       string              `json:"code,omitempty"` // reason for pending or refused
-	Reason     string              `json:"reason,omitempty"`
-	Index      uint64              `json:"index,omitempty"` // log index at which the node was added
-	Leader     cluster.NodeID      `json:"leader,omitempty"`
-	Membership *cluster.Membership `json:"membership,omitempty"` // JoinDone: all members, the leader too
+	Status     JoinStatus             `json:"status"`
+	Code       string                 `json:"code,omitempty"` // reason for pending or refused
+	Reason     string                 `json:"reason,omitempty"`
+	Index      uint64                 `json:"index,omitempty"` // log index at which the node was added
+	Leader     cluster.NodeID         `json:"leader,omitempty"`
+	Membership *replicated.Membership `json:"membership,omitempty"` // JoinDone: all members, the leader too
 
 	// Met identifies each member's latest process start, as far as the leader knows. It lets the new node detect a
 	// member that restarts from an old copy of its disk.
@@ -248,7 +249,7 @@ type Step struct {
 
 	BelowFloor bool `json:"below_floor,omitempty"` // remove: even if too few voters are left by the policy
 
-	Size int `json:"size,omitempty"` // add: the value of [cluster.Membership.Size], if that is not set yet
+	Size int `json:"size,omitempty"` // add: the value of [replicated.Membership.Size], if that is not set yet
 }
 
 // Change is a membership change, in a request or in the log. Either all steps are carried
@@ -265,7 +266,7 @@ type Change struct {
 	Require    *Requirement      `json:"require,omitempty"`
 	Keyring    *KeyringUpdate    `json:"keyring,omitempty"`
 	Generation uint64            `json:"generation,omitempty"` // for OpReform: the new generation
-	Rejoin     cluster.Rejoin    `json:"rejoin,omitzero"`      // for OpReform; earlier releases ignore it
+	Rejoin     replicated.Rejoin `json:"rejoin,omitzero"`      // for OpReform; earlier releases ignore it
 }
 
 // maxSteps limits the steps of a requested [Change].

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 func FuzzReadFrame(f *testing.F) {
@@ -138,7 +139,7 @@ func FuzzControl(f *testing.F) {
 		Hello{Protocol: MinProtocol, Purpose: ForControl, Cluster: "c", Self: founder(1), Epoch: 3, Stage: Blank, Seeds: []string{"a:1"}},
 		Request{Prepare: &Prepare{Ballot: Ballot{Counter: 1}, Founders: []Identity{founder(1)}}},
 		Request{Join: &Join{Self: founder(2), Cluster: "c"}},
-		Response{Join: &JoinReply{Status: JoinDone, Membership: &cluster.Membership{Cluster: "c"}}},
+		Response{Join: &JoinReply{Status: JoinDone, Membership: &replicated.Membership{Cluster: "c"}}},
 		Response{Promise: &Promise{Genesis: []byte("g"), Code: "ballot_low"}},
 	} {
 		b, err := json.Marshal(v)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Genesis is the record that founds a cluster. It is encoded only once, by the founder that
@@ -62,8 +63,8 @@ func GenesisID(b []byte) cluster.ClusterID {
 }
 
 // Membership returns the members at index 1: all founders, with the roles that [FirstVoters] gives them.
-func (g Genesis) Membership(id cluster.ClusterID) cluster.Membership {
-	m := cluster.Membership{Cluster: g.Cluster, ID: id, Features: g.Features()}
+func (g Genesis) Membership(id cluster.ClusterID) replicated.Membership {
+	m := replicated.Membership{Cluster: g.Cluster, ID: id, Features: g.Features()}
 	for _, f := range g.Founders {
 		m.Put(f.Member(cluster.Learner))
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Purpose is what a connection is used for.
@@ -67,9 +68,9 @@ type Duplicate struct {
 // Successor describes a cluster that was re-formed after a lost quorum, for a member that still belongs to the old
 // cluster. The fields have the same meaning as in [Hello].
 type Successor struct {
-	Generation uint64          `json:"generation"`
-	ReformedBy cluster.NodeID  `json:"reformed_by"`
-	Kept       cluster.KeptLog `json:"kept,omitzero"`
+	Generation uint64             `json:"generation"`
+	ReformedBy cluster.NodeID     `json:"reformed_by"`
+	Kept       replicated.KeptLog `json:"kept,omitzero"`
 }
 
 // Hello is the first frame of every connection, in both directions.
@@ -102,10 +103,10 @@ type Hello struct {
 	// Age is the time since the sender's data directory was created, in milliseconds. It is 0 if unknown.
 	Age int64 `json:"age,omitempty"`
 
-	Generation uint64          `json:"generation,omitempty"`  // how often the cluster was re-formed
-	ReformedBy cluster.NodeID  `json:"reformed_by,omitempty"` // the member around which it was re-formed last
-	Kept       cluster.KeptLog `json:"kept,omitzero"`         // see [cluster.Rejoin]
-	Now        int64           `json:"now,omitempty"`         // the sender's time in Unix milliseconds
+	Generation uint64             `json:"generation,omitempty"`  // how often the cluster was re-formed
+	ReformedBy cluster.NodeID     `json:"reformed_by,omitempty"` // the member around which it was re-formed last
+	Kept       replicated.KeptLog `json:"kept,omitzero"`         // see [replicated.Rejoin]
+	Now        int64              `json:"now,omitempty"`         // the sender's time in Unix milliseconds
 	// Pin is the ID of the sender's former cluster, if the sender has lost its data
 	// directory. The ID comes from the pin file, which is kept outside that directory.
 	Pin   cluster.ClusterID `json:"pin,omitzero"`
@@ -239,9 +240,9 @@ type Refusal struct {
 	From   Identity          `json:"from"`
 	Member cluster.ClusterID `json:"cluster_id"` // the refusing node's cluster, if any
 
-	Generation uint64          `json:"generation,omitempty"`  // of that cluster
-	ReformedBy cluster.NodeID  `json:"reformed_by,omitempty"` // see [Hello]
-	Kept       cluster.KeptLog `json:"kept,omitzero"`         // see [cluster.Rejoin]
+	Generation uint64             `json:"generation,omitempty"`  // of that cluster
+	ReformedBy cluster.NodeID     `json:"reformed_by,omitempty"` // see [Hello]
+	Kept       replicated.KeptLog `json:"kept,omitzero"`         // see [replicated.Rejoin]
 	// Invites is the name of the refusing node's cluster. It is set only with the code RefusedCluster, and only if that
 	// cluster expects the dialler as a member.
 	Invites string `json:"invites,omitempty"`

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/pki"
 )
@@ -39,7 +40,7 @@ type Keeper struct {
 	RefusedError func(code, reason string) error
 
 	// WithCommitted returns the membership with the newest committed keyring, which may not be applied yet.
-	WithCommitted func(cluster.Membership) cluster.Membership
+	WithCommitted func(replicated.Membership) replicated.Membership
 
 	waits atomic.Pointer[event.Reason] // why the node can't use the cluster's authority yet, or nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/node/keyring"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/testkit/fakenode"
 )
@@ -59,7 +60,7 @@ func start(t *testing.T, n3 wire.Hello) *fixture {
 		Features:      n.Gate(current.Features),
 		Dir:           f,
 		RefusedError:  fakenode.RefusedError,
-		WithCommitted: func(m cluster.Membership) cluster.Membership { return m },
+		WithCommitted: func(m replicated.Membership) replicated.Membership { return m },
 	}
 	f.Start()
 	time.Sleep(time.Minute)

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // approvals decides which nodes may join, and tracks the nodes that wait for an operator's approval.
@@ -39,7 +40,7 @@ const (
 )
 
 // joinSetting returns the policy's setting "join", which says whether new nodes need approval, or "" for the default.
-func (a *approvals) joinSetting(all *cluster.Membership) cluster.JoinPolicy {
+func (a *approvals) joinSetting(all *replicated.Membership) cluster.JoinPolicy {
 	return cmp.Or(all.Policy.Join, a.cfg.Policy.Join)
 }
 
@@ -55,7 +56,7 @@ func (a *approvals) peersTrusted() bool {
 
 // admitsUnapproved reports whether the node that has sent j may join without approval. It ignores
 // [cluster.Policy.ListedOnly]. Unless the operator has set "join", a valid token or certificate replaces approval.
-func (a *approvals) admitsUnapproved(all *cluster.Membership, j wire.Join) bool {
+func (a *approvals) admitsUnapproved(all *replicated.Membership, j wire.Join) bool {
 	switch setting := a.joinSetting(all); {
 	case setting != "":
 		// An explicit setting comes first. With join=approved, a stolen token or certificate must not be enough to join.
@@ -71,7 +72,7 @@ func (a *approvals) admitsUnapproved(all *cluster.Membership, j wire.Join) bool 
 
 // mayJoin reports whether the policy admits a node that the leader has reached at its
 // advertised address.
-func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
+func (a *approvals) mayJoin(all *replicated.Membership, j wire.Join) bool {
 	node, seeds := j.Self, slices.Concat(a.cfg.Seeds, a.state.RestoreSeeds)
 	if node.WitnessToken != "" { // an administrator has issued the token for this name and address
 		return true
@@ -97,7 +98,7 @@ func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
 		return true
 	}
 	// A survivor that took part in `muster recover quorum` needs no approval, unless it was removed after the recovery.
-	removedSince := func(t cluster.Tombstone) bool { return t.Name == node.Name && t.Index > all.Rejoin.Index }
+	removedSince := func(t replicated.Tombstone) bool { return t.Name == node.Name && t.Index > all.Rejoin.Index }
 	if addr, ok := all.Rejoin.Approved[node.Name]; ok && addr == node.PeerAddr && !slices.ContainsFunc(all.Removed, removedSince) {
 		return true
 	}
@@ -162,7 +163,7 @@ func (a *approvals) stoppedAsking(u unapproved) bool {
 }
 
 // explainUnapproved explains that a node can't join because it has not been approved.
-func (a *approvals) explainUnapproved(all *cluster.Membership, j wire.Join) event.Reason {
+func (a *approvals) explainUnapproved(all *replicated.Membership, j wire.Join) event.Reason {
 	node, name, who := j.Self, strconv.Quote(j.Self.Name), "it"
 	if j.OpenPort && len(a.openPorts()) == 0 {
 		who = "anyone who reaches its unauthenticated port, or a member's,"
@@ -175,7 +176,7 @@ func (a *approvals) explainUnapproved(all *cluster.Membership, j wire.Join) even
 }
 
 // why returns a reason for each node that waits for approval, and a warning if strangers can get in.
-func (a *approvals) why(all *cluster.Membership) (out []event.Reason) {
+func (a *approvals) why(all *replicated.Membership) (out []event.Reason) {
 	for _, u := range a.waiting {
 		if a.rep.KnowsMembership() && !a.stoppedAsking(u) && !a.mayJoin(all, u.join) {
 			out = append(out, a.explainUnapproved(all, u.join))
@@ -195,7 +196,7 @@ func (a *approvals) why(all *cluster.Membership) (out []event.Reason) {
 // openSinceUpgrade reports whether the cluster restricts data access but still lets any node join, a default left over
 // from an earlier release. It returns false until this member knows a leader and has applied its log, because unapplied
 // entries may change the policy.
-func (a *approvals) openSinceUpgrade(all *cluster.Membership) bool {
+func (a *approvals) openSinceUpgrade(all *replicated.Membership) bool {
 	if a.state.ApprovalByDefault || a.peersTrusted() || a.joinSetting(all) != "" || a.cfg.Policy.ListedOnly ||
 		!a.confidential() || len(a.cfg.Open.Peer) > 0 {
 		return false

@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -125,7 +126,7 @@ func (js *joins) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 		Steps:   []wire.Step{{Op: wire.OpAdd, Member: j.Self.Member(cluster.Learner)}},
 		Why:     "asked to join",
 	}
-	done := func(all cluster.Membership, r wire.ChangeReply) {
+	done := func(all replicated.Membership, r wire.ChangeReply) {
 		reply(wire.JoinReply{
 			Status: wire.JoinDone, Index: r.Index, Leader: r.Leader,
 			Membership: &all, Met: js.runs.known.runs(), RestoreSeeds: js.state.RestoreSeeds,

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // otherClusters tracks clusters that have this cluster's name but a different ID. Members that lose their disks can
@@ -172,7 +173,7 @@ func (c *otherClusters) foundedHere() bool {
 
 // whyFoundedAgain returns the explanation for `muster why` if this cluster was founded by mistake, beside an existing
 // cluster.
-func (c *otherClusters) whyFoundedAgain(all *cluster.Membership) []event.Reason {
+func (c *otherClusters) whyFoundedAgain(all *replicated.Membership) []event.Reason {
 	if !c.state.IsDuplicate() {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // peerRuns tracks the latest process start (the run) of each other member, to recognise members that run on an old or
@@ -190,7 +191,7 @@ func (p *peerRuns) adopt(runs map[cluster.NodeID]wire.Run) bool {
 
 // forgetRemoved drops the recorded process starts of removed members, because their
 // connections are refused anyway.
-func (p *peerRuns) forgetRemoved(all cluster.Membership) {
+func (p *peerRuns) forgetRemoved(all replicated.Membership) {
 	known := maps.Clone(p.known)
 	maps.DeleteFunc(known, func(id cluster.NodeID, _ peerRun) bool {
 		_, removed := all.Tombstone(id)

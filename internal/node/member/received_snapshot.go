@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -41,7 +41,7 @@ func (s *Snapshots) Received(peer wire.Hello, snap *snapshot.Snapshot, release f
 // which earlier releases would reject; those are sent only in the snapshot itself.
 func sentMembership(snap *snapshot.Snapshot) []byte {
 	all := snap.Membership
-	all.Size, all.Rejoin = 0, cluster.Rejoin{}
+	all.Size, all.Rejoin = 0, replicated.Rejoin{}
 	return replica.EncodeMembership(all)
 }
 

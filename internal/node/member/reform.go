@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
@@ -98,11 +99,11 @@ func (m *Member) Recovered() Recovered {
 }
 
 // logEnd returns the end of the log on disk.
-func (m *Member) logEnd() cluster.LogEnd {
+func (m *Member) logEnd() replicated.LogEnd {
 	for {
 		last := m.disk.Log.LastIndex()
 		if term, err := m.disk.Log.Term(last); err == nil { // otherwise the log writer has just replaced the entry
-			return cluster.LogEnd{Generation: m.logGeneration(term), Term: term, Index: last}
+			return replicated.LogEnd{Generation: m.logGeneration(term), Term: term, Index: last}
 		}
 	}
 }
@@ -145,14 +146,14 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 		next.Reform.Command, next.Reform.Index = opt.Command, r.Last+2
 		next.Features = wire.WithFeatures(next.Features, wire.FeatureRecoveryCommand)
 	}
-	kept := cluster.KeptLog{Committed: r.Commit, Revision: opt.Revision, ReformedBy: m.ReformedBy}
+	kept := replicated.KeptLog{Committed: r.Commit, Revision: opt.Revision, ReformedBy: m.ReformedBy}
 	kept.Generation = max(m.Generation, r.State.Generation)
 	if opt.Revision != 0 {
 		next.Reform.Rejoin.Kept = kept // it has no term and index, so no member discards its data because of it
 	}
 	if len(opt.Survivors) > 0 {
 		kept.Term, kept.Index, kept.Members = r.LastTerm, r.Last, opt.Policy != nil
-		next.Reform.Rejoin = cluster.Rejoin{Kept: kept, Index: next.Reform.Index, Approved: map[string]string{}}
+		next.Reform.Rejoin = replicated.Rejoin{Kept: kept, Index: next.Reform.Index, Approved: map[string]string{}}
 		for _, s := range opt.Survivors {
 			next.Reform.Rejoin.Approved[s.Name] = s.PeerAddr
 		}

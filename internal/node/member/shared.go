@@ -1,10 +1,10 @@
 package member
 
 import (
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // shared is the state that a [Member] has in common with its components. A component keeps all other state to itself.
@@ -37,14 +37,14 @@ func (s *shared) Indexes() (applied, committed uint64) {
 
 // Membership returns the membership at the applied index. A new node that has yet to apply the entry that added it
 // returns the membership it was given when it joined.
-func (s *shared) Membership() cluster.Membership {
+func (s *shared) Membership() replicated.Membership {
 	if s.rep != nil && (s.state.Hint == nil || !s.rep.Unlisted()) {
 		return s.rep.Membership()
 	}
 	if s.state.Hint != nil {
 		return s.state.Hint.Clone()
 	}
-	return cluster.Membership{}
+	return replicated.Membership{}
 }
 
 // publish builds a new View and passes it to the runtime.

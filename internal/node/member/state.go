@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -60,7 +61,7 @@ type State struct {
 	RestoredKeyring bool `json:"restored_keyring,omitempty"`
 	// Hint is the cluster's membership at the time when the node was added to its cluster. It is used until the node
 	// has applied its own addition.
-	Hint *cluster.Membership `json:"hint,omitempty"`
+	Hint *replicated.Membership `json:"hint,omitempty"`
 	// RolledBack explains why the cluster doesn't trust this disk any more, or is "". See
 	// ErrRolledBack.
 	RolledBack string `json:"rolled_back,omitempty"`
@@ -129,7 +130,7 @@ func (m *Member) load() error {
 // generation returns how many times the cluster has recovered from quorum loss, which member's log the last recovery
 // kept, and where that log ended. A newer recovery recorded in s takes precedence over the membership, which is stale
 // until the recovery's log entry is applied.
-func (s *State) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.KeptLog) {
+func (s *State) generation(all *replicated.Membership) (uint64, cluster.NodeID, replicated.KeptLog) {
 	if next := s.Successor; s.Outdated == "" && next.Generation > all.Generation {
 		return next.Generation, next.ReformedBy, next.Kept
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // This file serves a node that can't run as a member until its disk is repaired.
@@ -34,7 +35,7 @@ func JoiningView(cfg Config, id cluster.ClusterID) *View {
 }
 
 // JoinedState returns the initial State of the named node, which has just been added to the given membership.
-func JoinedState(all *cluster.Membership, name string) State {
+func JoinedState(all *replicated.Membership, name string) State {
 	self, _ := all.ByName(name)
 	return State{
 		NodeRole:     self.NodeRole,
@@ -72,13 +73,13 @@ func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone boo
 	_, err := disk.State.LoadPeers(&doc)
 	alone = len(addrs) == 0 && err == nil
 	for id := range doc.Met {
-		alone = alone && slices.ContainsFunc(all.Removed, func(t cluster.Tombstone) bool { return t.ID == id })
+		alone = alone && slices.ContainsFunc(all.Removed, func(t replicated.Tombstone) bool { return t.ID == id })
 	}
 	return addrs, alone
 }
 
 // LastMembership returns the newest membership that can be read from a disk, which may be damaged.
-func LastMembership(state *State, disk Disk) cluster.Membership {
+func LastMembership(state *State, disk Disk) replicated.Membership {
 	snap := disk.Snapshots.Newest()
 	if snap != nil && disk.Log != nil && len(snap.Membership.Members) > 0 {
 		if r, err := replica.Replay(snap.Membership.Members[0], disk.Log, raftSnapshot(snap)); err == nil {
@@ -94,5 +95,5 @@ func LastMembership(state *State, disk Disk) cluster.Membership {
 	if g, err := wire.DecodeGenesis(state.Genesis); err == nil {
 		return g.Membership(state.ClusterID)
 	}
-	return cluster.Membership{}
+	return replicated.Membership{}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // This file handles a cluster's recovery from a lost quorum on another member. This member records the recovery and
@@ -38,7 +39,7 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	// The two logs may come from independent recoveries, for example if each of two regions was recovered without the
 	// other. A higher term then doesn't mean a more complete log, so discard the result of the comparison.
 	if s.Kept.ReformedBy != m.logReformedBy() {
-		next.Rejoins, next.Stays, next.Successor.Kept = next.Rejoins && !m.cfg.Self.NodeRole.StoresData(), false, cluster.KeptLog{}
+		next.Rejoins, next.Stays, next.Successor.Kept = next.Rejoins && !m.cfg.Self.NodeRole.StoresData(), false, replicated.KeptLog{}
 	}
 	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
 	peers := m.addrs.peers()
@@ -65,7 +66,7 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 // compareWithKept decides how this member may return after the cluster has recovered from quorum loss, by comparing its
 // log with the log that the recovery kept. If rejoins is true, the member may discard its data and join again. If stays
 // is true, it may instead keep its ID and data. A member with conflicting committed entries never discards its data.
-func (m *Member) compareWithKept(kept cluster.KeptLog, end cluster.LogEnd) (rejoins, stays bool) {
+func (m *Member) compareWithKept(kept replicated.KeptLog, end replicated.LogEnd) (rejoins, stays bool) {
 	covered := kept.Covers(end) && len(m.state.Diverged) == 0
 	// Check that the recovered log contains all of the local log's committed entries, given that the local log is not
 	// ahead. If both end in the same term, the local log is a prefix of the recovered one. Otherwise it may have extra

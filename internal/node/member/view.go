@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // View is an immutable description of the node. A new one is published at each tick, and
@@ -17,18 +18,18 @@ import (
 type View struct {
 	Stage         wire.Stage
 	Status        cluster.Status
-	Membership    cluster.Membership // without Outcomes
-	Why           []event.Reason     // what the node or its cluster waits for
-	OtherClusters []string           // addresses of members of other clusters with the same name; Why explains them
-	SnapshotErr   error              // why no snapshot could be taken
-	SnapshotTime  time.Duration      // how long the node has been taking a snapshot; 0 if it takes none
-	Election      cluster.Election   // set for members only
-	CutOff        bool               // see [replica.Replica.CutOff]
-	Duplicate     *wire.Duplicate    // see [State.Duplicate]
-	AboutToRefuse bool               // AboutToFound, but the node will stop with ErrConfig instead
-	AboutToFound  bool               // see [formation.Formation.AboutToFound]
-	TokenOnly     bool               // see [State.TokenOnly]
-	Unlisted      bool               // see [replica.Replica.Unlisted]; Membership is then from the response to the join
+	Membership    replicated.Membership // without Outcomes
+	Why           []event.Reason        // what the node or its cluster waits for
+	OtherClusters []string              // addresses of members of other clusters with the same name; Why explains them
+	SnapshotErr   error                 // why no snapshot could be taken
+	SnapshotTime  time.Duration         // how long the node has been taking a snapshot; 0 if it takes none
+	Election      cluster.Election      // set for members only
+	CutOff        bool                  // see [replica.Replica.CutOff]
+	Duplicate     *wire.Duplicate       // see [State.Duplicate]
+	AboutToRefuse bool                  // AboutToFound, but the node will stop with ErrConfig instead
+	AboutToFound  bool                  // see [formation.Formation.AboutToFound]
+	TokenOnly     bool                  // see [State.TokenOnly]
+	Unlisted      bool                  // see [replica.Replica.Unlisted]; Membership is then from the response to the join
 
 	Safeguards cluster.Safeguards // of Membership, without the keyring
 
@@ -39,10 +40,10 @@ type View struct {
 	peerAddrs  map[cluster.NodeID]string
 	known      runsByID
 	log        wire.LogSummary
-	diverged   wire.Divergence  // see State
-	required   cluster.Features // see State.Features
-	reformedBy cluster.NodeID   // the member around which the cluster was last re-formed
-	kept       cluster.KeptLog  // see [cluster.Rejoin]
+	diverged   wire.Divergence    // see State
+	required   cluster.Features   // see State.Features
+	reformedBy cluster.NodeID     // the member around which the cluster was last re-formed
+	kept       replicated.KeptLog // see [replicated.Rejoin]
 
 	approvalByDefault bool          // see State
 	invited           announcedNode // see announcements.prepareInvitation

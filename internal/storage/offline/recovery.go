@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
@@ -57,7 +58,7 @@ type Report struct {
 	Term, LastTerm, LastIndex, First, Committed, Snapshot uint64
 
 	Members           []cluster.Member
-	Removed           []cluster.Tombstone
+	Removed           []replicated.Tombstone
 	Joint             bool
 	Policy            cluster.Policy
 	SharedIndex       uint64
@@ -73,7 +74,7 @@ type Report struct {
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
 func (r *Report) Role() cluster.Role {
-	m := cluster.Membership{Members: r.Members}
+	m := replicated.Membership{Members: r.Members}
 	self, _ := m.Member(r.ID)
 	return self.Role
 }
@@ -82,7 +83,7 @@ func (r *Report) Role() cluster.Role {
 type Outcome struct {
 	Report
 	Kept, Unknown uint64
-	Lost          []cluster.Tombstone
+	Lost          []replicated.Tombstone
 	Before        bool
 	LostEnd       bool
 }

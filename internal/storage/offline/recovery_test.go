@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -45,7 +46,7 @@ func lay(t *testing.T, entries []entry, commit uint64) (*crashfs.FS, []cluster.M
 		all = append(all, cluster.Member{ID: inc.NodeID(), Incarnation: inc, Name: fmt.Sprint("n", i), PeerAddr: "x:1",
 			Role: cluster.Voter})
 	}
-	m := cluster.Membership{Cluster: "c", ID: cluster.ClusterID{7}}
+	m := replicated.Membership{Cluster: "c", ID: cluster.ClusterID{7}}
 	conf := &raftpb.ConfState{}
 	for _, mem := range all {
 		m.Put(mem)

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -45,7 +46,7 @@ type Remains struct {
 	LostEnd bool
 
 	// Membership is the newest membership that can be read. If Exact is set, it is the membership at index Last.
-	Membership cluster.Membership
+	Membership replicated.Membership
 	Joint      bool // the log ends in a joint configuration
 	Exact      bool
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // A snapshot's manifest is invalid if it exceeds one of these limits.
@@ -39,15 +40,15 @@ type Meta struct {
 	Index      uint64 // of the last applied entry; never 0
 	Term       uint64 // of that entry
 	ConfState  *raftpb.ConfState
-	Membership cluster.Membership // as of Index
+	Membership replicated.Membership // as of Index
 }
 
 // metaJSON is the stored form of Meta. It does not depend on a protobuf library.
 type metaJSON struct {
-	Index      uint64             `json:"index"`
-	Term       uint64             `json:"term"`
-	ConfState  *confStateJSON     `json:"conf_state"`
-	Membership cluster.Membership `json:"membership"`
+	Index      uint64                `json:"index"`
+	Term       uint64                `json:"term"`
+	ConfState  *confStateJSON        `json:"conf_state"`
+	Membership replicated.Membership `json:"membership"`
 }
 
 type confStateJSON struct {

@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Digest returns the SHA-256 of the names and contents of the snapshot's files.
@@ -31,7 +31,7 @@ func (s *Snapshot) Digest() ([]byte, error) {
 
 // SetMembers replaces the members that are recorded in snap, atomically and durably. It is
 // for a snapshot that was restored from a backup before its cluster was founded.
-func (s *Store) SetMembers(snap *Snapshot, conf *raftpb.ConfState, members cluster.Membership) error {
+func (s *Store) SetMembers(snap *Snapshot, conf *raftpb.ConfState, members replicated.Membership) error {
 	m := snap.manifest()
 	m.Meta.ConfState, m.Meta.Membership = conf, members
 	b, err := m.encode()

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
@@ -49,9 +50,9 @@ func testMeta(index uint64) Meta {
 	m := Meta{Index: index, Term: 7, ConfState: &raftpb.ConfState{
 		Voters: []uint64{1, 1<<63 + 5}, VotersOutgoing: []uint64{1, 2}, Learners: []uint64{9}, LearnersNext: []uint64{2}, AutoLeave: &yes,
 	}}
-	m.Membership = cluster.Membership{Cluster: "c", ID: cluster.ClusterID{1}}
+	m.Membership = replicated.Membership{Cluster: "c", ID: cluster.ClusterID{1}}
 	m.Membership.Put(cluster.Member{ID: 1, Name: "a", Role: cluster.Voter})
-	m.Membership.Record(cluster.Outcome{Request: "r", Index: 3})
+	m.Membership.Record(replicated.Outcome{Request: "r", Index: 3})
 	return m
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -209,7 +209,7 @@ Next:
   Start %s with the same flags as before, and check that it serves clients.
   Move the data directories of the other members away, if you may need them.
 `, r.Name)
-	self, _ := (&cluster.Membership{Members: r.Members}).Member(r.ID)
+	self, _ := (&replicated.Membership{Members: r.Members}).Member(r.ID)
 	printJoin(w, r.Name, self.PeerAddr, program)
 	if len(r.Policy.VoterZones) > 0 && !program.IsLibrary() {
 		cmdline.Printf(w, syncingClients, r.Name)

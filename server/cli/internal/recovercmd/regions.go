@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -141,7 +142,7 @@ interrupted, run it again.`,
 		}
 		next := "start this member with the same flags as before."
 		old, _ := muster.Inspect(cmp.Or(kept, dir)) // damaged data gets the usual advice
-		self, _ := (&cluster.Membership{Members: old.Members}).Member(old.ID)
+		self, _ := (&replicated.Membership{Members: old.Members}).Member(old.ID)
 		if self.WitnessToken != "" {
 			next = "start this witness with an empty data directory and a new token, because a token works only once:\n" +
 				cmdline.Escape(fmt.Sprintf("  muster token witness %s %s", wording.ShellQuote(self.Name), wording.ShellQuote(self.PeerAddr)))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/cli/internal/client"
@@ -39,7 +40,7 @@ func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []strin
 		if err != nil {
 			return nil, err
 		}
-		self, _ := (&cluster.Membership{Members: r.Members}).Member(r.ID)
+		self, _ := (&replicated.Membership{Members: r.Members}).Member(r.ID)
 		a := Asked{Survivor: outage.Survivor{Inspection: r, PeerAddr: self.PeerAddr}, Program: snapshot.ProgramOf(ctx, dir)}
 		q.nodes, q.library = append(q.nodes, a), q.library || a.Program.IsLibrary()
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/server/internal/service/outage"
 )
@@ -132,7 +133,7 @@ func (s *Survey) MayLoseWrites() bool {
 func (s *Survey) Rejoins(a *Asked) bool {
 	best := s.Best()
 	if !a.NodeRole.StoresData() {
-		self, _ := (&cluster.Membership{Members: a.Members}).Member(a.ID)
+		self, _ := (&replicated.Membership{Members: a.Members}).Member(a.ID)
 		return a.Outdated == "" && self.WitnessToken == ""
 	}
 	apart := a.ReformedBy != best.ReformedBy && a.ReformedBy != 0 && best.ReformedBy != 0 // earlier releases report 0

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // fakeDNS knows the hosts a, b and c of example.org, at 192.0.2.1 to 192.0.2.3.
@@ -103,7 +104,7 @@ func TestAddressOfARestartedMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		self := cluster.Member{PeerAddr: tt.stored, MovesTo: tt.movesTo}
-		if got := cfg.Node.Readvertise(self, cluster.Membership{Members: []cluster.Member{self, {}}}); got != tt.want {
+		if got := cfg.Node.Readvertise(self, replicated.Membership{Members: []cluster.Member{self, {}}}); got != tt.want {
 			t.Errorf("%s: advertises %q, want %q", tt.name, got, tt.want)
 		}
 	}

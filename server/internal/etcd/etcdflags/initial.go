@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // This file translates the flags --initial-..., which matter only at the first start.
@@ -153,7 +154,7 @@ func (t *translator) seeds(members map[string]string, listed []*url.URL, own *ur
 // readvertise implements [muster.Config.Readvertise]. As in etcd, a member keeps its registered address until `etcdctl
 // member update` changes it. Unlike in etcd, a member that no longer listens there switches to the address in its
 // flags.
-func (t *translator) readvertise(self cluster.Member, all cluster.Membership) string {
+func (t *translator) readvertise(self cluster.Member, all replicated.Membership) string {
 	switch {
 	case self.MovesTo == "" && self.PeerAddr == t.peerAddr:
 		return self.PeerAddr

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // A new node waits a second before it founds a cluster, in case it is an existing member whose disk was wiped; see
@@ -49,7 +50,7 @@ func foundAtOnce(c *muster.Config, port string) {
 			onEvent(e)
 		}
 	}
-	c.Readvertise = func(self cluster.Member, all cluster.Membership) string { // at each start of a member
+	c.Readvertise = func(self cluster.Member, all replicated.Membership) string { // at each start of a member
 		if len(all.Members) > 1 {
 			note()
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service"
@@ -306,7 +307,7 @@ func (s *Survivor) refusal(req *RecoveryRequest) string {
 	// A member may have connected since the survivors were compared. The command of an earlier release may also have
 	// overlooked one. That command identifies the survivors only by name.
 	for _, id := range s.Connected {
-		m, _ := (&cluster.Membership{Members: s.Members}).Member(id)
+		m, _ := (&replicated.Membership{Members: s.Members}).Member(id)
 		compared := func(c cluster.Member) bool { return c.ID == id || c.ID == 0 && c.Name == m.Name }
 		if m.NodeRole.StoresData() && !slices.ContainsFunc(req.Survivors, compared) {
 			return cmp.Or(m.Name, "member "+id.String()) + " runs, but was not compared with it; try again, with muster 0.6.0 or later"

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // These values of wire.Change.Why show who has requested a membership change.
@@ -56,7 +57,7 @@ func (t *checker) between(at uint64) (one wire.Change, ok bool) {
 
 // checkChange checks that the membership change c, committed at the given log index, obeys
 // the rules for adding, promoting and removing members.
-func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, after *cluster.Membership) {
+func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, after *replicated.Membership) {
 	w := p.node.w
 	old, now := len(before.Voters()), len(after.Voters())
 	own := c.Why == whyRoster
@@ -105,7 +106,7 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 
 // checkFewerVoters checks that c is allowed to reduce the number of voters to the given count. An automatic change must
 // respect the configured cluster size, and any other demotion needs an operator's request.
-func (w *World) checkFewerVoters(c wire.Change, at uint64, before *cluster.Membership, now int) {
+func (w *World) checkFewerVoters(c wire.Change, at uint64, before *replicated.Membership, now int) {
 	old, policy := len(before.Voters()), before.Policy.Or(w.plan.policy)
 	if c.Why == whyRoster || c.Why == whyStops {
 		foundedEven := len(before.Removed) == 0 && before.Size == 0 && old == 4 && now == 3
@@ -131,7 +132,7 @@ func (w *World) checkFewerVoters(c wire.Change, at uint64, before *cluster.Membe
 
 // checkNames checks that no two members have the same name. A wiped member and its
 // replacement may share a name, but must not both be voters.
-func (t *checker) checkNames(w *World, at uint64, m *cluster.Membership) {
+func (t *checker) checkNames(w *World, at uint64, m *replicated.Membership) {
 	for _, a := range m.Members {
 		b, ok := m.Member(a.Replaces)
 		if ok && a.Role == cluster.Voter && b.Role == cluster.Voter {
@@ -159,30 +160,30 @@ func (t *checker) checkPromotion(w *World, id cluster.NodeID, at uint64) {
 
 // replacesOnlyVoter reports whether the membership change c completes the replacement of a cluster's only voter. Such a
 // replacement first promotes the new voter, and then demotes the old voter.
-func (w *World) replacesOnlyVoter(c wire.Change, before *cluster.Membership) bool {
+func (w *World) replacesOnlyVoter(c wire.Change, before *replicated.Membership) bool {
 	return c.Why == whyStops && len(before.Voters()) == 2 && slices.ContainsFunc(w.stops, func(s *stop) bool {
 		return s.wasOnlyVoter && s.p.self.NodeID == c.Steps[0].Member.ID
 	})
 }
 
 // sizeOf returns the number of voters that the operator has asked for.
-func (w *World) sizeOf(m *cluster.Membership) int {
+func (w *World) sizeOf(m *replicated.Membership) int {
 	p := m.Policy.Or(w.plan.policy)
 	return cmp.Or(p.Floor, p.TargetVoters, max(3, cmp.Or(m.Size, len(m.Voters())|1)))
 }
 
 // floorOf returns the minimum number of voters that the policy allows.
-func (w *World) floorOf(m *cluster.Membership) int {
+func (w *World) floorOf(m *replicated.Membership) int {
 	return cmp.Or(m.Policy.Or(w.plan.policy).Floor, min(w.sizeOf(m), w.targetOf(m)))
 }
 
 // targetOf returns the number of voters that the cluster's policy aims for.
-func (w *World) targetOf(m *cluster.Membership) int {
+func (w *World) targetOf(m *replicated.Membership) int {
 	return membership.Target(eligible(m), membership.Policy{TargetVoters: m.Policy.Or(w.plan.policy).TargetVoters})
 }
 
 // eligible returns the largest number of voters that m could have.
-func eligible(m *cluster.Membership) int {
+func eligible(m *replicated.Membership) int {
 	heads := map[cluster.NodeRole]int{}
 	for _, x := range m.Members {
 		if _, pair := m.Member(x.Replaces); !pair && x.Wanted != cluster.Learner && m.Policy.VotesIn(x.Zone) {
@@ -193,7 +194,7 @@ func eligible(m *cluster.Membership) int {
 }
 
 // countChange updates the simulation's event counters for a membership change that the leader has made by itself.
-func (t *checker) countChange(p *process, c wire.Change, before *cluster.Membership) {
+func (t *checker) countChange(p *process, c wire.Change, before *replicated.Membership) {
 	w := p.node.w
 	var in, out cluster.Member
 	for _, s := range c.Steps {

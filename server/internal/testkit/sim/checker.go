@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // checker observes all members and checks invariants that no single member can
@@ -35,7 +36,7 @@ type checker struct {
 	owners         map[cluster.Incarnation]*node             // the node that has the disk
 	clusterOf      map[cluster.Incarnation]cluster.ClusterID // the cluster that the disk belongs to
 	real           cluster.ClusterID                         // the cluster that has had a leader
-	latest         cluster.Membership                        // membership at the highest applied index
+	latest         replicated.Membership                     // membership at the highest applied index
 	latestAt       uint64                                    // log index of the latest membership
 	term           uint64                                    // highest term that has had a leader
 	hadSingleVoter bool                                      // the cluster once had a single voter
@@ -269,7 +270,7 @@ func (t *checker) oneCluster(p *process, s *cluster.Status) {
 
 // membership checks that all members have the same membership at the same log index, and that a removed member never
 // reappears in it.
-func (t *checker) membership(p *process, at uint64, m cluster.Membership) {
+func (t *checker) membership(p *process, at uint64, m replicated.Membership) {
 	w := p.node.w
 	b, err := json.Marshal(m)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // These are the time limits for recovering from the last fault. Every run must elect a leader within maxLeaderTime, and
@@ -252,7 +253,7 @@ func (w *World) unfinished(l *process) string {
 // checkVoterCount returns "" if m has as many voters as the policy requires, and otherwise describes the mismatch. A
 // cluster with two voters may keep both. After an operator has removed a member or transferred leadership to a learner,
 // any number up to the setting target-voters is allowed. Its default doesn't apply if a member was added as a voter.
-func (w *World) checkVoterCount(m *cluster.Membership) string {
+func (w *World) checkVoterCount(m *replicated.Membership) string {
 	voters, want, floor := len(m.Voters()), w.targetOf(m), w.floorOf(m)
 	requested := slices.ContainsFunc(m.Members, func(x cluster.Member) bool { return x.Wanted == cluster.Voter })
 	policy := m.Policy.Or(w.plan.policy)
@@ -270,7 +271,7 @@ func (w *World) checkVoterCount(m *cluster.Membership) string {
 // checkZones describes the problem if swapping a voter with a learner would spread the
 // voters better over the zones, and otherwise returns "". A cluster with two voters is
 // exempt, because it would lose its quorum if the new voter failed.
-func (w *World) checkZones(l *process, m *cluster.Membership) string {
+func (w *World) checkZones(l *process, m *replicated.Membership) string {
 	if len(m.Voters()) == 2 {
 		return ""
 	}
@@ -299,7 +300,7 @@ func (w *World) checkZones(l *process, m *cluster.Membership) string {
 
 // checkLeaderZone describes the problem if the policy's LeaderZones ranks another voter's
 // zone above the zone of the leader l. Otherwise it returns "".
-func (w *World) checkLeaderZone(l *process, m *cluster.Membership) string {
+func (w *World) checkLeaderZone(l *process, m *replicated.Membership) string {
 	zones := m.Policy.Or(w.plan.policy).LeaderZones
 	rank := func(x cluster.Member) int {
 		if i := slices.Index(zones, x.Zone); i >= 0 {

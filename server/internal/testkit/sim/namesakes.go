@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // duplicateName starts a second node with the name of an existing one, and in half of the cases kills the existing
@@ -99,7 +100,7 @@ func (p *process) checkAdmission(e *raftpb.Entry) {
 
 // checkRemoval checks that the leader was allowed to remove a member automatically. If the setting remove-after is
 // "never", the leader may remove only a member whose disk is known to be gone.
-func (w *World) checkRemoval(id cluster.NodeID, at uint64, before *cluster.Membership) {
+func (w *World) checkRemoval(id cluster.NodeID, at uint64, before *replicated.Membership) {
 	m, _ := before.Member(id)
 	wiped := slices.ContainsFunc(before.Members, func(o cluster.Member) bool {
 		return o.Replaces == id && o.PeerAddr == m.PeerAddr

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // operators holds the simulated operators, who request membership changes through any member.
@@ -308,7 +309,7 @@ func (o *operators) isMember(id cluster.NodeID) bool {
 }
 
 // checkAskedFor checks that only an operator's request promotes a member added with `member add --learner`.
-func (t *checker) checkAskedFor(w *World, id cluster.NodeID, at uint64, before *cluster.Membership) {
+func (t *checker) checkAskedFor(w *World, id cluster.NodeID, at uint64, before *replicated.Membership) {
 	m, _ := before.Member(id)
 	if m.Wanted != cluster.Learner {
 		return

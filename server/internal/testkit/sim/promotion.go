@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/history"
@@ -138,9 +139,9 @@ func (w *World) promoteRegion(region string) {
 	}
 }
 
-func (p *process) logEnd() cluster.LogEnd {
+func (p *process) logEnd() replicated.LogEnd {
 	r := p.m.Recovered()
-	return cluster.LogEnd{Term: r.LastTerm, Index: r.Last}
+	return replicated.LogEnd{Term: r.LastTerm, Index: r.Last}
 }
 
 // sharedWith returns the highest index up to which p's log matches the committed log.
@@ -155,7 +156,7 @@ func (t *checker) sharedWith(p *process) uint64 {
 
 // unpromoted describes what is still missing for the given standby region to take over, or returns "" if the failover
 // is complete. The before parameter is the pre-failover membership.
-func (w *World) unpromoted(region string, before *cluster.Membership) string {
+func (w *World) unpromoted(region string, before *replicated.Membership) string {
 	for _, n := range w.nodesIn(region) {
 		if _, same := before.Member(n.inc.NodeID()); !same && !n.isWitness() {
 			w.fail("the survivor %s has lost its identity in the promotion", n.host)

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // This file simulates clusters in two regions. The setting voter-zones lists the zones that may have voters, and
@@ -210,7 +211,7 @@ func (w *World) interruptMove() {
 }
 
 // votersOutside returns the number of voters whose zone is not listed in the setting voter-zones.
-func votersOutside(m *cluster.Membership) (n int) {
+func votersOutside(m *replicated.Membership) (n int) {
 	for _, x := range m.Members {
 		if x.Role == cluster.Voter && !m.Policy.VotesIn(x.Zone) {
 			n++
@@ -221,14 +222,14 @@ func votersOutside(m *cluster.Membership) (n int) {
 
 // isMoving reports whether the votes are moving between regions: some voters are in the zones of the setting
 // voter-zones, and some are not.
-func isMoving(m *cluster.Membership) bool {
+func isMoving(m *replicated.Membership) bool {
 	n := votersOutside(m)
 	return n > 0 && n < len(m.Voters())
 }
 
 // checkRegions checks that a membership change respects the setting voter-zones, which lists the zones that may have
 // voters. why says who has requested the change.
-func (w *World) checkRegions(why string, at uint64, before, after *cluster.Membership) {
+func (w *World) checkRegions(why string, at uint64, before, after *replicated.Membership) {
 	if old, now := before.Policy.VoterZones, after.Policy.VoterZones; !slices.Equal(old, now) {
 		if why != whyAsked && len(old) > 0 {
 			w.fail("voter-zones changes from %v to %v at index %d (%s), though nobody asked for it", old, now, at, why)
@@ -265,7 +266,7 @@ func (w *World) checkRegions(why string, at uint64, before, after *cluster.Membe
 }
 
 // addForMove simulates an operator who adds a machine because the voters are moving to a region with too few members.
-func (w *World) addForMove(m *cluster.Membership) {
+func (w *World) addForMove(m *replicated.Membership) {
 	p := m.Policy.Or(w.plan.policy)
 	data := m.Clone()
 	data.Members = slices.DeleteFunc(data.Members, func(x cluster.Member) bool { return x.IsWitness() })

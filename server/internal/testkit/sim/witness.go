@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // This file simulates clusters with witnesses (voters without data) and read replicas, and checks these invariants:
@@ -186,7 +187,7 @@ func (t *checker) checkCopies(p *process, e *raftpb.Entry) {
 }
 
 // mayVote reports whether the nodes' roles and the cluster's policy allow a learner (in) to replace a voter (out).
-func (w *World) mayVote(m *cluster.Membership, in, out cluster.Member) bool {
+func (w *World) mayVote(m *replicated.Membership, in, out cluster.Member) bool {
 	if !m.Policy.VotesIn(in.Zone) {
 		return false
 	}
