@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/elements"
 	"github.com/musterhq/muster/internal/setting"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // PolicyAnswer is the response to GET /v1/policy.
@@ -85,7 +86,7 @@ func copiesWarning(members []cluster.MemberStatus, p cluster.Policy) string {
 		return ""
 	}
 	return fmt.Sprintf("min-copies is %d, but the cluster has only %s with data that may vote; "+
-		"writes are refused until more members join, or you lower min-copies", p.MinCopies, event.Count(n, "member"))
+		"writes are refused until more members join, or you lower min-copies", p.MinCopies, units.Count(n, "member"))
 }
 
 // Plan returns the membership changes that the cluster would make next. See [muster.Node.Plan].

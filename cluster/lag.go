@@ -32,7 +32,7 @@ func (l *Lag) Less(o *Lag) bool {
 
 // String returns a text such as "0.4s" or "unknown for 12s".
 func (l Lag) String() string {
-	span := units.ApproximateMillis(int64(l.Seconds * 1000))
+	span := units.Span(int64(l.Seconds * 1000))
 	switch {
 	case !l.Unknown:
 		return span

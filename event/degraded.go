@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // CopiesChanged reports that writes are now stored on fewer disks than usual, or on the usual number again; see
@@ -23,9 +24,9 @@ func (e CopiesChanged) Text() string {
 	if e.Degraded == nil {
 		return "each write is on the usual number of disks again"
 	}
-	text := "each write is on only " + Count(e.Degraded.Copies, "disk")
+	text := "each write is on only " + units.Count(e.Degraded.Copies, "disk")
 	if e.Degraded.Refused {
-		text = "writes are refused, because they would be on only " + Count(e.Degraded.Copies, "disk")
+		text = "writes are refused, because they would be on only " + units.Count(e.Degraded.Copies, "disk")
 	}
 	if len(e.Lacking) == 0 {
 		return text

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // MemberSilent reports that a member has not responded to the leader for an election timeout, or that its disk hangs.
@@ -28,7 +29,7 @@ func (MemberSilent) Kind() string { return "member_silent" }
 
 // Text implements [Event].
 func (e MemberSilent) Text() string {
-	return fmt.Sprintf("%s has been silent for %s", nameOr(e.Name, e.ID), Span(e.For))
+	return fmt.Sprintf("%s has been silent for %s", nameOr(e.Name, e.ID), units.Span(e.For))
 }
 
 // MemberBack reports that a member responds. Only the leader emits it: when a silence ends, and once in each term for a
@@ -50,5 +51,5 @@ func (e MemberBack) Text() string {
 	if e.For == 0 {
 		return nameOr(e.Name, e.ID) + " responds"
 	}
-	return fmt.Sprintf("%s is back after %s", nameOr(e.Name, e.ID), Span(e.For))
+	return fmt.Sprintf("%s is back after %s", nameOr(e.Name, e.ID), units.Span(e.For))
 }

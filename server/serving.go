@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/service"
@@ -107,10 +108,10 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 		add(obstacle{check: checkDisk, err: errors.New("the disk of this member is about to fill up"), local: true})
 	case self.DiskStalled > 0:
 		cutOff := st.Leader != 0 && s.node.Glance().Leader == 0
-		err := fmt.Errorf("the disk has been stalled for %s", event.Span(self.DiskStalled))
+		err := fmt.Errorf("the disk has been stalled for %s", units.Span(self.DiskStalled))
 		add(obstacle{check: checkDisk, err: err, local: cutOff})
 	case self.ApplyStalled > 0:
-		add(obstacle{check: checkDisk, err: fmt.Errorf("the store has been stalled for %s", event.Span(self.ApplyStalled))})
+		add(obstacle{check: checkDisk, err: fmt.Errorf("the store has been stalled for %s", units.Span(self.ApplyStalled))})
 	}
 
 	switch {
@@ -136,7 +137,7 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	}
 	if due := s.redirect.due.Load(); st.Applied < due {
 		err := fmt.Errorf("it has applied the log up to index %d, and another member had applied index %d more than %s ago",
-			st.Applied, due, event.Span(s.redirect.maxLag().Milliseconds()))
+			st.Applied, due, units.Span(s.redirect.maxLag().Milliseconds()))
 		add(obstacle{check: checkLinearizable, err: err, local: true, unexplained: true})
 	}
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
@@ -42,8 +43,8 @@ func (s *Server) relay(ctx context.Context) etcdapi.Relay {
 func (s *Server) whyRequestsWait() (reasons []event.Reason) {
 	if st := s.budget.Stats(); st.Noticeable() {
 		addr, held := s.budget.Holder()
-		reasons = append(reasons, diagnose.ResponsesWaiting(event.Bytes(st.Used), event.Bytes(st.Limit), st.Requests, st.Longest,
-			cmp.Or(addr, "this member"), event.Bytes(held)))
+		reasons = append(reasons, diagnose.ResponsesWaiting(units.Bytes(st.Used), units.Bytes(st.Limit), st.Requests, st.Longest,
+			cmp.Or(addr, "this member"), units.Bytes(held)))
 	}
 	if w := s.api.WaitingForPasswords(); w.Noticeable() {
 		reasons = append(reasons, diagnose.PasswordsWaiting(w.Requests, w.Longest))

@@ -21,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -114,12 +115,12 @@ func (a *arguments) format(placeholder string) string {
 	value := a.values[slices.Index(a.names, name)].Interface()
 	switch v := value.(type) {
 	case time.Duration:
-		return event.Span(v.Milliseconds())
+		return units.Span(v.Milliseconds())
 	case []string:
 		return List(v)
 	case int:
 		if counted {
-			return event.Count(v, noun)
+			return units.Count(v, noun)
 		}
 	}
 	return fmt.Sprint(value)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // slowSnapshot is the time after which an unfinished snapshot is reported.
@@ -38,7 +39,7 @@ func whyDisk(s *State) (out []event.Reason) {
 	case s.DiskFull != nil:
 		out = append(out, DiskFull(s.DiskFull))
 	case low != nil:
-		out = append(out, DiskLow(event.Bytes(low.Free), event.Bytes(low.Total), low.Dir))
+		out = append(out, DiskLow(units.Bytes(low.Free), units.Bytes(low.Total), low.Dir))
 	}
 	if s.SnapshotErr != nil {
 		out = append(out, SnapshotFailed(s.SnapshotErr))
@@ -92,17 +93,17 @@ func (t Transfer) reason(name string) Reason {
 
 // progress describes the transferred bytes, the speed and the remaining time.
 func (t Transfer) progress() string {
-	text := fmt.Sprintf("%s of %s", event.Bytes(t.Done), event.Bytes(t.Total))
+	text := fmt.Sprintf("%s of %s", units.Bytes(t.Done), units.Bytes(t.Total))
 	switch {
 	case t.Limit > 0 && t.Speed > 0:
-		text += fmt.Sprintf(", %s a second of the %s that are allowed", event.Bytes(int64(t.Speed)), event.Bytes(t.Limit))
+		text += fmt.Sprintf(", %s a second of the %s that are allowed", units.Bytes(int64(t.Speed)), units.Bytes(t.Limit))
 	case t.Limit > 0:
-		text += fmt.Sprintf(", at most %s a second", event.Bytes(t.Limit))
+		text += fmt.Sprintf(", at most %s a second", units.Bytes(t.Limit))
 	case t.Speed > 0:
-		text += fmt.Sprintf(", %s a second", event.Bytes(int64(t.Speed)))
+		text += fmt.Sprintf(", %s a second", units.Bytes(int64(t.Speed)))
 	}
 	if t.Speed > 0 && t.Done < t.Total {
-		text += fmt.Sprintf(", about %s left", event.Span(int64(float64(t.Total-t.Done)/t.Speed*1000)))
+		text += fmt.Sprintf(", about %s left", units.Span(int64(float64(t.Total-t.Done)/t.Speed*1000)))
 	}
 	return text
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // stuckElection is the time without a leader after which an election counts as stuck, in
@@ -77,7 +78,7 @@ func countVoters(s *State) (voters, up, refused int, missing []string) {
 		case l.Err != "":
 			why = l.Err
 		}
-		missing = append(missing, fmt.Sprintf("%s at %s (for %s: %s)", m.Name, m.PeerAddr, event.Span(l.For), why))
+		missing = append(missing, fmt.Sprintf("%s at %s (for %s: %s)", m.Name, m.PeerAddr, units.Span(l.For), why))
 	}
 	return voters, up, refused, missing
 }
@@ -161,7 +162,7 @@ func ballotText(b cluster.Ballot, self cluster.NodeID, name func(cluster.NodeID)
 		did = "did not vote for"
 	}
 	return fmt.Sprintf("%s %s %s in term %d (asked %s ago%s)", who(b.Voter), did, who(b.Candidate), b.Term,
-		event.Span(b.Ago), refusalText(b))
+		units.Span(b.Ago), refusalText(b))
 }
 
 func refusalText(b cluster.Ballot) string {

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // closeLimits is how long closing may take before it counts as stalled, in multiples of stallLimit. It is generous,
@@ -70,9 +71,9 @@ func (n *Node) awaitClosed(closed <-chan error) error {
 		took := time.Since(began)
 		if writing := n.writing.elapsed(); took >= limit && writing >= writeLimits*limit {
 			return fmt.Errorf("%w: a write to the log has not finished for %s",
-				live.ErrStalled, event.Span(writing.Milliseconds()))
+				live.ErrStalled, units.Span(writing.Milliseconds()))
 		}
-		switch span := event.Span(took.Milliseconds()); {
+		switch span := units.Span(took.Milliseconds()); {
 		case took < closeLimits*limit:
 		case n.callbacks.answering.Load() > 0:
 			return fmt.Errorf("closing has not finished for %s, because Config.Answer does not return when its context ends", span)

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/timeline"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // read is a linearizable read whose caller waits.
@@ -133,7 +133,7 @@ func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 	if err != nil && ctx.Err() != nil {
 		v := n.live.View()
 		return fmt.Errorf("waiting for %d voters; the cluster has %s and %s: %w", voters,
-			event.Count(len(v.Membership.Members), "member"), event.Count(len(v.Membership.Voters()), "voter"), ctx.Err())
+			units.Count(len(v.Membership.Members), "member"), units.Count(len(v.Membership.Voters()), "voter"), ctx.Err())
 	}
 	return err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -87,7 +88,7 @@ func (d diskRoom) why() event.Reason {
 	} else if d.Sending {
 		explain = diagnose.DiskReserveSending
 	}
-	return diagnose.About(d.member.ID, "", explain(d.member.Name, event.Bytes(d.Available), event.Bytes(d.Needed)))
+	return diagnose.About(d.member.ID, "", explain(d.member.Name, units.Bytes(d.Available), units.Bytes(d.Needed)))
 }
 
 // reserveError is the error of a command that would use the reserve.
@@ -97,7 +98,7 @@ type reserveError struct {
 }
 
 func (e reserveError) Error() string {
-	return fmt.Sprintf("no disk space for a command of %s: %s; %s", event.Bytes(e.size), e.why.Text, e.why.WayOut)
+	return fmt.Sprintf("no disk space for a command of %s: %s; %s", units.Bytes(e.size), e.why.Text, e.why.WayOut)
 }
 
 func (reserveError) Unwrap() error { return live.ErrDiskFull }

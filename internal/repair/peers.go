@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -297,7 +298,7 @@ func (r *remote) fetch(ctx context.Context, addr string) error {
 	}
 	defer conn.Close()
 	return r.staged.Fetch(ctx, conn, r.disk.Log.FirstIndex()-1, func(_ snapshot.Meta, have, total int64) {
-		sent := fmt.Sprintf("%s has sent %s of %s", addr, event.Bytes(have), event.Bytes(total))
+		sent := fmt.Sprintf("%s has sent %s of %s", addr, units.Bytes(have), units.Bytes(total))
 		r.cfg.Report(diagnose.DamageNeedsSnapshot(r.damage(), sent))
 	})
 }

@@ -47,12 +47,7 @@ func FindUnit(text string) *Unit {
 }
 
 // Times formats n of this unit in words, such as "3 days".
-func (u *Unit) Times(n int64) string {
-	if n == 1 {
-		return "1 " + u.Name
-	}
-	return fmt.Sprintf("%d %ss", n, u.Name)
-}
+func (u *Unit) Times(n int64) string { return Count(n, u.Name) }
 
 // DurationInWords spells out d in the largest unit that needs no rounding, except that one day is "24 hours".
 func DurationInWords(d time.Duration) string {
@@ -132,8 +127,8 @@ func FormatDuration(d time.Duration) string {
 	return d.String()
 }
 
-// ApproximateMillis formats a duration in milliseconds for people, such as 0.4s, 12s, 4m12s, 3h5m or 2d.
-func ApproximateMillis(millis int64) string {
+// Span formats a duration in milliseconds for people, such as 0.4s, 12s, 4m12s, 3h5m or 2d.
+func Span(millis int64) string {
 	s := millis / 1000
 	var text string
 	switch {

@@ -55,8 +55,8 @@ func FormatSize(n int64) string {
 	return strconv.FormatInt(n, 10) + unit
 }
 
-// ApproximateSize formats a number of bytes for people, such as 512 B or 12.0 MiB.
-func ApproximateSize(n int64) string {
+// Bytes formats a number of bytes for people, such as 512 B or 12.0 MiB.
+func Bytes(n int64) string {
 	const unit = 1024
 	if n < unit {
 		return fmt.Sprintf("%d B", n)

@@ -100,8 +100,8 @@ func TestRandomValues(t *testing.T) {
 
 		// Users copy values from the output to flags.
 		n := r.Int64() >> (20 + r.IntN(44))
-		_, sizeErr := ParseSize(ApproximateSize(n))
-		_, durationErr := ParseDuration(ApproximateMillis(n))
+		_, sizeErr := ParseSize(Bytes(n))
+		_, durationErr := ParseDuration(Span(n))
 		if sizeErr != nil || durationErr != nil {
 			t.Error(sizeErr, durationErr)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // Only members in Policy.VoterZones are promoted. If a voter is outside these zones, the planner moves its vote into
@@ -167,11 +168,11 @@ func (v *view) pickForMove(d destination, learners []MemberState, n int) (chosen
 // whyMoveWaits returns the reason why voters remain outside the voter zones.
 func (v *view) whyMoveWaits() event.Reason {
 	d := v.destination()
-	causes := []string{fmt.Sprintf("it needs %s there, and has %d", event.Count(d.need, "ready member"), len(d.voters)+len(d.learners))}
+	causes := []string{fmt.Sprintf("it needs %s there, and has %d", units.Count(d.need, "ready member"), len(d.voters)+len(d.learners))}
 	if d.ready() {
 		causes[0] = "the next step could cost the quorum"
 	} else if len(d.voters)+len(d.learners) >= d.need {
-		causes[0] = fmt.Sprintf("it needs %s with data there", event.Count(d.copies, "ready member"))
+		causes[0] = fmt.Sprintf("it needs %s with data there", units.Count(d.copies, "ready member"))
 	}
 	for _, m := range d.members {
 		if blocker := v.moveBlocker(m); blocker != "" {

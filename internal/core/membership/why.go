@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // whyUnchanged explains the state of the members that change c doesn't affect: why each learner is not promoted, and
@@ -234,7 +235,7 @@ func (v *view) neededFor(m MemberState) string {
 	case v.keptAsStandby(m):
 		return "only an operator removes a member of a standby region"
 	case countActive(v.voters) < n:
-		return fmt.Sprintf("only %d of %s respond", countActive(v.voters), event.Count(n, "voter"))
+		return fmt.Sprintf("only %d of %s respond", countActive(v.voters), units.Count(n, "voter"))
 	case v.lacksVoter():
 		return "min-copies needs another voter"
 	}
@@ -288,9 +289,9 @@ func (v *view) span(ticks int) string { return span(ticks, v.policy.Tick) }
 
 func span(ticks int, tick cluster.Duration) string {
 	if tick <= 0 {
-		return event.Count(ticks, "tick")
+		return units.Count(ticks, "tick")
 	}
-	return event.Span((time.Duration(ticks) * time.Duration(tick)).Milliseconds())
+	return units.Span((time.Duration(ticks) * time.Duration(tick)).Milliseconds())
 }
 
 func name(m MemberState) string { return cmp.Or(m.Member.Name, m.Member.ID.String()) }

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // endRound reports whether a catch-up round has ended, and begins the next one. In a
@@ -153,7 +154,7 @@ func (ps *peers) addDetails(why membership.Why) []event.Reason {
 		case reasoncode.NotStable, reasoncode.NotActive:
 			if c.disconnects > 0 {
 				out[i].Text += fmt.Sprintf("; it has stopped responding %s in this term, last %s ago",
-					times(c.disconnects), event.Span(ps.millis(ps.tick-c.disconnected)))
+					times(c.disconnects), units.Span(ps.millis(ps.tick-c.disconnected)))
 			}
 		}
 	}
@@ -163,9 +164,9 @@ func (ps *peers) addDetails(why membership.Why) []event.Reason {
 func (ps *peers) describeCatchUp(match uint64, c *catchUp) string {
 	now := sample{ps.tick, match, ps.last}
 	left := now.last - min(now.match, now.last)
-	text := fmt.Sprintf("; %s done", event.Count(c.rounds, "catch-up round"))
+	text := fmt.Sprintf("; %s done", units.Count(c.rounds, "catch-up round"))
 	if size := ps.entryBytes(); size > 0 && left > 0 {
-		text += fmt.Sprintf(", about %s left", event.Bytes(int64(left)*size))
+		text += fmt.Sprintf(", about %s left", units.Bytes(int64(left)*size))
 	}
 	stored, written, ok := c.rates(now)
 	perSecond := float64(time.Second) / float64(ps.cfg.Tick)
@@ -176,7 +177,7 @@ func (ps *peers) describeCatchUp(match uint64, c *catchUp) string {
 			stored*perSecond, written*perSecond)
 	default:
 		text += fmt.Sprintf("; at %.0f entries per second it will catch up in about %s",
-			stored*perSecond, event.Span(ps.millis(1+uint64(float64(left)/(stored-written)))))
+			stored*perSecond, units.Span(ps.millis(1+uint64(float64(left)/(stored-written)))))
 	}
 	return text
 }

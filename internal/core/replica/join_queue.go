@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // maxNewcomers is the number of learners that may catch up at the same time. Further
@@ -147,7 +148,7 @@ func (j *joinQueue) why(queued []change) []event.Reason {
 	}
 	var names []string
 	for _, q := range waiting[:min(len(waiting), 5)] {
-		names = append(names, fmt.Sprintf("%s at %s (for %s)", q.member.Name, q.member.PeerAddr, event.Span(j.millis(j.tick-q.first))))
+		names = append(names, fmt.Sprintf("%s at %s (for %s)", q.member.Name, q.member.PeerAddr, units.Span(j.millis(j.tick-q.first))))
 	}
 	if more := len(waiting) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))

@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // namesakes is the part of a leader that decides whether a joining node may replace a member of the same name.
@@ -106,7 +107,7 @@ func (ns *namesakes) why() []event.Reason {
 		}
 		holder, _ := ns.membership.Member(n.holder)
 		addr, deadTicks := n.node.PeerAddr, ns.policy().DeadTicks
-		why := diagnose.NameConflictSilent(addr, holder.Name, holder.PeerAddr, event.Span(ns.millis(uint64(deadTicks))))
+		why := diagnose.NameConflictSilent(addr, holder.Name, holder.PeerAddr, units.Span(ns.millis(uint64(deadTicks))))
 		switch {
 		case holder.ID == ns.cfg.Self.ID || ns.peers.responds(holder.ID):
 			why = diagnose.NameConflict(addr, holder.Name, holder.PeerAddr)

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // A member that gets a snapshot needs the entries that are written while it receives and installs
@@ -152,9 +153,9 @@ func (r *retention) exceedsLimit(f replica.Follower, around Surroundings) event.
 	limit := max(2*r.current.snap.Size(), 4*r.cfg.SnapshotLogBytes)
 	switch name, self := r.view.Name(f.ID), r.cfg.Self.Name; {
 	case around.Total > 0 && around.Free < max(kept, min(around.Total/5, 2<<30)):
-		return diagnose.LogNotKeptNoRoom(name, self, event.Bytes(around.Free))
+		return diagnose.LogNotKeptNoRoom(name, self, units.Bytes(around.Free))
 	case kept > limit:
-		return diagnose.LogNotKept(name, event.Bytes(limit), self)
+		return diagnose.LogNotKept(name, units.Bytes(limit), self)
 	}
 	return event.Reason{}
 }

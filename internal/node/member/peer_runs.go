@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/replicated"
+	"github.com/musterhq/muster/internal/units"
 )
 
 // peerRuns tracks the latest process start (the run) of each other member, to recognise members that run on an old or
@@ -75,7 +75,7 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 	switch m, isMember := v.Membership.Member(id); {
 	case peer.Epoch < last.run.Epoch:
 		cause = fmt.Sprintf("an old copy of its data directory: that directory has counted %s, but the cluster has seen %d",
-			event.Count(int(peer.Epoch), "start"), last.run.Epoch)
+			units.Count(int(peer.Epoch), "start"), last.run.Epoch)
 	case !peer.Follows(last.run):
 		// Start counts alone can't detect an old disk copy, because restarting it raises its count. So each start also
 		// has a random ID, and the peer's disk must contain the last ID that this member saw; see wire.Hello.Follows.

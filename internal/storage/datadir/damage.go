@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -168,7 +169,7 @@ func (t *DamageTracker) CheckLimits() error {
 		if n := len(r.Times) - l.repairs - 1; r.Pending() && n >= 0 && time.Since(r.Times[n]).Abs() < l.within {
 			return wording.Errorf("%w: more than %d times within %s, and now: %s; replace the disk, and start this node "+
 				"with an empty data directory and {--join-only}; to try this disk again, delete %s",
-				ErrRecurring, l.repairs, event.Span(l.within.Milliseconds()), r.Repair.Damage.Err, t.dir.RepairsPath())
+				ErrRecurring, l.repairs, units.Span(l.within.Milliseconds()), r.Repair.Damage.Err, t.dir.RepairsPath())
 		}
 	}
 	return nil

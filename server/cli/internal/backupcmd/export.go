@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -61,7 +61,7 @@ times the size of all keys and values.`,
 		return cmp.Or(s.Print(result, func(w io.Writer) {
 			result.Print(w)
 			cmdline.Field(w, "exported", "%s: %s",
-				describeSnapshot(result.File, "to standard output"), event.Bytes(result.Bytes))
+				describeSnapshot(result.File, "to standard output"), units.Bytes(result.Bytes))
 		}), cmdline.IfMissing(result.Missing))
 	})
 }

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
@@ -39,7 +39,7 @@ func shortKey(key []byte) string {
 
 // describeValue formats a value's size, or the value itself if show is true, and the key's lease.
 func describeValue(value []byte, size int, lease int64, show bool) string {
-	text := event.Bytes(int64(size))
+	text := units.Bytes(int64(size))
 	if show {
 		text = strconv.Quote(string(value))
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/client"
@@ -69,7 +68,7 @@ func listBackups(ctx context.Context, s *client.Session, source *Source) (listin
 		listings = append(listings, l)
 		if n := len(series.Missing); n > 0 {
 			cmdline.Printf(source.Process.Err, "warning: %s lacks %s of its catalog; see `muster backup verify`\n",
-				l.Series, event.Count(n, "file"))
+				l.Series, units.Count(n, "file"))
 		}
 		nested := source.NestedLocations(series)
 		if series.Name != "" && all[0].Name == "" {
@@ -85,7 +84,7 @@ func listBackups(ctx context.Context, s *client.Session, source *Source) (listin
 func printListing(w io.Writer, l backups.Listing) {
 	cmdline.Field(w, "target", "%s", l.Target)
 	cmdline.Field(w, "series", "%s", l.Series)
-	cmdline.Field(w, "changes", "%s, %s", event.Count(l.ChangeFiles, "file"), event.Bytes(l.ChangesBytes))
+	cmdline.Field(w, "changes", "%s, %s", units.Count(l.ChangeFiles, "file"), units.Bytes(l.ChangesBytes))
 	if l.Expired != (backups.Expiry{}) {
 		cmdline.Field(w, "expired", "%s; %s", describeExpiry(l.Expired), describeGrace("deletion begins", l.Expired.GraceLeft))
 	}
@@ -97,7 +96,7 @@ func printListing(w io.Writer, l backups.Listing) {
 	}
 	var rows [][]string
 	for _, f := range l.Fulls {
-		rows = append(rows, []string{cmdline.LocalTime(f.Time), fmt.Sprint(f.Revision), event.Bytes(f.Bytes), describeState(f)})
+		rows = append(rows, []string{cmdline.LocalTime(f.Time), fmt.Sprint(f.Revision), units.Bytes(f.Bytes), describeState(f)})
 	}
 	fmt.Fprintln(w)
 	cmdline.Table(w, []string{"FULL BACKUP", "#REVISION", "#SIZE", ""}, rows)
@@ -133,8 +132,8 @@ func describeGrace(what string, left time.Duration) string {
 }
 
 func describeExpiry(e backups.Expiry) string {
-	return fmt.Sprintf("%s and %s of changes (%s) from %s to %s", event.Count(e.Fulls, "full backup"),
-		event.Count(e.ChangeFiles, "file"), event.Bytes(e.Bytes), cmdline.LocalTime(e.Oldest), cmdline.LocalTime(e.Newest))
+	return fmt.Sprintf("%s and %s of changes (%s) from %s to %s", units.Count(e.Fulls, "full backup"),
+		units.Count(e.ChangeFiles, "file"), units.Bytes(e.Bytes), cmdline.LocalTime(e.Oldest), cmdline.LocalTime(e.Newest))
 }
 
 func printHolds(w io.Writer, holds []backups.ListedHold) {

@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/restore"
@@ -72,7 +72,7 @@ Without a token, nodes outside loopback that are not among the seeds need `+"`mu
 func printSafeguards(w io.Writer, r *restore.Result) {
 	switch {
 	case r.Voters > 0:
-		cmdline.Field(w, "policy", "as in the old cluster, which had %s", event.Count(r.Voters, "voter"))
+		cmdline.Field(w, "policy", "as in the old cluster, which had %s", units.Count(r.Voters, "voter"))
 	case r.Source != restore.KindEtcd:
 		cmdline.Field(w, "policy", "the default: the source lacks the old policy, number of voters and authority")
 	}

@@ -7,7 +7,7 @@ import (
 	"io"
 	"regexp"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -86,7 +86,7 @@ func (r setResult) print(w io.Writer) {
 	if len(p.Listed) > 0 {
 		var rows [][]string
 		for _, f := range p.Listed[:min(len(p.Listed), maxPreviewRows)] {
-			rows = append(rows, []string{cmdline.LocalTime(f.Time), fmt.Sprint(f.Revision), event.Bytes(f.Bytes)})
+			rows = append(rows, []string{cmdline.LocalTime(f.Time), fmt.Sprint(f.Revision), units.Bytes(f.Bytes)})
 		}
 		if more := len(p.Listed) - len(rows); more > 0 {
 			rows = append(rows, []string{fmt.Sprintf("  (and %d more)", more)})

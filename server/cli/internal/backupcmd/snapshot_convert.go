@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
@@ -55,7 +55,7 @@ snapshot beside NEW-FILE, or in TMPDIR if NEW-FILE is -.
 		}
 		err = out.Print(r, func(w io.Writer) {
 			cmdline.Printf(w, "saved %s: %s at revision %d\n",
-				describeSnapshot(r.File, "to standard output"), event.Bytes(r.Bytes), r.Revision)
+				describeSnapshot(r.File, "to standard output"), units.Bytes(r.Bytes), r.Revision)
 		})
 		return cmp.Or(err, cmdline.IfMissing(r.Missing))
 	}

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -202,7 +202,7 @@ func saveRunning(
 		return err
 	}
 	saved := fmt.Sprintf("saved %s: %s in %s", describeSnapshot(file, "to standard output"),
-		event.Bytes(r.Bytes), time.Since(start).Round(time.Millisecond))
+		units.Bytes(r.Bytes), time.Since(start).Round(time.Millisecond))
 	r.Missing = append([]string{}, d.Doubt...)
 	if l := d.Library; l != nil {
 		result := map[string]any{

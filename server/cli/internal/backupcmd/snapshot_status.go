@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
 	library "github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -108,7 +108,7 @@ func printLibraryStatus(out *cmdline.Printer, writeOut string, f *libraryFile) e
 	}
 	return out.Print(f, func(w io.Writer) {
 		cmdline.Table(w, []string{"CLUSTER", "MEMBERS", "#INDEX", "#APP-VERSION", "#SIZE"}, [][]string{{
-			f.Cluster, strings.Join(f.Members, ","), fmt.Sprint(f.Index), fmt.Sprint(f.AppVersion), event.Bytes(f.Size),
+			f.Cluster, strings.Join(f.Members, ","), fmt.Sprint(f.Index), fmt.Sprint(f.AppVersion), units.Bytes(f.Size),
 		}})
 	})
 }
@@ -119,11 +119,11 @@ var statusFormats = map[string]func(io.Writer, server.SnapshotStatus){
 	"table": func(w io.Writer, s server.SnapshotStatus) {
 		cmdline.Table(w, []string{"HASH", "#REVISION", "#COMPACTED", "#KEYS", "#VERSIONS", "#SIZE"}, [][]string{{
 			fmt.Sprintf("%08x", s.Hash), fmt.Sprint(s.Revision), fmt.Sprint(max(s.Compacted, 0)),
-			fmt.Sprint(s.Keys), fmt.Sprint(s.Versions), event.Bytes(s.Bytes),
+			fmt.Sprint(s.Keys), fmt.Sprint(s.Versions), units.Bytes(s.Bytes),
 		}})
 	},
 	"simple": func(w io.Writer, s server.SnapshotStatus) {
-		fmt.Fprintf(w, "%x, %d, %d, %s\n", s.Hash, s.Revision, s.Keys, event.Bytes(s.Bytes))
+		fmt.Fprintf(w, "%x, %d, %d, %s\n", s.Hash, s.Revision, s.Keys, units.Bytes(s.Bytes))
 	},
 	"json": func(w io.Writer, s server.SnapshotStatus) {
 		fmt.Fprintf(w, `{"hash":%d,"revision":%d,"totalKey":%d,"totalSize":%d}`+"\n", s.Hash, s.Revision, s.Keys, s.Bytes)

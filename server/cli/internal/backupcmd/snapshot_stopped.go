@@ -5,7 +5,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -40,7 +40,7 @@ func saveStopped(
 	}{file, r}
 	err = out.Print(result, func(w io.Writer) {
 		cmdline.Printf(w, "saved %s: %s at revision %d\n",
-			describeSnapshot(file, "to standard output"), event.Bytes(r.Bytes), r.Revision)
+			describeSnapshot(file, "to standard output"), units.Bytes(r.Bytes), r.Revision)
 		printSalvage(w, &r)
 		if r.Unapplied > 0 {
 			cmdline.Printf(w,

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -33,7 +33,7 @@ func addReadFlags(flags *pflag.FlagSet, opt *snapshot.Options) {
 // labels the extraction's progress lines.
 func showReading(p *cmdline.Process, opt *snapshot.Options, activity string) {
 	progress := p.NewProgress()
-	opt.Verified = func(bytes int64) { progress("verifying the snapshot: %s", event.Bytes(bytes)) }
+	opt.Verified = func(bytes int64) { progress("verifying the snapshot: %s", units.Bytes(bytes)) }
 	opt.Progress = func(percent int) { progress("%s: %d %%", activity, percent) }
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -39,7 +40,7 @@ func statusError(st backups.Status) error {
 	case st.OK:
 		return nil
 	case len(st.Problems) > 0:
-		return fmt.Errorf("the backups have %s", event.Count(len(st.Problems), "problem"))
+		return fmt.Errorf("the backups have %s", units.Count(len(st.Problems), "problem"))
 	case !st.On:
 		return cmdline.WithHint(errors.New("backups are off"), "`muster backup set --to TARGET` switches them on.")
 	case st.LastFull == nil:
@@ -66,7 +67,7 @@ func printStatus(w io.Writer, st backups.Status) {
 	cmdline.Field(w, "uploader", "%s", cmdline.Dash(st.Member))
 	if f := st.LastFull; f != nil {
 		cmdline.Field(w, "last full", "%s, revision %d, %s, taken by %s",
-			cmdline.TimeWithAge(f.Time), f.Revision, event.Bytes(f.Bytes), f.Member)
+			cmdline.TimeWithAge(f.Time), f.Revision, units.Bytes(f.Bytes), f.Member)
 		cmdline.Field(w, "checked", "%s", f.Checked)
 	} else {
 		cmdline.Field(w, "last full", "none yet")
@@ -76,13 +77,13 @@ func printStatus(w io.Writer, st backups.Status) {
 	}
 	if p := st.Shipped; p != nil {
 		cmdline.Field(w, "shipped", "up to %s, revision %d; %s pending",
-			cmdline.TimeWithAge(p.Time), p.Revision, event.Bytes(st.PendingBytes))
+			cmdline.TimeWithAge(p.Time), p.Revision, units.Bytes(st.PendingBytes))
 	}
 	if !st.IdleUntil.IsZero() {
 		cmdline.Field(w, "idle", "nothing has changed from then until %s", cmdline.TimeWithAge(st.IdleUntil))
 	}
 	if st.HistoryBytes > 0 {
-		cmdline.Field(w, "history", "%s is kept only for the backups, outside of the quota", event.Bytes(st.HistoryBytes))
+		cmdline.Field(w, "history", "%s is kept only for the backups, outside of the quota", units.Bytes(st.HistoryBytes))
 	}
 	if st.Work != nil {
 		cmdline.Field(w, "activity", "%s: %d %%", st.Work.What, st.Work.Percent)
@@ -125,7 +126,7 @@ func printSettings(w io.Writer, s backups.Settings, series string) {
 		cmdline.Field(w, "max loss", "off: only the moments of full backups can be restored")
 	} else {
 		cmdline.Field(w, "max loss", "%s", s.MaxLoss)
-		cmdline.Field(w, "max pending", "%s", event.Bytes(s.MaxPending))
+		cmdline.Field(w, "max pending", "%s", units.Bytes(s.MaxPending))
 	}
 	cmdline.Field(w, "encrypt to", "%s", cmp.Or(strings.Join(s.Recipients, ", "), backups.None))
 	if s.SSE != "" {

@@ -8,7 +8,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/undo"
@@ -73,11 +73,11 @@ func (u *undoRun) printPlan(out io.Writer) error {
 	cmdline.Field(w, "keys", "%d to create, %d to change, %d to delete, %d unchanged",
 		n.Create, n.Change, n.Delete, n.Unchanged)
 	if n.KeepNew > 0 {
-		cmdline.Field(w, "kept", "%s created since", event.Count(int(n.KeepNew), "key"))
+		cmdline.Field(w, "kept", "%s created since", units.Count(int(n.KeepNew), "key"))
 	}
 	if n.Skip > 0 {
 		cmdline.Field(w, "skipped", "%s whose lease has ended; --without-lease restores such keys",
-			event.Count(int(n.Skip), "key"))
+			units.Count(int(n.Skip), "key"))
 	}
 	if u.report.DeletesOnly {
 		cmdline.Field(w, "note", "no values are written yet, because %s", u.report.Obstacle)
@@ -101,8 +101,8 @@ func (u *undoRun) printPlan(out io.Writer) error {
 }
 
 func describeStep(s *undo.Step) string {
-	now := fmt.Sprintf("now %s, written at revision %d", event.Bytes(int64(s.CurrentSize)), s.ModRevision)
-	text := event.Bytes(int64(len(s.Value)))
+	now := fmt.Sprintf("now %s, written at revision %d", units.Bytes(int64(s.CurrentSize)), s.ModRevision)
+	text := units.Bytes(int64(len(s.Value)))
 	switch {
 	case s.Action == undo.Delete:
 		return now
@@ -139,7 +139,7 @@ func (u *undoRun) printResult() error {
 	case r.Obstacle != "" && !r.DeletesOnly:
 		fmt.Fprintln(w, "\nNothing was changed.")
 	case r.Before > 0:
-		fmt.Fprintf(w, "\nWrote %d of %s.\n", r.Written, event.Count(int(r.Plan.Writes()), "key"))
+		fmt.Fprintf(w, "\nWrote %d of %s.\n", r.Written, units.Count(int(r.Plan.Writes()), "key"))
 		if r.Unknown {
 			fmt.Fprintln(w, "The outcome of one more transaction is unknown.")
 		}

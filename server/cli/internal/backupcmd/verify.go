@@ -11,8 +11,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -93,7 +93,7 @@ func (v *verification) print(w io.Writer, st backups.Status) {
 	}
 	if len(v.Archived) > 0 {
 		cmdline.Field(w, "not checked", "%s that the bucket has archived, such as %s",
-			event.Count(len(v.Archived), "file"), v.Archived[0])
+			units.Count(len(v.Archived), "file"), v.Archived[0])
 	}
 	for _, text := range v.Failures {
 		cmdline.Field(w, "FAILED", "%s", text)
@@ -137,7 +137,7 @@ func (v *verification) noteRestored(r archive.Verified) {
 	r.Series = v.Series
 	v.Restored = &r
 	v.passed("revision %d of %s was restored on this machine, and has %s",
-		r.Revision, cmdline.TimeWithUTC(r.Time.Local()), event.Count(int(r.Keys), "key"))
+		r.Revision, cmdline.TimeWithUTC(r.Time.Local()), units.Count(int(r.Keys), "key"))
 	for _, damage := range r.Skipped {
 		v.failed("%s", damage)
 	}

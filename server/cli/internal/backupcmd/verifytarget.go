@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -84,7 +84,7 @@ func (v *verification) checkFiles(ctx context.Context, b *Source) error {
 			intact++
 		}
 	}
-	v.passed("%s with the right checksum", event.Count(intact, "file"))
+	v.passed("%s with the right checksum", units.Count(intact, "file"))
 	b.Series = b.Series.Usable()
 	return nil
 }

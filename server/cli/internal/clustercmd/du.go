@@ -85,8 +85,8 @@ func printUsage(w io.Writer, u space.Usage) {
 	var rows [][]string
 	add := func(u kv.Usage, name string) {
 		rows = append(rows, []string{
-			fmt.Sprint(u.Keys), units.ApproximateSize(u.Bytes),
-			fmt.Sprint(u.HistoryVersions), units.ApproximateSize(u.HistoryBytes), name,
+			fmt.Sprint(u.Keys), units.Bytes(u.Bytes),
+			fmt.Sprint(u.HistoryVersions), units.Bytes(u.HistoryBytes), name,
 		})
 	}
 	for _, c := range u.Children {

@@ -119,7 +119,7 @@ func newKeyVersion(s *client.Session, kv *mvccpb.KeyValue) *keyVersion {
 	v := &keyVersion{
 		Change:   []string{"deleted", "created", "changed"}[min(kv.Version, 2)],
 		keyValue: newKeyValue(kv),
-		size:     units.ApproximateSize(int64(len(kv.Value))),
+		size:     units.Bytes(int64(len(kv.Value))),
 	}
 	start := fmt.Appendf(nil, "%.*s", previewLength, kv.Value)
 	if v.preview = s.Text(start); len(start) < len(kv.Value) {

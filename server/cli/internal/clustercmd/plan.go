@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
@@ -74,12 +75,12 @@ func PrintPlan(w io.Writer, p event.Forecast) {
 // strengthText describes how many failures a cluster can survive.
 func strengthText(s event.Strength) string {
 	text := fmt.Sprintf("%s (%d up, quorum %d), %s: ",
-		event.Count(s.Voters, "voter"), s.Active, s.Quorum, event.Count(s.Learners, "learner"))
+		units.Count(s.Voters, "voter"), s.Active, s.Quorum, units.Count(s.Learners, "learner"))
 	switch {
 	case s.Survives < 0:
 		return text + "too few voters are up"
 	case s.Survives == 0:
 		return text + "no voter may fail"
 	}
-	return text + event.Count(s.Survives, "more voter") + " may fail"
+	return text + units.Count(s.Survives, "more voter") + " may fail"
 }

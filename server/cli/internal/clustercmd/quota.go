@@ -107,13 +107,13 @@ func printQuotas(w io.Writer, quotas []space.Quota) {
 		if q.UsageHidden {
 			used = "hidden"
 		} else if !q.Counting {
-			keys, size, used = fmt.Sprint(q.Keys), units.ApproximateSize(q.Bytes), space.Percent(q.UsedRatio)
+			keys, size, used = fmt.Sprint(q.Keys), units.Bytes(q.Bytes), space.Percent(q.UsedRatio)
 		}
 		if q.MaxKeys > 0 {
 			maxKeys = fmt.Sprint(q.MaxKeys)
 		}
 		if q.MaxBytes > 0 {
-			maxSize = units.ApproximateSize(q.MaxBytes)
+			maxSize = units.Bytes(q.MaxBytes)
 		}
 		rows = append(rows, []string{keys, maxKeys, size, maxSize, used, cmdline.FormatPrefix(string(q.Raw))})
 	}

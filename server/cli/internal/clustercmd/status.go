@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
@@ -140,15 +141,15 @@ func memberNotes(m admin.MemberLine, replacement string) string {
 		notes = append(notes, replacement)
 	}
 	if m.DiskStalled > 0 {
-		notes = append(notes, "its disk has not responded for "+event.Span(m.DiskStalled))
+		notes = append(notes, "its disk has not responded for "+units.Span(m.DiskStalled))
 	}
 	if m.ApplyStalled > 0 {
-		notes = append(notes, "its store has not responded for "+event.Span(m.ApplyStalled))
+		notes = append(notes, "its store has not responded for "+units.Span(m.ApplyStalled))
 	}
 	if m.Total > 0 {
-		notes = append(notes, fmt.Sprintf("receives a snapshot: %s of %s", event.Bytes(m.Sent), event.Bytes(m.Total)))
+		notes = append(notes, fmt.Sprintf("receives a snapshot: %s of %s", units.Bytes(m.Sent), units.Bytes(m.Total)))
 	} else if m.Inactive > 0 && m.DiskStalled == 0 {
-		notes = append(notes, "has not followed the leader for "+event.Span(m.Inactive))
+		notes = append(notes, "has not followed the leader for "+units.Span(m.Inactive))
 	}
 	if m.Total == 0 && m.Err != "" {
 		notes = append(notes, m.Err)

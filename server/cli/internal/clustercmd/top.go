@@ -212,7 +212,7 @@ func nameCell(row top.Row, width int) string {
 	return name
 }
 
-func sizeCell(bytes float64) string { return units.ApproximateSize(max(1, int64(bytes))) }
+func sizeCell(bytes float64) string { return units.Bytes(max(1, int64(bytes))) }
 
 func countCell(n float64) string { return fmt.Sprintf("%.0f", max(1, n)) }
 

@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/filekind"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -128,7 +128,7 @@ func proposeForceNew(ctx context.Context, p *cmdline.Process, dir string, progra
 	return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+
 			"with the other survivors first. To confirm, add %s",
-			event.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r)))
+			units.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r)))
 }
 
 // forceNewFlags returns the flags that `muster recover force-new` needs to run on the member that r describes.

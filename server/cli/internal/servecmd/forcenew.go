@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
@@ -96,5 +96,5 @@ func reform(
 				stored.Dir))
 	}
 	return fmt.Sprintf("--force-new-cluster has made this member the only one, and given up %s; remove the flag",
-		event.Count(len(r.Lost), "other member")), nil
+		units.Count(len(r.Lost), "other member")), nil
 }

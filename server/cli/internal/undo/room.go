@@ -8,8 +8,8 @@ import (
 
 	"github.com/klauspost/compress/s2"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/internal/service/space"
 )
 
@@ -70,9 +70,9 @@ func (p *Plan) Fit(room Room) error {
 			limited = limited || slices.ContainsFunc(steps, func(s *Step) bool { return bytes.HasPrefix(s.Key, q.Raw) })
 			switch {
 			case keys > 0 && q.MaxKeys > 0 && q.Keys > q.MaxKeys:
-				return fmt.Errorf("the prefix %q would exceed its quota of %s", q.Raw, event.Count(int(q.MaxKeys), "key"))
+				return fmt.Errorf("the prefix %q would exceed its quota of %s", q.Raw, units.Count(int(q.MaxKeys), "key"))
 			case size > 0 && q.MaxBytes > 0 && q.Bytes > q.MaxBytes:
-				return fmt.Errorf("the prefix %q would exceed its quota of %s", q.Raw, event.Bytes(q.MaxBytes))
+				return fmt.Errorf("the prefix %q would exceed its quota of %s", q.Raw, units.Bytes(q.MaxBytes))
 			case size > 0 && q.Counting:
 				return fmt.Errorf("the cluster is still counting the usage of the quota of %q", q.Raw)
 			}
@@ -97,7 +97,7 @@ func (p *Plan) Fit(room Room) error {
 		return fmt.Errorf("%w: the alarm NOSPACE is raised", ErrStoreFull)
 	case room.Limit > 0 && room.Used+needed >= room.Limit:
 		return fmt.Errorf("%w: they need about %s, and %s of its quota of %s are in use",
-			ErrStoreFull, event.Bytes(needed), event.Bytes(room.Used), event.Bytes(room.Limit))
+			ErrStoreFull, units.Bytes(needed), units.Bytes(room.Used), units.Bytes(room.Limit))
 	}
 	return nil
 }

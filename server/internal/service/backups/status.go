@@ -84,11 +84,11 @@ func (st *state) notesOnFiles(now time.Time) (notes []string) {
 	}
 	if n := st.Inventory.Archived; n > 0 {
 		notes = append(notes, fmt.Sprintf("the bucket has archived %s, which can't be checked or read until restored in S3",
-			event.Count(n, "file")))
+			units.Count(n, "file")))
 	}
 	if n := st.Inventory.Locked; n > 0 {
 		notes = append(notes, fmt.Sprintf("the target refuses to delete %s that the backups no longer need; the cluster keeps trying",
-			event.Count(n, "file")))
+			units.Count(n, "file")))
 	}
 	return notes
 }

@@ -8,10 +8,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 )
 
@@ -210,10 +210,10 @@ func (m *maintainer) describeScrub() string {
 		m.self.Name, count[archive.Intact]+count[archive.Damaged])
 	if n := count[archive.Archived] + count[archive.Unreadable]; n > 0 {
 		text = fmt.Sprintf("%s has compared %s with their checksums; %d more are archived or unreadable, and were not checked.",
-			m.self.Name, event.Count(count[archive.Intact]+count[archive.Damaged], "file"), n)
+			m.self.Name, units.Count(count[archive.Intact]+count[archive.Damaged], "file"), n)
 	}
 	if gaps := archive.Gaps(m.files.Usable().Windows()); len(gaps) > 0 {
-		text += fmt.Sprintf(" The backups have %s, which `muster backup list` shows.", event.Count(len(gaps), "gap"))
+		text += fmt.Sprintf(" The backups have %s, which `muster backup list` shows.", units.Count(len(gaps), "gap"))
 	}
 	return text
 }

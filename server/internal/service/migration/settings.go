@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -32,7 +31,7 @@ func (s Settings) quota() string {
 	if s.QuotaBytes <= 0 {
 		return "none"
 	}
-	return event.Bytes(s.QuotaBytes)
+	return units.Bytes(s.QuotaBytes)
 }
 
 func (s Settings) retention() string {

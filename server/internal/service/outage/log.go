@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -106,7 +107,7 @@ func (l *Log) run(ctx context.Context) {
 	var seen links
 	for last := time.Now(); wait.Tick(ctx, checkInterval) == nil; {
 		if gap := time.Since(last); gap > minPause {
-			text := fmt.Sprintf("%s did not run for %s", name, event.Span(gap.Milliseconds()))
+			text := fmt.Sprintf("%s did not run for %s", name, units.Span(gap.Milliseconds()))
 			pause := []record{{last, "member_paused", text, name}}
 			sharing.Go(func() { l.share(ctx, pause, time.Time{}) })
 		}

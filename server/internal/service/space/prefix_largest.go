@@ -187,5 +187,5 @@ func (l *Largest) reason(m *measurement, keys, detail string) event.Reason {
 }
 
 func describeUsage(u kv.Usage) string {
-	return fmt.Sprintf("%s live and %s of history", units.ApproximateSize(u.Bytes), units.ApproximateSize(u.HistoryBytes))
+	return fmt.Sprintf("%s live and %s of history", units.Bytes(u.Bytes), units.Bytes(u.HistoryBytes))
 }

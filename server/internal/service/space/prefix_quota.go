@@ -164,7 +164,7 @@ func describeLimits(maxKeys, maxBytes int64) string {
 		limits = append(limits, fmt.Sprint(maxKeys, " keys"))
 	}
 	if maxBytes > 0 {
-		limits = append(limits, units.ApproximateSize(maxBytes))
+		limits = append(limits, units.Bytes(maxBytes))
 	}
 	return strings.Join(limits, " and ")
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
@@ -167,9 +168,9 @@ func (r *Reserve) why() []event.Reason {
 	}
 	have, need := st.available(), st.needed()
 	if st.total.Bytes > 0 && have.Bytes < need.Bytes {
-		return []event.Reason{diagnose.DiskReserve(event.Bytes(have.Bytes), r.m.DataDir, event.Bytes(need.Bytes))}
+		return []event.Reason{diagnose.DiskReserve(units.Bytes(have.Bytes), r.m.DataDir, units.Bytes(need.Bytes))}
 	}
-	inodes := func(a amount) string { return event.Count(int(a.Inodes), "inode") }
+	inodes := func(a amount) string { return units.Count(int(a.Inodes), "inode") }
 	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}
 }
 

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/ballast"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -50,7 +50,7 @@ func (r *Reserve) adjustBallast(context.Context) {
 	}
 	if released {
 		r.released.Store(new(time.Now()))
-		r.m.Log.Warn("the disk is short of space, so reserve files were deleted", "left", event.Bytes(b.Size().Bytes))
+		r.m.Log.Warn("the disk is short of space, so reserve files were deleted", "left", units.Bytes(b.Size().Bytes))
 	}
 }
 
