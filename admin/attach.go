@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 )
 
 // attachedRequest is the type of the requests between members that use [Attach]. It must never change.
@@ -21,7 +22,7 @@ var attachedPrefix = append([]byte{attachedRequest}, "/v1/"...)
 
 // Routes makes the HTTP handlers for one node. [Attach] returns it. Its methods are safe for concurrent use.
 type Routes struct {
-	events  Recorder
+	events  adminapi.Recorder
 	peerTLS bool
 	cfg     muster.Config           // the configuration that was passed to Attach
 	handler atomic.Pointer[Handler] // responds to other members; nil until the node is known
@@ -88,7 +89,7 @@ func (r *Routes) ReadWrite(node *muster.Node) http.Handler {
 func (r *Routes) newHandler(node *muster.Node) http.Handler {
 	h := NewHandler(Config{
 		Node:        node,
-		Events:      &r.events,
+		events:      &r.events,
 		PeerTLS:     r.peerTLS,
 		RequestType: attachedRequest,
 		Authority:   node.Authority(),
@@ -116,10 +117,10 @@ func (r *Routes) newHandler(node *muster.Node) http.Handler {
 			err = fmt.Errorf("%w: %w", err, reason)
 		}
 		code, response := h.errorResponse(err)
-		WriteJSON(w, code, response)
+		adminapi.WriteJSON(w, code, response)
 	})
 }
 
 func deny(w http.ResponseWriter, message string) {
-	WriteJSON(w, http.StatusForbidden, Error{Code: CodePermissionDenied, Message: message, Outcome: DidNotHappen})
+	adminapi.WriteJSON(w, http.StatusForbidden, Error{Code: CodePermissionDenied, Message: message, Outcome: DidNotHappen})
 }

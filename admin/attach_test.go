@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -155,7 +156,7 @@ func TestClientPassesAProgramsAuthentication(t *testing.T) {
 			http.Error(w, "log in", http.StatusUnauthorized)
 			return
 		}
-		admin.WriteJSON(w, http.StatusOK, cluster.Status{Term: 7})
+		adminapi.WriteJSON(w, http.StatusOK, cluster.Status{Term: 7})
 	}))
 	_, err := client.Status(t.Context())
 	wantCode(t, err, admin.CodeUnauthenticated)

@@ -15,11 +15,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/pki"
 )
 
-// CertificateRequest is the body of POST /v1/trust/certificates.
-type CertificateRequest struct {
+// certificateRequest is the body of POST /v1/trust/certificates.
+type certificateRequest struct {
 	User      string        `json:"user"`
 	PublicKey string        `json:"public_key"` // PEM, of the type PUBLIC KEY
 	TTL       time.Duration `json:"ttl_ns"`
@@ -54,15 +55,9 @@ type revocationRequest struct {
 	Unlisted    bool   `json:"unlisted,omitempty"`
 }
 
-// ProofHeader is the header in which a client without TLS sends the result of [muster.ProveToken] for the body of its
-// request. The proof gives no permission. It only shows that the caller knows a cluster token, and so is not
-// anonymous: certificates and tokens that anonymous callers obtain are revoked when anonymous access ends. The
-// program checks it with [muster.Authority.ProvenToken]; see [Caller].
-const ProofHeader = "Muster-Token-Proof"
-
 // senderOf describes the sender of a request for [muster.Authority.For].
 func senderOf(ctx context.Context) muster.Caller {
-	c, known := CallerOf(ctx)
+	c, known := adminapi.CallerOf(ctx)
 	out := muster.Caller{Certificate: c.Certificate, TokenID: c.TokenID, User: c.User}
 	// Record the address on which this member accepted the request. Credentials that an anonymous caller obtains are
 	// revoked when that address stops allowing anonymous access. Skip clients in the server's own process, which are
@@ -98,7 +93,7 @@ func (c *Client) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Term
 	if err != nil {
 		return issued, err
 	}
-	req := CertificateRequest{User: t.User, TTL: t.TTL, MaxTTL: t.MaxTTL, Proxy: t.Proxy}
+	req := certificateRequest{User: t.User, TTL: t.TTL, MaxTTL: t.MaxTTL, Proxy: t.Proxy}
 	req.PublicKey = string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}))
 	path := "/v1/trust/certificates"
 	if t.MaxTTL != 0 || t.Proxy {
@@ -111,8 +106,8 @@ func (h *Handler) issue(ctx context.Context, r *http.Request, a *muster.Authorit
 	if h.cfg.RefuseIssue != nil {
 		return nil, h.cfg.RefuseIssue
 	}
-	var req CertificateRequest
-	if err := ReadJSON(r, &req); err != nil {
+	var req certificateRequest
+	if err := adminapi.ReadJSON(r, &req); err != nil {
 		return nil, err
 	}
 	block, _ := pem.Decode([]byte(req.PublicKey))
@@ -206,7 +201,7 @@ func (c *Client) revoke(ctx context.Context, serial *big.Int, req revocationRequ
 
 func (h *Handler) revokeCertificate(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
 	var req revocationRequest
-	if err := ReadJSON(r, &req); err != nil {
+	if err := adminapi.ReadJSON(r, &req); err != nil {
 		return nil, err
 	}
 	serial, ok := new(big.Int).SetString(r.PathValue("serial"), 16)

@@ -23,7 +23,7 @@ func ExampleClient() {
 	fmt.Println(done.Done)
 }
 
-// NewHandler leaves the events and the requests between members to the program. Attach takes care of both.
+// NewHandler leaves the requests between members to the program, and records no events. Attach takes care of both.
 func ExampleNewHandler() {
 	var (
 		cfg     muster.Config

@@ -1,46 +1,22 @@
 package admin
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
-	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/elements"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Node has the methods of *muster.Node that a [Handler] uses. Later releases may add methods, so a custom
-// implementation should embed *muster.Node.
-type Node interface {
-	Explains
-	ReadIndex(ctx context.Context) (uint64, error)
-	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
-	Approve(ctx context.Context, peerURL string) (cluster.Announced, error)
-	Promote(ctx context.Context, id cluster.NodeID) error
-	Remove(ctx context.Context, id cluster.NodeID) error
-	RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error
-	Leave(ctx context.Context) error
-	LeaveBelowFloor(ctx context.Context) error
-	Transfer(ctx context.Context, to cluster.NodeID) error
-	AbandonGenesis(ctx context.Context, gone []string) error
-	SetPolicy(ctx context.Context, settings map[string]string, why string) error
-	Plan(ctx context.Context, suppose string) (event.Forecast, error)
-}
-
 // Config configures a [Handler]. Node and RequestType are required.
 type Config struct {
-	Node    Node
+	Node    adminapi.Node    // a *muster.Node
 	Timeout time.Duration    // of a request that waits for the cluster; default: 7 s
-	Events  *Recorder        // for /v1/events; default: no events
 	Disk    func() DiskUsage // measures this member for /v1/disk; default: all figures are 0
 	PeerTLS bool             // members speak TLS, so the URL of an approved node begins with https
 
@@ -70,13 +46,15 @@ type Config struct {
 	// Fallback returns an HTTP client for a member whose release is too old to report its status over the peer
 	// connections. Default: that member's figures are missing from responses.
 	Fallback func(cluster.Member) (*Client, error)
+
+	events *adminapi.Recorder // for /v1/events; only Attach sets it
 }
 
 // Handler serves the routes under /v1/. It does not authenticate: the program must decide who may
 // send POST requests, which change the cluster.
 type Handler struct {
 	cfg  Config
-	node Node
+	node adminapi.Node
 	mux  http.ServeMux
 
 	patterns  []string
@@ -118,11 +96,9 @@ func NewHandler(cfg Config) *Handler {
 	return h
 }
 
-// A Func handles a request. Its result is sent as JSON, or its error as an [Error].
-type Func func(ctx context.Context, r *http.Request) (any, error)
-
-// Handle registers f for an [http.ServeMux] pattern. The context passed to f expires after Config.Timeout.
-func (h *Handler) Handle(pattern string, f Func) {
+// Handle registers f for an [http.ServeMux] pattern. The result of f is sent as JSON, or its error as an [Error]. The
+// context passed to f expires after Config.Timeout.
+func (h *Handler) Handle(pattern string, f func(context.Context, *http.Request) (any, error)) {
 	h.handle(pattern, func(ctx context.Context, r *http.Request) (any, error) {
 		ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 		defer cancel()
@@ -131,7 +107,7 @@ func (h *Handler) Handle(pattern string, f Func) {
 }
 
 // handle is like [Handler.Handle], but doesn't apply Config.Timeout: f must set its own timeout.
-func (h *Handler) handle(pattern string, f Func) {
+func (h *Handler) handle(pattern string, f adminapi.Func) {
 	h.patterns = append(h.patterns, pattern)
 	h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		response, err := f(r.Context(), r)
@@ -139,8 +115,12 @@ func (h *Handler) handle(pattern string, f Func) {
 		if err != nil {
 			code, response = h.errorResponse(err)
 		}
-		WriteJSON(w, code, response)
+		adminapi.WriteJSON(w, code, response)
 	})
+}
+
+func (h *Handler) events(context.Context, *http.Request) (any, error) {
+	return cmp.Or(h.cfg.events, &adminapi.Recorder{}).Events(), nil
 }
 
 // Patterns returns the patterns of all routes, so that a program can register each with its own checks.
@@ -148,37 +128,6 @@ func (h *Handler) Patterns() []string { return slices.Clone(h.patterns) }
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.mux.ServeHTTP(w, r) }
-
-// MaxBodyBytes is how much of a request's body [ReadJSON] reads.
-const MaxBodyBytes = 1 << 20
-
-// ReadJSON decodes the body of a request into v. An empty body leaves v unchanged. A body with more than 4,096 entries
-// in its lists is refused before it is decoded.
-func ReadJSON(r *http.Request, v any) error {
-	body, err := io.ReadAll(io.LimitReader(r.Body, MaxBodyBytes))
-	if err := elements.CheckBody(body); err != nil {
-		return fmt.Errorf("%w: %w", muster.ErrConfig, err)
-	}
-	if err == nil {
-		err = json.NewDecoder(bytes.NewReader(body)).Decode(v)
-	}
-	if err != nil && err != io.EOF {
-		return fmt.Errorf("%w: the body must be a JSON object of at most 1 MiB: %w", muster.ErrConfig, err)
-	}
-	return nil
-}
-
-// WriteJSON responds with a status code, and with v as JSON.
-func WriteJSON(w http.ResponseWriter, code int, v any) {
-	b, err := json.Marshal(v)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(code)
-	_, _ = w.Write(append(b, '\n')) // it fails when the client has disconnected
-}
 
 // isSet reports whether a parameter of the query is present and neither 0 nor false.
 func isSet(r *http.Request, name string) bool {

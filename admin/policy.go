@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/elements"
 	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/units"
@@ -54,7 +55,7 @@ func (c *Client) SetPolicy(ctx context.Context, edit PolicyEdit) (Done, error) {
 
 func (h *Handler) setPolicy(ctx context.Context, r *http.Request) (any, error) {
 	var edit PolicyEdit
-	if err := ReadJSON(r, &edit); errors.Is(err, elements.ErrLimit) {
+	if err := adminapi.ReadJSON(r, &edit); errors.Is(err, elements.ErrLimit) {
 		return nil, err
 	} else if err != nil || len(edit.Settings) == 0 {
 		return nil, fmt.Errorf(`%w: want a JSON object with the settings to change, such as {"settings":{"target-voters":"5"}}`,

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/adminapi"
 )
 
 // Protection says how the ports of a member, or of all members, are protected. A port about which nothing is
@@ -17,42 +18,28 @@ type Protection struct {
 
 // PortProtection says how one port is protected.
 type PortProtection struct {
-	Mode string `json:"mode"` // for scripts
+	// Mode is for scripts. Without TLS, it is "plain", or "join_token" if nodes need that token. With TLS, it says where
+	// the certificate comes from: "auto" (self-signed), "files" or "token". It may also be "moving" (to TLS or to a
+	// token), "closed" (no such port) or "mixed" (the addresses or the members differ, or a member doesn't respond).
+	Mode string `json:"mode"`
 	Text string `json:"text"` // one line for people, which also says who is admitted
 }
 
-// The values of PortProtection.Mode.
-const (
-	ModePlain     = "plain"      // no TLS
-	ModeJoinToken = "join_token" // no TLS, but nodes need the join token
-	ModeAuto      = "auto"       // TLS with a self-signed certificate
-	ModeFiles     = "files"      // TLS with a certificate from files or from a source
-	ModeToken     = "token"      // TLS with a certificate that the cluster has issued
-	ModeMoving    = "moving"     // the member has a token or TLS, but still accepts nodes without
-	ModeClosed    = "closed"     // there is no such port
-	ModeMixed     = "mixed"      // the addresses or the members differ, or a member does not report its mode
-)
-
-// ProtectedNode is the part of [muster.Node] that [NodeProtection] uses.
-type ProtectedNode interface {
-	Authority() *muster.Authority
-	MovingToTLS() bool
-}
-
-// NodeProtection reports how the node's peer port is currently protected. cfg is the node's startup configuration.
-func NodeProtection(cfg muster.Config, node ProtectedNode) PortProtection {
+// NodeProtection reports how the peer port of node, a *muster.Node, is currently protected. cfg is the node's startup
+// configuration.
+func NodeProtection(cfg muster.Config, node adminapi.Node) PortProtection {
 	if !node.MovingToTLS() {
-		return PeerProtection(cfg, node.Authority())
+		return peerProtection(cfg, node.Authority())
 	}
 	cfg.PeerTLS = muster.PeerTLS{}
-	return PortProtection{ModeMoving, "moving to TLS; until all members have it: " + PeerProtection(cfg, nil).Text}
+	return PortProtection{adminapi.ModeMoving, "moving to TLS; until all members have it: " + peerProtection(cfg, nil).Text}
 }
 
-// PeerProtection is like [NodeProtection], but ignores a rolling switch from plain text to TLS that is in progress.
+// peerProtection is like [NodeProtection], but ignores a rolling switch from plain text to TLS that is in progress.
 // authority is the result of [muster.Node.Authority].
-func PeerProtection(cfg muster.Config, authority *muster.Authority) PortProtection {
+func peerProtection(cfg muster.Config, authority *muster.Authority) PortProtection {
 	if authority != nil && authority.Trust().Exclusive {
-		return PortProtection{ModeToken, "mutual TLS with the cluster's certificates, needs the token"}
+		return PortProtection{adminapi.ModeToken, "mutual TLS with the cluster's certificates, needs the token"}
 	}
 	who := "not authenticated"
 	if cfg.JoinToken != "" {
@@ -61,21 +48,21 @@ func PeerProtection(cfg muster.Config, authority *muster.Authority) PortProtecti
 	var p PortProtection
 	switch tls := cfg.PeerTLS; {
 	case tls.Auto:
-		p = PortProtection{ModeAuto, "TLS with self-signed certificates, " + who}
+		p = PortProtection{adminapi.ModeAuto, "TLS with self-signed certificates, " + who}
 	case tls.SystemRoots:
-		p = PortProtection{ModeFiles, "TLS with certificates of a public authority, " + who}
+		p = PortProtection{adminapi.ModeFiles, "TLS with certificates of a public authority, " + who}
 	case tls.CertFile != "" || tls.Source != nil:
-		p = PortProtection{ModeFiles, "mutual TLS with the operator's certificates"}
+		p = PortProtection{adminapi.ModeFiles, "mutual TLS with the operator's certificates"}
 		if cfg.JoinToken != "" {
 			p.Text += ", " + who
 		}
 	case cfg.JoinToken != "":
-		p = PortProtection{ModeJoinToken, "plain text, " + who}
+		p = PortProtection{adminapi.ModeJoinToken, "plain text, " + who}
 	default:
-		p = PortProtection{ModePlain, "plain text, " + who}
+		p = PortProtection{adminapi.ModePlain, "plain text, " + who}
 	}
 	if authority != nil {
-		return PortProtection{ModeMoving, "moving to the token; until all members have it: " + p.Text}
+		return PortProtection{adminapi.ModeMoving, "moving to the token; until all members have it: " + p.Text}
 	}
 	return p
 }
@@ -106,7 +93,7 @@ func summarize(members []MemberLine, port func(Protection) PortProtection) PortP
 	var parts []string
 	for i, p := range kinds {
 		if all.Mode != p.Mode && i > 0 {
-			all.Mode = ModeMixed
+			all.Mode = adminapi.ModeMixed
 		} else {
 			all.Mode = p.Mode
 		}

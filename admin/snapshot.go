@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
@@ -49,7 +50,7 @@ func (r *Routes) Snapshot(node *muster.Node) http.Handler {
 		if _, err := file.Peek(1); err != nil {
 			code, response := h.errorResponse(err)
 			response.Outcome = DidNotHappen
-			WriteJSON(w, code, response)
+			adminapi.WriteJSON(w, code, response)
 			return
 		}
 		w.Header().Set("Content-Type", snapshotType)

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -52,7 +53,7 @@ var errNoToken = fmt.Errorf("%w: this member was started without a cluster token
 	"with the token that `muster token new` prints", muster.ErrRefused)
 
 // withAuthority returns a handler that refuses requests on a node without a cluster token, and otherwise calls f.
-func (h *Handler) withAuthority(f func(context.Context, *http.Request, *muster.Authority) (any, error)) Func {
+func (h *Handler) withAuthority(f func(context.Context, *http.Request, *muster.Authority) (any, error)) adminapi.Func {
 	return func(ctx context.Context, r *http.Request) (any, error) {
 		if h.cfg.Authority == nil {
 			return nil, errNoToken
@@ -107,7 +108,7 @@ func (c *Client) AddToken(ctx context.Context, token string) (Done, error) {
 
 func addToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
 	var req newToken
-	if err := ReadJSON(r, &req); err != nil {
+	if err := adminapi.ReadJSON(r, &req); err != nil {
 		return nil, err
 	}
 	info, err := muster.ParseToken(req.Token)

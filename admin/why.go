@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
@@ -40,16 +41,9 @@ func (h *Handler) why(ctx context.Context, r *http.Request) (any, error) {
 	return Explain(ctx, h.node, isSet(r, "cluster")), nil
 }
 
-// Explains is the part of a *muster.Node that [Explain] uses.
-type Explains interface {
-	Status() *cluster.Status
-	Why() []event.Reason
-	Survey(ctx context.Context) event.Survey
-}
-
-// Explain returns what a node waits for. If all is set, it also asks the other
+// Explain returns what n, a *muster.Node, waits for. If all is set, it also asks the other
 // members, which takes up to about a second.
-func Explain(ctx context.Context, n Explains, all bool) WhyAnswer {
+func Explain(ctx context.Context, n adminapi.Node, all bool) WhyAnswer {
 	st := n.Status()
 	out := WhyAnswer{
 		Node: st.Self.Name, ID: st.Self.ID, Cluster: st.Cluster, ClusterID: st.ClusterID,

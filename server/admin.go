@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/service"
@@ -30,7 +31,6 @@ func (s *Server) newAdmin() *admin.Handler {
 	return admin.NewHandler(admin.Config{
 		Node:          s.node,
 		Timeout:       s.cfg.RequestTimeout,
-		Events:        &s.callbacks.events,
 		Disk:          s.diskUsage,
 		PeerTLS:       s.cfg.peerScheme() == "https",
 		Authority:     s.authority,
@@ -100,7 +100,7 @@ func (s *Server) serveClusterView(w http.ResponseWriter, r *http.Request) {
 	group.Go(func() { view.Status = s.ClusterStatus(r.Context()) })
 	view.Why = s.explain(r, true)
 	group.Wait()
-	admin.WriteJSON(w, http.StatusOK, view)
+	adminapi.WriteJSON(w, http.StatusOK, view)
 }
 
 // Transfer transfers leadership to the given voter. See [muster.Node.Transfer].

@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/console"
@@ -95,7 +96,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 		// only then send the body.
 		if err := readBody(r, req); err != nil {
 			e := admin.Error{Code: admin.CodeInvalid, Message: "read the body: " + err.Error(), Outcome: admin.DidNotHappen}
-			admin.WriteJSON(w, http.StatusBadRequest, e)
+			adminapi.WriteJSON(w, http.StatusBadRequest, e)
 			return
 		}
 		s.inFlight.Add(1)
@@ -134,11 +135,11 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 			refuse(w, err, "Bearer", "")
 			return
 		}
-		r = r.WithContext(admin.WithCaller(r.Context(), s.callerOf(r)))
+		r = r.WithContext(adminapi.WithCaller(r.Context(), s.callerOf(r)))
 	}
 	if cause := s.redirect.refusal("", req.Redirect); cause != nil {
 		e := admin.Error{Code: admin.CodeRefused, Message: cause.Error(), Outcome: admin.DidNotHappen}
-		admin.WriteJSON(w, http.StatusServiceUnavailable, e)
+		adminapi.WriteJSON(w, http.StatusServiceUnavailable, e)
 		return
 	}
 	next(w, r)
@@ -198,11 +199,11 @@ func (b consoleBackend) Invoke(ctx context.Context, method string, req, resp any
 }
 
 // callerOf returns the sender of a request that has passed the access checks. If the request has an
-// [admin.ProofHeader], which shows that the sender knows a cluster token, callerOf verifies it and notes the result
+// [adminapi.ProofHeader], which shows that the sender knows a cluster token, callerOf verifies it and notes the result
 // for the audit log.
-func (s *Server) callerOf(r *http.Request) admin.Caller {
+func (s *Server) callerOf(r *http.Request) adminapi.Caller {
 	req := route.RequestOf(r.Context())
-	c := admin.Caller{User: cmp.Or(req.User, s.api.User(s.api.HTTPContext(r)))}
+	c := adminapi.Caller{User: cmp.Or(req.User, s.api.User(s.api.HTTPContext(r)))}
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		c.Certificate = r.TLS.VerifiedChains[0][0]
 		if s.gate != nil || req.Permission == route.Root {
@@ -213,16 +214,16 @@ func (s *Server) callerOf(r *http.Request) admin.Caller {
 	if req.Permission == route.Root && !s.store.Auth().HasRole(c.User, "root") {
 		c.User = ""
 	}
-	if proof := r.Header.Get(admin.ProofHeader); proof != "" && s.authority != nil {
+	if proof := r.Header.Get(adminapi.ProofHeader); proof != "" && s.authority != nil {
 		c.TokenID = s.authority.ProvenToken(req.Body, proof)
 		req.ProofChecked, req.TokenID = true, c.TokenID
 	}
 	return c
 }
 
-// readBody copies up to admin.MaxBodyBytes of r's body into req. The handler can still read the whole body from r.
+// readBody copies up to adminapi.MaxBodyBytes of r's body into req. The handler can still read the whole body from r.
 func readBody(r *http.Request, req *route.Request) (err error) {
-	req.Body, err = io.ReadAll(io.LimitReader(r.Body, admin.MaxBodyBytes))
+	req.Body, err = io.ReadAll(io.LimitReader(r.Body, adminapi.MaxBodyBytes))
 	r.Body = struct {
 		io.Reader
 		io.Closer
@@ -266,5 +267,5 @@ func refuse(w http.ResponseWriter, err error, scheme, message string) {
 		e.Code, e.Message, code = admin.CodeUnauthenticated, cmp.Or(message, e.Message), http.StatusUnauthorized
 		w.Header().Set("WWW-Authenticate", scheme+` realm="muster"`)
 	}
-	admin.WriteJSON(w, code, e)
+	adminapi.WriteJSON(w, code, e)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 )
@@ -30,7 +31,7 @@ func TestAuthenticationEndsTheCertificatesOfAnonymousCallers(t *testing.T) {
 		issue(admin.Client{Addr: plain, Do: do}, true)
 		// Neither a password that nobody checks nor a wrong proof counts as credentials.
 		issue(admin.Client{Addr: plain, User: "root", Password: "guess", Do: func(r *http.Request) (*http.Response, error) {
-			r.Header.Set(admin.ProofHeader, m.authority.Trust().Tokens[0].ID+".00")
+			r.Header.Set(adminapi.ProofHeader, m.authority.Trust().Tokens[0].ID+".00")
 			return do(r)
 		}}, true)
 		m.enableAuth()

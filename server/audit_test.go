@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -377,7 +377,7 @@ func TestAuditOfRefusedAndProvenTokens(t *testing.T) {
 		for token, want := range map[string]string{token: idOf(token), other: "invalid"} {
 			req, _ := http.NewRequest(http.MethodPost, plain+"/v1/trust/certificates", strings.NewReader("{}"))
 			proof, _ := muster.ProveToken(token, []byte("{}"))
-			req.Header.Set(admin.ProofHeader, proof)
+			req.Header.Set(adminapi.ProofHeader, proof)
 			resp, err := m.httpClient(nil).Do(req)
 			m.must(nil, err)
 			resp.Body.Close()

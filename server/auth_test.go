@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 )
@@ -118,7 +119,7 @@ func TestRefusals(t *testing.T) {
 	} {
 		w := httptest.NewRecorder()
 		refuseNonRoot(w, httptest.NewRequest(http.MethodPost, "/v1/leave", nil), err)
-		if w.Code != want || !strings.Contains(w.Body.String(), string(DidNotHappen)) {
+		if w.Code != want || !strings.Contains(w.Body.String(), string(admin.DidNotHappen)) {
 			t.Errorf("%v: %d %s, want %d", err, w.Code, w.Body, want)
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/fair"
@@ -28,7 +28,7 @@ const firstProgramRequest = 0x80
 type callbacks struct {
 	requests    muster.RequestMux
 	changes     wait.Changes
-	events      admin.Recorder
+	events      adminapi.Recorder
 	metrics     *telemetry.Metrics
 	guard       *compare.Guard
 	hold        *deps.Hold

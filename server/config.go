@@ -6,7 +6,6 @@ import (
 	"math/bits"
 	"net"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,7 +15,6 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/warnings"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/clientport/access"
@@ -196,7 +194,7 @@ type Limits struct {
 	// etcd.
 	TxnOps int
 	// RequestBytes is the maximum size of a write. Default: 1.5 MiB, as in etcd. The
-	// maximum is [MaxRequestBytes].
+	// maximum is 32 MiB.
 	RequestBytes int
 	// ResponseBytes is the memory that responses above 32 KiB may use together until they are
 	// sent. Further requests for such responses wait. A response that is larger by itself is
@@ -216,10 +214,6 @@ type Limits struct {
 	QuotaBytes int64
 }
 
-// MaxRequestBytes is the highest allowed value of Limits.RequestBytes. A write is one entry of the
-// log, which must fit in one message between members.
-const MaxRequestBytes = etcdflags.MaxRequestBytes // 32 MiB
-
 // AutoCompaction configures the deletion of old revisions. Set at most one of Period and Revisions. The zero value
 // keeps all revisions.
 type AutoCompaction struct {
@@ -233,35 +227,6 @@ type AutoCompaction struct {
 	// were founded empty, restored or imported. Older clusters keep their history. Use it to ship a default without
 	// affecting existing installations.
 	Initial bool
-}
-
-// ParseAutoCompaction parses the values of etcd's flags --auto-compaction-mode and
-// --auto-compaction-retention. In mode revision, the retention is a number of
-// revisions. In mode periodic, it is a duration such as 30m or 7d, or a number of hours.
-// The retention 0 disables compaction.
-//
-// Deprecated: Only muster itself needs it, to read its flags. Set the fields of [AutoCompaction] instead.
-func ParseAutoCompaction(mode, retention string) (AutoCompaction, error) {
-	n, err := strconv.ParseInt(retention, 10, 64)
-	switch mode {
-	case "revision":
-		if err != nil || n < 0 {
-			return AutoCompaction{}, wording.Errorf("{--auto-compaction-retention} %q: want a number of revisions, such as 1000", retention)
-		}
-		return AutoCompaction{Revisions: n}, nil
-	case "periodic":
-		const maxHours = 100 * 365 * 24 // more would overflow a Duration
-		d := time.Duration(min(max(n, -1), maxHours)) * time.Hour
-		if err != nil {
-			d, err = units.ParseDuration(retention)
-		}
-		if err != nil || d < 0 {
-			return AutoCompaction{},
-				wording.Errorf("{--auto-compaction-retention} %q: want a duration, such as 30m or 7d, or a number of hours", retention)
-		}
-		return AutoCompaction{Period: d}, nil
-	}
-	return AutoCompaction{}, wording.Errorf("{--auto-compaction-mode} %q: want periodic or revision", mode)
 }
 
 // CorruptCheck configures when the members compare hashes of their data. A member whose data differs gets a CORRUPT
@@ -347,8 +312,8 @@ func (c Config) validate() error {
 		return invalid("interval of watch progress ({--watch-progress-notify-interval}) %v: want a positive time", c.WatchProgressInterval)
 	case limits.TxnOps < 0:
 		return invalid("{--max-txn-ops} %d: want a positive number", limits.TxnOps)
-	case limits.RequestBytes < 0 || limits.RequestBytes > MaxRequestBytes:
-		return invalid("{--max-request-bytes} %d: want 1 byte to 32 MiB (%d)", limits.RequestBytes, MaxRequestBytes)
+	case limits.RequestBytes < 0 || limits.RequestBytes > etcdflags.MaxRequestBytes:
+		return invalid("{--max-request-bytes} %d: want 1 byte to 32 MiB (%d)", limits.RequestBytes, etcdflags.MaxRequestBytes)
 	case limits.ResponseBytes < 0:
 		return invalid("{--response-memory-bytes} %d: want a positive number", limits.ResponseBytes)
 	case keep.Period < 0 || keep.Revisions < 0 || keep.Period > 0 && keep.Revisions > 0:

@@ -58,7 +58,7 @@ func ConfigFromEtcdFile(ctx context.Context, path string) (Config, error) {
 		}
 	}
 	if err == nil {
-		c.AutoCompaction, err = ParseAutoCompaction(*mode, *retention)
+		c.AutoCompaction.Period, c.AutoCompaction.Revisions, err = etcdflags.ParseAutoCompaction(*mode, *retention)
 	}
 	switch {
 	case err != nil:

@@ -11,11 +11,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 )
 
-// Health is the response to GET /health, as in etcd.
-type Health struct {
+// health is the response to GET /health, as in etcd.
+type health struct {
 	Health string `json:"health"` // "true" or "false"
 	Reason string `json:"reason"`
 }
@@ -41,11 +41,11 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	})
 	if err != nil {
 		s.metrics.HealthFailures.Add(1)
-		admin.WriteJSON(w, http.StatusServiceUnavailable, Health{Health: "false", Reason: err.Error()})
+		adminapi.WriteJSON(w, http.StatusServiceUnavailable, health{Health: "false", Reason: err.Error()})
 		return
 	}
 	s.metrics.HealthSuccesses.Add(1)
-	admin.WriteJSON(w, http.StatusOK, Health{Health: "true"})
+	adminapi.WriteJSON(w, http.StatusOK, health{Health: "true"})
 }
 
 // check is one named health check of /livez or /readyz.

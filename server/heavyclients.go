@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/reasoncode"
@@ -140,7 +141,7 @@ func withNames(client, user, prefix string) string {
 // serveWhy serves GET /v1/why.
 func (s *Server) serveWhy(w http.ResponseWriter, r *http.Request) {
 	all := !slices.Contains([]string{"", "0", "false"}, r.URL.Query().Get("cluster"))
-	admin.WriteJSON(w, http.StatusOK, s.explain(r, all))
+	adminapi.WriteJSON(w, http.StatusOK, s.explain(r, all))
 }
 
 // explain is like [admin.Explain], but also reports the clients that cause heavy load.

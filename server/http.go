@@ -16,9 +16,10 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/console"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/listener"
 )
 
@@ -30,14 +31,11 @@ const EtcdVersion = "3.7.5"
 // etcdClusterVersion is what etcd calls the version that all members agree on.
 const etcdClusterVersion = "3.7.0"
 
-// Versions is the response to GET /version.
-type Versions struct {
-	version.Versions
-	Muster string `json:"muster"`
-}
-
-func versions() Versions {
-	return Versions{version.Versions{Server: EtcdVersion, Cluster: etcdClusterVersion, Storage: etcdClusterVersion}, muster.Version}
+func versions() etcdapi.Versions {
+	return etcdapi.Versions{
+		Versions: version.Versions{Server: EtcdVersion, Cluster: etcdClusterVersion, Storage: etcdClusterVersion},
+		Muster:   muster.Version,
+	}
 }
 
 // newHTTP returns an HTTP server for h, without starting it.
@@ -130,7 +128,7 @@ func (s *Server) monitoringRoutes(metrics http.Handler) *http.ServeMux {
 func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 	mux := s.monitoringRoutes(metrics)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
-		admin.WriteJSON(w, http.StatusOK, versions())
+		adminapi.WriteJSON(w, http.StatusOK, versions())
 	})
 	if s.cfg.HTTP.Profiles {
 		s.addProfiles(mux)
@@ -157,7 +155,7 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 			mux.Handle(pattern, http.HandlerFunc(s.serveWhy))
 		case strings.HasSuffix(pattern, "/events"):
 			mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) {
-				admin.WriteJSON(w, http.StatusOK, s.outages.Events())
+				adminapi.WriteJSON(w, http.StatusOK, s.outages.Events())
 			})
 		default:
 			mux.Handle(pattern, s.admin)

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 )
 
 // protection describes the current encryption and authentication of this member's client and peer ports.
@@ -19,28 +20,28 @@ func (s *Server) protection() admin.Protection {
 // clientProtection describes how the client addresses are secured. users says whether authentication is enabled.
 func (c Config) clientProtection(endpoints []*endpoint, users bool) admin.PortProtection {
 	if len(endpoints) == 0 {
-		return admin.PortProtection{Mode: admin.ModeClosed, Text: "no port"}
+		return admin.PortProtection{Mode: adminapi.ModeClosed, Text: "no port"}
 	}
 	anyone := "open to anyone"
 	if users {
 		anyone = "keys need a password"
 	}
 	if !slices.ContainsFunc(endpoints, func(e *endpoint) bool { return e.tls }) {
-		return admin.PortProtection{Mode: admin.ModePlain, Text: "plain text, " + anyone}
+		return admin.PortProtection{Mode: adminapi.ModePlain, Text: "plain text, " + anyone}
 	}
 	var p admin.PortProtection
 	switch {
 	case c.TLS.Auto:
-		p = admin.PortProtection{Mode: admin.ModeAuto, Text: "TLS with a self-signed certificate"}
+		p = admin.PortProtection{Mode: adminapi.ModeAuto, Text: "TLS with a self-signed certificate"}
 	case c.TLS.on():
-		p = admin.PortProtection{Mode: admin.ModeFiles, Text: "TLS with the operator's certificate"}
+		p = admin.PortProtection{Mode: adminapi.ModeFiles, Text: "TLS with the operator's certificate"}
 	default:
-		p = admin.PortProtection{Mode: admin.ModeToken, Text: "TLS with the cluster's certificate"}
+		p = admin.PortProtection{Mode: adminapi.ModeToken, Text: "TLS with the cluster's certificate"}
 	}
 	switch {
-	case p.Mode == admin.ModeToken && users:
+	case p.Mode == adminapi.ModeToken && users:
 		p.Text += ", needs a client certificate or a password"
-	case p.Mode == admin.ModeToken, c.requiresClientCert():
+	case p.Mode == adminapi.ModeToken, c.requiresClientCert():
 		p.Text += ", needs a client certificate"
 	default:
 		p.Text += ", " + anyone
@@ -52,7 +53,7 @@ func (c Config) clientProtection(endpoints []*endpoint, users bool) admin.PortPr
 		}
 	}
 	if len(plain) > 0 {
-		p.Mode, p.Text = admin.ModeMixed, "plain text at "+strings.Join(plain, " and ")+", "+anyone+"; elsewhere "+p.Text
+		p.Mode, p.Text = adminapi.ModeMixed, "plain text at "+strings.Join(plain, " and ")+", "+anyone+"; elsewhere "+p.Text
 	}
 	return p
 }

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 )
 
 func TestClientProtectionNamesTheWeakestAddress(t *testing.T) {
@@ -14,17 +14,17 @@ func TestClientProtectionNamesTheWeakestAddress(t *testing.T) {
 		users      bool
 		mode, text string
 	}{
-		{Config{}, false, admin.ModePlain, "plain text, open to anyone"},
-		{Config{}, true, admin.ModePlain, "plain text, keys need a password"},
-		{Config{NoClientPort: true}, false, admin.ModeClosed, "no port"},
-		{Config{TLS: TLS{Auto: true}}, false, admin.ModeAuto, "TLS with a self-signed certificate, open to anyone"},
-		{Config{TLS: files, Node: token}, false, admin.ModeFiles, "TLS with the operator's certificate, open to anyone"},
-		{Config{TLS: mutual}, true, admin.ModeFiles, "TLS with the operator's certificate, needs a client certificate"},
-		{Config{Node: token}, false, admin.ModeToken, "TLS with the cluster's certificate, needs a client certificate"},
-		{Config{Node: token}, true, admin.ModeToken, "TLS with the cluster's certificate, needs a client certificate or a password"},
-		{Config{Node: token, Listen: "http://a:1"}, false, admin.ModePlain, "plain text, open to anyone"},
+		{Config{}, false, adminapi.ModePlain, "plain text, open to anyone"},
+		{Config{}, true, adminapi.ModePlain, "plain text, keys need a password"},
+		{Config{NoClientPort: true}, false, adminapi.ModeClosed, "no port"},
+		{Config{TLS: TLS{Auto: true}}, false, adminapi.ModeAuto, "TLS with a self-signed certificate, open to anyone"},
+		{Config{TLS: files, Node: token}, false, adminapi.ModeFiles, "TLS with the operator's certificate, open to anyone"},
+		{Config{TLS: mutual}, true, adminapi.ModeFiles, "TLS with the operator's certificate, needs a client certificate"},
+		{Config{Node: token}, false, adminapi.ModeToken, "TLS with the cluster's certificate, needs a client certificate"},
+		{Config{Node: token}, true, adminapi.ModeToken, "TLS with the cluster's certificate, needs a client certificate or a password"},
+		{Config{Node: token, Listen: "http://a:1"}, false, adminapi.ModePlain, "plain text, open to anyone"},
 		{
-			Config{Node: token, Listen: "a:1,http://a:2"}, false, admin.ModeMixed,
+			Config{Node: token, Listen: "a:1,http://a:2"}, false, adminapi.ModeMixed,
 			"plain text at a:2, open to anyone; elsewhere TLS with the cluster's certificate, needs a client certificate",
 		},
 	} {

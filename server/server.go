@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kv"
@@ -47,7 +48,7 @@ import (
 // member is the part of a *muster.Node that a server uses.
 type member interface {
 	etcdapi.Node
-	admin.Node
+	adminapi.Node
 	service.Node
 	HandOver(ctx context.Context)
 	Alive(ctx context.Context) error
@@ -56,9 +57,7 @@ type member interface {
 	Done() <-chan struct{}
 	Err() error
 	PeerAddr() string
-	MovingToTLS() bool
 	Safeguards() cluster.Safeguards
-	Authority() *muster.Authority
 	Traffic() []cluster.Traffic
 	Inspect(ctx context.Context) (muster.Inspection, error)
 	Repairs() (found, repaired uint64)

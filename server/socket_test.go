@@ -63,7 +63,7 @@ func TestClientsThroughSockets(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := admin.Get[Health](ctx, web, "/health"); err != nil {
+			if _, err := admin.Get[health](ctx, web, "/health"); err != nil {
 				t.Errorf("over HTTP: %v", err)
 			}
 			if err := s.Close(); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 	"github.com/musterhq/muster/server/internal/service"
@@ -100,7 +101,7 @@ func serveNoStoreError(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/v1/leave" { // another member would remove itself
 		message, code = muster.ErrWitness.Error()+"; to remove it, run `muster remove NAME` on another member", http.StatusConflict
 	}
-	admin.WriteJSON(w, code, admin.Error{Code: admin.CodeWitness, Message: message, Outcome: admin.DidNotHappen})
+	adminapi.WriteJSON(w, code, admin.Error{Code: admin.CodeWitness, Message: message, Outcome: admin.DidNotHappen})
 }
 
 // noUsers implements access.HTTPUsers for a member that stores no data, and so knows no users. It accepts any valid

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
@@ -298,7 +299,7 @@ func TestStatusShowsTheMemberThatIsLeastProtected(t *testing.T) {
 		if err := json.Unmarshal([]byte(n.ok("", n.token, "status", "-o", "json")), &st); err != nil {
 			t.Fatal(err)
 		}
-		if p := st.Protection; p.Clients.Mode != admin.ModeMixed || p.Peers.Mode == admin.ModePlain {
+		if p := st.Protection; p.Clients.Mode != adminapi.ModeMixed || p.Peers.Mode == adminapi.ModePlain {
 			t.Errorf("got %+v", p)
 		}
 		n.addr = plain

@@ -79,7 +79,7 @@ func TestSnapshotAndRestore(t *testing.T) {
 		stop()
 
 		try(cmdline.ExitOK, "REVISION", "snapshot status "+file)
-		var st server.SnapshotStatus
+		var st struct{ Revision, Keys, Versions int64 }
 		if err := json.Unmarshal([]byte(try(cmdline.ExitOK, "", "snapshot status -o json "+file)), &st); err != nil || st.Revision != 3 || st.Keys != 1 || st.Versions != 2 {
 			t.Errorf("%+v, %v", st, err)
 		}

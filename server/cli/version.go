@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
 
 // A release sets the commit and its date with the linker flag -X.
@@ -76,14 +77,14 @@ func versionCommand(p *cmdline.Process) *cobra.Command {
 		Args:  cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		var v struct {
-			server.Versions
+			etcdapi.Versions
 			build
 		}
 		v.Muster, v.Server = muster.Version, server.EtcdVersion
 		var err error
 		if !cmd.Flags().Changed("endpoint") {
 			v.build = currentBuild()
-		} else if v.Versions, err = admin.Get[server.Versions](ctx, &s.Client.Client, "/version"); err != nil {
+		} else if v.Versions, err = admin.Get[etcdapi.Versions](ctx, &s.Client.Client, "/version"); err != nil {
 			return s.ExplainLibrary(ctx, err)
 		}
 		return s.Print(v, func(w io.Writer) {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
-	"github.com/musterhq/muster/server"
 )
 
 // exportsMetric waits until a line of m's metrics begins with the text.
@@ -42,7 +41,7 @@ func TestDifferingMemberIsReportedByDefault(t *testing.T) {
 		logsError(t, m, "the data of n3 differs")
 		exportsMetric(t, m, "muster_data_differs 1")
 		eventually(t, "only n3 is unhealthy", func() bool {
-			var h server.Health
+			var h struct{ Health, Reason string }
 			return m.get("/health", &h) == nil && (h.Health == "false") == (m == bad)
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
@@ -59,7 +60,7 @@ func TestPeerURLsMoveFromHTTPToHTTPS(t *testing.T) {
 
 	update(ms[0], "https://"+ms[0].Peer) // first the update, then the restart
 	restart(ms[0], "https://"+ms[0].Peer)
-	peers(admin.ModeMixed, "n1: moving to TLS")
+	peers(adminapi.ModeMixed, "n1: moving to TLS")
 
 	restart(ms[1], "https://"+ms[1].Peer) // the other order
 	update(ms[1], "https://"+ms[1].Peer)
@@ -68,7 +69,7 @@ func TestPeerURLsMoveFromHTTPToHTTPS(t *testing.T) {
 	update(ms[2], "https://"+next)
 	ms[2].Peer = next
 	restart(ms[2], "http://"+old+",https://"+next)
-	peers(admin.ModeFiles, "mutual TLS")
+	peers(adminapi.ModeFiles, "mutual TLS")
 
 	ms[0].term()
 	ms[0].asEtcd("existing", ms...)

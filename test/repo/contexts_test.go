@@ -12,8 +12,8 @@ import (
 // contextKeys lists the keys of the context values that each package sets or reads, in sorted order. Each value
 // describes one request, connection or operation.
 var contextKeys = map[string]string{
-	"admin":                               "callerKey",
 	"hashicorp":                           "barrierKey",
+	"internal/adminapi":                   "callerKey",
 	"internal/fair":                       "RequestKey",
 	"internal/wait":                       "pausesKey",
 	"internal/network/transport":          "ownHello tlsOnly tokenOnly",

@@ -26,6 +26,7 @@ var allowed = map[string]string{
 	"event":                "cluster internal/units internal/wording",
 	"discovery":            small,
 	"internal/address":     "",
+	"internal/adminapi":    ". cluster event internal/elements",
 	"internal/clock":       "",
 	"internal/deps":        small + "statemachine internal/compare internal/node/member internal/storage/fsys",
 	"internal/descriptors": "internal/wait",
@@ -50,7 +51,7 @@ var allowed = map[string]string{
 	"internal/node":        small + "pki cluster event statemachine discovery internal/replicated internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting",
 	"internal/repair":      small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage internal/replicated",
 	".":                    small + public + "internal/core internal/compare internal/deps internal/diagnose internal/network internal/node internal/repair internal/storage internal/setting internal/replicated",
-	"admin":                small + public + "internal/diagnose internal/release internal/setting",
+	"admin":                small + public + "internal/adminapi internal/diagnose internal/release internal/setting",
 	"typed":                small + public,
 	"metrics":              small + public,
 	"sharedport":           small + public,
@@ -63,18 +64,18 @@ var allowed = map[string]string{
 
 	// The store and the server import neither the core nor the runtime.
 	"internal/kv":       files + "statemachine internal/descriptors internal/fair internal/wait internal/warnings",
-	"server":            small + public + files + "internal/kv internal/compare internal/deps internal/diagnose internal/network/certs internal/setting internal/replicated",
-	"server/cli":        small + public + files + "server internal/deps internal/kv internal/network/certs internal/testkit/loopback internal/replicated",
+	"server":            small + public + files + "internal/adminapi internal/kv internal/compare internal/deps internal/diagnose internal/network/certs internal/setting internal/replicated",
+	"server/cli":        small + public + files + "server internal/adminapi internal/deps internal/kv internal/network/certs internal/testkit/loopback internal/replicated",
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
 	"cmd/muster":        "server/cli",
 
 	// Services import nothing of the client port.
-	"server/internal/service": small + public + files + "internal/kv internal/compare internal/diagnose " +
+	"server/internal/service": small + public + files + "internal/adminapi internal/kv internal/compare internal/diagnose " +
 		"internal/replicated internal/setting server/internal/backup/archive server/internal/backup/snapshot server/internal/backup/target",
 
 	// The commands for snapshots read the library's own files.
 	"server/internal/backup":          small + public + files + "server internal/kv internal/storage/snapshot",
-	"server/internal/backup/founding": small + public + files + "server internal/diagnose internal/storage/datadir",
+	"server/internal/backup/founding": small + public + files + "server internal/adminapi internal/diagnose internal/storage/datadir",
 	"server/cli/internal/backupcmd":   small + public + files + "server internal/kv internal/storage/snapshot",
 
 	"server/internal/testkit": public + "server internal",

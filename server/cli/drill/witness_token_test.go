@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -98,7 +99,7 @@ func (r *run) adminWithProof(m *member) *admin.Client {
 		reader, _ := req.GetBody() // the body is in memory
 		body, _ := io.ReadAll(reader)
 		proof, _ := muster.ProveToken(r.options.token, body) // the token is valid
-		req.Header.Set(admin.ProofHeader, proof)
+		req.Header.Set(adminapi.ProofHeader, proof)
 		return do(req)
 	}
 	return client

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/kv"
@@ -68,7 +69,7 @@ type Service struct {
 	Requests map[byte]muster.RequestHandler
 	// Routes maps URL patterns under /v1/ to HTTP handlers. A route is restricted to root unless package
 	// server/internal/clientport/route lists it.
-	Routes map[string]admin.Func
+	Routes map[string]adminapi.Func
 	// Why returns reasons for `muster why`. It must not block.
 	Why func() []event.Reason
 	// Gauges reports metrics at each scrape. It must not block.

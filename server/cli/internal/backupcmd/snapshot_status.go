@@ -13,10 +13,19 @@ import (
 	"github.com/musterhq/muster"
 	library "github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/units"
-	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
+
+// snapshotStatus describes the content of a snapshot.
+type snapshotStatus struct {
+	Hash      uint32 `json:"hash"` // what Maintenance.HashKV returns for the revision
+	Revision  int64  `json:"revision"`
+	Compacted int64  `json:"compacted"` // the revision up to which history is compacted; -1: none
+	Keys      int64  `json:"keys"`      // number of keys at the revision
+	Versions  int64  `json:"versions"`  // number of versions of all keys that can be read
+	Bytes     int64  `json:"bytes"`     // size of the file
+}
 
 // snapshotStatusCommand returns the command `snapshot status`. With etcdutl, it returns that of etcdutl.
 func snapshotStatusCommand(p *cmdline.Process, etcdutl bool) *cobra.Command {
@@ -58,12 +67,12 @@ command says what it may lack.
 		case info.Library != nil:
 			return cmp.Or(printLibraryStatus(out, writeOut, describeLibrary(info.Library)), reportDoubt(p, info.Doubt, etcdutl))
 		}
-		s := server.SnapshotStatus{
+		s := snapshotStatus{
 			Hash: info.Hash.Sum, Revision: info.Revision, Compacted: info.Compacted,
 			Keys: info.Keys, Versions: info.Versions, Bytes: info.Bytes,
 		}
 		result := struct {
-			server.SnapshotStatus
+			snapshotStatus
 			Missing []string `json:"missing"`
 		}{s, append([]string{}, info.Doubt...)}
 		return cmp.Or(out.Print(result, func(w io.Writer) { printText(w, s) }), reportDoubt(p, info.Doubt, etcdutl))
@@ -115,20 +124,20 @@ func printLibraryStatus(out *cmdline.Printer, writeOut string, f *libraryFile) e
 
 // statusFormats maps each --write-out format to its print function. All formats except "table" use etcdutl's field
 // names and order, so that existing scripts keep working.
-var statusFormats = map[string]func(io.Writer, server.SnapshotStatus){
-	"table": func(w io.Writer, s server.SnapshotStatus) {
+var statusFormats = map[string]func(io.Writer, snapshotStatus){
+	"table": func(w io.Writer, s snapshotStatus) {
 		cmdline.Table(w, []string{"HASH", "#REVISION", "#COMPACTED", "#KEYS", "#VERSIONS", "#SIZE"}, [][]string{{
 			fmt.Sprintf("%08x", s.Hash), fmt.Sprint(s.Revision), fmt.Sprint(max(s.Compacted, 0)),
 			fmt.Sprint(s.Keys), fmt.Sprint(s.Versions), units.Bytes(s.Bytes),
 		}})
 	},
-	"simple": func(w io.Writer, s server.SnapshotStatus) {
+	"simple": func(w io.Writer, s snapshotStatus) {
 		fmt.Fprintf(w, "%x, %d, %d, %s\n", s.Hash, s.Revision, s.Keys, units.Bytes(s.Bytes))
 	},
-	"json": func(w io.Writer, s server.SnapshotStatus) {
+	"json": func(w io.Writer, s snapshotStatus) {
 		fmt.Fprintf(w, `{"hash":%d,"revision":%d,"totalKey":%d,"totalSize":%d}`+"\n", s.Hash, s.Revision, s.Keys, s.Bytes)
 	},
-	"fields": func(w io.Writer, s server.SnapshotStatus) {
+	"fields": func(w io.Writer, s snapshotStatus) {
 		fmt.Fprintf(w, "\"Hash\" : %d\n\"Revision\" : %d\n\"Keys\" : %d\n\"Size\" : %d\n",
 			s.Hash, s.Revision, s.Keys, s.Bytes)
 	},

@@ -9,8 +9,8 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
 
 // probeTimeout is how long ExplainLibrary waits for all of its requests.
@@ -35,7 +35,7 @@ func (c *Client) ExplainLibrary(ctx context.Context, err error) error {
 // server. Such a program serves the routes of package admin, but neither /version nor the route for migrations. Both
 // are tried, because a proxy may hide /version, and an earlier server may have no migrations.
 func (c *Client) embedsLibrary(ctx context.Context) bool {
-	if v, _ := admin.Get[server.Versions](ctx, &c.Client, "/version"); v.Muster != "" {
+	if v, _ := admin.Get[etcdapi.Versions](ctx, &c.Client, "/version"); v.Muster != "" {
 		return false
 	}
 	if st, err := c.Status(ctx); err != nil || st.Stage == "" {

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
 
 // Freshness describes how up to date a member's store was just before it was read.
@@ -72,8 +72,8 @@ func (c *Client) ReadLibrary(ctx context.Context, readErr error, force bool, rea
 	}
 	probe, cancel := c.Timeout(ctx)
 	defer cancel()
-	v, _ := admin.Get[server.Versions](probe, &c.Client, "/version") // also chooses the member
-	if v != (server.Versions{}) || probe.Err() != nil {
+	v, _ := admin.Get[etcdapi.Versions](probe, &c.Client, "/version") // also chooses the member
+	if v != (etcdapi.Versions{}) || probe.Err() != nil {
 		return readErr
 	}
 	one := c.Only(c.Addr)

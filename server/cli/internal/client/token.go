@@ -21,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -92,7 +93,7 @@ func (t *clusterToken) prove(req *http.Request) error {
 		return err
 	}
 	proof, err := muster.ProveToken(t.secret, body)
-	req.Header.Set(admin.ProofHeader, proof)
+	req.Header.Set(adminapi.ProofHeader, proof)
 	return err
 }
 

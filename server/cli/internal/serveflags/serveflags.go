@@ -246,12 +246,12 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 
 // parseRetention parses --auto-compaction-retention. It assumes periodic mode, because --auto-compaction-mode may not
 // have been parsed yet. A revision count is accepted too, since it parses as a number of hours.
-func parseRetention(text string) (server.AutoCompaction, error) {
-	c, err := server.ParseAutoCompaction("periodic", text)
+func parseRetention(text string) (time.Duration, error) {
+	period, _, err := etcdflags.ParseAutoCompaction("periodic", text)
 	if err != nil {
-		return c, errors.New("want a duration, such as 30m or 7d, or a number of hours or revisions")
+		return 0, errors.New("want a duration, such as 30m or 7d, or a number of hours or revisions")
 	}
-	return c, nil
+	return period, nil
 }
 
 func (f *Flags) registerTiming(set *pflag.FlagSet) {
@@ -368,7 +368,8 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 			return cfg, wording.Errorf("{--root-password-file}: %w", err)
 		}
 	}
-	cfg.AutoCompaction, err = server.ParseAutoCompaction(f.compaction.mode, f.compaction.retention)
+	compaction := &cfg.AutoCompaction
+	compaction.Period, compaction.Revisions, err = etcdflags.ParseAutoCompaction(f.compaction.mode, f.compaction.retention)
 	if f.initialRetention != 0 && !f.set.Changed("auto-compaction-retention") {
 		cfg.AutoCompaction = server.AutoCompaction{Period: f.initialRetention, Initial: true}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -74,7 +75,7 @@ type founding struct {
 // Service returns the service that decides whether this node may found an empty cluster.
 func Service(m *service.Member, cfg Config) service.Service {
 	f := &founding{Member: m, Config: cfg}
-	return service.Service{Run: f.run, Routes: map[string]admin.Func{"POST /v1/backup/start-empty": f.serveStartEmpty}}
+	return service.Service{Run: f.run, Routes: map[string]adminapi.Func{"POST /v1/backup/start-empty": f.serveStartEmpty}}
 }
 
 func (f *founding) isMember() bool { return !f.Node.Glance().ClusterID.IsZero() }
@@ -155,7 +156,7 @@ type StartEmpty struct {
 // serveStartEmpty writes the order that lets the nodes found an empty cluster.
 func (f *founding) serveStartEmpty(ctx context.Context, r *http.Request) (any, error) {
 	var request StartEmpty
-	if err := admin.ReadJSON(r, &request); err != nil {
+	if err := adminapi.ReadJSON(r, &request); err != nil {
 		return nil, err
 	}
 	switch {

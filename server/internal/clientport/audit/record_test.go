@@ -21,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
@@ -121,7 +122,7 @@ func TestAnyRouteIsRecordedWithoutSecrets(t *testing.T) {
 		cfg := testConfig(&target{})
 		cfg.HTTPContext = (*http.Request).Context
 		l := start(cfg, out)
-		handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { admin.WriteJSON(w, c.status, c.response) })
+		handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { adminapi.WriteJSON(w, c.status, c.response) })
 		req := httptest.NewRequest("DELETE", "/v1/new?token=SECRET", strings.NewReader("SECRET"))
 		req.RemoteAddr = "127.0.0.1:1"
 		l.Serve(httptest.NewRecorder(), route.With(req, route.Of("/v1/new")), handler)

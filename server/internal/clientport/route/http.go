@@ -66,7 +66,7 @@ var Sections = []Section{
 		{Pattern: "GET /v1/disk", Rule: overview,
 			Doc: "this member's `DiskUsage`. With `?cluster=1`, a list for all members."},
 		{Pattern: "GET /v1/events", Rule: overview,
-			Doc: "the latest 512 events of this node and [recent failures](../try/console.md#cluster) as `Recorded`, oldest first"},
+			Doc: "the latest 512 events of this node and [recent failures](../try/console.md#cluster), oldest first, each with `time`, `kind`, `text` and `event`"},
 		{Pattern: "GET /v1/top", Rule: Rule{Root, SinceStart, Read, Keep}, Command: "`top`",
 			Doc: "the heaviest hosts, users, prefixes and keys; see [its parameters and fields](../operate/load/top.md#json)"},
 		{Pattern: "GET /v1/plan", Rule: overview, Command: "`plan`",

@@ -6,5 +6,6 @@ const (
 	DefaultClusterName = "etcd-cluster"
 )
 
-// MaxRequestBytes is the highest value of --max-request-bytes that the server accepts.
+// MaxRequestBytes is the highest value of --max-request-bytes that the server accepts. A write is one entry of the
+// log, which must fit in one message between members.
 const MaxRequestBytes = 32 << 20

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/adminapi"
 )
 
 // refusal is an error with the code "refused" of the operator API.
@@ -35,7 +36,7 @@ func readChange(r *http.Request) (Change, error) {
 		Change
 		Size json.RawMessage `json:"max_pending"`
 	}
-	err := admin.ReadJSON(r, &body)
+	err := adminapi.ReadJSON(r, &body)
 	if err != nil || body.Size == nil || json.Unmarshal(body.Size, &body.MaxPending) == nil {
 		return body.Change, err
 	}
@@ -282,7 +283,7 @@ func (s *backups) serveDismiss(ctx context.Context, _ *http.Request) (any, error
 
 // serveJob returns a handler that requests a job, either a full backup or a verification. The callback selects the
 // job's field in the replicated backup state.
-func (s *backups) serveJob(what string, job func(*backupRecord) *Job) admin.Func {
+func (s *backups) serveJob(what string, job func(*backupRecord) *Job) adminapi.Func {
 	return func(ctx context.Context, _ *http.Request) (any, error) {
 		response := requested{Done: what + " is requested"}
 		err := s.updateWhileOn(ctx, func(e *edit) {

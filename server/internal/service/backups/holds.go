@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -38,7 +39,7 @@ func sameHold(a, b archive.Hold) bool { return a.Name == b.Name && a.Position ==
 // it is also the one that deletes them.
 func (s *backups) serveHold(ctx context.Context, r *http.Request) (any, error) {
 	var h archive.Hold
-	if err := admin.ReadJSON(r, &h); err != nil {
+	if err := adminapi.ReadJSON(r, &h); err != nil {
 		return nil, err
 	}
 	if err := CheckHoldName(h.Name); err != nil {
@@ -150,7 +151,7 @@ func (r *backupRecord) adoptHolds(s *archive.Series) {
 // the uploader's next maintenance pass.
 func (s *backups) serveRelease(ctx context.Context, r *http.Request) (any, error) {
 	var h archive.Hold
-	if err := admin.ReadJSON(r, &h); err != nil {
+	if err := adminapi.ReadJSON(r, &h); err != nil {
 		return nil, err
 	}
 	found := false

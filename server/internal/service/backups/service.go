@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/wait"
@@ -75,7 +76,7 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 		Flush:    s.saveAtStop,
 		Lead:     s.assign,
 		Requests: map[byte]muster.RequestHandler{service.BackupRequest: s.respond},
-		Routes: map[string]admin.Func{
+		Routes: map[string]adminapi.Func{
 			"GET /v1/backup":          func(ctx context.Context, _ *http.Request) (any, error) { return s.status(ctx) },
 			"POST /v1/backup":         s.serveSet,
 			"POST /v1/backup/off":     s.serveOff,

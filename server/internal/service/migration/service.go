@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/server/internal/service"
@@ -29,7 +30,7 @@ func Service(member *service.Member, clientPort func() (*tls.Config, error), set
 			service.MigrationKeyRequest:     m.respondKey,
 			service.MigrationClientsRequest: m.respondClients,
 		},
-		Routes: map[string]admin.Func{
+		Routes: map[string]adminapi.Func{
 			"GET /v1/migration":  func(ctx context.Context, _ *http.Request) (any, error) { return m.Status(ctx) },
 			"POST /v1/migration": change(m.Start, migrationstate.Cluster{}, "the migration has started"),
 			"POST /v1/migration/finish": change(m.Finish, FinishOptions{Switch: migrationstate.Switch{LeaseGrace: DefaultLeaseGrace}},
@@ -50,10 +51,10 @@ func Service(member *service.Member, clientPort func() (*tls.Config, error), set
 }
 
 // change returns a handler that passes the decoded request body to f. The done argument is the success message.
-func change[Body any](f func(context.Context, Body) error, defaults Body, done string) admin.Func {
+func change[Body any](f func(context.Context, Body) error, defaults Body, done string) adminapi.Func {
 	return func(ctx context.Context, r *http.Request) (any, error) {
 		body := defaults
-		if err := admin.ReadJSON(r, &body); err != nil {
+		if err := adminapi.ReadJSON(r, &body); err != nil {
 			return nil, err
 		}
 		return admin.Done{Done: done}, f(ctx, body)

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
@@ -47,7 +47,7 @@ func (r record) Text() string { return r.Message }
 type Log struct {
 	Member     *service.Member
 	Status     func() *cluster.Status // unlike Member's status, it lists the members without data
-	NodeEvents *admin.Recorder
+	NodeEvents *adminapi.Recorder
 
 	mu      sync.Mutex
 	records []record // oldest first
@@ -62,14 +62,14 @@ func (l *Log) Service() service.Service {
 func (l *Log) Record(kind, text string) { l.add(record{time.Now(), kind, text, l.Status().Self.Name}) }
 
 // Events returns the recorded outages together with the node's events, oldest first.
-func (l *Log) Events() []admin.Recorded {
-	all := slices.DeleteFunc(l.NodeEvents.Events(), func(e admin.Recorded) bool { // member_down and member_up say the same
+func (l *Log) Events() []adminapi.Recorded {
+	all := slices.DeleteFunc(l.NodeEvents.Events(), func(e adminapi.Recorded) bool { // member_down and member_up say the same
 		return e.Kind == event.MemberSilent{}.Kind() || e.Kind == event.MemberBack{}.Kind()
 	})
 	for _, r := range l.add() {
-		all = append(all, admin.Recorded{Time: r.Time, Kind: r.Type, Text: r.Message, Event: r})
+		all = append(all, adminapi.Recorded{Time: r.Time, Kind: r.Type, Text: r.Message, Event: r})
 	}
-	slices.SortStableFunc(all, func(a, b admin.Recorded) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(all, func(a, b adminapi.Recorded) int { return a.Time.Compare(b.Time) })
 	return all
 }
 
@@ -96,7 +96,7 @@ func (l *Log) run(ctx context.Context) {
 	}
 	name := l.Status().Self.Name
 	var restart []record
-	isNew := func(e admin.Recorded) bool {
+	isNew := func(e adminapi.Recorded) bool {
 		return e.Kind == event.Founded{}.Kind() || e.Kind == event.Joined{}.Kind()
 	}
 	if wasMember && !slices.ContainsFunc(l.NodeEvents.Events(), isNew) {

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/replicated"
@@ -116,7 +117,7 @@ type Node interface {
 func SurvivorService(m *service.Member, node Node, stopThen func(func() error)) service.Service {
 	v := &survivorService{m: m, node: node, stopThen: stopThen, started: time.Now()}
 	return service.Service{
-		Routes:   map[string]admin.Func{"GET /v1/recover": v.get, "POST /v1/recover": v.post},
+		Routes:   map[string]adminapi.Func{"GET /v1/recover": v.get, "POST /v1/recover": v.post},
 		Requests: map[byte]muster.RequestHandler{service.SurvivorRequest: v.respond},
 	}
 }
@@ -139,7 +140,7 @@ func (v *survivorService) get(ctx context.Context, r *http.Request) (any, error)
 
 func (v *survivorService) post(ctx context.Context, r *http.Request) (any, error) {
 	var req RecoveryRequest
-	if err := admin.ReadJSON(r, &req); err != nil {
+	if err := adminapi.ReadJSON(r, &req); err != nil {
 		return nil, err
 	}
 	command, err := kv.EncodeBump(req.BumpRevision)

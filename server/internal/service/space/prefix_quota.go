@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/keyrange"
 	"github.com/musterhq/muster/internal/units"
@@ -89,7 +90,7 @@ func Permitted(auth *kv.Auth, name string) (read, write keyrange.Spans) {
 }
 
 func (h handler) listQuotas(_ context.Context, r *http.Request) (any, error) {
-	caller, _ := admin.CallerOf(r.Context())
+	caller, _ := adminapi.CallerOf(r.Context())
 	readable, writable := Permitted(h.Store.Auth(), caller.User)
 	usable, list := readable.With(writable...), []Quota{}
 	for _, q := range h.Store.Quotas() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -15,7 +16,7 @@ import (
 func PrefixService(member *service.Member) service.Service {
 	h := handler{member}
 	return service.Service{
-		Routes: map[string]admin.Func{
+		Routes: map[string]adminapi.Func{
 			"GET /v1/du":             h.usage,
 			"GET /v1/quotas":         h.listQuotas,
 			"POST /v1/quotas":        h.setQuota,

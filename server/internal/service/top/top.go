@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -43,7 +44,7 @@ func Service(m *service.Member, r *Recorder) service.Service {
 	return service.Service{
 		Run:      r.run,
 		Requests: map[byte]muster.RequestHandler{service.TopRequest: r.respond},
-		Routes:   map[string]admin.Func{"GET /v1/top": get},
+		Routes:   map[string]adminapi.Func{"GET /v1/top": get},
 	}
 }
 

@@ -1,4 +1,4 @@
-package admin
+package adminapi
 
 import (
 	"context"
@@ -24,3 +24,9 @@ func CallerOf(ctx context.Context) (c Caller, ok bool) {
 	c, ok = ctx.Value(callerKey{}).(Caller)
 	return c, ok
 }
+
+// ProofHeader is the header in which a client without TLS sends the result of [muster.ProveToken] for the body of its
+// request. The proof gives no permission. It only shows that the caller knows a cluster token, and so is not
+// anonymous: certificates and tokens that anonymous callers obtain are revoked when anonymous access ends. The
+// program checks it with [muster.Authority.ProvenToken]; see [Caller].
+const ProofHeader = "Muster-Token-Proof"

@@ -1,9 +1,6 @@
-package admin
+package adminapi
 
 import (
-	"cmp"
-	"context"
-	"net/http"
 	"sync"
 	"time"
 
@@ -33,10 +30,6 @@ func (r *Recorder) Add(e event.Event) {
 	defer r.mu.Unlock()
 	r.events = append(r.events, Recorded{Time: time.Now(), Kind: e.Kind(), Text: e.Text(), Event: e})
 	r.events = r.events[max(0, len(r.events)-maxEvents):]
-}
-
-func (h *Handler) events(context.Context, *http.Request) (any, error) {
-	return cmp.Or(h.cfg.Events, &Recorder{}).Events(), nil
 }
 
 // Events returns a copy of the recorded events, oldest first.
