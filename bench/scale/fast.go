@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/kv"
 )
 
 // fastPuts is the number of puts in one command of loadInProcess.

@@ -7,24 +7,8 @@
 // go.etcd.io/etcd/api/v3/etcdserverpb. They also follow etcd where its behavior is
 // unexpected. Response headers have only the revision.
 //
-// # Use
-//
-// Pass a new [Store] to muster.Start, which opens and closes it. To write, validate a
-// request with [Check], encode it with [EncodePut], [EncodeDeleteRange], [EncodeTxn] or
-// [EncodeCompaction], and propose it. To read, call [Store.Range] or [Store.ReadTxn] from any
-// goroutine. They read this member's state, so a linearizable read first waits for ReadIndex.
-// Without the handling of errors:
-//
-//	store := kv.New(kv.Options{})
-//	node, err := muster.Start(ctx, cfg, store)
-//	command, err := kv.EncodePut(&pb.PutRequest{Key: key, Value: value})
-//	result, err := node.Propose(ctx, command)
-//	reply := result.(kv.Reply) // reply.Err, or a *pb.PutResponse in reply.Response
-//	_, err = node.ReadIndex(ctx)
-//	resp, err := store.Range(ctx, &pb.RangeRequest{Key: key})
-//
-// To watch keys, see [Watches]. To save the store, call [Store.Export]. To found a cluster
-// from that file, call [Import] and [PrepareFounding] in the callback of muster.RestoreWithFeatures.
+// The server uses this package directly. Other programs use a part of it through the public package kv, whose
+// documentation shows how to write, read and watch keys.
 //
 // # Leases, alarms, users and roles
 //
@@ -84,4 +68,7 @@
 //     revision for watches and the purge; caches of counts and of recently written keys
 //   - bulk: building a database from a backup or a file, and listing its versions for an export
 //   - watch, auth: watches; users and roles
+//   - etcdsnap, snapshotv1: snapshot files in etcd's format and in the native one
+//   - journal, migrationstate: the types with which backups and migrations use the store
+//   - keyrange, storefs: ranges of keys; the file system for Pebble
 package kv

@@ -19,11 +19,11 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"

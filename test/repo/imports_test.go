@@ -63,6 +63,7 @@ var allowed = map[string]string{
 	"internal/storage/offline": "cluster internal/core internal/network/wire internal/node/member internal/storage internal/wording internal/replicated",
 
 	// The store and the server import neither the core nor the runtime.
+	"kv":                "statemachine internal/kv",
 	"internal/kv":       files + "statemachine internal/descriptors internal/fair internal/wait internal/warnings",
 	"server":            small + public + files + "internal/adminapi internal/kv internal/compare internal/deps internal/diagnose internal/network/certs internal/setting internal/replicated",
 	"server/cli":        small + public + files + "server internal/adminapi internal/deps internal/kv internal/network/certs internal/testkit/loopback internal/replicated",

@@ -22,7 +22,7 @@ const (
 	UnknownProgram Program = ""        // the directory has no data, or a kv.Store without a record
 	ServerProgram  Program = "server"  // the muster command, or package server
 	LibraryProgram Program = "library" // a program with any state machine but kv.Store
-	StoreProgram   Program = "github.com/musterhq/muster/internal/kv.Store"
+	StoreProgram   Program = "github.com/musterhq/muster/kv.Store"
 )
 
 // IsLibrary reports whether p is known to embed the library without the server.

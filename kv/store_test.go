@@ -1,4 +1,4 @@
-package scenario_test
+package kv_test
 
 import (
 	"context"
@@ -7,16 +7,15 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
 
-// TestStoreKeepsTheContract checks the state machine of the server.
 func TestStoreKeepsTheContract(t *testing.T) {
 	mustertest.TestMachine(t, mustertest.MachineTest{
 		New: func() statemachine.Machine {
-			return kv.New(kv.Options{CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+			return kv.New(kv.Options{CacheBytes: 1 << 20})
 		},
 		Command: func(i int) []byte {
 			b, err := kvCommand(i)

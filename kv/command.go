@@ -1,0 +1,34 @@
+package kv
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/kv"
+)
+
+// Reply is the result of a command, as Node.Propose returns it. Exactly one field is set.
+type Reply struct {
+	Response proto.Message // *PutResponse, *DeleteRangeResponse, *TxnResponse or *CompactionResponse
+	Err      error         // why the command was refused; it has changed nothing on any member
+}
+
+// Check validates a *RangeRequest, *PutRequest, *DeleteRangeRequest, *TxnRequest or *CompactionRequest, independently
+// of the content of the store. As in etcd, a transaction may have up to 128 operations in each branch.
+func Check(request any) error { return kv.Check(request) }
+
+// EncodePut encodes a put as a command. The request must have passed [Check].
+func EncodePut(r *pb.PutRequest) ([]byte, error) { return kv.EncodePut(r) }
+
+// EncodeDeleteRange encodes a delete as a command. The request must have passed [Check].
+func EncodeDeleteRange(r *pb.DeleteRangeRequest) ([]byte, error) { return kv.EncodeDeleteRange(r) }
+
+// EncodeTxn encodes a transaction as a command. The request must have passed [Check].
+func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return kv.EncodeTxn(r) }
+
+// EncodeCompaction encodes a compaction as a command. Each member frees the disk space afterwards, in the background.
+func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) { return kv.EncodeCompaction(r) }
+
+// EncodeBump encodes a command for muster.RecoverOptions.Command. It raises the revision by the given amount and marks
+// all history as compacted, as [FoundingOptions] can for a restore. EncodeBump returns nil if by is 0.
+func EncodeBump(by int64) ([]byte, error) { return kv.EncodeBump(by) }

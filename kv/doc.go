@@ -1,0 +1,22 @@
+// Package kv is the key-value store of muster's server, as a state machine for muster.Start. It keeps its data on disk,
+// and has the revisions, ranges, transactions and watches of etcd 3.7. For leases, users, quotas, scheduled backups and
+// etcd's clients, embed package server instead.
+//
+// Requests and responses are etcd's protobuf types, from go.etcd.io/etcd/api/v3/etcdserverpb. Response headers have
+// only the revision. A request that etcd would refuse gets etcd's error, such as ErrGRPCEmptyKey of package
+// go.etcd.io/etcd/api/v3/v3rpc/rpctypes.
+//
+// # Use
+//
+// Pass a new [Store] to muster.Start, which opens and closes it.
+//
+// To write, validate a request with [Check], encode it with [EncodePut], [EncodeDeleteRange], [EncodeTxn] or
+// [EncodeCompaction], and pass the command to Node.Propose. The result is a [Reply]. The store keeps every version of
+// every key until you propose a compaction.
+//
+// To read, call [Store.Range] or [Store.ReadTxn] from any goroutine. They read this member's state, so call
+// Node.ReadIndex first for a linearizable read. To watch keys, call [Store.NewWatches].
+//
+// To save the store to a file, call [Store.Export]. To found a cluster from that file, call [Import] and
+// [PrepareFounding] in the callback of muster.RestoreWithFeatures.
+package kv

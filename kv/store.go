@@ -1,0 +1,116 @@
+package kv
+
+import (
+	"context"
+	"log/slog"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// These errors reject a request. Compare with [errors.Is].
+var (
+	ErrCompacted = kv.ErrCompacted // the revision is compacted
+	ErrFutureRev = kv.ErrFutureRev // the revision does not exist yet
+	ErrClosed    = kv.ErrClosed    // the store has not been opened, or is closed
+)
+
+// Options configure a [Store]. The zero value is ready to use.
+type Options struct {
+	CacheBytes int64        // size of the cache in memory; 0: 128 MiB
+	Logger     *slog.Logger // nil: warnings and errors go to slog.Default
+	TempDir    string       // for the temporary files of [Store.Export]; "": the store's own directory
+}
+
+// Store is the key-value store. The node calls the methods that implement interfaces of package statemachine. The
+// program may call the others from any goroutine at any time.
+type Store struct {
+	// The file "program" of a data directory records the import path and the name of this type, so neither may change.
+	store *kv.Store
+}
+
+var (
+	_ statemachine.Machine  = (*Store)(nil)
+	_ statemachine.Preparer = (*Store)(nil)
+	_ statemachine.Sized    = (*Store)(nil)
+	_ statemachine.Verifier = (*Store)(nil)
+	_ statemachine.Waiter   = (*Store)(nil)
+)
+
+// New returns a store that is not open yet. It can be opened only once.
+func New(opt Options) *Store {
+	return &Store{kv.New(kv.Options{CacheBytes: opt.CacheBytes, Logger: opt.Logger, TempDir: opt.TempDir})}
+}
+
+// Range executes a range request, which must have passed [Check]. It sees one revision, and doesn't block writes. The
+// errors are [ErrFutureRev], [ErrCompacted], [ErrClosed], and those of ctx and of the disk.
+func (s *Store) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.store.Range(ctx, r)
+}
+
+// ReadTxn is like [Store.Range] for a transaction without puts and deletes.
+func (s *Store) ReadTxn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return s.store.ReadTxn(ctx, r)
+}
+
+// Revision returns the current revision, which is 1 before the first write, and the revision below which history is
+// compacted, or 0. Both are 0 while the store is not open.
+func (s *Store) Revision() (current, compacted int64) { return s.store.Revision() }
+
+// Hash returns a checksum of the replicated state, and the current revision. Members that have applied the same
+// commands return the same checksum. Hash reads the whole store.
+func (s *Store) Hash(ctx context.Context) (sum uint32, revision int64, err error) {
+	return s.store.Hash(ctx)
+}
+
+// Open implements [statemachine.Machine].
+func (s *Store) Open(dir string) (applied uint64, err error) { return s.store.Open(dir) }
+
+// Apply implements [statemachine.Machine]. The result is a [Reply] for each entry that a caller on this member waits
+// for, and nil for the others.
+func (s *Store) Apply(through uint64, entries []statemachine.Entry) ([]statemachine.Result, error) {
+	results, err := s.store.Apply(through, entries)
+	for i, result := range results {
+		if reply, ok := result.(kv.Reply); ok {
+			results[i] = Reply(reply)
+		}
+	}
+	return results, err
+}
+
+// Checkpoint implements [statemachine.Machine].
+func (s *Store) Checkpoint(dir string) error { return s.store.Checkpoint(dir) }
+
+// Restore implements [statemachine.Machine].
+func (s *Store) Restore(dir string, through uint64) error { return s.store.Restore(dir, through) }
+
+// Close implements [statemachine.Machine].
+func (s *Store) Close() error { return s.store.Close() }
+
+// Durable implements [statemachine.Machine].
+func (s *Store) Durable() (uint64, error) { return s.store.Durable() }
+
+// Prepare implements [statemachine.Preparer].
+func (s *Store) Prepare() error { return s.store.Prepare() }
+
+// ImageBytes implements [statemachine.Sized].
+func (s *Store) ImageBytes() (size int64, settled bool) { return s.store.ImageBytes() }
+
+// Verify implements [statemachine.Verifier].
+func (s *Store) Verify(pace func(n int) error) error { return s.store.Verify(pace) }
+
+// VerifyCheckpoint implements [statemachine.Verifier].
+func (s *Store) VerifyCheckpoint(dir string, through uint64, files []string, pace func(n int) error) error {
+	return s.store.VerifyCheckpoint(dir, through, files, pace)
+}
+
+// Damaged implements [statemachine.Verifier].
+func (s *Store) Damaged() <-chan error { return s.store.Damaged() }
+
+// WaitsForRoom implements [statemachine.Waiter].
+func (s *Store) WaitsForRoom() error { return s.store.WaitsForRoom() }
+
+// Interrupt implements [statemachine.Waiter].
+func (s *Store) Interrupt() { s.store.Interrupt() }
