@@ -26,7 +26,7 @@ func testShallowClone[T any](t *testing.T, record func() T, change func(T)) {
 		var log strings.Builder
 		state, before := &shallow[T]{map[int]T{1: record()}}, &shallow[T]{map[int]T{1: record()}}
 		opt := Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}
-		m := cloningMachine[shallow[T], int, int]{holding(t, state, format2, opt)}
+		m := cloningMachine[shallow[T], int, int]{holding(t, state, opt)}
 		unchanged := saved(t, m.Capture())
 
 		hash, captured := m.Summarize(), m.Capture()
@@ -72,7 +72,7 @@ func (r *equalRing) Equal(other *equalRing) bool { return reflect.DeepEqual(r.sl
 
 func TestCloneWithoutAFingerprintIsNotUsed(t *testing.T) {
 	state := &shallow[*equalRing]{map[int]*equalRing{1: {ring{slots: []int{1}}}}}
-	captured := cloningMachine[shallow[*equalRing], int, int]{holding(t, state, format2, Options{})}.Capture()
+	captured := cloningMachine[shallow[*equalRing], int, int]{holding(t, state, Options{})}.Capture()
 	state.Records[1].slots[0]++
 	if got, err := loadAs[shallow[*equalRing]](t, saved(t, captured), Options{}); err != nil || got.Records[1].slots[0] != 1 {
 		t.Errorf("got %+v, %v", got, err)
@@ -81,7 +81,7 @@ func TestCloneWithoutAFingerprintIsNotUsed(t *testing.T) {
 
 func TestCloneMayShareRecordsThatAreReplaced(t *testing.T) {
 	state := &shallow[*inner]{map[int]*inner{1: {1}}}
-	m := cloningMachine[shallow[*inner], int, int]{holding(t, state, format2, Options{})}
+	m := cloningMachine[shallow[*inner], int, int]{holding(t, state, Options{})}
 	captured := m.Capture()
 	m.mu.Lock() // as Apply does; the snapshot must not wait for it
 	defer m.mu.Unlock()

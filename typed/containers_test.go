@@ -131,7 +131,7 @@ func (r *ring) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &r
 
 // The name of a field says nothing about whether it holds data.
 func TestFieldWithTheNameOfAPositionIsCompared(t *testing.T) {
-	err := captureOf(t, &ring{[]int{1, 2}, 1}, format2, Options{}).Save(io.Discard)
+	err := captureOf(t, &ring{[]int{1, 2}, 1}, Options{}).Save(io.Discard)
 	wantError(t, err, statemachine.ErrUnsavable, "the method Hash() uint64")
 }
 
@@ -213,11 +213,11 @@ func warehouseWith[E Codec, T any](items ...T) *warehouse[T, E] {
 func testChangedItems[E Codec](t *testing.T) {
 	t.Run(fmt.Sprintf("%T", *new(E)), func(t *testing.T) {
 		old := warehouseWith[E](itemV1{1, 0}, itemV1{2, 20})
-		field := saved(t, captureOf(t, old, format2, Options{}))
+		field := saved(t, captureOf(t, old, Options{}))
 		_, err := loadAs[warehouse[renamedItem, E]](t, field, Options{AppVersion: 1})
 		wantError(t, err, nil, "Count: the data has this field")
 		wantError(t, err, nil, "Options.Migration")
-		_, err = loadAs[listOf[renamedItem, E]](t, saved(t, captureOf(t, old.Stock["a"], format2, Options{})), Options{})
+		_, err = loadAs[listOf[renamedItem, E]](t, saved(t, captureOf(t, old.Stock["a"], Options{})), Options{})
 		wantError(t, err, nil, "Count: the data has this field")
 
 		migration := Migrate(0, func(old *warehouse[itemV1, E], w *warehouse[renamedItem, E]) error {
@@ -234,11 +234,11 @@ func testChangedItems[E Codec](t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		back, err := loadAs[warehouse[itemV1, E]](t, saved(t, captureOf(t, larger, format2, Options{})), Options{})
+		back, err := loadAs[warehouse[itemV1, E]](t, saved(t, captureOf(t, larger, Options{})), Options{})
 		if err != nil || !slices.Equal(back.Stock["a"].all(), old.Stock["a"].all()) {
 			t.Fatalf("rollback: %v", err)
 		}
-		used := saved(t, captureOf(t, warehouseWith[E](largerItem{1, 2, 3}), format2, Options{}))
+		used := saved(t, captureOf(t, warehouseWith[E](largerItem{1, 2, 3}), Options{}))
 		_, err = loadAs[warehouse[itemV1, E]](t, used, Options{})
 		wantError(t, err, nil, "Added: the data has this field")
 	})
@@ -253,16 +253,16 @@ func TestRenamedFieldInAContainerIsRefusedOrMigrated(t *testing.T) {
 
 // Snapshots in format 1 list no fields, like all snapshots of muster 0.6.0. JSON and gob name the fields themselves.
 func TestRenamedFieldIsFoundInTheEncodingAlone(t *testing.T) {
-	asJSON := saved(t, captureOf(t, warehouseWith[inJSON](itemV1{2, 20}).Stock["a"], format1, Options{}))
+	asJSON := savedIn(t, format1, captureOf(t, warehouseWith[inJSON](itemV1{2, 20}).Stock["a"], Options{}))
 	_, err := loadAs[listOf[renamedItem, inJSON]](t, asJSON, Options{})
 	wantError(t, err, nil, "Items[].Count: the data has this field")
-	asGob := saved(t, captureOf(t, warehouseWith[gobCodec](itemV1{2, 20}).Stock["a"], format1, Options{}))
+	asGob := savedIn(t, format1, captureOf(t, warehouseWith[gobCodec](itemV1{2, 20}).Stock["a"], Options{}))
 	_, err = loadAs[listOf[renamedItem, gobCodec]](t, asGob, Options{})
 	wantError(t, err, nil, "Count: the data has this field")
 }
 
 func TestFieldInAContainerCanBeDropped(t *testing.T) {
-	old := saved(t, captureOf(t, warehouseWith[inJSON](itemV1{2, 20}), format2, Options{}))
+	old := saved(t, captureOf(t, warehouseWith[inJSON](itemV1{2, 20}), Options{}))
 	if got, err := loadAs[warehouse[droppedItem, inJSON]](t, old, Options{}); err != nil || got.Stock["a"].all()[0].ID != 2 {
 		t.Errorf("a dropped field of the items: %v", err)
 	}
@@ -279,13 +279,13 @@ func TestChangedTagOrRecursiveFieldInAContainerIsRefused(t *testing.T) {
 		ID    int
 		Count int `xml:"units"`
 	}
-	old := saved(t, captureOf(t, warehouseWith[inXML](itemV1{2, 20}), format2, Options{}))
+	old := saved(t, captureOf(t, warehouseWith[inXML](itemV1{2, 20}), Options{}))
 	_, err := loadAs[warehouse[retagged, inXML]](t, old, Options{})
 	wantError(t, err, nil, "Stock.Count: ")
 
 	type withSubs struct{ Subs []withSubs }
 	type withParts struct{ Parts []withParts }
-	old = saved(t, captureOf(t, warehouseWith[inXML](withSubs{make([]withSubs, 1)}), format2, Options{}))
+	old = saved(t, captureOf(t, warehouseWith[inXML](withSubs{make([]withSubs, 1)}), Options{}))
 	_, err = loadAs[warehouse[withParts, inXML]](t, old, Options{})
 	wantError(t, err, nil, "Stock.Subs: ")
 }
@@ -325,14 +325,14 @@ func TestProgramLoadsItsOwnSnapshotAlthoughItsEncodingVaries(t *testing.T) {
 	for id := range 5000 {
 		state.rows[id] = map[string]int{"id": id, fmt.Sprint("column", id): 1}
 	}
-	if got, err := loadAs[table](t, saved(t, captureOf(t, &state, format2, Options{})), Options{}); err != nil || !got.Equal(&state) {
+	if got, err := loadAs[table](t, saved(t, captureOf(t, &state, Options{})), Options{}); err != nil || !got.Equal(&state) {
 		t.Error(err)
 	}
 }
 
 func TestLongListIsSavedAndLoaded(t *testing.T) {
 	old := warehouseWith[gobCodec](slices.Repeat([]itemV1{{1, 2}}, 250_000)...)
-	got, err := loadAs[warehouse[itemV1, gobCodec]](t, saved(t, captureOf(t, old, format2, Options{})), Options{})
+	got, err := loadAs[warehouse[itemV1, gobCodec]](t, saved(t, captureOf(t, old, Options{})), Options{})
 	if err != nil || got.Stock["a"].items.Len() != 250_000 {
 		t.Error(err)
 	}

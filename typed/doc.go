@@ -37,8 +37,8 @@
 // valid UTF-8 and numbers finite.
 //
 // Each of the three types is encoded by its methods MarshalBinary and UnmarshalBinary if it has them, otherwise by
-// [Options.Codec], and by default in a binary encoding that is exact; see [Feature]. That stores fields under their
-// JSON names, and keeps nil and empty apart, time zones, and equal pointers in the state. A field may have a tag:
+// [Options.Codec], and by default in a binary encoding that is exact. That stores fields under their JSON names,
+// and keeps nil and empty apart, time zones, and equal pointers in the state. A field may have a tag:
 //
 //	typed:"keep"     store it, although it is unexported or tagged `json:"-"`
 //	typed:"derived"  don't store it; the state's Rebuild method builds it, in the empty state and after each load

@@ -23,13 +23,13 @@ type Codec interface {
 	Unmarshal(data []byte, v any) error
 }
 
-// coder encodes values of one type with the program's [Codec], or as JSON if there is none. Commands and snapshots in
-// the older format 1 are always encoded this way.
+// coder encodes values of one type with the program's own encoding, unless package exact does. It also decodes the JSON
+// in commands and snapshots of format 1.
 type coder struct {
-	codec Codec // nil: JSON
+	codec Codec // nil if the program has no encoding of its own
 
 	exact.Report
-	exact bool // format 2 uses package exact instead
+	exact bool // package exact encodes the values; always true if codec is nil
 	plain bool // exact.Digest covers the whole value
 }
 
@@ -50,7 +50,7 @@ func newCoder(t reflect.Type, codec Codec) (coder, error) {
 		c.exact, c.plain = true, true
 		return c, cmp.Or(c.BadTag, c.Refused)
 	}
-	c.Fallible, c.BeyondJSON = true, false
+	c.Fallible = true
 	return c, c.BadTag
 }
 
@@ -65,13 +65,10 @@ func (binaryCodec) Unmarshal(data []byte, v any) error {
 	return v.(encoding.BinaryUnmarshaler).UnmarshalBinary(data)
 }
 
-// encode returns the encoding of the value that v points to.
+// encode returns the program's own encoding of the value that v points to.
 func (c coder) encode(v any) (_ []byte, err error) {
 	defer exact.Recover(&err)
-	if c.codec != nil {
-		return c.codec.Marshal(v)
-	}
-	return json.Marshal(v)
+	return c.codec.Marshal(v)
 }
 
 // decode decodes data into the value that v points to. The value doesn't refer to data afterwards.

@@ -44,7 +44,7 @@ func (x extension) insertInto(unreported []byte, seq uint64) []byte {
 	return append(b, failures.Buffered()...)
 }
 
-// readExtension returns what insertInto has added, or the zero value for a snapshot of an earlier release.
+// readExtension returns what insertInto has added, or the zero value if the snapshot has no extension.
 func readExtension(unreported []byte, seq uint64) (x extension) {
 	var data []byte
 	reported, failures := splitUnreported(unreported, seq)

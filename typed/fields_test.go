@@ -70,7 +70,6 @@ func TestPlainDataIsKeptInCommandsResultsAndStates(t *testing.T) {
 			{serial: n},
 		} {
 			m, loaded, e := start().machine, start().machine, withKey(1, 0)
-			e.exact = true
 			if err := m.encodeCommand(&e, &value); err != nil {
 				t.Errorf("%#v: %v", value, err)
 				continue
@@ -117,7 +116,7 @@ func (d *directory) Rebuild() error {
 
 func TestTagsDecideWhatIsStored(t *testing.T) {
 	s := directory{Names: []string{"a", "b"}, Cache: "cache", Token: "token", Password: "password"}
-	m := holding(t, &s, format2, Options{})
+	m := holding(t, &s, Options{})
 	got, err := loadAs[directory](t, saved(t, m), Options{})
 	want := directory{Names: s.Names, Position: map[string]int{"a": 0, "b": 1}, Password: "password"}
 	if err != nil || !reflect.DeepEqual(*got, want) || stateHash(t, *got) != stateHash(t, s) {
@@ -143,7 +142,7 @@ func TestStoredFieldCanBecomeDerived(t *testing.T) {
 	}{[]string{"a"}, map[string]int{"outdated": 1}}
 	for _, opt := range []Options{{}, {Codec: gobCodec{}}} {
 		for _, format := range []int{format1, format2} {
-			got, err := loadAs[directory](t, saved(t, captureOf(t, &old, format, opt)), opt)
+			got, err := loadAs[directory](t, savedIn(t, format, captureOf(t, &old, opt)), opt)
 			if err != nil || !reflect.DeepEqual(got.Position, map[string]int{"a": 0}) {
 				t.Errorf("format %d, codec %T: got %+v, %v", format, opt.Codec, *got, err)
 			}

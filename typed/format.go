@@ -10,8 +10,14 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// These are the format versions of commands and snapshots. Format 2 replaces JSON by package exact, and needs
-// [Feature]. An entry in the log has these fields:
+// These are the format versions of commands and snapshots. A command has format 2 if package exact has encoded it.
+// It has format 1 if the program's own encoding has, or if it is JSON, which this package only reads. Snapshots are
+// written in format 2; see save.go.
+//
+// A member of muster 0.6.0 may still write JSON during a rolling upgrade. It always reads both formats, whether or not
+// the cluster requires the feature muster/typed-format-2.
+//
+// An entry in the log has these fields:
 //
 //	CRC-32C of the rest (4 bytes), format, kind, program, version, time (8 bytes), retryAfter,
 //	kindSession: session (8 bytes), slot, number
@@ -26,8 +32,7 @@ const (
 	format2 = 2
 )
 
-// These are the kinds of log entries that this package writes. muster 0.3.0 knows only the first two. It ignores the
-// other kinds if they are encoded in format1.
+// These are the kinds of log entries that this package writes.
 const (
 	kindSession   = 1
 	kindKey       = 2
@@ -40,8 +45,8 @@ const (
 // awaitsReportFlag marks a command whose result is withheld until its outcome is reported. The report is a later log
 // entry that tells members on an older application version whether the command failed.
 //
-// The flag is the top bit of the entry's kind byte, and a zero byte follows when it is set. muster 0.3.0 reads these
-// two bytes as a uvarint, and so sees the kind without the flag.
+// The flag is the top bit of the entry's kind byte, and a zero byte follows when it is set. Read as a uvarint, these
+// two bytes are the kind without the flag.
 const awaitsReportFlag = 0x80
 
 // envelope is a command with the data that the members need to apply it exactly once.

@@ -85,7 +85,7 @@ func (t *keyTable) expire(now int64, window time.Duration) {
 }
 
 // add inserts a new idempotency key. It then evicts the oldest keys above maxKeys, which happens only for commands
-// that muster 0.6.0 or earlier has submitted; see envelope.setKeyWindow.
+// that muster 0.6.0 or earlier has written; see envelope.setKeyWindow.
 func (t *keyTable) add(record keyRecord, stored []byte, maxKeys, maxBytes int) {
 	t.push(record, stored, maxBytes)
 	if t.positions == nil {
@@ -131,8 +131,8 @@ func (t *keyTable) hash() uint64 {
 	return exact.Mix(exact.Mix(t.sum, t.forgotten), exact.Mix(t.elapsed, uint64(t.lastTime)))
 }
 
-// write writes the table for a snapshot, and returns its size in bytes. It passes each stored outcome through convert.
-func (t *keyTable) write(w io.Writer, convert func([]byte) []byte) (size int, err error) {
+// write writes the table for a snapshot, and returns its size in bytes.
+func (t *keyTable) write(w io.Writer) (size int, err error) {
 	b := appendUvarints(nil, t.forgotten, t.elapsed, uint64(t.lastTime), uint64(t.records.len()))
 	var stored []byte
 	for position := t.records.first; position < t.records.end; position++ {
@@ -145,7 +145,7 @@ func (t *keyTable) write(w io.Writer, convert func([]byte) []byte) (size int, er
 		k := t.records.at(position)
 		stored = t.appendOutcome(stored[:0], position)
 		b = binary.BigEndian.AppendUint64(append(b, k.key[:]...), k.digest)
-		b = appendBytes(appendUvarints(b, k.seq, k.added), convert(stored))
+		b = appendBytes(appendUvarints(b, k.seq, k.added), stored)
 	}
 	_, err = w.Write(b)
 	return size + len(b), err

@@ -61,7 +61,6 @@ func TestAgingEntryIsNeverApplied(t *testing.T) {
 func TestSnapshotKeepsWindowsApartFromFailures(t *testing.T) {
 	for _, awaitsReport := range []bool{false, true} {
 		m, loaded := newCounts(t, Options{AppVersion: 2}), newCounts(t, Options{AppVersion: 2})
-		m.format.required.Store(true)
 		for i, own := range []time.Duration{time.Hour, 3 * time.Hour, 2 * time.Hour} {
 			e := withKey(byte(i), 0)
 			e.program, e.awaitsReport, e.command = 2, awaitsReport && i > 0, named("unknown")
@@ -126,7 +125,6 @@ func TestDefaultLimitCarries100KeysASecond(t *testing.T) {
 // BenchmarkFullKeyTable measures a table that has received 100 keys a second for longer than the default window.
 func BenchmarkFullKeyTable(b *testing.B) {
 	before, m := heapBytes(), newCounts(b, Options{})
-	m.format.required.Store(true)
 	longest := applyKeys(m, 0, 15_000_000)
 	keys, memory := float64(m.keyCount()), heapBytes()-before
 	file, err := os.Create(filepath.Join(b.TempDir(), "snapshot"))

@@ -26,9 +26,6 @@ func (p *program[S, C, R]) load(from io.Reader) (contents[S, R], error) {
 		}
 		return c, err
 	}
-	if state.format == format2 {
-		p.format.required.Store(true)
-	}
 	return c, nil
 }
 
@@ -117,8 +114,8 @@ func (p *program[S, C, R]) decodeState(encoded encodedState, state *S) error {
 	if _, ownMethods := p.states.codec.(binaryCodec); err != nil || p.states.codec == nil || ownMethods || encoded.inventory != nil {
 		return err
 	}
-	// Encode the state again and compare the sizes, to detect fields that Options.Codec has ignored; the older snapshot
-	// format has no list of fields to check. Allow some slack, since the size may vary with the order of a map.
+	// Encode the state again and compare the sizes, to detect fields that Options.Codec has ignored; a snapshot in
+	// format 1 has no list of fields to check. Allow some slack, since the size may vary with the order of a map.
 	again, err := p.states.encode(state)
 	if was := len(encoded.data); err == nil && len(again) < was-was/10-64 {
 		return fmt.Errorf("the codec has ignored a part of the state: %d bytes were saved, and %d are left", was, len(again))

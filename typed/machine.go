@@ -79,9 +79,6 @@ func (m *machine[S, C, R]) applyEntry(e *envelope) (statemachine.Result, error) 
 	if e.version > m.opt.AppVersion {
 		return nil, m.tooOld("the command", e.version)
 	}
-	if e.exact && !m.format.required.Load() {
-		m.format.required.Store(true)
-	}
 	if e.kind == kindResetTime {
 		m.resetTime(e.time)
 		return nil, nil

@@ -139,6 +139,10 @@ func TestMachineContract(t *testing.T) {
 }
 
 func TestMemberThatLoadsSnapshotsBehavesLikeOneThatDoesNot(t *testing.T) {
+	beforeState := func(snapshot []byte) []byte { // the state has a map, which is saved in any order
+		head, _, _ := bytes.Cut(snapshot, []byte("Counts"))
+		return head
+	}
 	for seed := range depth.Pick[uint64](3, 300) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		steady, restarted := newCounts(t, Options{}), newCounts(t, Options{})
@@ -153,7 +157,7 @@ func TestMemberThatLoadsSnapshotsBehavesLikeOneThatDoesNot(t *testing.T) {
 			if random.IntN(20) > 0 {
 				continue
 			}
-			if copied != nil && (!bytes.Equal(saved(t, copied), snapshot) || hashOf(t, copied) != hash) {
+			if copied != nil && (!bytes.Equal(beforeState(saved(t, copied)), beforeState(snapshot)) || hashOf(t, copied) != hash) {
 				t.Fatalf("seed %d, command %d: later commands have changed a captured state", seed, i)
 			}
 			copied, snapshot, hash = cloningMachine[counts, count, int]{steady}.Capture(), saved(t, restarted), hashOf(t, steady)
@@ -376,12 +380,22 @@ func TestFormatsStay(t *testing.T) {
 	}{
 		{a.encode(), "\x8f\xfb\x1e\x13\x01\x01" + zeros(18) + "\x01\x00\x01" + `{"Name":"a"}`},
 		{b.encode(), "\xf7\xd3x\f\x01\x02\x03\x02" + zeros(7) + "\t\x01" + key + "\x80\xc0\xe2\x85\xe3hd" + `{"Name":"7"}`},
-		{saved(t, m), "musttyped\x01\x03\x02\x02\t\x00\x01\x01\x01\x01\x01\x02\x011\x00\t\t\x01" + key + "\x02\t\x02\x011@" +
-			`{"Counts":{"7":1,"a":1},"Last":"1970-01-01T00:00:00.000000009Z"}`},
 	} {
 		if string(c.got) != c.want {
 			t.Errorf("got %+q, want %+q", c.got, c.want)
 		}
+	}
+	inFormat1 := "musttyped\x01\x03\x02\x02\t\x00\x01\x01\x01\x01\x01\x02\x011\x00\t\t\x01" + key + "\x02\t\x02\x011@" +
+		`{"Counts":{"7":1,"a":1},"Last":"1970-01-01T00:00:00.000000009Z"}`
+	// The second round loads what the first has saved: format 2, with the stored results still in JSON.
+	for snapshot, round := []byte(inFormat1), 1; round <= 2; round++ {
+		loaded := newCounts(t, Options{AppVersion: 3})
+		if err := loaded.Load(bytes.NewReader(snapshot)); err != nil || hashOf(t, loaded) != hashOf(t, m) {
+			t.Fatalf("round %d: the hash differs after Load, %v", round, err)
+		}
+		want(t, loaded, a, 1, nil)
+		want(t, loaded, b, 1, nil)
+		snapshot = saved(t, loaded)
 	}
 }
 
@@ -417,8 +431,12 @@ func FuzzSnapshot(f *testing.F) {
 	random, m := rand.New(rand.NewPCG(1, 0)), newCounts(f, Options{})
 	for i := range 100 {
 		run(m, randomEnvelope(random, i))
-		m.format.required.Store(i%2 == 0)
 		data := saved(f, m)
+		if i%2 == 0 {
+			c := captureOf(f, m.contents.state, Options{})
+			c.contents = m.contents
+			data = savedIn(f, format1, c)
+		}
 		if _, err := m.load(bytes.NewReader(data[:random.IntN(len(data))])); err == nil {
 			f.Error("an incomplete snapshot was loaded")
 		}
@@ -430,7 +448,6 @@ func FuzzSnapshot(f *testing.F) {
 		if m.Load(bytes.NewReader(data)) != nil {
 			return
 		}
-		m.format.required.Store(true) // JSON can't encode all that it can decode
 		if err := again.Load(bytes.NewReader(saved(t, m))); err != nil || hashOf(t, again) != hashOf(t, m) {
 			t.Errorf("the hash differs after Save and Load, %v", err)
 		}
@@ -490,7 +507,6 @@ func TestRetryKeepsTheTypeOfAnError(t *testing.T) {
 
 func TestDismissalIsNoticedAfterASnapshot(t *testing.T) {
 	m := newCounts(t, Options{AppVersion: 2})
-	m.format.required.Store(true)
 	for i, name := range []string{"unknown", "a"} {
 		e := inSession(uint64(i+1), name)
 		e.program, e.awaitsReport = 2, true

@@ -22,7 +22,7 @@ type outcome[R any] struct {
 const (
 	storedResult    = 1 // followed by the result from its coder
 	storedRejection = 2 // followed by the texts and values of the rejection, each with its length
-	storedExact     = 3 // followed by the result from package exact; not in snapshots of format 1
+	storedExact     = 3 // followed by the result from package exact
 )
 
 // stored encodes a command's result or error, to be kept for retries. It returns nil if the result can't be encoded.
@@ -42,23 +42,6 @@ func (p *program[S, C, R]) stored(o outcome[R]) (data []byte) {
 		return nil
 	}
 	return data
-}
-
-// storedInFormat1 converts the stored result or error of a command to the older snapshot format, which muster 0.3.0
-// can read. It returns an error if that loses data.
-func (p *program[S, C, R]) storedInFormat1(stored []byte) ([]byte, error) {
-	if len(stored) == 0 || stored[0] != storedExact {
-		return stored, nil
-	}
-	result, err := p.result(outcome[R]{stored: stored})
-	if err != nil {
-		return nil, nil // it is lost already
-	}
-	data, err := encodeWithoutLoss(p.results, &result)
-	if err != nil {
-		return nil, fmt.Errorf("the result of a command: %w", err)
-	}
-	return append([]byte{storedResult}, data...), nil
 }
 
 // result converts o to the result and the error that Submit returns.

@@ -88,7 +88,7 @@ func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
 	}
 	m.reports.addFailure(f)
 	if mayBeAsked && !e.awaitsReport && !e.exact && r.cause != causeError {
-		m.reports.want(f.seq) // muster 0.3.0 may have submitted the command, and reports nothing
+		m.reports.want(f.seq) // a log of muster 0.3.0 has no reports
 	}
 	if disputed {
 		m.disputed.Store(&dispute{failure: f, awaitsReport: e.awaitsReport, err: m.notUnderstood("a command", e.program, r.err)})

@@ -23,8 +23,6 @@ type program[S, C, R any] struct {
 	clone                     func(*S) *S // nil if the state has no Clone method
 	hashes                    bool        // the state has a Hash method
 
-	format formatChoice
-
 	replayStarts atomic.Pointer[[]resultHashes] // as of the last few snapshots
 
 	warnedPartial, hashFails atomic.Bool
@@ -55,8 +53,6 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 		p.clone = func(s *S) *S { return new(any(s).(interface{ Clone() S }).Clone()) }
 	}
 	p.hashes = exact.HasHash(state)
-	p.format.always = p.states.BeyondJSON || p.commands.BeyondJSON || p.results.BeyondJSON
-	p.format.required.Store(p.format.always)
 	if p.states.Derived != "" && !exact.Implements[interface{ Rebuild() }](state) && !exact.Implements[interface{ Rebuild() error }](state) {
 		return nil, fmt.Errorf("%s is derived, so %v needs the method Rebuild() error, which builds it", p.states.Derived, state)
 	}
@@ -98,10 +94,10 @@ func minVersion[C any](command *C) int {
 	return 0
 }
 
-// encodeCommand encodes command into e.command, in the format selected by e.exact. It rejects a command that can't be
-// decoded again, because such a command would stop every member.
+// encodeCommand sets e.command and e.exact. It rejects a command that can't be decoded again, because such a command
+// would stop every member.
 func (p *program[S, C, R]) encodeCommand(e *envelope, command *C) (err error) {
-	if !e.exact {
+	if e.exact = p.commands.exact; !e.exact {
 		e.command, err = encodeWithoutLoss(p.commands, command)
 	} else if e.command, err = exact.MarshalCommand(command); err == nil && p.commands.Fallible {
 		err = exact.Unmarshal(e.command, new(C), exact.TrustMethods)

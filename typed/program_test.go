@@ -2,6 +2,7 @@ package typed
 
 import (
 	"bytes"
+	"encoding/json"
 	"testing"
 
 	"github.com/musterhq/muster/statemachine"
@@ -21,12 +22,29 @@ func programOf[S, C any](t testing.TB, opt Options) *program[S, C, int] {
 	return p
 }
 
-// captureOf returns the state as if a machine had captured it. Its Save method writes the given format.
-func captureOf[S any](t testing.TB, state *S, format int, opt Options) *captured[S, int, int] {
+// captureOf returns the state as if a machine had captured it.
+func captureOf[S any](t testing.TB, state *S, opt Options) *captured[S, int, int] {
 	t.Helper()
-	p := programOf[S, int](t, opt)
-	p.format.required.Store(format == format2)
-	return &captured[S, int, int]{program: p, contents: contents[S, int]{state: state}}
+	return &captured[S, int, int]{program: programOf[S, int](t, opt), contents: contents[S, int]{state: state}}
+}
+
+// savedIn returns a snapshot of c in the given format. Only tests write format 1.
+func savedIn[S any](t testing.TB, format int, c *captured[S, int, int]) []byte {
+	t.Helper()
+	if format == format2 {
+		return saved(t, c)
+	}
+	encode := json.Marshal
+	if c.program.states.codec != nil {
+		encode = c.program.states.encode
+	}
+	state, err := encode(c.contents.state)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := bytes.NewBuffer(append(appendUvarints([]byte(snapshotMagic), format1), c.program.head(&c.contents)...))
+	c.contents.keys.write(b)
+	return appendBytes(b.Bytes(), state)
 }
 
 // decodeAs returns the state in a snapshot. Unlike loadAs, it doesn't build derived fields.

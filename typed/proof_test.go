@@ -56,7 +56,7 @@ func (c customer) Hash() uint64              { return uint64(c.ID) }
 func TestMethodsOfAPlainRecordAreNoProof(t *testing.T) {
 	state := []customer{{ID: 1}}
 	state[0].Login.password = "secret"
-	err := captureOf(t, &state, format2, Options{Codec: gobCodec{}}).Save(io.Discard)
+	err := captureOf(t, &state, Options{Codec: gobCodec{}}).Save(io.Discard)
 	wantError(t, err, statemachine.ErrUnsavable, "Login.password: ")
 }
 
@@ -67,7 +67,7 @@ func (f *forgetting) Clone() *forgetting { return new(forgetting(numbers(len(*f)
 func TestCloneThatDiffersInOneEntryIsNeitherSavedNorHashed(t *testing.T) {
 	state := forgetting(numbers(4 * cloneSample))
 	state[7] = -1
-	m := cloningMachine[forgetting, int, int]{holding(t, &state, format2, Options{})}
+	m := cloningMachine[forgetting, int, int]{holding(t, &state, Options{})}
 	if got, err := loadAs[forgetting](t, saved(t, m.Capture()), Options{}); err != nil || (*got)[7] != -1 {
 		t.Errorf("got %d, %v", (*got)[7], err)
 	}
@@ -84,7 +84,7 @@ func (d *doubling) Rebuild() { d.twice = 2 * d.A }
 
 // The earlier program would serve with the field empty.
 func TestProgramThatStoresADerivedFieldRefusesTheSnapshot(t *testing.T) {
-	snapshot := saved(t, captureOf(t, &doubling{1, 2}, format2, Options{}))
+	snapshot := saved(t, captureOf(t, &doubling{1, 2}, Options{}))
 	_, err := decodeAs[struct{ A, Twice int }](t, snapshot, Options{})
 	wantError(t, err, nil, "Twice: the program that wrote the data derives")
 	if got, err := decodeAs[inner](t, snapshot, Options{}); err != nil || got.A != 1 {

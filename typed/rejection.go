@@ -17,8 +17,7 @@ type rejection struct {
 	values []string // those errors that can be encoded, each after its valuePrefix
 }
 
-// valuePrefix returns the prefix that distinguishes an encoded error value of type t from an error message. Release
-// 0.3.0 doesn't know the prefix, and treats the value as the message of one more wrapped error.
+// valuePrefix returns the prefix that distinguishes an encoded error value of type t from an error message.
 func valuePrefix(t reflect.Type) string { return "\x00value " + t.String() + "\x00" }
 
 // maxTexts limits the number of wrapped errors that a rejection records.

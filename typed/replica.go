@@ -42,6 +42,7 @@ type Replica[S, C, R any] struct {
 	machine *machine[S, C, R]
 	adapted statemachine.Machine
 
+	node     atomic.Pointer[muster.Node]
 	versions versionCheck
 	attached chan struct{} // closed by Attach
 	replayed atomic.Bool   // applyCommitted has succeeded
@@ -94,7 +95,6 @@ func newDetached[S, C, R any](apply func(*S, C, Info) (R, error), opt Options, w
 	m := &machine[S, C, R]{program: p, session: binary.BigEndian.Uint64(id[:]), contents: newContents[S, R]()}
 	m.failureHashes = rate.NewLimiter(failureHashRate, failureHashRate)
 	m.waiters.signals = map[string]*signal{}
-	m.format.checks.Interval = time.Second
 	m.reports.work = make(chan struct{}, 1)
 	if err := p.states.rebuild(m.contents.state); err != nil {
 		return nil, fmt.Errorf("%w: build the derived fields of the empty state: %w", muster.ErrConfig, err)
@@ -122,7 +122,6 @@ func (r *Replica[S, C, R]) Encode(i int, command C) []byte {
 	m := r.machine
 	e := envelope{
 		kind:    kindSession,
-		exact:   m.commands.exact,
 		program: m.opt.AppVersion,
 		version: m.opt.AppVersion,
 		time:    time.Date(2000, 1, 1, 0, i, 0, 0, time.UTC).UnixNano(),
@@ -141,7 +140,7 @@ func (r *Replica[S, C, R]) Attach(node *muster.Node) {
 	switch {
 	case node == nil:
 		panic("typed: Attach of a nil node")
-	case r.machine.format.node.CompareAndSwap(nil, node):
+	case r.node.CompareAndSwap(nil, node):
 		close(r.attached)
 		go r.machine.sendReports(node)
 		go r.machine.wakeWhileDiffering(node)
@@ -157,7 +156,7 @@ func (r *Replica[S, C, R]) Attach(node *muster.Node) {
 }
 
 // Node returns the replica's node, or nil before [Replica.Attach].
-func (r *Replica[S, C, R]) Node() *muster.Node { return r.machine.format.node.Load() }
+func (r *Replica[S, C, R]) Node() *muster.Node { return r.node.Load() }
 
 func (r *Replica[S, C, R]) waitForNode(ctx context.Context) (*muster.Node, error) {
 	if node := r.Node(); node != nil {

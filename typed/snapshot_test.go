@@ -19,11 +19,10 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// holding returns a machine with the state, which writes snapshots in the given format.
-func holding[S any](t testing.TB, state *S, format int, opt Options) *machine[S, int, int] {
+// holding returns a machine with the state.
+func holding[S any](t testing.TB, state *S, opt Options) *machine[S, int, int] {
 	m := newReplica(t, unchanged[S], opt).machine
 	m.contents.state = state
-	m.format.required.Store(format == format2)
 	return m
 }
 
@@ -58,11 +57,10 @@ func (l *level) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// needsFormat2 checks that format 1 refuses the state with the path, and that format 2 keeps it.
-func needsFormat2[S any](t *testing.T, path string, state S) {
+// wantKept checks that a snapshot keeps the state and its hash.
+func wantKept[S any](t *testing.T, state S) {
 	t.Helper()
-	wantError(t, captureOf(t, &state, format1, Options{}).Save(io.Discard), statemachine.ErrUnsavable, path)
-	got, err := decodeAs[S](t, saved(t, captureOf(t, &state, format2, Options{})), Options{})
+	got, err := decodeAs[S](t, saved(t, captureOf(t, &state, Options{})), Options{})
 	if err != nil || !reflect.DeepEqual(*got, state) || stateHash(t, *got) != stateHash(t, state) {
 		t.Errorf("got %+v, %v; want %+v", *got, err, state)
 	}
@@ -71,18 +69,18 @@ func needsFormat2[S any](t *testing.T, path string, state S) {
 func TestValuesThatJSONChangesAreKept(t *testing.T) {
 	lease, cycle := ownedAddr{netip.MustParseAddr("10.0.0.1"), "a"}, new(tree)
 	cycle.Left, cycle.Right = cycle, cycle
-	needsFormat2(t, "Raw: ", struct{ Raw json.RawMessage }{})
-	needsFormat2(t, "Raw: ", struct{ Raw json.RawMessage }{[]byte("{")})
-	needsFormat2(t, "Raw: ", struct{ Raw json.RawMessage }{[]byte("[ ]")})
-	needsFormat2(t, "Leases[0].Owner: ", struct{ Leases []ownedAddr }{[]ownedAddr{lease}})
-	needsFormat2(t, "Owner: ", lease)
-	needsFormat2(t, "Level: no level", struct{ Level level }{})
-	needsFormat2(t, "Level: panic", struct{ Level level }{-1})
-	needsFormat2(t, "Ratio: ", struct{ Ratio float64 }{math.Inf(1)})
-	needsFormat2(t, "Names: ", struct{ Names map[string]int }{map[string]int{"\xff": 1, "\xfe": 2}})
-	needsFormat2(t, "P: ", struct{ P *[]int }{new([]int)})
-	needsFormat2(t, "B: the copy no longer shares", struct{ A, B *string }{&lease.Owner, &lease.Owner})
-	needsFormat2(t, "Root.Left", struct{ Root *tree }{cycle})
+	wantKept(t, struct{ Raw json.RawMessage }{})
+	wantKept(t, struct{ Raw json.RawMessage }{[]byte("{")})
+	wantKept(t, struct{ Raw json.RawMessage }{[]byte("[ ]")})
+	wantKept(t, struct{ Leases []ownedAddr }{[]ownedAddr{lease}})
+	wantKept(t, lease)
+	wantKept(t, struct{ Level level }{})
+	wantKept(t, struct{ Level level }{-1})
+	wantKept(t, struct{ Ratio float64 }{math.Inf(1)})
+	wantKept(t, struct{ Names map[string]int }{map[string]int{"\xff": 1, "\xfe": 2}})
+	wantKept(t, struct{ P *[]int }{new([]int)})
+	wantKept(t, struct{ A, B *string }{&lease.Owner, &lease.Owner})
+	wantKept(t, struct{ Root *tree }{cycle})
 }
 
 func TestHashesNoticeWhatJSONHides(t *testing.T) {
@@ -120,22 +118,20 @@ type equalQueue struct{ queue }
 func (q *equalQueue) Equal(other *equalQueue) bool { return len(q.items) == len(other.items) }
 
 func TestOwnEncodingIsVerified(t *testing.T) {
-	for _, format := range []int{format1, format2} {
-		q := &equalQueue{queue{cache: []int{1}}}
-		m := captureOf(t, &q.queue, format, Options{})
-		q.items = []byte{1}
-		saved(t, m)
-		q.forgotten = 1
-		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "forgotten: ")
-		saved(t, captureOf(t, q, format, Options{}))
-		q.forgotten = 0
-		q.items = []byte{1, 0}
-		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "items: ")
+	q := &equalQueue{queue{cache: []int{1}}}
+	m := captureOf(t, &q.queue, Options{})
+	q.items = []byte{1}
+	saved(t, m)
+	q.forgotten = 1
+	wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "forgotten: ")
+	saved(t, captureOf(t, q, Options{}))
+	q.forgotten = 0
+	q.items = []byte{1, 0}
+	wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "items: ")
 
-		wantError(t, captureOf(t, new(opaque), format, Options{}).Save(io.Discard), statemachine.ErrUnsavable, "unsupported")
-		zero := captureOf(t, &struct{ P *int }{new(0)}, format, Options{Codec: gobCodec{}})
-		wantError(t, zero.Save(io.Discard), statemachine.ErrUnsavable, "P: ")
-	}
+	wantError(t, captureOf(t, new(opaque), Options{}).Save(io.Discard), statemachine.ErrUnsavable, "unsupported")
+	zero := captureOf(t, &struct{ P *int }{new(0)}, Options{Codec: gobCodec{}})
+	wantError(t, zero.Save(io.Discard), statemachine.ErrUnsavable, "P: ")
 }
 
 type failingWriter struct{}
@@ -144,10 +140,8 @@ func (failingWriter) Write([]byte) (int, error) { return 0, io.ErrShortWrite }
 
 // The node must see a failure of its disk as such.
 func TestErrorOfTheWriterIsNotUnsavable(t *testing.T) {
-	for _, format := range []int{format1, format2} {
-		if err := holding(t, new(numbers(100_000)), format, Options{}).Save(failingWriter{}); err != io.ErrShortWrite {
-			t.Errorf("format %d: %v", format, err)
-		}
+	if err := holding(t, new(numbers(100_000)), Options{}).Save(failingWriter{}); err != io.ErrShortWrite {
+		t.Error(err)
 	}
 }
 
@@ -163,7 +157,7 @@ func (c *careless) Hash() uint64 { return uint64(1 / c.Divisor) }
 
 func TestFaultyCloneOrHashLosesNothingAndStopsNobody(t *testing.T) {
 	state := &careless{Old: numbers(2 * cloneSample), New: numbers(1)}
-	m := cloningMachine[careless, int, int]{holding(t, state, format2, Options{})}
+	m := cloningMachine[careless, int, int]{holding(t, state, Options{})}
 	_, err := m.Hash()
 	wantError(t, err, statemachine.ErrUnsavable, "panic")
 	wantError(t, m.Capture().Save(io.Discard), statemachine.ErrUnsavable, "panic")
@@ -193,14 +187,14 @@ func TestHashVisitsSharedValuesOnce(t *testing.T) {
 	for range 200 {
 		top = &tree{top, top}
 	}
-	if _, err := captureOf(t, top, format2, Options{}).program.hashState(top, unlimited); err != nil {
+	if _, err := captureOf(t, top, Options{}).program.hashState(top, unlimited); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestCodecThatIgnoresMuchDataIsNoticedInFormat1(t *testing.T) {
 	opt := Options{Codec: gobCodec{}}
-	v1 := saved(t, captureOf(t, &leasesV1{map[string]string{"a": strings.Repeat("b", 200)}, 7}, format1, opt))
+	v1 := savedIn(t, format1, captureOf(t, &leasesV1{map[string]string{"a": strings.Repeat("b", 200)}, 7}, opt))
 	_, err := loadAs[poolsV2](t, v1, opt)
 	wantError(t, err, nil, "the codec has ignored")
 }
@@ -226,7 +220,7 @@ func TestDataWithoutAPlaceIsRefusedOrMigrated(t *testing.T) {
 		format int
 		codec  Codec
 	}{{format1, nil}, {format2, nil}, {format2, gobCodec{}}} {
-		v1 := saved(t, captureOf(t, &leasesV1{map[string]string{"a": "b"}, 7}, c.format, Options{AppVersion: 1, Codec: c.codec}))
+		v1 := savedIn(t, c.format, captureOf(t, &leasesV1{map[string]string{"a": "b"}, 7}, Options{AppVersion: 1, Codec: c.codec}))
 		for version := range 3 {
 			got, err := loadAs[poolsV2](t, v1, Options{AppVersion: version, Codec: c.codec})
 			if wantError(t, err, nil, "Leases: "); got.Next != 0 {
@@ -238,7 +232,7 @@ func TestDataWithoutAPlaceIsRefusedOrMigrated(t *testing.T) {
 		if err != nil || pools.Pools["default"]["a"] != "b" {
 			t.Errorf("%+v: got %+v, %v", c, pools, err)
 		}
-		v2 := saved(t, captureOf(t, pools, c.format, opt))
+		v2 := savedIn(t, c.format, captureOf(t, pools, opt))
 		opt.AppVersion = 3
 		opt.Migration = opt.Migration.Then(Migrate(2, func(old *poolsV2, s *string) error { *s = fmt.Sprint(*old); return nil }))
 		for _, snapshot := range [][]byte{v1, v2} {
@@ -255,11 +249,11 @@ func TestDroppedFieldIsDiscarded(t *testing.T) {
 		Next   int
 	}
 	for _, format := range []int{format1, format2} {
-		got, err := decodeAs[v2](t, saved(t, captureOf(t, &leasesV1{map[string]string{"a": "b"}, 7}, format, Options{})), Options{})
+		got, err := decodeAs[v2](t, savedIn(t, format, captureOf(t, &leasesV1{map[string]string{"a": "b"}, 7}, Options{})), Options{})
 		if err != nil || got.Next != 7 {
 			t.Fatalf("got %+v, %v", got, err)
 		}
-		if back, err := decodeAs[leasesV1](t, saved(t, captureOf(t, got, format, Options{})), Options{}); err != nil || back.Leases == nil {
+		if back, err := decodeAs[leasesV1](t, savedIn(t, format, captureOf(t, got, Options{})), Options{}); err != nil || back.Leases == nil {
 			t.Errorf("the earlier version got %+v, %v", back, err)
 		}
 	}
@@ -279,19 +273,22 @@ func TestCommandWithAFieldThatDecodesItselfIsCheckedForUTF8(t *testing.T) {
 		Owner string
 	}
 	p := programOf[int, command](t, Options{})
-	for _, exact := range []bool{false, true} {
-		wantError(t, p.encodeCommand(&envelope{exact: exact}, &command{Owner: "\xff"}), nil, "Owner: a string is not valid UTF-8")
-	}
+	wantError(t, p.encodeCommand(new(envelope), &command{Owner: "\xff"}), nil, "Owner: a string is not valid UTF-8")
 }
 
-// json.Marshal silently replaces invalid UTF-8 with U+FFFD, so the members would apply a changed command.
+// jsonCodec silently replaces invalid UTF-8 with U+FFFD, so the members would apply a changed command.
+type jsonCodec struct{}
+
+func (jsonCodec) Marshal(v any) ([]byte, error)      { return json.Marshal(v) }
+func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(data, v) }
+
 func TestCommandWithInvalidUTF8IsRefused(t *testing.T) {
 	type command struct{ Owner string }
-	p := programOf[int, command](t, Options{})
-	for _, exact := range []bool{false, true} {
-		wantError(t, p.encodeCommand(&envelope{exact: exact}, &command{"\xff"}), nil, "Owner: a string is not valid UTF-8")
-		if err := p.encodeCommand(&envelope{exact: exact}, &command{"\ufffd"}); err != nil {
-			t.Errorf("exact=%t: the replacement character itself is refused: %v", exact, err)
+	for _, codec := range []Codec{nil, jsonCodec{}} {
+		p := programOf[int, command](t, Options{Codec: codec})
+		wantError(t, p.encodeCommand(new(envelope), &command{"\xff"}), nil, "Owner: a string is not valid UTF-8")
+		if err := p.encodeCommand(new(envelope), &command{"\ufffd"}); err != nil {
+			t.Errorf("codec %T: the replacement character itself is refused: %v", codec, err)
 		}
 	}
 }
@@ -307,21 +304,19 @@ func BenchmarkSnapshot(b *testing.B) {
 	for i := range 200_000 {
 		state[fmt.Sprint("key-", i)] = record{fmt.Sprint("owner-", i), i, []string{"a", "b"}}
 	}
-	for _, format := range []int{format1, format2} {
-		m := captureOf(b, &state, format, Options{})
-		snapshot := saved(b, m)
-		for name, step := range map[string]func() error{
-			"save": func() error { return m.Save(io.Discard) },
-			"load": func() error { _, err := m.program.load(bytes.NewReader(snapshot)); return err },
-		} {
-			b.Run(fmt.Sprint(name, "/format", format), func(b *testing.B) {
-				b.ReportAllocs()
-				for b.Loop() {
-					if err := step(); err != nil {
-						b.Fatal(err)
-					}
+	m := captureOf(b, &state, Options{})
+	snapshot := saved(b, m)
+	for name, step := range map[string]func() error{
+		"save": func() error { return m.Save(io.Discard) },
+		"load": func() error { _, err := m.program.load(bytes.NewReader(snapshot)); return err },
+	} {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				if err := step(); err != nil {
+					b.Fatal(err)
 				}
-			})
-		}
+			}
+		})
 	}
 }

@@ -84,7 +84,6 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, command *C) (err error) {
 	m := r.machine
 	// The command is encoded first, so that an invalid one is refused even without a quorum.
-	e.exact = m.commands.exact
 	if err := m.encodeCommand(e, command); err != nil {
 		return err
 	}
@@ -105,13 +104,7 @@ func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, co
 	s.number++
 	e.program, e.session, e.slot, e.number = m.opt.AppVersion, m.session, s.index, s.number
 	e.awaitsReport = e.program > e.version && r.versions.mayHaveOlder(r.Node(), e.program)
-	if m.format.always {
-		m.format.requireSoon()
-	}
-	if m.format.required.Load() {
-		return nil
-	}
-	return r.chooseFormat(ctx, e, command)
+	return nil
 }
 
 // require raises the cluster's required application version to at least the given one, and returns the result.

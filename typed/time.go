@@ -8,11 +8,8 @@ import (
 )
 
 // ResetTime sets [Info.Time] back to the present, if it is more than a minute ahead. That happens if most clocks were
-// wrong, or with muster 0.3.0, which trusted each clock. [muster.Node.Why] reports this condition. Correct the clocks
-// first. The times that the apply function has stored in the state don't change.
-//
-// ResetTime makes the cluster require [Feature], and returns [muster.ErrRefused] if a member prevents that. After any
-// error it may be called again.
+// wrong. [muster.Node.Why] reports this condition. Correct the clocks first. The times that the apply function has
+// stored in the state don't change. After an error, ResetTime may be called again.
 func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
 	pause := retryPause{last: maxPause}
 	for {
@@ -20,9 +17,6 @@ func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
 		node := r.Node()
 		if err != nil || !isAhead(r.machine.time.Load(), unixNano(node.CommandTime(ctx))) {
 			return r.explain(err)
-		}
-		if err := r.machine.format.require(ctx); err != nil {
-			return fmt.Errorf("reset the time: %w", err)
 		}
 		e := envelope{kind: kindResetTime, exact: true, time: unixNano(node.CommandTime(ctx))}
 		if err := proposeOnce(ctx, node, &e); err != nil && (!isTemporary(err) || !pause.sleep(ctx)) {

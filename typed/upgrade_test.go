@@ -2,7 +2,6 @@ package typed
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -23,7 +22,6 @@ import (
 // ledger is the state of a program with two versions. Version 2 adds the operation "new", and lacks its MinVersion.
 type ledger struct {
 	Counts map[string]int
-	Raw    []json.RawMessage
 	Part   *time.Time
 	Time   time.Time
 }
@@ -39,8 +37,6 @@ func (l *ledger) apply(version int, o operation, info Info) (int, error) {
 	switch {
 	case o.Op == "add", o.Op == "new" && version == 2:
 		l.Counts[o.Key+o.Addr.Owner]++
-	case o.Op == "raw":
-		l.Raw = append(l.Raw, nil, nil)
 	case o.Op == "overlap":
 		l.Part = &l.Time
 	case o.Op == "login" && version == 2:
@@ -298,53 +294,22 @@ func TestBadCommandsDuringUpgradesAndCrashes(t *testing.T) {
 	}
 }
 
-func (c *ledgerCluster) wantFeature(want bool) {
-	c.t.Helper()
-	if got := c.Leader(c.ctx).Status().Features.Has(Feature); got != want {
-		c.t.Errorf("the cluster requires format 2: %t, want %t", got, want)
-	}
-}
-
-func TestNewClusterUsesFormat2EvenIfAMemberIsLate(t *testing.T) {
+// A member of muster 0.6.0 may submit JSON at any time, so a log can alternate between the formats.
+func TestLogWithBothFormatsIsReplayed(t *testing.T) {
 	withLedgers(t, func(c *ledgerCluster) {
 		c.Crash("n3")
-		c.submit("n1", "add", nil)
-		c.Start("n3")
-		time.Sleep(2 * requireInterval)
-		c.wantFeature(true)
-	})
-}
-
-func TestOldClusterKeepsJSONUntilThatWouldChangeAValue(t *testing.T) {
-	old := func(test func(c *ledgerCluster)) {
-		withLedgers(t, func(c *ledgerCluster) {
+		for range 2 {
 			c.propose("n1", "add", envelope{})
-			c.submit("n1", "add", nil)
-			if err := c.Member("n1").TakeSnapshot(c.ctx); err != nil {
-				t.Error(err)
-			}
-			c.wantFeature(false)
-			test(c)
-			c.wantFeature(true)
-			c.Restart()
-			c.Agree(c.ctx)
-		})
-	}
-	old(func(c *ledgerCluster) {
-		c.submit("n1", "raw", nil)
-		if err := c.Member("n1").TakeSnapshot(c.ctx); err != nil {
-			t.Error(err)
+			c.submit("n2", "add", nil)
 		}
-	})
-	old(func(c *ledgerCluster) {
-		o := operation{Op: "add", Addr: ownedAddr{Owner: "a"}}
-		c.Crash("n3")
-		_, err := c.on("n1").Submit(c.ctx, o)
-		wantError(t, err, muster.ErrRefused, "Addr.Owner")
+		if _, err := c.on("n1").Submit(c.ctx, operation{Op: "add", Addr: ownedAddr{Owner: "lost in JSON"}}); err != nil {
+			t.Fatal(err)
+		}
 		c.Start("n3")
-		c.Ready(c.ctx)
-		c.on("n1").Submit(c.ctx, o)
-		c.wantCount("a", 1)
+		c.Restart()
+		c.wantCount("", 4)
+		c.wantCount("lost in JSON", 1)
+		c.Agree(c.ctx)
 	})
 }
 

@@ -45,7 +45,7 @@ const (
 
 // derivedMark is the placeholder that a snapshot stores for a field tagged `typed:"derived"`, which is recomputed after
 // loading. A program without the field skips the placeholder. A program that has the field without that tag can't
-// recompute it, and refuses the snapshot; muster 0.4.0 does so too.
+// recompute it, and refuses the snapshot.
 const derivedMark = string(rune(tagEmpty)) + string(rune(tagReference)) + "\x00"
 
 // maxDepth limits the nesting of values, so that a long linked list gives an error instead of a stack overflow.

@@ -25,7 +25,7 @@ type Report struct {
 	HasItems   bool     // [ItemFields] may return paths
 	Shape      string   // equal for types that are hashed alike
 	CallsHash  bool     // the hash depends on a Hash method of the program
-	NewHash    bool     // muster 0.4.0 may have another hash for the same value
+	NewHash    bool     // a hash that muster 0.4.0 has saved for the same value may differ
 }
 
 // Inspect checks whether values of a type can be encoded, verified and hashed.

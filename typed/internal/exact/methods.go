@@ -114,7 +114,6 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 	var firstData []byte
 	var firstDecoded reflect.Value
 	var firstErr error
-	patchable := false
 	for i, m := range t.methods {
 		if i == 0 && t.complete && (!t.unmarshals || e.shared.within(t, v)) {
 			break
@@ -131,7 +130,6 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 			return err // programs validate commands in these methods
 		}
 		if err == nil {
-			patchable = patchable || m == first && !e.command
 			_, err = rules.compare(t, v, decoded)
 		}
 		if err == nil {
@@ -141,7 +139,7 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 		firstErr = cmp.Or(firstErr, err)
 	}
 	switch {
-	case t.completeJSON || t.complete && !patchable: // otherwise muster 0.4.0 can read only a patch
+	case t.complete:
 		e.buf = append(e.buf, tagPlain)
 		return e.plain(t, v)
 	case v.IsZero():

@@ -62,17 +62,16 @@ type typeInfo struct {
 	proof
 	outer outerTag
 
-	dropped      bool
-	isBytes      bool // a slice or an array of plain bytes
-	flat         bool // see IsFlat
-	opaque       bool // it has a field that is not encoded, or a kind that can't be
-	complete     bool // a value can be encoded without the methods of this type
-	completeJSON bool // it is complete without the binary methods of inner types, which muster 0.4.0 ignores
-	references   bool // a value may hold pointers, slices or maps that FindShared looks at
-	holdsMemory  bool // a value may refer to memory that can change, even if FindShared can't see it
-	cyclic       bool // it is built from itself
-	recursive    bool // it is cyclic, or may be so through an interface or an unsafe pointer
-	linked       bool // it is or contains a recursive type
+	dropped     bool
+	isBytes     bool // a slice or an array of plain bytes
+	flat        bool // see IsFlat
+	opaque      bool // it has a field that is not encoded, or a kind that can't be
+	complete    bool // a value can be encoded without the methods of this type
+	references  bool // a value may hold pointers, slices or maps that FindShared looks at
+	holdsMemory bool // a value may refer to memory that can change, even if FindShared can't see it
+	cyclic      bool // it is built from itself
+	recursive   bool // it is cyclic, or may be so through an interface or an unsafe pointer
+	linked      bool // it is or contains a recursive type
 }
 
 type field struct {
@@ -268,7 +267,6 @@ func (t *typeInfo) describeEncoding() {
 	t.addEncoded(t, nil)
 	isOpaque := func(p *typeInfo) bool { return p.opaque }
 	t.complete = !t.contains(func(p *typeInfo) bool { return p.methods == nil }, isOpaque)
-	t.completeJSON = !t.contains(func(p *typeInfo) bool { return !p.hasJSONMethods() }, isOpaque)
 	t.linked = t.contains(always, func(p *typeInfo) bool { return p.recursive })
 	t.references = t.contains(always, (*typeInfo).isReference)
 	t.holdsMemory = t.recursive || t.contains(always, func(p *typeInfo) bool { return p.isReference() || p.known && !p.flat })

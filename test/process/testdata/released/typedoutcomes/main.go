@@ -92,7 +92,7 @@ func main() {
 		fmt.Printf("%q %q\n", l.Words, raw)
 	}))
 	if mode != "write" {
-		fmt.Println(reject(inSnapshot), reject(inLog), replica.Node().Status().Features.Has(typed.Feature))
+		fmt.Println(reject(inSnapshot), reject(inLog), replica.Node().Status().Features.Has("muster/typed-format-2"))
 	}
 	must(0, replica.Node().Stop(ctx))
 }
