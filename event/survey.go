@@ -17,8 +17,3 @@ type MemberReport struct {
 	Reasons []Reason       `json:"reasons,omitempty"`
 	Reach   *cluster.Reach `json:"reach,omitempty"`
 }
-
-// Witness is the former name of [MemberReport]. It has nothing to do with [cluster.Witness].
-//
-// Deprecated: Use [MemberReport].
-type Witness = MemberReport

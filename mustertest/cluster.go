@@ -277,22 +277,6 @@ func (c *Cluster) end(names []string, how func(*Member) error) {
 	}
 }
 
-// Backup is the former name of [Cluster.CopyDir].
-//
-// Deprecated: Use [Cluster.CopyDir].
-func (c *Cluster) Backup(name string) (dir string) {
-	c.t.Helper()
-	return c.CopyDir(name)
-}
-
-// Restore is the former name of [Cluster.ReplaceDir].
-//
-// Deprecated: Use [Cluster.ReplaceDir].
-func (c *Cluster) Restore(name, dir string) {
-	c.t.Helper()
-	c.ReplaceDir(name, dir)
-}
-
 // orRunning returns names, or the running members if names is empty.
 func (c *Cluster) orRunning(names []string) []string {
 	if len(names) == 0 {
