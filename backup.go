@@ -26,7 +26,7 @@ type BackupInfo struct {
 // Backup writes a snapshot file of the state machine to w, for [RestoreFrom]. That is a single copy, unlike the
 // backups that the server keeps by itself. The file contains every command that was committed before the call.
 // Any member with data that reaches a quorum can write it, and several calls may run at the same time.
-// The file also has the cluster's [Node.Safeguards].
+// The file also has the cluster's [cluster.Safeguards].
 //
 // The member takes a snapshot, unless its last one is new enough, verifies it, and copies its
 // files to w. A slow w delays nothing else, but keeps that snapshot on disk. The file has
@@ -57,7 +57,7 @@ func (n *Node) backup(ctx context.Context, w io.Writer, force bool) (BackupInfo,
 	if err := n.node().CheckHasData(); err != nil {
 		return BackupInfo{}, err
 	}
-	saved, err := n.node().Backup(ctx, w, force, n.Safeguards)
+	saved, err := n.node().Backup(ctx, w, force, n.node().Safeguards)
 	switch {
 	case errors.Is(err, snapshot.ErrDamaged):
 		return BackupInfo{}, classify(err)

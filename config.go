@@ -3,7 +3,6 @@ package muster
 import (
 	"cmp"
 	"context"
-	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -15,7 +14,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/node"
-	"github.com/musterhq/muster/internal/replicated"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/warnings"
 )
 
@@ -41,15 +40,6 @@ import (
 //   - Requests from clients and members: [Config.ClientAdvertise], [Config.Answer].
 //   - Monitoring: [Config.OnEvent], [Config.OnLogSync], [Config.OnRoundTrip].
 //   - Tests and shared ports: [Config.Network], [Config.FoundAtOnce].
-//
-// # For servers and tools
-//
-// muster's etcd server is built on these. Most applications don't need them.
-//
-//   - Behaving like a member of etcd: [Config.InitialState], [Config.KeepClusterName], [Config.AdoptClusterName],
-//     [Config.Readvertise], [Config.PeerHTTP].
-//   - A server with users and flags: [Config.Confidential], [Config.TokenSource].
-//   - Reserved: [Config.Internal].
 type Config struct {
 	// Name is the name of the member, unique in the cluster. Like Cluster and Zone, it is UTF-8 of
 	// at most 1024 bytes. Default: the host name.
@@ -240,48 +230,7 @@ type Config struct {
 	// test.
 	FoundAtOnce bool
 
-	// InitialState says whether the cluster is new or already exists, like etcd's --initial-cluster-state. If it is
-	// unset, founding and joining depend only on Seeds, Single, Expect and JoinOnly. For servers and tools; most
-	// applications don't need it.
-	InitialState InitialState
-	// KeepClusterName makes a member ignore Cluster, and use the name that is stored in its data
-	// directory or in PinFile. Cluster then applies only until the node has founded or joined a cluster.
-	// For servers and tools; most applications don't need it.
-	KeepClusterName bool
-	// AdoptClusterName lets a new node join a cluster with another name, if that cluster expects
-	// the node: its peer address was announced with [Node.Announce], or belongs to a member with the
-	// same Name. It has no effect without KeepClusterName.
-	// For servers and tools; most applications don't need it.
-	AdoptClusterName bool
-	// Readvertise chooses the peer address that an existing member advertises after a restart. Start calls it with the
-	// stored membership and this member's entry. It returns host:port, or "" to use PeerAdvertise. By default the
-	// member uses PeerAdvertise, even if that differs from its stored address. For servers and tools; most applications
-	// don't need it.
-	Readvertise func(self cluster.Member, all replicated.Membership) string
-	// PeerHTTP is called when a connection to the peer port begins with an HTTP/1 request. It may
-	// read the request, of at most 64 KiB, write one response and return true; the node then closes
-	// the connection. If it writes nothing and returns false, the node responds with status 400.
-	// PeerTLS applies to these connections, but JoinToken doesn't. PeerHTTP may be called before
-	// Start returns, and concurrently. It must not block, except to read and write. Default: all
-	// requests get status 400.
-	// For servers and tools; most applications don't need it.
-	PeerHTTP func(request io.Reader, response io.Writer) bool
-
-	// Confidential reports whether the state machine currently restricts who may read its data. While it returns true,
-	// Policy.Join defaults to [cluster.JoinApproved]. However, if a cluster's data was already confidential before its
-	// members set this field, joining stays open by default, with a warning.
-	//
-	// Confidential is called concurrently with the state machine. It must not block, or call a Node method that takes a
-	// context. Default: never confidential. For servers and tools; most applications don't need it.
-	Confidential func() bool
-	// TokenSource says where Token came from, such as "the environment variable TOKEN". It appears in the warning that
-	// is logged when a member starts to switch an existing cluster to a token. For servers and tools; most applications
-	// don't need it.
-	TokenSource string
-
-	// Internal holds dependencies whose types are not public. For servers and tools within muster's own module; other
-	// programs leave it nil.
-	Internal any `json:"-" yaml:"-"`
+	private startup.Options // set only by muster's server and tests
 }
 
 // Network makes connections between members. Addresses are host:port.

@@ -58,6 +58,4 @@
 //
 //   - Importing data of another format: [RestoreWithFeatures].
 //   - Reading a damaged data directory: [OpenRemains], [RemainingSnapshot], [IndexRange].
-//   - Clients that authenticate with the cluster token: [TokenTLS], [ProveToken], [Caller].
-//   - etcd's --initial-cluster-state: [InitialState].
 package muster

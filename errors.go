@@ -45,7 +45,7 @@ var (
 	// writes without it. The request did not happen.
 	ErrTooFewCopies = live.ErrTooFewCopies
 
-	// ErrApprovalHeld accompanies [ErrUnknownOutcome] from [Node.Approve] or [Node.Announce] while a write waits for
+	// ErrApprovalHeld accompanies [ErrUnknownOutcome] from [Node.Approve] while a write waits for
 	// the copies that [cluster.Policy.MinCopies] requires. The leader admits the node, and records the announcement
 	// once that write is committed. If the leader changes before that, the announcement is lost.
 	ErrApprovalHeld = live.ErrApprovalHeld

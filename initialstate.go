@@ -4,27 +4,15 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/startup"
 )
 
-// InitialState says whether a node is started for a new cluster or for one that exists. It has no effect once the node
-// is a member, or if its data directory was restored.
-type InitialState string
-
-const (
-	// StateNew starts a node for a new cluster. It is recorded in the data directory, so the node stays a founder even
-	// if it is restarted with StateExisting before the cluster is founded.
-	StateNew InitialState = "new"
-	// StateExisting keeps a node from founding a cluster with [Config.Single] or [Config.Expect]. A node that has only
-	// [Config.Seeds] still helps found a cluster if a majority of the seeds were started without StateExisting.
-	StateExisting InitialState = "existing"
-)
-
-// forState resolves c.InitialState into settings for founding or joining, given the node's stored state. For example,
+// forState resolves c.private.InitialState into settings for founding or joining, given the node's stored state. For example,
 // StateExisting turns Expect into JoinOnly. The result keeps StateExisting only with a fixed seed list, where the
 // seeds' responses decide whether this node is a founder.
 func (c Config) forState(state *member.State) Config {
 	switch {
-	case c.InitialState != StateExisting:
+	case c.private.InitialState != startup.StateExisting:
 		return c
 	case c.JoinOnly || state.Restored != nil:
 	case state.StartedNew != "" && state.Stage != wire.InCluster:
@@ -34,13 +22,13 @@ func (c Config) forState(state *member.State) Config {
 	default:
 		return c
 	}
-	c.InitialState = ""
+	c.private.InitialState = ""
 	return c
 }
 
 // recordNew records on disk that the node was started with StateNew, unless it already belongs to a cluster.
 func (s *starting) recordNew() error {
-	if s.cfg.InitialState != StateNew || s.cfg.JoinOnly || s.disk.NeedsPeers() {
+	if s.cfg.private.InitialState != startup.StateNew || s.cfg.JoinOnly || s.disk.NeedsPeers() {
 		return nil
 	}
 	var state member.State

@@ -13,7 +13,7 @@ func (s *starting) warnOfMoveToToken() {
 	if s.cfg.Token == "" || s.state.TokenOnly() {
 		return
 	}
-	source := cmp.Or(s.cfg.TokenSource, "its configuration")
+	source := cmp.Or(s.cfg.private.TokenSource, "its configuration")
 	text := "this member has run without a cluster token, and now has one from " + source + ": "
 	if len(member.LastMembership(&s.state, s.disk.Disk).Members) == 1 {
 		text += "as the only member, it moves its cluster to the token now, for good. It will not start without a token again, " +

@@ -28,23 +28,15 @@ import (
 // # For special needs
 //
 //   - Membership, which is automatic by default: [Node.WaitForVoters], [Node.SetPolicy], [Node.Plan],
-//     [Node.Remove], [Node.RemoveBelowFloor], [Node.LeaveBelowFloor].
+//     [Node.Approve], [Node.Promote], [Node.Remove], [Node.RemoveBelowFloor], [Node.LeaveBelowFloor].
 //   - Leadership: [Node.Transfer], [Node.HandOver].
 //   - Requests between members: [Node.Ask].
 //   - Versions and features: [Node.RequiredVersion], [Node.SupportedVersion], [Node.Require].
-//   - Time: [Node.CommandTime], [Node.ClusterTime].
+//   - Time: [Node.CommandTime].
 //   - Tokens and certificates: [Node.Authority].
-//   - Monitoring: [Node.PeerAddr], [Node.Alive], [Node.LastContact], [Node.Survey], [Node.Traffic],
+//   - Monitoring: [Node.Glance], [Node.PeerAddr], [Node.Alive], [Node.LastContact], [Node.Survey], [Node.Traffic],
 //     [Node.DiskSpace], [Node.Repairs], [Node.CheckState], [Node.Explain].
-//   - Maintenance and recovery: [Node.TakeSnapshot], [Node.Inspect], [Node.AbandonGenesis].
-//
-// # For servers and tools
-//
-// muster's etcd server is built on these. Most applications don't need them.
-//
-//   - Adding members by hand, as in etcd: [Node.Announce], [Node.Readdress], [Node.Promote], [Node.Approve].
-//   - Bypassing a busy state machine: [Node.ReadAhead], [Node.Commit], [Node.CommitAll].
-//   - Details for responses to clients: [Node.Glance], [Node.MovingToTLS].
+//   - Maintenance and recovery: [Node.TakeSnapshot], [Node.AbandonGenesis].
 type Node struct {
 	run  *running
 	addr string
@@ -115,43 +107,6 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 // and none has a majority, no member refuses; [Node.Why] reports the difference.
 func (n *Node) CheckState() error { return n.node().CheckState() }
 
-// ReadAhead is like [Node.ReadIndex], but doesn't wait for a busy state machine. It returns a committed index that is
-// at least the commit index at the time of the call. Every command up to that index has been applied or passed to the
-// machine's [statemachine.Previewer], and the [Authority] reflects all certificate changes up to that index. If this
-// member is the leader of the same term before and after the call, a quorum has confirmed its leadership.
-//
-// For servers and tools; most applications don't need it.
-func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
-	if err := n.node().CheckHasData(); err != nil {
-		return 0, err
-	}
-	index, err := n.node().ReadAhead(ctx)
-	return index, cmp.Or(n.Explain(err), n.CheckState())
-}
-
-// Commit is like [Node.Propose], but returns the command's log index as soon as the command is committed.
-// The result of the state machine is discarded. If the leader changes meanwhile, Commit may return
-// [ErrUnknownOutcome] before ctx ends.
-//
-// Unlike a proposal, the command is not delayed while the state machine is behind, and [Config.MaxPendingBytes]
-// doesn't apply to it. So the caller must limit how many commands it commits.
-//
-// For servers and tools; most applications don't need it.
-func (n *Node) Commit(ctx context.Context, command []byte) (index uint64, err error) {
-	index, err = n.node().Commit(ctx, command)
-	return index, n.Explain(err)
-}
-
-// CommitAll commits several commands, and returns the highest of their log indexes. It is much cheaper than concurrent
-// calls of [Node.Commit], but like them it promises no order and is not atomic. After [ErrUnknownOutcome], any of the
-// commands may be applied. After another error, none is.
-//
-// For servers and tools; most applications don't need it.
-func (n *Node) CommitAll(ctx context.Context, commands [][]byte) (index uint64, err error) {
-	index, err = n.node().CommitAll(ctx, commands)
-	return index, n.Explain(err)
-}
-
 // Ask sends a request to the [Config.Answer] function of a member, which may be this one, and returns the response. The
 // request and the response are each limited to 4 MiB. The request uses the connections between members, with the same
 // protection by TLS and join token. It costs one round trip and no sync, and is never sent twice. Questions may
@@ -170,9 +125,6 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 // Status returns what this node knows about itself and the cluster. It never blocks.
 func (n *Node) Status() *cluster.Status { return n.node().Status() }
 
-// Safeguards returns what a cluster that is restored from this one must keep; see [RestoreOptions]. It never blocks.
-func (n *Node) Safeguards() cluster.Safeguards { return n.node().Safeguards() }
-
 // LastContact returns the last time this member was the leader, or received entries or a heartbeat from one. It returns
 // the current time on the leader, and the zero time if there has been no contact since startup. It never blocks.
 //
@@ -184,10 +136,8 @@ func (n *Node) LastContact() time.Time { return n.node().LastContact() }
 // The counters begin when that member joined or when this node started, whichever is later.
 func (n *Node) Traffic() []cluster.Traffic { return n.node().Traffic() }
 
-// Glance returns the part of the Status that is sent with every response to a client. It
-// allocates nothing.
-//
-// For servers and tools; most applications don't need it.
+// Glance returns a small part of the Status, such as the leader and the term. It allocates nothing, so it suits a call
+// for each request.
 func (n *Node) Glance() cluster.Glance { return n.node().Glance() }
 
 // Why returns the reasons this node or its cluster is waiting, or none if all is well. If the node has stopped with an
@@ -230,23 +180,14 @@ func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
 	return n.Explain(n.node().Remove(ctx, id, true))
 }
 
-// Announce announces a new member that will be reached at one of the peer URLs, which have
-// the form scheme://host:port. It is what `etcdctl member add` does. By default, nodes join without
-// being announced. To let a node join without giving it a vote, call [Node.Approve].
+// Approve lets the node at peerURL, which has the form scheme://host:port, join a cluster in which joins must be
+// approved ([cluster.JoinApproved]). It is what `muster approve` does. The policy decides whether the node votes.
 //
-// The node that joins with one of these addresses is the announced member,
-// and keeps the announced ID as its alias. If learner is true, the member stays a learner
-// until [Node.Promote] is called. Otherwise it becomes a voter when it has caught up, even if the
-// number of voters is then even, unless [cluster.Policy.TargetVoters] is reached.
-//
-// ErrRefused, as a *[RefusedError] with the code peer_addr_taken, means that another member has
-// the address or is announced there. An announcement is valid until the member joins, or until
-// [Node.Remove] withdraws it. A member may have 32 peer URLs, and a cluster 256 announcements.
-//
-// For servers and tools; most applications don't need it.
-func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
-	announced, err := n.node().Announce(ctx, peerURLs, learner)
-	return announced, n.Explain(err)
+// The approval is valid until the node joins, or until [Node.Remove] withdraws it. A cluster may have 256 approvals.
+// ErrRefused, as a *[RefusedError] with the code peer_addr_taken, means that another member has the address or is
+// expected there.
+func (n *Node) Approve(ctx context.Context, peerURL string) (cluster.Announced, error) {
+	return n.node().Approve(ctx, peerURL)
 }
 
 // Promote requests the promotion of the learner with the given ID or alias. It returns nil
@@ -255,19 +196,8 @@ func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (c
 // Promote returns ErrRefused, as a *[RefusedError] with a code that docs/reference/why.md explains.
 // Codes such as catching_up, not_active and would_lose_quorum are temporary, not_learner
 // and unknown_member are not.
-//
-// For servers and tools; most applications don't need it.
 func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error {
 	return n.Explain(n.node().Promote(ctx, id))
-}
-
-// Readdress sets the peer URLs of a member that was added with [Node.Announce] and has not
-// joined yet. For a member that has joined, the new address is recorded for display only:
-// the member reports its real address when it restarts.
-//
-// For servers and tools; most applications don't need it.
-func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error {
-	return n.Explain(n.node().Readdress(ctx, id, peerURLs))
 }
 
 // SetPolicy changes settings of the cluster's policy and returns when that is applied. The

@@ -53,14 +53,11 @@ type PeerTLS struct {
 	// Verify is called with each valid certificate of another node. If it returns an error, the
 	// connection is refused. It is called concurrently, also before Start returns, and must not block.
 	Verify func(*x509.Certificate) error
-	// SharedAuthority says that the certificate authority also signs certificates for non-members, such as clients. A
-	// valid certificate then doesn't exempt a new node from an operator's approval; see [Config.Confidential].
-	SharedAuthority bool
 
 	// Rolling lets a running cluster move from plain text to TLS, one member at a time. Set it before
 	// the move, so that the member records that it serves in plain text. When such a member restarts
 	// with TLS, it also accepts and uses plain text until it has reached all members with TLS. From
-	// then on it refuses plain text, also after a restart. See [Node.MovingToTLS].
+	// then on it refuses plain text, also after a restart.
 	Rolling bool
 	// PlainPeers says that other members may still use plain text. Together with Rolling, it lets a node with no
 	// recorded TLS mode, such as a new node, take part in the cluster's switch from plain text to TLS. It has no effect
@@ -165,9 +162,3 @@ func (s *starting) secure(nc *node.Config) {
 	s.cfg.Network = transport.SecureAfter(s.cfg.Network, *s.peerPort, move)
 	nc.Network = s.cfg.Network
 }
-
-// MovingToTLS reports whether the node has TLS for its peers, but still accepts plain text because other
-// members may need it; see [PeerTLS.Rolling]. It never blocks.
-//
-// For servers and tools; most applications don't need it.
-func (n *Node) MovingToTLS() bool { return n.node().TLSMove.Active() }

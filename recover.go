@@ -161,10 +161,10 @@ func Inspect(dir string) (Inspection, error) {
 	return Inspection(r), classify(err)
 }
 
-// Inspect is like the function [Inspect], but for a node that is running or awaiting repair. Members and Committed
+// inspect is like the function [Inspect], but for a node that is running or awaiting repair. Members and Committed
 // reflect the last applied entry, except that Members includes nodes added by later entries. Errors: ErrData,
 // ErrStopped.
-func (n *Node) Inspect(ctx context.Context) (Inspection, error) {
+func (n *Node) inspect(ctx context.Context) (Inspection, error) {
 	if n.run.inspectDamaged != nil && n.run.second.Load() == nil {
 		r, err := n.run.inspectDamaged()
 		if err != nil {

@@ -42,7 +42,7 @@ type RestoreOptions struct {
 	// Origin, if not nil, says how recent the snapshot is. It is read when the callback has returned, so the callback
 	// may fill it in.
 	Origin *cluster.Origin
-	// Safeguards, if not nil, are those of the old cluster; see [Node.Safeguards]. Like Origin, they are read when the
+	// Safeguards, if not nil, are those of the old cluster; see [Remains.Safeguards]. Like Origin, they are read when the
 	// callback has returned. All founders need the same ones. [RestoreFrom] takes them from the file instead.
 	Safeguards *cluster.Safeguards
 }

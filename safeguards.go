@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/network/trust"
 )
 
-// Safeguards is like [Node.Safeguards] for the stopped node, as of the end of its readable log. It needs no cluster
+// Safeguards returns what a restored cluster must keep, as of the end of the readable log. It needs no cluster
 // token. The result is zero if the directory has no readable membership.
 func (r *Remains) Safeguards() cluster.Safeguards {
 	all, state := r.read.Membership, r.read.State

@@ -17,7 +17,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/certs"
@@ -25,6 +24,7 @@ import (
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/repair"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/filekind"
@@ -52,7 +52,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if m, ok := machine.(PolicyDefaulter); ok {
 		cfg.Policy = cfg.Policy.Or(m.DefaultPolicy())
 	}
-	d := deps.Of(cfg.Internal)
+	d := cfg.private
 	d.FS, d.Descriptors = cmp.Or(d.FS, fsys.OS), cmp.Or(d.Descriptors, descriptors.Process)
 	if err := configError(cfg.faults(d.FS)); err != nil {
 		return nil, err
@@ -74,7 +74,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if !cfg.Role.StoresData() {
 		machine = member.WitnessMachine{}
 	}
-	s := &starting{Dependencies: d, cfg: cfg, written: written, machine: machine, room: fsys.NewRoom(), peerPort: peerPort}
+	s := &starting{Options: d, cfg: cfg, written: written, machine: machine, room: fsys.NewRoom(), peerPort: peerPort}
 	slow := time.AfterFunc(slowStart, func() {
 		text := fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart)
 		cfg.Logger.Warn(text, "data_dir", cfg.DataDir)
@@ -113,7 +113,7 @@ const listenFor = time.Second
 
 // starting holds what Start has opened so far.
 type starting struct {
-	deps.Dependencies
+	startup.Options
 	cfg      Config
 	written  Config // as the caller has passed it: without defaults, and without TLS on its Network
 	machine  statemachine.Machine
@@ -285,11 +285,11 @@ func (s *starting) nodeConfig() node.Config {
 	return node.Config{Config: member.Config{
 		Cluster: cfg.Cluster, Mode: mode(cfg), Seeds: cfg.Seeds, Expect: cfg.Expect, Nonce: nonce, Version: Version, Tokens: cfg.tokens(),
 		Heartbeat: cfg.HeartbeatInterval, ElectionTicks: int(cfg.ElectionTimeout / cfg.HeartbeatInterval),
-		Existing:         cfg.InitialState == StateExisting,
+		Existing:         cfg.private.InitialState == startup.StateExisting,
 		Features:         cfg.features(),
-		PeersTrusted:     cfg.JoinToken != "" || cfg.PeerTLS.mutual() && !cfg.PeerTLS.SharedAuthority,
-		AdoptClusterName: cfg.AdoptClusterName && cfg.KeepClusterName,
-		Confidential:     cfg.Confidential,
+		PeersTrusted:     cfg.JoinToken != "" || cfg.PeerTLS.mutual() && !s.SharedAuthority,
+		AdoptClusterName: cfg.private.AdoptClusterName && cfg.private.KeepClusterName,
+		Confidential:     cfg.private.Confidential,
 		Hold:             s.Hold,
 		Policy:           cfg.Policy,
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,
@@ -299,7 +299,7 @@ func (s *starting) nodeConfig() node.Config {
 		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
 		DiskSpace: diskSpace(cfg, dir), Room: s.room, Descriptors: s.Descriptors,
 		KeepsReserve: !s.Server && cfg.Role.StoresData(),
-		Answer:       cfg.Answer, PeerHTTP: cfg.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.Timeline,
+		Answer:       cfg.Answer, PeerHTTP: cfg.private.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.Timeline,
 		Dir: dir, Repairs: s.disk.Repairs, ScrubInterval: cfg.ScrubInterval, Clock: s.Clock,
 		RefusedError: func(code, reason string) error { return &RefusedError{code, reason} },
 		AnswerError:  func(from cluster.NodeID, text string) error { return &AnswerError{from, text} },

@@ -11,7 +11,7 @@ import (
 // useStored overrides nc with values from the data directory: the cluster name if Config.KeepClusterName is set, and
 // the peer address that Config.Readvertise chooses.
 func (s *starting) useStored(nc *node.Config) {
-	if s.cfg.KeepClusterName {
+	if s.cfg.private.KeepClusterName {
 		var pin member.Pin
 		if s.disk.Pin != nil {
 			_, _ = s.disk.Pin.LoadPin(&pin) // the member reports a pin that can't be read
@@ -20,7 +20,7 @@ func (s *starting) useStored(nc *node.Config) {
 		nc.ConfiguredCluster = nc.Cluster
 		nc.Cluster = new(setting.Overrides).Resolve(s.cfg.Logger, "cluster", nc.Cluster, stored)
 	}
-	if s.cfg.Readvertise == nil || s.state.Restored != nil {
+	if s.cfg.private.Readvertise == nil || s.state.Restored != nil {
 		return
 	}
 	all := member.LastMembership(&s.state, s.disk.Disk)
@@ -28,7 +28,7 @@ func (s *starting) useStored(nc *node.Config) {
 	if self.PeerAddr == "" {
 		return
 	}
-	if addr := s.cfg.Readvertise(self, all); addr != "" && addr != nc.Self.PeerAddr {
+	if addr := s.cfg.private.Readvertise(self, all); addr != "" && addr != nc.Self.PeerAddr {
 		s.cfg.Logger.Info("this member advertises the address under which its cluster knows it",
 			"addr", addr, "configured", nc.Self.PeerAddr)
 		nc.Self.PeerAddr = addr

@@ -3,8 +3,6 @@ package muster
 import (
 	"context"
 	"time"
-
-	"github.com/musterhq/muster/cluster"
 )
 
 // CommandTime returns the timestamp to put in a command for a [statemachine.Timekeeper]. It keeps a single wrong clock
@@ -25,11 +23,3 @@ import (
 //
 // [Node.Why] reports when the local clock is being ignored.
 func (n *Node) CommandTime(ctx context.Context) time.Time { return n.node().Clocks.CommandTime(ctx) }
-
-// ClusterTime returns the time on which most members' clocks agree, for timestamps that are compared across members.
-// Unlike [Node.CommandTime], it also corrects a clock that is behind or wrong by seconds, and it needs no quorum.
-// The clock of a member that is down counts for three more minutes.
-//
-// ClusterTime normally uses the comparisons that the node makes in the background. After a start or a jump of the
-// clock, it waits for a new comparison for up to half a second, or until ctx ends.
-func (n *Node) ClusterTime(ctx context.Context) cluster.Time { return n.node().Clocks.ClusterTime(ctx) }

@@ -2,7 +2,6 @@ package muster
 
 import (
 	"cmp"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"time"
@@ -59,7 +58,7 @@ func (c Config) withWitnessToken() Config {
 	if t := c.witnessToken(); t.ID != "" {
 		c.Cluster, c.Name, c.PeerAdvertise, c.Zone = t.Witness.Cluster, t.Witness.Name, t.Witness.Addr, t.Witness.Zone
 		c.Role, c.JoinOnly, c.Expect, c.Seeds, c.Discovery = cluster.Witness, true, 0, nil, nil
-		c.ClientAdvertise, c.InitialState, c.Readvertise = "", "", nil
+		c.ClientAdvertise, c.private.InitialState, c.private.Readvertise = "", "", nil
 	}
 	return c
 }
@@ -81,21 +80,6 @@ func parseToken(token string) (trust.Token, error) {
 		return t, configError([]error{err})
 	}
 	return t, nil
-}
-
-// TokenTLS returns a client TLS configuration derived from a cluster token, so the client needs no certificate files.
-// The client uses the token to verify the server, and presents a certificate with the common name "root". The server
-// must use [Authority.ServerCredentials], and must receive the configuration's ServerName unchanged. Errors: ErrConfig
-// if the token is invalid or has expired.
-func TokenTLS(token string) (*tls.Config, error) {
-	t, err := parseToken(token)
-	if err != nil {
-		return nil, err
-	}
-	if err := t.CheckExpiry(time.Now()); err != nil {
-		return nil, configError([]error{err})
-	}
-	return t.ClientConfig(), nil
 }
 
 // minCertificateTTL is the lowest valid value of Config.CertificateTTL.

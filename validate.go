@@ -230,9 +230,6 @@ func (c Config) checkStartMode(fault func(string, ...any)) {
 	if c.Single && len(c.Seeds) > 0 {
 		fault("both {--single} and {--seeds}: the first founds a cluster of one node, the second one of several; choose one")
 	}
-	if !slices.Contains([]InitialState{"", StateNew, StateExisting}, c.InitialState) {
-		fault("Config.InitialState %.100q: want StateNew, StateExisting or none", c.InitialState)
-	}
 	if c.Single && c.JoinOnly {
 		fault("both {--single} and {--join-only}: a node either founds or joins; choose one")
 	}

@@ -68,7 +68,6 @@ func invalidFields(file string) []invalidValues {
 		{"Discovery", nil, []any{[]discovery.Provider{nil}, []discovery.Provider{(*static.Provider)(nil)}}},
 		{"Single", settings{"Seeds": []string{"a:1"}}, []any{true}},
 		{"JoinOnly", nil, []any{true}},
-		{"InitialState", nil, []any{"old"}},
 		{"HeartbeatInterval", nil, []any{-time.Second, 100, time.Hour + 1, int64(math.MaxInt64 / 5), int64(math.MaxInt64)}},
 		{"ElectionTimeout", nil, []any{-time.Second, 499 * time.Millisecond, 24*time.Hour + 1, int64(math.MaxInt64)}},
 		{"Policy.TargetVoters", nil, []any{-1, 2}},
@@ -114,10 +113,8 @@ func invalidFields(file string) []invalidValues {
 // alwaysValid lists the fields that have no invalid value.
 var alwaysValid = []string{
 	"Policy.DeadAfter", "Policy.RemoveAfter", "Policy.JoinExpiry", // negative means never
-	"Policy.AllVote", "Policy.ListedOnly", "PeerTLS.SharedAuthority", "PeerTLS.Rolling", "PeerTLS.PlainPeers",
-	"TokenSource", "FoundAtOnce", "Internal",
-	"KeepClusterName", "AdoptClusterName", "Readvertise", "AllowUnauthenticated",
-	"DiskSpace", "Confidential", "Answer", "PeerHTTP", "OnLogSync", "OnRoundTrip", "OnEvent",
+	"Policy.AllVote", "Policy.ListedOnly", "PeerTLS.Rolling", "PeerTLS.PlainPeers", "FoundAtOnce", "AllowUnauthenticated",
+	"DiskSpace", "Answer", "OnLogSync", "OnRoundTrip", "OnEvent",
 }
 
 func TestEveryFieldIsConsidered(t *testing.T) {
@@ -128,6 +125,9 @@ func TestEveryFieldIsConsidered(t *testing.T) {
 	var check func(prefix string, typ reflect.Type)
 	check = func(prefix string, typ reflect.Type) {
 		for _, f := range reflect.VisibleFields(typ) {
+			if !f.IsExported() {
+				continue
+			}
 			if f.Type.Kind() == reflect.Struct {
 				check(prefix+f.Name+".", f.Type)
 			} else if !slices.Contains(considered, prefix+f.Name) {

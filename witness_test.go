@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -271,7 +272,7 @@ func TestMinCopiesHoldsOnALeaderThatHasNotAppliedIt(t *testing.T) {
 		needTwoCopies(t, leader)
 		c.Crash(leader.Name)
 		time.Sleep(time.Second)
-		if _, err := next.Commit(t.Context(), []byte("x")); !errors.Is(err, muster.ErrTooFewCopies) {
+		if _, err := private.NodeOf(next.Node).Commit(t.Context(), []byte("x")); !errors.Is(err, muster.ErrTooFewCopies) {
 			t.Errorf("got %v", err)
 		}
 	})

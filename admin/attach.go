@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/adminapi"
+	"github.com/musterhq/muster/internal/private"
 )
 
 // attachedRequest is the type of the requests between members that use [Attach]. It must never change.
@@ -93,7 +94,9 @@ func (r *Routes) newHandler(node *muster.Node) http.Handler {
 		PeerTLS:     r.peerTLS,
 		RequestType: attachedRequest,
 		Authority:   node.Authority(),
-		Protection:  func() Protection { return Protection{Peers: NodeProtection(r.cfg, node)} },
+		Protection: func() Protection {
+			return Protection{Peers: NodeProtection(r.cfg, node.Authority(), private.NodeOf(node).MovingToTLS())}
+		},
 		Disk: func() DiskUsage {
 			free, total, err := node.DiskSpace()
 			if err != nil {

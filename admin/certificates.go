@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/adminapi"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -55,10 +56,10 @@ type revocationRequest struct {
 	Unlisted    bool   `json:"unlisted,omitempty"`
 }
 
-// senderOf describes the sender of a request for [muster.Authority.For].
-func senderOf(ctx context.Context) muster.Caller {
+// senderOf describes the sender of a request for [private.Authority.For].
+func senderOf(ctx context.Context) private.Caller {
 	c, known := adminapi.CallerOf(ctx)
-	out := muster.Caller{Certificate: c.Certificate, TokenID: c.TokenID, User: c.User}
+	out := private.Caller{Certificate: c.Certificate, TokenID: c.TokenID, User: c.User}
 	// Record the address on which this member accepted the request. Credentials that an anonymous caller obtains are
 	// revoked when that address stops allowing anonymous access. Skip clients in the server's own process, which are
 	// trusted without credentials.
@@ -82,12 +83,12 @@ func originWarning(o pki.Origin) string {
 	return ""
 }
 
-// Issue returns a client certificate for a user. See [muster.Authority.Issue].
+// Issue returns a client certificate for a user.
 func (c *Client) Issue(ctx context.Context, user string, key crypto.PublicKey, ttl time.Duration) (issued Certificate, err error) {
 	return c.IssueWith(ctx, key, pki.Terms{User: user, TTL: ttl})
 }
 
-// IssueWith returns a client certificate on the given terms. See [muster.Authority.IssueWith].
+// IssueWith returns a client certificate on the given terms.
 func (c *Client) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Terms) (issued Certificate, err error) {
 	der, err := x509.MarshalPKIXPublicKey(key)
 	if err != nil {
@@ -102,7 +103,7 @@ func (c *Client) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Term
 	return Post[Certificate](ctx, c, path, req)
 }
 
-func (h *Handler) issue(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+func (h *Handler) issue(ctx context.Context, r *http.Request, a *private.Authority) (any, error) {
 	if h.cfg.RefuseIssue != nil {
 		return nil, h.cfg.RefuseIssue
 	}
@@ -127,12 +128,12 @@ func (h *Handler) issue(ctx context.Context, r *http.Request, a *muster.Authorit
 }
 
 // Renew returns a new certificate in place of the one that the client shows in the TLS handshake. It has the
-// same key. See [muster.Authority.Renew].
+// same key.
 func (c *Client) Renew(ctx context.Context) (Certificate, error) {
 	return Post[Certificate](ctx, c, "/v1/trust/renew", nil)
 }
 
-func renew(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+func renew(ctx context.Context, r *http.Request, a *private.Authority) (any, error) {
 	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
 		return nil, fmt.Errorf("%w: a certificate can be renewed only over a TLS connection that uses it", muster.ErrRefused)
 	}
@@ -144,7 +145,7 @@ func renew(ctx context.Context, r *http.Request, a *muster.Authority) (any, erro
 }
 
 // describeCertificate returns the response for a new certificate. verb is "issued" or "renewed".
-func describeCertificate(a *muster.Authority, chain []byte, verb string) (out Certificate, err error) {
+func describeCertificate(a *private.Authority, chain []byte, verb string) (out Certificate, err error) {
 	leaf, err := parseLeaf(chain)
 	if err != nil {
 		return out, err
@@ -179,18 +180,18 @@ func (c *Client) Certificates(ctx context.Context) (pki.Certificates, error) {
 	return Get[pki.Certificates](ctx, c, "/v1/trust/certificates")
 }
 
-func certificates(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
+func certificates(ctx context.Context, _ *http.Request, a *private.Authority) (any, error) {
 	_, err := a.Sync(ctx)
 	return a.Certificates(), err
 }
 
-// Revoke revokes a client certificate with all its renewals. See [muster.Authority.Revoke].
+// Revoke revokes a client certificate with all its renewals.
 func (c *Client) Revoke(ctx context.Context, cert *x509.Certificate) (Revocation, error) {
 	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
 	return c.revoke(ctx, cert.SerialNumber, revocationRequest{Certificate: string(text)})
 }
 
-// RevokeSerial is like [Client.Revoke] for a serial number. See [muster.Authority.RevokeSerial].
+// RevokeSerial is like [Client.Revoke] for a serial number.
 func (c *Client) RevokeSerial(ctx context.Context, serial *big.Int, unlisted bool) (Revocation, error) {
 	return c.revoke(ctx, serial, revocationRequest{Unlisted: unlisted})
 }
@@ -199,7 +200,7 @@ func (c *Client) revoke(ctx context.Context, serial *big.Int, req revocationRequ
 	return Post[Revocation](ctx, c, fmt.Sprintf("/v1/trust/certificates/%X/revoke", serial), req)
 }
 
-func (h *Handler) revokeCertificate(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+func (h *Handler) revokeCertificate(ctx context.Context, r *http.Request, a *private.Authority) (any, error) {
 	var req revocationRequest
 	if err := adminapi.ReadJSON(r, &req); err != nil {
 		return nil, err
@@ -242,12 +243,12 @@ func alsoRevoked(certificates, tokens []string) (text string) {
 	return text
 }
 
-// RevokeAll revokes all client certificates. See [muster.Authority.RevokeAll].
+// RevokeAll revokes all client certificates.
 func (c *Client) RevokeAll(ctx context.Context) (Done, error) {
 	return c.Post(ctx, "/v1/trust/certificates/revoke-all", nil)
 }
 
-func (h *Handler) revokeAll(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
+func (h *Handler) revokeAll(ctx context.Context, _ *http.Request, a *private.Authority) (any, error) {
 	before, err := a.Sync(ctx)
 	if err != nil {
 		return nil, err

@@ -25,11 +25,12 @@ type PortProtection struct {
 	Text string `json:"text"` // one line for people, which also says who is admitted
 }
 
-// NodeProtection reports how the peer port of node, a *muster.Node, is currently protected. cfg is the node's startup
-// configuration.
-func NodeProtection(cfg muster.Config, node adminapi.Node) PortProtection {
-	if !node.MovingToTLS() {
-		return peerProtection(cfg, node.Authority())
+// NodeProtection reports how the peer port of a node is protected. cfg is the node's startup configuration, and
+// authority the result of [muster.Node.Authority]. movingToTLS says that the node still accepts plain text; see
+// [muster.PeerTLS.Rolling].
+func NodeProtection(cfg muster.Config, authority *muster.Authority, movingToTLS bool) PortProtection {
+	if !movingToTLS {
+		return peerProtection(cfg, authority)
 	}
 	cfg.PeerTLS = muster.PeerTLS{}
 	return PortProtection{adminapi.ModeMoving, "moving to TLS; until all members have it: " + peerProtection(cfg, nil).Text}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/adminapi"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -25,7 +26,7 @@ type Trust struct {
 
 // Rotation describes an unfinished replacement of the authority. Release 0.6.0 doesn't report it.
 type Rotation struct {
-	Waits string `json:"waits,omitempty"` // for people: the error of [muster.Authority.CheckRetire]
+	Waits string `json:"waits,omitempty"` // for people: why the old authority can't be retired yet
 }
 
 // Authority is a certificate authority of the cluster.
@@ -53,19 +54,19 @@ var errNoToken = fmt.Errorf("%w: this member was started without a cluster token
 	"with the token that `muster token new` prints", muster.ErrRefused)
 
 // withAuthority returns a handler that refuses requests on a node without a cluster token, and otherwise calls f.
-func (h *Handler) withAuthority(f func(context.Context, *http.Request, *muster.Authority) (any, error)) adminapi.Func {
+func (h *Handler) withAuthority(f func(context.Context, *http.Request, *private.Authority) (any, error)) adminapi.Func {
 	return func(ctx context.Context, r *http.Request) (any, error) {
 		if h.cfg.Authority == nil {
 			return nil, errNoToken
 		}
-		return f(ctx, r, h.cfg.Authority)
+		return f(ctx, r, private.AuthorityOf(h.cfg.Authority))
 	}
 }
 
 // Trust returns the authorities and the cluster tokens. It needs a quorum. See [muster.Authority.Sync].
 func (c *Client) Trust(ctx context.Context) (Trust, error) { return Get[Trust](ctx, c, "/v1/trust") }
 
-func trust(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
+func trust(ctx context.Context, _ *http.Request, a *private.Authority) (any, error) {
 	t, err := a.Sync(ctx)
 	out := describeTrust(t)
 	if len(t.Authorities) > 1 {
@@ -83,7 +84,7 @@ func (c *Client) Authorities(ctx context.Context) ([]Authority, error) {
 	return Get[[]Authority](ctx, c, "/v1/trust/authorities")
 }
 
-func authorities(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
+func authorities(ctx context.Context, _ *http.Request, a *private.Authority) (any, error) {
 	t, err := a.Sync(ctx)
 	return describeTrust(t).Authorities, err
 }
@@ -106,7 +107,7 @@ func (c *Client) AddToken(ctx context.Context, token string) (Done, error) {
 	return c.Post(ctx, "/v1/trust/tokens", newToken{token})
 }
 
-func addToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+func addToken(ctx context.Context, r *http.Request, a *private.Authority) (any, error) {
 	var req newToken
 	if err := adminapi.ReadJSON(r, &req); err != nil {
 		return nil, err
@@ -139,7 +140,7 @@ func (c *Client) RevokeToken(ctx context.Context, id string) (Done, error) {
 	return c.Post(ctx, "/v1/trust/tokens/"+url.PathEscape(id)+"/revoke", nil)
 }
 
-func revokeToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+func revokeToken(ctx context.Context, r *http.Request, a *private.Authority) (any, error) {
 	return Done{Done: "the token " + r.PathValue("id") + " was revoked"}, a.RevokeToken(ctx, r.PathValue("id"))
 }
 
@@ -149,7 +150,7 @@ func (c *Client) Rotate(ctx context.Context) (Done, error) {
 	return c.Post(ctx, "/v1/trust/rotate", nil)
 }
 
-func rotate(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
+func rotate(ctx context.Context, _ *http.Request, a *private.Authority) (any, error) {
 	t, err := a.Sync(ctx)
 	if err != nil {
 		return nil, err
@@ -188,7 +189,7 @@ func notRetired(cause error) error {
 }
 
 // retireSafely retires the old authority, unless that could lock a client out.
-func (h *Handler) retireSafely(ctx context.Context, a *muster.Authority) error {
+func (h *Handler) retireSafely(ctx context.Context, a *private.Authority) error {
 	err := a.CheckRetire()
 	if err == nil && h.cfg.CheckClients != nil {
 		err = h.cfg.CheckClients(ctx)
@@ -199,7 +200,7 @@ func (h *Handler) retireSafely(ctx context.Context, a *muster.Authority) error {
 	return a.Retire(ctx)
 }
 
-func (h *Handler) retire(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+func (h *Handler) retire(ctx context.Context, r *http.Request, a *private.Authority) (any, error) {
 	const forced = "Clients that know only an earlier authority no longer accept the members"
 	t, err := a.Sync(ctx)
 	force, suffix := isSet(r, "force"), ""

@@ -48,8 +48,8 @@ type Policy struct {
 	// operator, or "" if they aren't. Changes that operators request are still
 	// made.
 	Paused string `json:"paused,omitempty"`
-	// Join controls which nodes may join the cluster. By default, a node needs approval if the data is confidential
-	// (see Config.Confidential in package muster), unless it presents a token or certificate reserved for members. It
+	// Join controls which nodes may join the cluster. By default, a node needs approval if the cluster is a server's
+	// and has users, unless it presents a token or certificate reserved for members. It
 	// also needs approval if a port accepts anyone (see Config.AllowUnauthenticated). See also ListedOnly.
 	Join JoinPolicy `json:"join,omitempty"`
 	// MinCopies is the minimum number of voters that must store each write. Writes are refused while fewer voters with

@@ -54,7 +54,7 @@ var errOtherMachine = fmt.Errorf("%w: the state machine of the node is not a has
 const commandMagic = "\xffmusthc1"
 
 // Encode encodes the Data, Extensions and AppendedAt of log as a command for a [Machine], to be passed to
-// mustertest.TestMachine or Node.Commit. Except in tests, set AppendedAt from Node.CommandTime.
+// mustertest.TestMachine. Except in tests, set AppendedAt from Node.CommandTime.
 func Encode(log raft.Log) []byte {
 	b := append(make([]byte, 0, len(log.Data)+len(log.Extensions)+40), commandMagic...)
 	return store.AppendLog(b, &raft.Log{Data: log.Data, Extensions: log.Extensions, AppendedAt: log.AppendedAt})

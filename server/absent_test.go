@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
@@ -68,7 +69,7 @@ func TestLostKeyringDoesNotUndoARevocation(t *testing.T) {
 					c.must(nil, os.Remove(filepath.Join(c.dataDir("n3"), file)))
 				}
 				s := c.start("n3", nil)
-				config, _ := muster.TokenTLS(c.token)
+				config, _ := private.TokenTLS(c.token)
 				from := caller{tls: config}
 				if lost != "keyring" {
 					time.Sleep(3 * time.Second) // a node that has just started refuses to re-form the cluster

@@ -33,6 +33,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -324,7 +325,7 @@ type caller struct {
 
 // callers returns every kind of caller. Root comes last, because it changes the cluster.
 func (c *virtualCluster) callers() []caller {
-	withToken, err := muster.TokenTLS(c.token)
+	withToken, err := private.TokenTLS(c.token)
 	c.must(nil, err)
 	anonymous := &tls.Config{InsecureSkipVerify: true}
 	return []caller{

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/adminapi"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -33,7 +33,7 @@ func (s *Server) newAdmin() *admin.Handler {
 		Timeout:       s.cfg.RequestTimeout,
 		Disk:          s.diskUsage,
 		PeerTLS:       s.cfg.peerScheme() == "https",
-		Authority:     s.authority,
+		Authority:     s.node.Authority(),
 		RefuseIssue:   s.cfg.refusesClusterCertificates(),
 		CheckClients:  s.checkClients,
 		Protection:    s.protection,
@@ -72,7 +72,7 @@ func (s *Server) clientOf(m cluster.Member) (*admin.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	dial := address.Dialer(deps.Of(s.cfg.Node.Internal).ClientNetwork)
+	dial := address.Dialer(private.Options(&s.cfg.Node).ClientNetwork)
 	addr, transport := m.ClientAddr, &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg, DialContext: dial}
 	if scheme, file, _ := strings.Cut(addr, "://"); scheme == "unix" || scheme == "unixs" {
 		addr = strings.Replace(scheme, "unix", "http", 1) + "://localhost"

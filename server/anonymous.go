@@ -28,7 +28,7 @@ func accepts(listener, local string) bool {
 	return listener == local || err1 == nil && err2 == nil && l.Addr().IsUnspecified() && l.Port() == a.Port()
 }
 
-// anonymousInterval is the time between two calls of [muster.Authority.RevokeAnonymous].
+// anonymousInterval is the time between two calls of [private.Authority.RevokeAnonymous].
 const anonymousInterval = 200 * time.Millisecond
 
 // revokeAnonymous runs until ctx ends. When an address stops admitting anonymous callers, it revokes the certificates

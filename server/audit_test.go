@@ -24,6 +24,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/adminapi"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -332,7 +333,7 @@ func TestAuditNamesTheToken(t *testing.T) {
 		token := muster.NewToken(0)
 		info, _ := muster.ParseToken(token)
 		a := newAudited(t, func(c *Config) { c.Node.Token = token })
-		withToken, err := muster.TokenTLS(token)
+		withToken, err := private.TokenTLS(token)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -363,7 +364,7 @@ func TestAuditOfRefusedAndProvenTokens(t *testing.T) {
 		}
 		connect := func(state string) {
 			t.Helper()
-			config, _ := muster.TokenTLS(other)
+			config, _ := private.TokenTLS(other)
 			if _, err := dialTLS(t, strings.TrimPrefix(a.ClientAddr(), "https://"), config); err == nil {
 				t.Fatal("the handshake has succeeded")
 			}
@@ -376,7 +377,7 @@ func TestAuditOfRefusedAndProvenTokens(t *testing.T) {
 
 		for token, want := range map[string]string{token: idOf(token), other: "invalid"} {
 			req, _ := http.NewRequest(http.MethodPost, plain+"/v1/trust/certificates", strings.NewReader("{}"))
-			proof, _ := muster.ProveToken(token, []byte("{}"))
+			proof, _ := private.ProveToken(token, []byte("{}"))
 			req.Header.Set(adminapi.ProofHeader, proof)
 			resp, err := m.httpClient(nil).Do(req)
 			m.must(nil, err)

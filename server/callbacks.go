@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/compare"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/fair"
+	nodemember "github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	nodemetrics "github.com/musterhq/muster/metrics"
@@ -31,7 +32,7 @@ type callbacks struct {
 	events      adminapi.Recorder
 	metrics     *telemetry.Metrics
 	guard       *compare.Guard
-	hold        *deps.Hold
+	hold        *nodemember.Hold
 	backlog     fair.Monitor
 	rangeWrites *etcdapi.RangeWrites
 	nodeMetrics *nodemetrics.Recorder
@@ -49,9 +50,7 @@ func (c *callbacks) committed(took time.Duration) {
 // addTo installs the server's callbacks in cfg, wrapping any that the program has set.
 func (c *callbacks) addTo(cfg *muster.Config) {
 	c.nodeMetrics = nodemetrics.Attach(cfg)
-	if cfg.PeerHTTP == nil {
-		cfg.PeerHTTP = c.servePeerHTTP
-	}
+	private.Options(cfg).PeerHTTP = c.servePeerHTTP
 	onEvent, answer := cfg.OnEvent, cfg.Answer
 	cfg.OnEvent = func(e event.Event) {
 		c.events.Add(e)

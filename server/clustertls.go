@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
@@ -32,7 +33,7 @@ func (c Config) refusesClusterCertificates() error {
 
 // forClusterServer returns the TLS configuration for one client connection, with a server certificate for f.Names from
 // the cluster's built-in CA.
-func (f TLS) forClusterServer(authority *muster.Authority, hello *tls.ClientHelloInfo) (*tls.Config, error) {
+func (f TLS) forClusterServer(authority *private.Authority, hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	hosts := f.Names
 	// Add the connection's local IP address, which the machine may have acquired after the server started.
 	if local, ok := hello.Conn.LocalAddr().(*net.TCPAddr); ok && local.IP != nil && !slices.Contains(hosts, local.IP.String()) {

@@ -25,9 +25,8 @@ import (
 // Config configures a server. A field with the zero value has the default that its
 // comment states.
 type Config struct {
-	// Node configures the member. The server sets ClientAdvertise and Confidential itself. The Answer callback gets
-	// only peer requests whose first byte is 0x80 or more; lower values are reserved for the server. By default,
-	// PeerHTTP serves GET /members and GET /version, as etcd's peer port does. MaxPendingBytes limits the memory of
+	// Node configures the member. The server sets ClientAdvertise itself. The Answer callback gets only peer requests
+	// whose first byte is 0x80 or more; lower values are reserved for the server. MaxPendingBytes limits the memory of
 	// in-flight requests above 32 KiB; further ones wait. Its default is an eighth of GOMEMLIMIT, from 8 to 160 MiB.
 	Node muster.Config
 

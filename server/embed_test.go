@@ -374,12 +374,6 @@ func TestProgramUsesTheNode(t *testing.T) {
 				t.Errorf("request %q: %q, %v", request, got, err)
 			}
 		}
-		if _, err := node.CommitAll(ctx, [][]byte{{0x7f}}); !errors.Is(err, muster.ErrRefused) {
-			t.Errorf("CommitAll returned %v, want %v", err, muster.ErrRefused)
-		}
-		if _, err := node.Commit(ctx, []byte("\x7f")); !errors.Is(err, muster.ErrRefused) {
-			t.Errorf("Commit: %v", err)
-		}
 		if _, err := node.Propose(ctx, []byte("\x7f")); !errors.Is(err, muster.ErrRefused) {
 			t.Errorf("Propose: %v", err)
 		}

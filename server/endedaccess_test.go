@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -61,7 +62,7 @@ func TestRevocationCountsOnceItIsInTheLog(t *testing.T) {
 	for _, kind := range []string{"certificate", "token"} {
 		t.Run(kind, func(t *testing.T) {
 			runLeaseTest(t, withToken(), func(lt *leaseTest) {
-				a, token := lt.Leader().Server().Node().Authority(), muster.NewToken(0)
+				a, token := private.AuthorityOf(lt.Leader().Server().Node().Authority()), muster.NewToken(0)
 				_, kept := lt.certificate("root")
 				earlier, _ := lt.certificate("root")
 				lt.must(a.Revoke(lt.t.Context(), earlier)) // the first revocation also requires a feature
@@ -70,7 +71,7 @@ func TestRevocationCountsOnceItIsInTheLog(t *testing.T) {
 				revoke := func() error { _, err := a.Revoke(lt.t.Context(), leaf); return err }
 				if kind == "token" {
 					info, _ := muster.ParseToken(token)
-					config, _ := muster.TokenTLS(token)
+					config, _ := private.TokenTLS(token)
 					ended = func(h *servertest.Host) *grpc.ClientConn {
 						return lt.Dial(h.ClientAddr(), config, grpc.WithAuthority(config.ServerName))
 					}

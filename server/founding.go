@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/diagnose"
+	nodemember "github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/backup/founding"
 	"github.com/musterhq/muster/server/internal/service"
@@ -15,8 +15,8 @@ import (
 
 // newHold returns the hold with which the node starts. A node with a backup target founds no empty cluster before it
 // has looked there.
-func (c Config) newHold() *deps.Hold {
-	h := new(deps.Hold)
+func (c Config) newHold() *nodemember.Hold {
+	h := new(nodemember.Hold)
 	if c.Backup.To != "" && c.storesData() {
 		h.Set(new(diagnose.CheckingTarget(c.Backup.To)))
 	}

@@ -47,7 +47,7 @@ func (s *Server) DialOptions() []grpc.DialOption {
 	return []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials())}
 }
 
-// Node wraps the server's [muster.Node] and disables Propose, Commit and CommitAll. Stopping the node stops the server.
+// Node wraps the server's [muster.Node] and disables Propose. Stopping the node stops the server.
 // [muster.Node.Lead] doesn't fence etcd client requests, which may still succeed after leadership is lost.
 type Node struct{ *muster.Node }
 
@@ -59,12 +59,3 @@ func (s *Server) Node() Node { return Node{s.library} }
 func (Node) Propose(context.Context, []byte) (statemachine.Result, error) {
 	return nil, fmt.Errorf("%w: the node of a server takes no commands from the program; write keys with a client", muster.ErrRefused)
 }
-
-// Commit returns [muster.ErrRefused], like [Node.Propose].
-func (n Node) Commit(ctx context.Context, command []byte) (uint64, error) {
-	_, err := n.Propose(ctx, command)
-	return 0, err
-}
-
-// CommitAll returns [muster.ErrRefused], like [Node.Propose].
-func (n Node) CommitAll(ctx context.Context, _ [][]byte) (uint64, error) { return n.Commit(ctx, nil) }

@@ -69,14 +69,14 @@ func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemac
 	return r, err
 }
 
-// Commit wraps [muster.Node.Commit] with the same metrics and timestamps as Propose.
+// Commit wraps [private.Node.Commit] with the same metrics and timestamps as Propose.
 func (n instrumentedNode) Commit(ctx context.Context, command []byte) (uint64, error) {
 	index, err := n.member.Commit(ctx, n.stamp(ctx, command))
 	n.countFailure(err)
 	return index, err
 }
 
-// CommitAll wraps [muster.Node.CommitAll] with the same metrics and timestamps as Propose.
+// CommitAll wraps [private.Node.CommitAll] with the same metrics and timestamps as Propose.
 func (n instrumentedNode) CommitAll(ctx context.Context, commands [][]byte) (uint64, error) {
 	if j := n.services.Store.Journal(); j.State().On {
 		now, stamped := n.services.StampTime(ctx).UnixNano(), make([][]byte, len(commands))
@@ -112,7 +112,7 @@ func (n instrumentedNode) ReadIndex(ctx context.Context) (uint64, error) {
 	return i, err
 }
 
-// ReadAhead is like [muster.Node.ReadAhead], but also succeeds on a member whose data differs.
+// ReadAhead is like [private.Node.ReadAhead], but also succeeds on a member whose data differs.
 func (n instrumentedNode) ReadAhead(ctx context.Context) (uint64, error) {
 	return ignoreDifference(n.member.ReadAhead(ctx))
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/clock"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/clientport/listener"
 )
@@ -98,11 +98,11 @@ func (c Config) parseEndpoints(what wording.Name, list string) (out []*endpoint,
 // and flag appear in the error message.
 func (c Config) listen(endpoints []*endpoint, purpose string, flag wording.Name) (err error) {
 	for i, e := range endpoints {
-		if e.Listener, err = e.open(deps.Of(c.Node.Internal).ClientNetwork); err != nil {
+		if e.Listener, err = e.open(private.Options(&c.Node).ClientNetwork); err != nil {
 			return errors.Join(fmt.Errorf("listen for %s on %s: %w (choose another with %s)", purpose, e.addr, err, flag),
 				closeAll(endpoints[:i]))
 		}
-		e.Listener = deps.Of(c.Node.Internal).Descriptors.Listen(e.Listener, descriptors.Client)
+		e.Listener = private.Options(&c.Node).Descriptors.Listen(e.Listener, descriptors.Client)
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func (c Config) openClientAddrs(clients []*endpoint) (addrs []string, wanted boo
 	for _, e := range clients {
 		switch {
 		case c.needsCertificate(e), address.IsLocal(e.Addr()):
-		case e.http, !address.IsTCP(deps.Of(c.Node.Internal).ClientNetwork):
+		case e.http, !address.IsTCP(private.Options(&c.Node).ClientNetwork):
 			wanted = true
 		default:
 			addrs = append(addrs, e.addr)
@@ -181,9 +181,9 @@ func (c Config) advertised(clients []*endpoint) string {
 // directory, which must already exist. The authority is nil if the node has no cluster token. The callback is called
 // for each client that presents an invalid token.
 func (c *Config) enableTLS(
-	authority *muster.Authority, clients, metrics []*endpoint, advertised string, refused func(net.Addr, error),
+	authority *private.Authority, clients, metrics []*endpoint, advertised string, refused func(net.Addr, error),
 ) error {
-	wall := deps.Of(c.Node.Internal).Clock
+	wall := private.Options(&c.Node).Clock
 	if c.TLS.Auto {
 		names := append(hosts(clients, advertised), c.TLS.Names...)
 		if err := c.TLS.useAutoTLS(c.fs(), c.Node.DataDir, names, wall.Now()); err != nil {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
@@ -56,7 +56,7 @@ func TestOpenPortFoundsNoCluster(t *testing.T) {
 				network := bubble.AsTCP(transport.NewMemory().Node("n1"))
 				cfg := Config{Listen: tt.listen, Auth: Auth{BcryptCost: 4}, CacheBytes: 1 << 20}
 				cfg.Node = muster.Config{Name: "n1", DataDir: t.TempDir(), Single: true, PeerListen: tt.peer, Network: network}
-				deps.Edit(&cfg.Node.Internal).ClientNetwork = network
+				private.Options(&cfg.Node).ClientNetwork = network
 				if tt.change != nil {
 					tt.change(t, &cfg)
 				}
@@ -99,7 +99,7 @@ func TestRestartOpensNoPort(t *testing.T) {
 				cfg.Node = muster.Config{
 					Name: "n1", DataDir: t.TempDir(), Single: true, PeerListen: "n1:2380", Network: network, JoinToken: joinToken,
 				}
-				deps.Edit(&cfg.Node.Internal).ClientNetwork = network
+				private.Options(&cfg.Node).ClientNetwork = network
 				run := func() error {
 					s, err := Start(t.Context(), cfg)
 					if err != nil {

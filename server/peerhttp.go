@@ -20,7 +20,7 @@ type peerMember struct {
 	ClientURLs []string `json:"clientURLs,omitzero"`
 }
 
-// servePeerHTTP implements [muster.Config.PeerHTTP]. It answers GET /members and GET /version as
+// servePeerHTTP implements [startup.Options.PeerHTTP]. It answers GET /members and GET /version as
 // etcd's peer port does. Patroni uses the first to find the client addresses.
 func (c *callbacks) servePeerHTTP(request io.Reader, response io.Writer) bool {
 	r, err := http.ReadRequest(bufio.NewReader(request))

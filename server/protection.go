@@ -13,7 +13,7 @@ func (s *Server) protection() admin.Protection {
 	clients, _, _ := s.cfg.endpoints() // Start has checked them
 	return admin.Protection{
 		Clients: s.cfg.clientProtection(clients, s.store.Auth().Enabled()),
-		Peers:   admin.NodeProtection(s.cfg.Node, s.node),
+		Peers:   admin.NodeProtection(s.cfg.Node, s.node.Authority(), s.node.MovingToTLS()),
 	}
 }
 

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -221,7 +222,7 @@ func withToken() func(*servertest.Host) {
 // certificate issues a client certificate, and returns it with a function that connects with it.
 func (lt *leaseTest) certificate(user string) (*x509.Certificate, func(*servertest.Host) *grpc.ClientConn) {
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	chain, err := lt.Leader().Server().Node().Authority().Issue(lt.t.Context(), user, key.Public(), time.Hour)
+	chain, err := private.AuthorityOf(lt.Leader().Server().Node().Authority()).Issue(lt.t.Context(), user, key.Public(), time.Hour)
 	lt.must(nil, err)
 	pair := tls.Certificate{PrivateKey: key}
 	for block, rest := pem.Decode(chain); block != nil; block, rest = pem.Decode(rest) {
@@ -263,7 +264,7 @@ func TestCertificatesChangeDuringStall(t *testing.T) {
 		stolen, thief := lt.certificate("ann")
 		h := lt.Followers()[0]
 		defer lt.stall(h)()
-		lt.must(lt.Leader().Server().Node().Authority().Revoke(lt.t.Context(), stolen))
+		lt.must(private.AuthorityOf(lt.Leader().Server().Node().Authority()).Revoke(lt.t.Context(), stolen))
 		_, ann := lt.certificate("ann")
 		for _, restart := range []bool{false, true} {
 			if restart {

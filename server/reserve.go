@@ -22,12 +22,12 @@ func (n reservingNode) Propose(ctx context.Context, command []byte) (statemachin
 	return retryOnFullDisk(ctx, n.reserve, func() (statemachine.Result, error) { return n.member.Propose(ctx, command) })
 }
 
-// Commit wraps [muster.Node.Commit], and retries on a full disk as Propose does.
+// Commit wraps [private.Node.Commit], and retries on a full disk as Propose does.
 func (n reservingNode) Commit(ctx context.Context, command []byte) (uint64, error) {
 	return retryOnFullDisk(ctx, n.reserve, func() (uint64, error) { return n.member.Commit(ctx, command) })
 }
 
-// CommitAll wraps [muster.Node.CommitAll], and retries on a full disk as Propose does.
+// CommitAll wraps [private.Node.CommitAll], and retries on a full disk as Propose does.
 func (n reservingNode) CommitAll(ctx context.Context, commands [][]byte) (uint64, error) {
 	return retryOnFullDisk(ctx, n.reserve, func() (uint64, error) { return n.member.CommitAll(ctx, commands) })
 }

@@ -5,15 +5,15 @@ import (
 	"crypto/x509"
 	"math"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/pki"
 )
 
 // revocations decides which certificates and tokens are revoked, taking the store's users and roles into account.
 type revocations struct {
-	*muster.Authority
+	*private.Authority
 	store *kv.Store
 }
 
@@ -23,14 +23,14 @@ func (r revocations) Review(ctx context.Context) error {
 }
 
 // CheckRevoked implements access.Revocations. It treats a certificate as revoked as soon as its requester loses
-// authorization, without waiting for [muster.Authority.Review]. It also considers unapplied commands in the log, such
+// authorization, without waiting for [private.Authority.Review]. It also considers unapplied commands in the log, such
 // as one that enables authentication.
 func (r revocations) CheckRevoked(ctx context.Context, cert *x509.Certificate) (bool, error) {
 	revoked, err := r.Authority.CheckRevoked(ctx, cert)
 	return revoked || r.Unauthorized(cert, r.store.AuthOutlook(math.MaxUint64).Common), err
 }
 
-// reviewCredentials calls [muster.Authority.Review] after each change of users or credentials, until ctx ends. That
+// reviewCredentials calls [private.Authority.Review] after each change of users or credentials, until ctx ends. That
 // makes up for revocations that were missed in a crash, in a migration, or by a member of an earlier release.
 func (s *Server) reviewCredentials(ctx context.Context) {
 	type state struct {

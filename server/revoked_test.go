@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
@@ -31,7 +32,7 @@ var credentialsToEnd = map[string]func(c *virtualCluster) (config *tls.Config, e
 		token, a := muster.NewToken(0), c.servers["n1"].authority
 		c.must(nil, a.AddToken(c.t.Context(), token))
 		info, _ := muster.ParseToken(token)
-		config, _ := muster.TokenTLS(token)
+		config, _ := private.TokenTLS(token)
 		return config, func() { c.must(nil, a.RevokeToken(c.t.Context(), info.ID)) }
 	},
 }

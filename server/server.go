@@ -20,10 +20,10 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/compare"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/kv/storefs"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/server/internal/backup/founding"
@@ -45,7 +45,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/space"
 )
 
-// member is the part of a *muster.Node that a server uses.
+// member is the part of a [private.Node] that a server uses.
 type member interface {
 	etcdapi.Node
 	adminapi.Node
@@ -57,6 +57,8 @@ type member interface {
 	Done() <-chan struct{}
 	Err() error
 	PeerAddr() string
+	Authority() *muster.Authority
+	MovingToTLS() bool
 	Safeguards() cluster.Safeguards
 	Traffic() []cluster.Traffic
 	Inspect(ctx context.Context) (muster.Inspection, error)
@@ -65,7 +67,7 @@ type member interface {
 	CommitAll(ctx context.Context, commands [][]byte) (uint64, error)
 }
 
-var _ member = (*muster.Node)(nil)
+var _ member = private.Node{}
 
 // Server is a running member and its client port. Its methods are safe for
 // concurrent use.
@@ -73,9 +75,9 @@ type Server struct {
 	port
 	cfg       Config
 	node      member
-	library   *muster.Node      // node, without metrics and traces
-	authority *muster.Authority // nil without a token
-	gate      *access.Gate      // nil unless the cluster issues the certificate of the client port
+	library   *muster.Node       // node, without metrics and traces
+	authority *private.Authority // nil without a token
+	gate      *access.Gate       // nil unless the cluster issues the certificate of the client port
 	store     *kv.Store
 	leases    *lessor.Keeper
 	callbacks *callbacks
@@ -164,7 +166,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	store := kv.New(kv.Options{
 		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,
-		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, MemTableBytes: deps.Of(cfg.Node.Internal).MemTableBytes,
+		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, MemTableBytes: private.Options(&cfg.Node).MemTableBytes,
 		MaxResponseBytes: etcdapi.MaxAppliedResponseBytes(cfg.Limits.responseBytes(), cfg.Limits.MaxResponseBytes),
 	})
 	nc := cfg.Node
@@ -177,15 +179,15 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if !cfg.storesData() {
 		nc.ClientAdvertise = "" // clients that read the member list would send their requests there
 	}
-	nc.Confidential = func() bool { return cfg.confidential(store) }
+	private.Options(&nc).Confidential = func() bool { return cfg.confidential(store) }
 	cfg.guardSharedAuthority(&nc, store, cb)
 	cb.addTo(&nc)
 	cfg.markNewCluster(cfg.fs(), &nc)
-	nodeDeps := deps.Edit(&nc.Internal)
-	nodeDeps.Server, nodeDeps.Guard, nodeDeps.Monitor, nodeDeps.Hold = true, cb.guard, &cb.backlog, cb.hold
-	nodeDeps.OpenClientAddrs, nodeDeps.OpenClientsWanted = cfg.openClientAddrs(clients)
+	options := private.Options(&nc)
+	options.Server, options.Guard, options.Monitor, options.Hold = true, cb.guard, &cb.backlog, cb.hold
+	options.OpenClientAddrs, options.OpenClientsWanted = cfg.openClientAddrs(clients)
 	if cfg.Tracing.Enabled {
-		nodeDeps.Timeline = new(timeline.Timeline)
+		options.Timeline = new(timeline.Timeline)
 	}
 	node, err := muster.Start(ctx, nc, cfg.machine(store))
 	cfg.recordClientAuth()
@@ -194,16 +196,16 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	var s *Server // it is set before the first handshake
 	refused := func(client net.Addr, err error) { s.audit.HandshakeFailed(client, err) }
-	if err := cfg.enableTLS(node.Authority(), clients, monitoring, advertised, refused); err != nil {
+	if err := cfg.enableTLS(private.AuthorityOf(node.Authority()), clients, monitoring, advertised, refused); err != nil {
 		return nil, errors.Join(err, closePorts(), node.Close())
 	}
 	var tracer *telemetry.Tracer
 	if cfg.Tracing.Enabled {
-		if tracer, err = cfg.Tracing.newTracer(ctx, node, nodeDeps.Timeline, cfg.Node.Logger); err != nil {
+		if tracer, err = cfg.Tracing.newTracer(ctx, node, options.Timeline, cfg.Node.Logger); err != nil {
 			return nil, errors.Join(err, closePorts(), node.Close())
 		}
 	}
-	s = newServer(cfg, node, store, cb, auth, added, tracer, names)
+	s = newServer(cfg, private.NodeOf(node), store, cb, auth, added, tracer, names)
 	s.library = node
 	s.advertise, _, _ = strings.Cut(advertised, ",")
 	if cfg.Registerer != nil {
@@ -233,12 +235,12 @@ func newServer(
 			log: log, metrics: cb.metrics,
 			local: listener.ListenInMemory(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
 		},
-		cfg: cfg, authority: node.Authority(), store: store, callbacks: cb, tracer: tracer,
+		cfg: cfg, authority: private.AuthorityOf(node.Authority()), store: store, callbacks: cb, tracer: tracer,
 		started: time.Now(), done: make(chan struct{}), begun: make(chan struct{}),
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.services = &service.Member{
-		Store: store, DataDir: cfg.Node.DataDir, FS: cfg.fs(), Clock: deps.Of(cfg.Node.Internal).Clock, Log: log,
+		Store: store, DataDir: cfg.Node.DataDir, FS: cfg.fs(), Clock: private.Options(&cfg.Node).Clock, Log: log,
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(), Guard: cb.guard, Changes: &cb.changes,
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())

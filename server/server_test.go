@@ -26,8 +26,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/compare"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
@@ -284,7 +284,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 	cb := &callbacks{rangeWrites: etcdapi.NewRangeWrites(nil), metrics: telemetry.NewMetrics(false), guard: compare.NewGuard()}
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
 	cfg.Node.Logger = slog.New(slog.DiscardHandler)
-	deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
+	private.Options(&cfg.Node).ClientNetwork = bubble.Network(t)
 	change(&cfg)
 	cb.addTo(&cfg.Node)
 	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil, nil)

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -33,7 +34,7 @@ func (c *Config) guardSharedAuthority(node *muster.Config, store *kv.Store, cb *
 			"list the names in the members' certificates with {--peer-cert-allowed-cn} or {--peer-cert-allowed-hostname}"))
 	}
 	ownName, verify := own.Certificate.Leaf.Subject.CommonName, node.PeerTLS.Verify
-	node.PeerTLS.SharedAuthority = true
+	private.Options(node).SharedAuthority = true
 	node.PeerTLS.Verify = func(cert *x509.Certificate) error {
 		if name := cert.Subject.CommonName; name != ownName && isRestrictedUser(store.Auth(), name) {
 			if s := cb.server.Load(); s == nil || !namesMember(cert, s.node.Status()) {

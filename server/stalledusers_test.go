@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -179,7 +180,7 @@ func readLocally(ctx context.Context, conn *grpc.ClientConn) error {
 // After RevokeAll, a member asks the cluster about each certificate that it doesn't know yet.
 func TestRenewalWithNewCertificateDuringStall(t *testing.T) {
 	runLeaseTest(t, withToken(), func(lt *leaseTest) {
-		lt.must(nil, lt.Leader().Server().Node().Authority().RevokeAll(lt.t.Context()))
+		lt.must(nil, private.AuthorityOf(lt.Leader().Server().Node().Authority()).RevokeAll(lt.t.Context()))
 		_, lt.dial = lt.certificate("root")
 		lt.grant(1, 60)
 		h := lt.Followers()[0]

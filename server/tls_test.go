@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -63,7 +63,7 @@ func (l *logged) want(t testing.TB, words string) {
 // startOn is like Start, on the network of the test.
 func startOn(t testing.TB, cfg Config) (*Server, error) {
 	cfg.Node.Network = bubble.Network(t)
-	deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
+	private.Options(&cfg.Node).ClientNetwork = bubble.Network(t)
 	return Start(t.Context(), cfg)
 }
 

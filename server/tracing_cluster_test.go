@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
@@ -58,7 +58,7 @@ func TestTracedReadRecordsItsWaitForApply(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	cfg := muster.Config{Name: "n1", DataDir: t.TempDir(), PeerListen: "127.0.0.1:0", Single: true}
-	deps.Edit(&cfg.Internal).Timeline = new(timeline.Timeline)
+	private.Options(&cfg).Timeline = new(timeline.Timeline)
 	node, err := muster.Start(ctx, cfg, statemachine.InMemory(m))
 	if err != nil {
 		t.Fatal(err)

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
@@ -103,7 +103,7 @@ func TestMemberServesOnlyWhatItsWholeLogPermits(t *testing.T) {
 func askAfterChange(t *testing.T, prepare changeOfAccess, restart bool) {
 	c := newVirtualCluster(t)
 	callers, change := prepare(c, pb.NewAuthClient(c.dial(caller{}, "n3")))
-	config, _ := muster.TokenTLS(c.token)
+	config, _ := private.TokenTLS(c.token)
 	ctx := t.Context()
 	if c.servers["n1"].store.Auth().Enabled() {
 		ctx = c.asRoot()

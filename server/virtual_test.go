@@ -16,8 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -82,7 +82,7 @@ func (c *virtualCluster) start(name string, change func(*muster.Config)) *Server
 		change(&cfg.Node)
 	}
 	cfg.Node.Network = c.net.Node(name)
-	d := deps.Edit(&cfg.Node.Internal)
+	d := private.Options(&cfg.Node)
 	d.ClientNetwork, d.WrapStore = cfg.Node.Network, c.wrapStore
 	s, err := Start(c.t.Context(), cfg)
 	c.must(nil, err)

@@ -1,7 +1,7 @@
 package statemachine
 
-// Previewer is implemented by machines that need to know commands before they are applied. Together with
-// Node.ReadAhead, that lets a program serve some requests while Apply is busy with a long command.
+// Previewer is implemented by machines that need to know commands before they are applied. That lets a
+// program serve some requests while Apply is busy with a long command.
 type Previewer interface {
 	// Preview is called with the commands that this member has appended to its log. After a start, it is called with
 	// the commands in the log that are not applied yet. entries replaces all previewed commands whose index is at

@@ -25,8 +25,8 @@ func CallerOf(ctx context.Context) (c Caller, ok bool) {
 	return c, ok
 }
 
-// ProofHeader is the header in which a client without TLS sends the result of [muster.ProveToken] for the body of its
+// ProofHeader is the header in which a client without TLS sends the result of [private.ProveToken] for the body of its
 // request. The proof gives no permission. It only shows that the caller knows a cluster token, and so is not
 // anonymous: certificates and tokens that anonymous callers obtain are revoked when anonymous access ends. The
-// program checks it with [muster.Authority.ProvenToken]; see [Caller].
+// program checks it with [private.Authority.ProvenToken]; see [Caller].
 const ProofHeader = "Muster-Token-Proof"

@@ -5,7 +5,6 @@ package adminapi
 import (
 	"context"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 )
@@ -15,8 +14,6 @@ type Node interface {
 	Status() *cluster.Status
 	Why() []event.Reason
 	Survey(ctx context.Context) event.Survey
-	Authority() *muster.Authority
-	MovingToTLS() bool
 	ReadIndex(ctx context.Context) (uint64, error)
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
 	Approve(ctx context.Context, peerURL string) (cluster.Announced, error)

@@ -202,7 +202,7 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) e
 	}
 }
 
-// Announce registers a member whose node will join later; see muster.Node.Announce.
+// Announce registers a member whose node will join later; see private.Node.Announce.
 func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
 	a := cluster.Announced{ID: newID(), PeerURLs: peerURLs, Learner: learner, At: n.cfg.Clock.Now().UnixMilli()}
 	// Pass a copy of a. If ctx ends first, the event loop may still read the announcement while a.Index is set below.
@@ -218,7 +218,7 @@ func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error {
 }
 
 // Readdress changes the peer URLs of an announced member, or records the address to which a
-// member will move; see muster.Node.Readdress.
+// member will move; see private.Node.Readdress.
 func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error {
 	moved := &cluster.Announced{ID: id, PeerURLs: peerURLs}
 	_, err := n.changeMember(ctx, wire.Step{Op: wire.OpReaddress, Member: cluster.Member{ID: id}, Announced: moved})

@@ -74,7 +74,7 @@ type Config struct {
 	// requests are refused. See muster.Config.
 	Answer func(ctx context.Context, from cluster.NodeID, question []byte) ([]byte, error)
 
-	PeerHTTP func(request io.Reader, response io.Writer) bool // see muster.Config; may be nil
+	PeerHTTP func(request io.Reader, response io.Writer) bool // see startup.Options; may be nil
 
 	// RefusedError and AnswerError construct a muster.RefusedError and a muster.AnswerError.
 	RefusedError func(code, reason string) error

@@ -57,7 +57,7 @@ type committedKeyring struct {
 }
 
 // ReadAhead waits until every command that was committed before the call is either applied, or was shown to the state
-// machine in advance (see [statemachine.Previewer]); see muster.Node.ReadAhead.
+// machine in advance (see [statemachine.Previewer]); see private.Node.ReadAhead.
 func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 	// If the state machine could not preview all unapplied commands, the read must wait until they are applied.
 	return n.awaitRead(ctx, !n.preview.incomplete.Load())

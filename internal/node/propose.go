@@ -46,7 +46,7 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 }
 
 // Commit replicates a command and returns its log index, without waiting for the state machine; see
-// muster.Node.Commit.
+// private.Node.Commit.
 func (n *Node) Commit(ctx context.Context, cmd []byte) (uint64, error) {
 	if n.callbacks.inApplier() { // the call would not block the applier, so no alarm would reveal it
 		return 0, live.ErrInApplier
@@ -56,7 +56,7 @@ func (n *Node) Commit(ctx context.Context, cmd []byte) (uint64, error) {
 	return index, err
 }
 
-// CommitAll is like Commit for several commands; see muster.Node.CommitAll.
+// CommitAll is like Commit for several commands; see private.Node.CommitAll.
 func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err error) {
 	if n.callbacks.inApplier() {
 		return 0, live.ErrInApplier

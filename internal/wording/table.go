@@ -115,7 +115,7 @@ var settings = []names{
 	{"restore --cluster", "RestoreOptions.Cluster", "--initial-cluster-token"},
 	{"restore --seeds", "RestoreOptions.Seeds", "--initial-cluster"},
 	{"remove --below-floor", "Node.RemoveBelowFloor or `muster remove --below-floor`", same},
-	{"revoke --unlisted", "the argument unlisted of Authority.RevokeSerial (`muster cert revoke --unlisted`)", same},
+	{"revoke --unlisted", "`muster cert revoke --unlisted`", same},
 }
 
 // TokenSteps is a part of a template: the commands that create a cluster token and start a node with it.
@@ -164,9 +164,6 @@ var calls = []struct{ command, call string }{
 	{"run `muster cert retire`, which", "call Authority.Retire or run `muster cert retire`, which"},
 	{"run `muster cert retire --force`", "call Authority.ForceRetire or run `muster cert retire --force`"},
 	{"`muster token list`", "Authority.Trust or `muster token list`"},
-	{"`muster cert list`", "Authority.Certificates or `muster cert list`"},
-	{"`muster cert renew`", "Authority.Renew or `muster cert renew`"},
-	{"`muster cert revoke --all`", "Authority.RevokeAll or `muster cert revoke --all`"},
 	{"run `muster recover force-new ", "call muster.ForceNew or run `muster recover force-new "},
 	{"run `muster recover rejoin ", "call muster.Rejoin or run `muster recover rejoin "},
 	{"run `muster snapshot save FILE --allow-doubtful`", "call Node.ForceBackup or run `muster snapshot save FILE --allow-doubtful`"},

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server"
@@ -25,7 +25,7 @@ func alone(t testing.TB, name, dir string, changes ...func(*server.Config)) (add
 		Node:   muster.Config{Name: name, DataDir: dir, PeerListen: "127.0.0.1:0", Single: true, Network: bubble.Network(t)},
 		Auth:   server.Auth{BcryptCost: 4}, // under the race detector, the default takes seconds for each password
 	}
-	deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
+	private.Options(&cfg.Node).ClientNetwork = bubble.Network(t)
 	for _, change := range changes {
 		change(&cfg)
 	}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -35,7 +35,7 @@ func withThree(t *testing.T, test func(t testing.TB, dir string, members []*serv
 			cfg := server.Config{Listen: "127.0.0.1:0", Node: muster.Config{
 				Name: name, DataDir: dir + name, PeerListen: peers[i], Seeds: peers, Network: bubble.Network(t),
 			}}
-			deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
+			private.Options(&cfg.Node).ClientNetwork = bubble.Network(t)
 			s, err := server.Start(t.Context(), cfg)
 			if err != nil {
 				t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -58,7 +58,7 @@ func TestSnapshotSaveWithoutAQuorum(t *testing.T) {
 			cfg := server.Config{Listen: "127.0.0.1:0", Node: muster.Config{
 				Name: "abc"[i : i+1], DataDir: t.TempDir(), PeerListen: peers[i], Seeds: peers, Network: bubble.Network(t),
 			}}
-			deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
+			private.Options(&cfg.Node).ClientNetwork = bubble.Network(t)
 			s, err := server.Start(t.Context(), cfg)
 			if err != nil {
 				t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	library "github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 )
 
 // useToken makes the member start with a cluster token or a witness token. The test's clients show it the same token.
@@ -18,7 +18,7 @@ func (m *member) useToken(token string) {
 	}
 	err := os.WriteFile(m.tokenFile(), []byte(token), 0o600)
 	if err == nil {
-		m.tls, err = library.TokenTLS(token)
+		m.tls, err = private.TokenTLS(token)
 	}
 	if err != nil {
 		m.t.Fatal(err)

@@ -58,7 +58,7 @@ func TestContextsCarryOnlyListedValues(t *testing.T) {
 		slices.Sort(keys)
 		if got, want := strings.Join(slices.Compact(keys), " "), contextKeys[p.path]; got != want {
 			t.Errorf("package %s has the context keys %q, want %q: list a value that belongs to one request, "+
-				"and pass a dependency as a parameter or with package deps", p.path, got, want)
+				"and pass a dependency as a parameter or in startup.Options", p.path, got, want)
 		}
 	}
 }

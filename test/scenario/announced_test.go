@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -30,7 +31,7 @@ func TestAnnouncedMember(t *testing.T) {
 			}
 		}
 		url := []string{"http://" + mustertest.Addr("n4")}
-		a, err := via.Announce(ctx, url, true)
+		a, err := private.NodeOf(via.Node).Announce(ctx, url, true)
 		if err != nil || a.ID == 0 || a.Index == 0 {
 			t.Fatalf("announced %+v, %v", a, err)
 		}
@@ -44,7 +45,7 @@ func TestAnnouncedMember(t *testing.T) {
 				t.Errorf("%v, want a refusal with the code %s", err, code)
 			}
 		}
-		_, err = via.Announce(ctx, url, false)
+		_, err = private.NodeOf(via.Node).Announce(ctx, url, false)
 		refused("peer_addr_taken", err)
 		refused("not_there", via.Promote(ctx, a.ID))
 		refused("unknown_member", via.Promote(ctx, 77))
@@ -61,7 +62,7 @@ func TestAnnouncedMember(t *testing.T) {
 		}
 		refused("not_learner", via.Promote(ctx, a.ID))
 
-		b, err := via.Announce(ctx, []string{"http://" + mustertest.Addr("n5")}, false)
+		b, err := private.NodeOf(via.Node).Announce(ctx, []string{"http://" + mustertest.Addr("n5")}, false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -96,7 +97,7 @@ func TestTransferToStandby(t *testing.T) {
 				if err := old.SetPolicy(ctx, map[string]string{"target-voters": fmt.Sprint(size)}, ""); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := old.Announce(ctx, []string{"http://" + mustertest.Addr("new")}, false); err != nil {
+				if _, err := private.NodeOf(old.Node).Announce(ctx, []string{"http://" + mustertest.Addr("new")}, false); err != nil {
 					t.Fatal(err)
 				}
 				added := c.Join(ctx, "new")
@@ -142,24 +143,24 @@ func TestLargeChangesAreRefused(t *testing.T) {
 			urls = append(urls, fmt.Sprintf("http://new%d:2380", i))
 		}
 		leader := c.Leader(ctx)
-		a, err := leader.Announce(ctx, urls[1000:1032], true)
+		a, err := private.NodeOf(leader.Node).Announce(ctx, urls[1000:1032], true)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range []string{"n1", "n2", "n3"} {
 			m := c.Member(name)
-			_, err := m.Announce(ctx, urls, true)
+			_, err := private.NodeOf(m.Node).Announce(ctx, urls, true)
 			refused("at most 32 peer URLs", err)
-			refused("at most 32 peer URLs", m.Readdress(ctx, a.ID, urls))
-			refused("512 bytes", m.Readdress(ctx, a.ID, []string{"http://" + strings.Repeat("a", 600) + ":1"}))
+			refused("at most 32 peer URLs", private.NodeOf(m.Node).Readdress(ctx, a.ID, urls))
+			refused("512 bytes", private.NodeOf(m.Node).Readdress(ctx, a.ID, []string{"http://" + strings.Repeat("a", 600) + ":1"}))
 			refused("16384 bytes", m.SetPolicy(ctx, map[string]string{"voter-zones": strings.Join(urls, ",")}, ""))
 		}
 		for i := range 255 {
-			if _, err := leader.Announce(ctx, urls[i:i+1], true); err != nil {
+			if _, err := private.NodeOf(leader.Node).Announce(ctx, urls[i:i+1], true); err != nil {
 				t.Fatal(err)
 			}
 		}
-		_, err = leader.Announce(ctx, urls[255:256], true)
+		_, err = private.NodeOf(leader.Node).Announce(ctx, urls[255:256], true)
 		refused("256 members", err)
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -23,7 +24,7 @@ func TestUnapprovedNodesStayOut(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				ctx, random := t.Context(), rand.New(rand.NewPCG(seed, 0))
 				c := startCluster(t, mustertest.Options{Config: func(name string, cfg *muster.Config) {
-					cfg.Confidential = func() bool { return true }
+					private.Options(cfg).Confidential = func() bool { return true }
 					if name == "x2" {
 						cfg.Name = "n2"
 					}
@@ -60,7 +61,7 @@ func TestUnapprovedNodesStayOut(t *testing.T) {
 func TestTokenNeedsNoApproval(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := startCluster(t, mustertest.Options{Config: func(_ string, cfg *muster.Config) {
-			cfg.Confidential, cfg.JoinToken = func() bool { return true }, "the token of this cluster"
+			private.Options(cfg).Confidential, cfg.JoinToken = func() bool { return true }, "the token of this cluster"
 		}})
 		c.Join(t.Context(), "n4")
 	})
@@ -74,7 +75,7 @@ func TestApprovalAfterUpgrade(t *testing.T) {
 		var confidential atomic.Bool
 		c := startCluster(t, mustertest.Options{Config: func(_ string, cfg *muster.Config) {
 			if upgraded {
-				cfg.Confidential = confidential.Load
+				private.Options(cfg).Confidential = confidential.Load
 			}
 		}})
 		c.Crash()
@@ -105,7 +106,7 @@ func TestApprovedHoldsWithTokens(t *testing.T) {
 				}
 				c.Start("n4")
 				c.Until(ctx, "the leader reports n4", func() bool { return why(c.Leader(ctx), "not_approved", "n4") })
-				if _, err := c.Leader(ctx).Announce(ctx, []string{"https://" + c.Member("n4").PeerAddr()}, false); err != nil {
+				if _, err := private.NodeOf(c.Leader(ctx).Node).Announce(ctx, []string{"https://" + c.Member("n4").PeerAddr()}, false); err != nil {
 					t.Fatal(err)
 				}
 				c.Wipe("n1")

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/pki"
@@ -76,8 +77,8 @@ func (c *tokenCluster) sync() (trust pki.Trust) {
 }
 
 // authority returns the authority as a follower sees it.
-func (c *tokenCluster) authority() *muster.Authority {
-	return follower(c.t.Context(), c.Cluster).Authority()
+func (c *tokenCluster) authority() *private.Authority {
+	return private.AuthorityOf(follower(c.t.Context(), c.Cluster).Authority())
 }
 
 func (c *tokenCluster) must(err error) {
@@ -322,7 +323,7 @@ func TestChangesOfTrustFailNoWrite(t *testing.T) {
 		c.revoke(c.token)
 		for range 3 {
 			time.Sleep(25 * time.Second)
-			for _, step := range []func(*muster.Authority, context.Context) error{(*muster.Authority).Rotate, (*muster.Authority).Retire} {
+			for _, step := range []func(*private.Authority, context.Context) error{(*private.Authority).Rotate, (*private.Authority).Retire} {
 				c.must(step(c.authority(), ctx))
 				c.must(step(c.authority(), ctx)) // has no effect
 			}
@@ -616,9 +617,9 @@ func TestOnlyMemberLosesItsKeyring(t *testing.T) {
 		c.must(os.Remove(filepath.Join(c.Dir("n1"), "keyring")))
 		c.Start("n1")
 		c.awaitWhy("n1", "token_unknown", "keyring")
-		admin, err := muster.TokenTLS(c.token)
+		admin, err := private.TokenTLS(c.token)
 		c.must(err)
-		if _, err := handshake(t, c.Member("n1").Authority(), admin); err == nil || !strings.Contains(err.Error(), "was revoked") {
+		if _, err := handshake(t, private.AuthorityOf(c.Member("n1").Authority()), admin); err == nil || !strings.Contains(err.Error(), "was revoked") {
 			t.Errorf("an administrator with the revoked token: %v", err)
 		}
 		c.token = valid
@@ -672,7 +673,7 @@ func TestRecoveryWithAToken(t *testing.T) {
 
 // handshake connects a client to the credentials of a member's client port, and returns the
 // client's verified chain.
-func handshake(t *testing.T, a *muster.Authority, client *tls.Config) ([]*x509.Certificate, error) {
+func handshake(t *testing.T, a *private.Authority, client *tls.Config) ([]*x509.Certificate, error) {
 	near, far := net.Pipe()
 	server := tls.Server(far, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c, err := a.ServerCredentials(hello.ServerName, []string{"db.example", "10.0.0.1"})
@@ -703,10 +704,10 @@ func TestClientsDuringARotation(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := startTokenCluster(t)
-		a := c.Member("n1").Authority()
+		a := private.AuthorityOf(c.Member("n1").Authority())
 		newClient := func() *tls.Config {
 			public, key, _ := ed25519.GenerateKey(nil)
-			chain, err := c.Member("n2").Authority().Issue(ctx, "alice", public, time.Hour)
+			chain, err := private.AuthorityOf(c.Member("n2").Authority()).Issue(ctx, "alice", public, time.Hour)
 			c.must(err)
 			config := &tls.Config{ServerName: "10.0.0.1", RootCAs: x509.NewCertPool()}
 			config.RootCAs.AddCert(c.sync().Authorities[0])
@@ -747,7 +748,7 @@ func TestClientsDuringARotation(t *testing.T) {
 			t.Error("the retired authority is still trusted")
 		}
 
-		admin, err := muster.TokenTLS(c.token)
+		admin, err := private.TokenTLS(c.token)
 		c.must(err)
 		tokenRoot := accepted(admin, "root")
 		c.revoke(c.token)
@@ -756,7 +757,7 @@ func TestClientsDuringARotation(t *testing.T) {
 		if a.Trusts(tokenRoot) {
 			t.Error("the revoked token is still trusted")
 		}
-		stranger, _ := muster.TokenTLS(muster.NewToken(0))
+		stranger, _ := private.TokenTLS(muster.NewToken(0))
 		refused(stranger, "another cluster")
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -30,14 +31,14 @@ var waitingCalls = map[string]func(context.Context, *muster.Node) error{
 	"Transfer":  func(ctx context.Context, n *muster.Node) error { return n.Transfer(ctx, 0) },
 	"Promote":   func(ctx context.Context, n *muster.Node) error { return n.Promote(ctx, 7) },
 	"Readdress": func(ctx context.Context, n *muster.Node) error {
-		return n.Readdress(ctx, 7, []string{"http://n9:2380"})
+		return private.NodeOf(n).Readdress(ctx, 7, []string{"http://n9:2380"})
 	},
 	"Require":          func(ctx context.Context, n *muster.Node) error { return n.Require(ctx, "f") },
 	"RequireVersion":   func(ctx context.Context, n *muster.Node) error { return n.RequireVersion(ctx, 2) },
 	"SupportedVersion": func(ctx context.Context, n *muster.Node) error { _, err := n.SupportedVersion(ctx); return err },
 	"Backup":           func(ctx context.Context, n *muster.Node) error { _, err := n.Backup(ctx, io.Discard); return err },
 	"Announce": func(ctx context.Context, n *muster.Node) error {
-		_, err := n.Announce(ctx, []string{"http://n9:2380"}, false)
+		_, err := private.NodeOf(n).Announce(ctx, []string{"http://n9:2380"}, false)
 		return err
 	},
 	"SetPolicy": func(ctx context.Context, n *muster.Node) error {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -28,7 +29,7 @@ func (c *tokenCluster) leaf(chain []byte, err error) *x509.Certificate {
 	return leaf
 }
 
-func (c *tokenCluster) issue(a *muster.Authority, user string) *x509.Certificate {
+func (c *tokenCluster) issue(a *private.Authority, user string) *x509.Certificate {
 	c.t.Helper()
 	return c.leaf(a.Issue(c.t.Context(), user, clientKey, time.Hour))
 }
@@ -39,7 +40,7 @@ func (c *tokenCluster) wantRevoked(want bool, certs ...*x509.Certificate) {
 	c.sync()
 	for _, name := range c.Running() {
 		for i, cert := range certs {
-			if got := c.Member(name).Authority().Revoked(cert); got != want {
+			if got := private.AuthorityOf(c.Member(name).Authority()).Revoked(cert); got != want {
 				c.t.Errorf("%s: certificate %d, of %s, is revoked: %v", name, i, cert.Subject, got)
 			}
 		}
@@ -72,7 +73,7 @@ func TestRevocationEndsAllRenewalsUnderBothAuthorities(t *testing.T) {
 		if _, err := a.Renew(ctx, thiefs); !errors.Is(err, muster.ErrRefused) {
 			t.Errorf("renew a revoked certificate: %v", err)
 		}
-		if _, err := a.For(muster.Caller{Certificate: thiefs}).Issue(ctx, "root", clientKey, time.Hour); !errors.Is(err, muster.ErrRefused) {
+		if _, err := a.For(private.Caller{Certificate: thiefs}).Issue(ctx, "root", clientKey, time.Hour); !errors.Is(err, muster.ErrRefused) {
 			t.Errorf("issue with a revoked certificate: %v", err)
 		}
 		c.wantRevoked(true, stolen, owners, thiefs)
@@ -84,7 +85,7 @@ func TestRevocationEndsAllRenewalsUnderBothAuthorities(t *testing.T) {
 			c.Crash(name)
 		}
 		c.Restart("n1")
-		if !c.Member("n1").Authority().Revoked(thiefs) {
+		if !private.AuthorityOf(c.Member("n1").Authority()).Revoked(thiefs) {
 			t.Error("a restarted member without a quorum accepts the certificate")
 		}
 	})
@@ -94,9 +95,9 @@ func TestRevocationEndsAllRenewalsUnderBothAuthorities(t *testing.T) {
 func TestRevokingCertificatesKeepsTheLastToken(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx, c := t.Context(), startTokenCluster(t)
-		a := c.Leader(ctx).Authority()
+		a := private.AuthorityOf(c.Leader(ctx).Authority())
 		root := c.issue(a, "root")
-		asRoot := a.For(muster.Caller{Certificate: root})
+		asRoot := a.For(private.Caller{Certificate: root})
 		c.must(asRoot.AddToken(ctx, muster.NewToken(0)))
 		tokens := c.sync().Tokens
 		c.must(a.RevokeToken(ctx, tokens[0].ID))
@@ -108,7 +109,7 @@ func TestRevokingCertificatesKeepsTheLastToken(t *testing.T) {
 			}
 		}
 		c.wantRevoked(false, root)
-		c.must(a.For(muster.Caller{TokenID: tokens[1].ID}).RevokeAll(ctx))
+		c.must(a.For(private.Caller{TokenID: tokens[1].ID}).RevokeAll(ctx))
 		c.wantRevoked(true, root)
 		if c.sync().Tokens[1].Revoked {
 			t.Error("the last token was revoked")
@@ -119,13 +120,13 @@ func TestRevokingCertificatesKeepsTheLastToken(t *testing.T) {
 func TestCertificateIssuedAfterRevokeAllWorksAtOnce(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx, c := t.Context(), startTokenCluster(t)
-		a := c.Leader(ctx).Authority()
+		a := private.AuthorityOf(c.Leader(ctx).Authority())
 		before := c.issue(a, "ann")
 		c.must(a.RevokeAll(ctx))
 		c.wantRevoked(true, before)
 		after := c.issue(a, "ann")
 		for _, name := range c.Running() {
-			if revoked, err := c.Member(name).Authority().CheckRevoked(ctx, after); revoked || err != nil {
+			if revoked, err := private.AuthorityOf(c.Member(name).Authority()).CheckRevoked(ctx, after); revoked || err != nil {
 				t.Errorf("%s: revoked: %v, %v", name, revoked, err)
 			}
 		}
@@ -141,9 +142,9 @@ func TestManyClientsRenewAtTheSameTime(t *testing.T) {
 		var group sync.WaitGroup
 		for i := range clients {
 			group.Go(func() {
-				chain, err := c.Member(names[i%len(names)]).Authority().Issue(ctx, fmt.Sprint("app", i), clientKey, time.Hour)
+				chain, err := private.AuthorityOf(c.Member(names[i%len(names)]).Authority()).Issue(ctx, fmt.Sprint("app", i), clientKey, time.Hour)
 				if err == nil {
-					_, err = c.Member(names[(i+1)%len(names)]).Authority().Renew(ctx, c.leaf(chain, nil))
+					_, err = private.AuthorityOf(c.Member(names[(i+1)%len(names)]).Authority()).Renew(ctx, c.leaf(chain, nil))
 				}
 				if err != nil {
 					t.Errorf("client %d: %v", i, err)
@@ -161,22 +162,22 @@ func TestManyClientsRenewAtTheSameTime(t *testing.T) {
 func TestAnonymousCredentialsEndWithTheirAddress(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx, c := t.Context(), startTokenCluster(t)
-		a := c.Member("n1").Authority()
+		a := private.AuthorityOf(c.Member("n1").Authority())
 		open := func(addresses ...string) func(string) bool {
 			return func(address string) bool { return slices.Contains(addresses, address) }
 		}
-		anonymous := a.For(muster.Caller{Address: "plain"})
-		cert, local := c.issue(anonymous, "root"), c.issue(a.For(muster.Caller{Address: "socket"}), "root")
+		anonymous := a.For(private.Caller{Address: "plain"})
+		cert, local := c.issue(anonymous, "root"), c.issue(a.For(private.Caller{Address: "socket"}), "root")
 		// The caller tries to hide where its credentials come from.
 		token, adopted := muster.NewToken(0), muster.NewToken(0)
 		info, _ := muster.ParseToken(token)
-		c.must(c.Member("n2").Authority().For(muster.Caller{Certificate: cert}).AddToken(ctx, token))
-		hidden := c.leaf(a.Renew(ctx, c.issue(c.Member("n3").Authority().For(muster.Caller{TokenID: info.ID}), "app")))
+		c.must(private.AuthorityOf(c.Member("n2").Authority()).For(private.Caller{Certificate: cert}).AddToken(ctx, token))
+		hidden := c.leaf(a.Renew(ctx, c.issue(private.AuthorityOf(c.Member("n3").Authority()).For(private.Caller{TokenID: info.ID}), "app")))
 		c.must(anonymous.AddToken(ctx, adopted))
-		c.must(a.For(muster.Caller{User: "root"}).AddToken(ctx, adopted))
+		c.must(a.For(private.Caller{User: "root"}).AddToken(ctx, adopted))
 
 		c.must(a.RevokeAnonymous(ctx, open("plain", "socket")))
-		c.must(c.Member("n2").Authority().RevokeAnonymous(ctx, open()))
+		c.must(private.AuthorityOf(c.Member("n2").Authority()).RevokeAnonymous(ctx, open()))
 		c.wantRevoked(false, cert, hidden, local)
 
 		c.must(a.RevokeAnonymous(ctx, open("socket")))

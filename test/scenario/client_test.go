@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -101,19 +102,19 @@ func TestCommitAll(t *testing.T) {
 		n1 := c.Member("n1")
 		c.Agree(ctx)
 		g.shut()
-		index, err := n1.CommitAll(ctx, [][]byte{[]byte("a"), []byte("b")})
+		index, err := private.NodeOf(n1.Node).CommitAll(ctx, [][]byte{[]byte("a"), []byte("b")})
 		if at := n1.Glance(); err != nil || index <= at.Applied || index > at.Committed {
 			t.Errorf("got index %d, %v; %d is applied and %d committed", index, err, at.Applied, at.Committed)
 		}
 		g.release()
-		if _, err := n1.CommitAll(ctx, [][]byte{[]byte("a"), make([]byte, 2<<10)}); !errors.Is(err, muster.ErrTooLarge) {
+		if _, err := private.NodeOf(n1.Node).CommitAll(ctx, [][]byte{[]byte("a"), make([]byte, 2<<10)}); !errors.Is(err, muster.ErrTooLarge) {
 			t.Errorf("with a large command: %v, want %v", err, muster.ErrTooLarge)
 		}
 		c.Agree(ctx)
 		checkAppliedOnce(t, c, "a", "b")
 
 		c.Isolate("n1")
-		_, err = n1.CommitAll(within(t, time.Second), [][]byte{[]byte("c"), []byte("d")})
+		_, err = private.NodeOf(n1.Node).CommitAll(within(t, time.Second), [][]byte{[]byte("c"), []byte("d")})
 		if !errors.Is(err, muster.ErrUnknownOutcome) {
 			t.Errorf("without a quorum: %v, want %v", err, muster.ErrUnknownOutcome)
 		}

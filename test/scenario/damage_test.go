@@ -16,8 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
@@ -406,7 +406,7 @@ func TestDamagedMemberAsksForApproval(t *testing.T) {
 		c := &stores{t: t, rand: rand.New(rand.NewPCG(1, 0))}
 		c.Cluster = startCluster(t, mustertest.Options{
 			Machine: newStore,
-			Config:  func(_ string, cfg *muster.Config) { cfg.Confidential = func() bool { return true } },
+			Config:  func(_ string, cfg *muster.Config) { private.Options(cfg).Confidential = func() bool { return true } },
 		})
 		c.write(1)
 		c.Crash()
@@ -416,7 +416,7 @@ func TestDamagedMemberAsksForApproval(t *testing.T) {
 		}
 		c.Start("n1", "n3")
 		c.Until(t.Context(), "n1 asks for approval", func() bool { return why(c.Member("n1"), "not_approved") })
-		if _, err := c.Member("n3").Announce(t.Context(), []string{"http://" + mustertest.Addr("n1")}, false); err != nil {
+		if _, err := private.NodeOf(c.Member("n3").Node).Announce(t.Context(), []string{"http://" + mustertest.Addr("n1")}, false); err != nil {
 			t.Fatal(err)
 		}
 		c.Ready(t.Context())
@@ -491,7 +491,7 @@ func TestRepairInterruptedAtEachStep(t *testing.T) {
 				fs := &interruptedFS{FS: fsys.OS}
 				fs.left.Store(steps)
 				cfg := c.Config("n1")
-				deps.Edit(&cfg.Internal).FS = fs
+				private.Options(&cfg).FS = fs
 				if n, err := muster.Start(t.Context(), cfg, newStore("n1")); err == nil {
 					c.Until(t.Context(), "the repair ends", func() bool {
 						_, repaired := n.Repairs()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -49,7 +50,7 @@ func wantRefusal(t *testing.T, m *mustertest.Member) {
 	for name, err := range map[string]error{
 		"Ready":     m.Ready(ctx),
 		"ReadIndex": errorOf(m.ReadIndex(ctx)),
-		"ReadAhead": errorOf(m.ReadAhead(ctx)),
+		"ReadAhead": errorOf(private.NodeOf(m.Node).ReadAhead(ctx)),
 		"Propose":   errorOf(m.Propose(ctx, []byte("x"))),
 	} {
 		if !errors.Is(err, muster.ErrStateDiffers) || errors.Is(err, muster.ErrUnknownOutcome) {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -29,23 +30,23 @@ func quorumCalls(m *mustertest.Member) map[string]func(context.Context) error {
 		"LeaveBelowFloor":  m.LeaveBelowFloor,
 		"WaitForVoters":    func(ctx context.Context) error { return m.WaitForVoters(ctx, 3) },
 		"Propose":          func(ctx context.Context) error { return errorOf(m.Propose(ctx, x)) },
-		"Commit":           func(ctx context.Context) error { return errorOf(m.Commit(ctx, x)) },
-		"CommitAll":        func(ctx context.Context) error { return errorOf(m.CommitAll(ctx, [][]byte{x})) },
+		"Commit":           func(ctx context.Context) error { return errorOf(private.NodeOf(m.Node).Commit(ctx, x)) },
+		"CommitAll":        func(ctx context.Context) error { return errorOf(private.NodeOf(m.Node).CommitAll(ctx, [][]byte{x})) },
 		"ReadIndex":        func(ctx context.Context) error { return errorOf(m.ReadIndex(ctx)) },
-		"ReadAhead":        func(ctx context.Context) error { return errorOf(m.ReadAhead(ctx)) },
+		"ReadAhead":        func(ctx context.Context) error { return errorOf(private.NodeOf(m.Node).ReadAhead(ctx)) },
 		"Backup":           func(ctx context.Context) error { return errorOf(m.Backup(ctx, io.Discard)) },
 		"Plan":             func(ctx context.Context) error { return errorOf(m.Plan(ctx, "")) },
-		"Announce":         func(ctx context.Context) error { return errorOf(m.Announce(ctx, urls, true)) },
+		"Announce":         func(ctx context.Context) error { return errorOf(private.NodeOf(m.Node).Announce(ctx, urls, true)) },
 		"SupportedVersion": func(ctx context.Context) error { return errorOf(m.SupportedVersion(ctx)) },
 		"RequireVersion":   func(ctx context.Context) error { return m.RequireVersion(ctx, 1) },
 		"Remove":           func(ctx context.Context) error { return m.Remove(ctx, 9) },
 		"Promote":          func(ctx context.Context) error { return m.Promote(ctx, 9) },
-		"Readdress":        func(ctx context.Context) error { return m.Readdress(ctx, 9, urls) },
+		"Readdress":        func(ctx context.Context) error { return private.NodeOf(m.Node).Readdress(ctx, 9, urls) },
 		"Transfer":         func(ctx context.Context) error { return m.Transfer(ctx, 0) },
 		"SetPolicy":        func(ctx context.Context) error { return m.SetPolicy(ctx, map[string]string{"paused": "x"}, "") },
 		"Lead":             func(ctx context.Context) error { return m.Lead(ctx, func(context.Context, uint64) {}) },
 	}
-	a := m.Authority()
+	a := private.AuthorityOf(m.Authority())
 	calls["Sync"] = func(ctx context.Context) error { return errorOf(a.Sync(ctx)) }
 	calls["RevokeToken"] = func(ctx context.Context) error { return a.RevokeToken(ctx, "x") }
 	calls["AddToken"] = func(ctx context.Context) error { return a.AddToken(ctx, muster.NewToken(0)) }

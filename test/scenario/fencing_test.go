@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -80,7 +80,7 @@ func TestTermRisesWithAClockThatIsBehind(t *testing.T) {
 		f.elect(t, c)
 
 		cfg := restoreFrom(t, opt, backup, "n1").Config("n1")
-		deps.Edit(&cfg.Internal).Clock = func() time.Time { return time.Now().AddDate(-10, 0, 0) }
+		private.Options(&cfg).Clock = func() time.Time { return time.Now().AddDate(-10, 0, 0) }
 		n, err := muster.Start(t.Context(), cfg, new(mustertest.Journal))
 		if err != nil {
 			t.Fatal(err)

@@ -9,6 +9,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -17,17 +19,17 @@ import (
 // has the starts of one founder, n for new and e for existing. Only the last starts overlap.
 func TestInitialStates(t *testing.T) {
 	depth.Slow(t)
-	states := map[byte]muster.InitialState{'n': muster.StateNew, 'e': muster.StateExisting}
+	states := map[byte]startup.InitialState{'n': startup.StateNew, 'e': startup.StateExisting}
 	for starts, forms := range map[string]bool{
 		"ne": true, "ne ne ne": true, "n ne n": true, "ne nee e": true, "e n n": true, "en e ne": true,
 		"ee ee e": false, "e n e": false, "ne e": false,
 	} {
 		subtestInVirtualTime(t, starts, func(t *testing.T) {
 			words := strings.Fields(starts)
-			state := map[string]muster.InitialState{}
+			state := map[string]startup.InitialState{}
 			c := mustertest.New(t, mustertest.Options{Founders: len(words), Config: func(name string, cfg *muster.Config) {
 				// etcd's flags for an existing cluster of one say nothing about founding.
-				cfg.InitialState, cfg.Single = state[name], cfg.Single && state[name] == muster.StateNew
+				private.Options(cfg).InitialState, cfg.Single = state[name], cfg.Single && state[name] == startup.StateNew
 			}})
 			for i, name := range c.Founders() {
 				for k := range words[i] {
@@ -64,7 +66,7 @@ func TestAnnouncedUnderAnotherAddress(t *testing.T) {
 	}{{cluster.JoinOpen, ""}, {cluster.JoinApproved, ""}, {cluster.JoinApproved, "other"}} {
 		subtestInVirtualTime(t, fmt.Sprint(c), func(t *testing.T) {
 			all := mustertest.New(t, mustertest.Options{Founders: 1, Config: func(name string, cfg *muster.Config) {
-				cfg.Policy.Join, cfg.KeepClusterName, cfg.AdoptClusterName = c.join, true, true
+				cfg.Policy.Join, private.Options(cfg).KeepClusterName, private.Options(cfg).AdoptClusterName = c.join, true, true
 				if name != "n1" {
 					cfg.PeerAdvertise, cfg.PeerListen = cfg.PeerListen, cfg.PeerListen+","+name+":7000"
 					cfg.Cluster = cmp.Or(c.cluster, cfg.Cluster)
@@ -73,10 +75,10 @@ func TestAnnouncedUnderAnotherAddress(t *testing.T) {
 			all.Start()
 			all.Ready(t.Context())
 			n1 := all.Member("n1")
-			if _, err := n1.Announce(t.Context(), []string{"http://n9:7000"}, true); err != nil {
+			if _, err := private.NodeOf(n1.Node).Announce(t.Context(), []string{"http://n9:7000"}, true); err != nil {
 				t.Fatal(err)
 			}
-			a, err := n1.Announce(t.Context(), []string{"http://n2:7000"}, true)
+			a, err := private.NodeOf(n1.Node).Announce(t.Context(), []string{"http://n2:7000"}, true)
 			if err != nil {
 				t.Fatal(err)
 			}

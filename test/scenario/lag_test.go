@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -201,7 +202,7 @@ func TestLagOfAStandbyThatIsCutOff(t *testing.T) {
 				t.Errorf("complete as of %v, but cut off at %v: %v", r.CompleteAsOf, cut, err)
 			}
 		}
-		wantBound(c.Member("w1").Inspect(t.Context()))
+		wantBound(private.NodeOf(c.Member("w1").Node).Inspect(t.Context()))
 		wantBound(muster.Inspect(c.copyOfRunning("w1")))
 
 		t.Log("neither a restart nor a new leader makes the lag small")
@@ -210,7 +211,7 @@ func TestLagOfAStandbyThatIsCutOff(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		c.wantWest("w1", true, 0, 10)
 		c.wantWest("n1", true, 1, 10)
-		wantBound(c.Member("w1").Inspect(t.Context()))
+		wantBound(private.NodeOf(c.Member("w1").Node).Inspect(t.Context()))
 
 		t.Log("nor does a snapshot that is under way")
 		for range 20 {

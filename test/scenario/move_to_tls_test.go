@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -42,7 +43,7 @@ func (c *movingCluster) restart(name string, tls func(string, *muster.Config)) {
 func (c *movingCluster) awaitEnd() {
 	c.t.Helper()
 	for _, name := range c.Running() {
-		c.Until(c.t.Context(), name+" refuses plain text", func() bool { return !c.Member(name).MovingToTLS() })
+		c.Until(c.t.Context(), name+" refuses plain text", func() bool { return !private.NodeOf(c.Member(name).Node).MovingToTLS() })
 	}
 }
 
@@ -85,7 +86,7 @@ func TestRunningClusterMovesToTLS(t *testing.T) {
 			}
 			c.Crash("n3")
 			c.restart("n1", tls)
-			if c.Member("n1").MovingToTLS() {
+			if private.NodeOf(c.Member("n1").Node).MovingToTLS() {
 				t.Error("a restart has begun the move again")
 			}
 			c.Start("n4")
@@ -130,7 +131,7 @@ func TestClusterWithTLSNeverAcceptsPlainText(t *testing.T) {
 			cfg.PeerTLS.PlainPeers = true
 		}
 		c.Start("n1")
-		if c.Member("n1").MovingToTLS() {
+		if private.NodeOf(c.Member("n1").Node).MovingToTLS() {
 			t.Error("n1 accepts plain text")
 		}
 	})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/mustertest"
@@ -127,7 +128,7 @@ func checkNeedsApproval(t *testing.T, c *mustertest.Cluster) {
 	if !why(c.Member("n1"), reasoncode.OpenPort, "peer port n1:2380", "approval") {
 		t.Errorf("n1 reports %v", c.Member("n1").Why())
 	}
-	if _, err := c.Leader(ctx).Announce(ctx, []string{"http://" + mustertest.Addr("n4")}, false); err != nil {
+	if _, err := private.NodeOf(c.Leader(ctx).Node).Announce(ctx, []string{"http://" + mustertest.Addr("n4")}, false); err != nil {
 		t.Fatal(err)
 	}
 	c.Ready(ctx)

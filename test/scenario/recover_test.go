@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -191,7 +192,7 @@ func TestRecoverRejoinsWhenTheSurvivorRuns(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, lost := range out.Lost {
 			m := c.Member(lost.Name)
-			if r, _ := m.Inspect(ctx); !why(m, "join_pending", "re-formed") || r.ID != lost.ID || r.Snapshot == 0 {
+			if r, _ := private.NodeOf(m.Node).Inspect(ctx); !why(m, "join_pending", "re-formed") || r.ID != lost.ID || r.Snapshot == 0 {
 				t.Fatalf("%s has %+v, and reports %v", lost.Name, r, m.Why())
 			}
 		}
@@ -222,7 +223,7 @@ func TestRunningMemberListsMembersOfUnappliedEntries(t *testing.T) {
 		c.Partition([]string{name, "n4"})
 		c.Start("n4")
 		time.Sleep(time.Minute)
-		running, err := leader.Inspect(ctx)
+		running, err := private.NodeOf(leader.Node).Inspect(ctx)
 		if err != nil || len(leader.Status().Members) != 3 {
 			t.Fatalf("the leader has applied %v; error: %v", leader.Status().Members, err)
 		}

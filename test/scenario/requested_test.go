@@ -7,13 +7,14 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/mustertest"
 )
 
 // addVoter adds a member as `etcdctl member add` does, and starts it.
 func addVoter(t *testing.T, c *mustertest.Cluster, name string) {
 	t.Helper()
-	if _, err := c.Leader(t.Context()).Announce(t.Context(), []string{"http://" + mustertest.Addr(name)}, false); err != nil {
+	if _, err := private.NodeOf(c.Leader(t.Context()).Node).Announce(t.Context(), []string{"http://" + mustertest.Addr(name)}, false); err != nil {
 		t.Fatal(err)
 	}
 	c.Join(t.Context(), name)

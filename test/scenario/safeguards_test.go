@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -57,7 +58,7 @@ func TestRestoredClusterKeepsItsPolicyAndVoters(t *testing.T) {
 				c.Start()
 				n1 := c.Member("n1")
 				c.Until(ctx, "n1 has founded", func() bool { return !n1.Status().ClusterID.IsZero() })
-				if got := n1.Safeguards(); !reflect.DeepEqual(got.Policy, want) || got.Voters != nodes {
+				if got := private.NodeOf(n1.Node).Safeguards(); !reflect.DeepEqual(got.Policy, want) || got.Voters != nodes {
 					t.Errorf("the cluster begins with %+v", got)
 				}
 				c.Until(ctx, "a write succeeds", func() bool { _, err := n1.Propose(ctx, []byte("first")); return err == nil })
@@ -156,11 +157,11 @@ func TestFoundersWithDifferentSafeguardsFoundNothing(t *testing.T) {
 func TestRestoredClusterKeepsItsAuthority(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx, c := t.Context(), startTokenCluster(t)
-		a := c.Member("n1").Authority()
+		a := private.AuthorityOf(c.Member("n1").Authority())
 		kept, stolen := c.issue(a, "kept"), c.issue(a, "stolen")
 		_, err := a.Revoke(ctx, stolen)
 		c.must(err)
-		root, s := c.sync().Authorities[0], c.Member("n1").Safeguards()
+		root, s := c.sync().Authorities[0], private.NodeOf(c.Member("n1").Node).Safeguards()
 		for _, restored := range [][]string{{"n1", "n2", "n3"}, {"n2"}} {
 			c.Crash()
 			if stopped := stoppedSafeguards(t, c.Dir("n3")); stopped.Keyring != s.Keyring || stopped.Voters != 3 {
@@ -174,7 +175,7 @@ func TestRestoredClusterKeepsItsAuthority(t *testing.T) {
 				t.Errorf("before its first start, n2 has %+v", again)
 			}
 			c.Start("n2")
-			own, err := c.Member("n2").Authority().ServerCredentials("", []string{"n2"})
+			own, err := private.AuthorityOf(c.Member("n2").Authority()).ServerCredentials("", []string{"n2"})
 			if err != nil || own.Certificate.Leaf.CheckSignatureFrom(root) != nil {
 				t.Errorf("before the founding, n2 presents a certificate of %v: %v", own.Certificate.Leaf.Issuer, err)
 			}
@@ -184,7 +185,7 @@ func TestRestoredClusterKeepsItsAuthority(t *testing.T) {
 			}
 			c.wantRevoked(false, kept)
 			c.wantRevoked(true, stolen)
-			s = c.Member("n1").Safeguards()
+			s = private.NodeOf(c.Member("n1").Node).Safeguards()
 		}
 
 		c.Crash()
@@ -220,7 +221,7 @@ func TestDataOfATokenClusterIsNotServedAtOpenPorts(t *testing.T) {
 			onTCP(name, cfg)
 			cfg.AllowUnauthenticated = allowed
 		}})
-		restoreWith(t, c, old.Member("n1").Safeguards(), "n1")
+		restoreWith(t, c, private.NodeOf(old.Member("n1").Node).Safeguards(), "n1")
 		_, err := c.TryStart("n1")
 		checkRefusal(t, err, "n1")
 		allowed = true

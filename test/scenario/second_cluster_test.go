@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
@@ -110,7 +111,7 @@ func TestWipedSingleFounderJoins(t *testing.T) {
 					var users atomic.Bool
 					c, id := grownCluster(t, func(_ string, cfg *muster.Config) {
 						secure(cfg)
-						cfg.Confidential = users.Load
+						private.Options(cfg).Confidential = users.Load
 					})
 					users.Store(true) // from now on, new nodes need approval
 					if err := c.Member("n1").Transfer(t.Context(), c.Member(leader).Status().Self.ID); err != nil {

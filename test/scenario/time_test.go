@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -61,7 +61,7 @@ func (m *timedMember) restart(years int64) {
 	}
 	m.years.Store(years)
 	cfg := m.c.Config(m.Name)
-	deps.Edit(&cfg.Internal).Clock = func() time.Time { return time.Now().AddDate(int(m.years.Load()), 0, 0) }
+	private.Options(&cfg).Clock = func() time.Time { return time.Now().AddDate(int(m.years.Load()), 0, 0) }
 	node, err := muster.Start(m.t.Context(), cfg, statemachine.InMemory(new(timekeeper)))
 	if err != nil {
 		m.t.Fatal(err)

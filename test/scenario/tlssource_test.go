@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/pki"
@@ -56,7 +57,7 @@ func TestPeerTLSSourceApprovesNodes(t *testing.T) {
 		var source testcert.Source
 		source.Set(ca.Credentials(ca.Issue("member", -time.Minute, 24*time.Hour)), nil)
 		c := startCluster(t, mustertest.Options{Config: func(_ string, cfg *muster.Config) {
-			cfg.Confidential = func() bool { return true }
+			private.Options(cfg).Confidential = func() bool { return true }
 			cfg.PeerTLS.Source = source.Load
 		}})
 		propose(t, c.Join(t.Context(), "n4"), "joined")

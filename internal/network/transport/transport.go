@@ -83,7 +83,7 @@ type Config struct {
 	RoundTrip func(to cluster.NodeID, took time.Duration)
 
 	// HTTP, if not nil, handles HTTP requests on the peer port, and reports whether it has responded. See
-	// muster.Config.PeerHTTP.
+	// startup.Options.PeerHTTP.
 	HTTP func(request io.Reader, response io.Writer) bool
 
 	// OnTLSFailure, if not nil, is called if a connection fails because of TLS.

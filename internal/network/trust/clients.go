@@ -108,7 +108,7 @@ func (k *Keyring) Trusts(root *x509.Certificate) bool {
 	})
 }
 
-// ClientConfig returns the TLS configuration of an administrator who has the cluster token; see muster.TokenTLS.
+// ClientConfig returns the TLS configuration of an administrator who has the cluster token; see private.TokenTLS.
 func (t Token) ClientConfig() *tls.Config {
 	s, name := t.secret.signer(forAdministrators), t.ID()+tokenDomain
 	return &tls.Config{

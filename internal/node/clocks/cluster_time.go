@@ -17,7 +17,7 @@ const pollWait = 500 * time.Millisecond
 // agree reports whether two clock readings are within a second of each other.
 func agree(a, b time.Time) bool { return a.Sub(b).Abs() <= time.Second }
 
-// ClusterTime returns the time on which most clocks agree; see muster.Node.ClusterTime.
+// ClusterTime returns the time on which most clocks agree; see private.Node.ClusterTime.
 func (c *Monitor) ClusterTime(ctx context.Context) cluster.Time {
 	t := c.vote()
 	incomplete := !t.Confirmed && slices.ContainsFunc(c.Transport.Peers(), c.isUnread)

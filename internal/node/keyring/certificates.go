@@ -117,7 +117,7 @@ func (k *Keeper) watchFeature(f cluster.Feature, used func() bool, warning strin
 }
 
 // RevokeAnonymous revokes the certificates and tokens that were issued to unauthenticated callers; see
-// muster.Authority.RevokeAnonymous.
+// private.Authority.RevokeAnonymous.
 func (k *Keeper) RevokeAnonymous(ctx context.Context, open func(address string) bool) error {
 	closed := func(memberID, address string) bool {
 		if open == nil {
@@ -148,7 +148,7 @@ func (k *Keeper) RevokeAnonymous(ctx context.Context, open func(address string) 
 }
 
 // Review revokes the certificates of deleted users and, if authentication is enabled, the certificates and tokens that
-// were obtained without the root role; see muster.Authority.Review.
+// were obtained without the root role; see private.Authority.Review.
 func (k *Keeper) Review(ctx context.Context, users func() trust.Users) error {
 	due := false
 	if k.Keyring.Version() > 0 {
@@ -173,7 +173,7 @@ func (k *Keeper) Review(ctx context.Context, users func() trust.Users) error {
 	return cmp.Or(err, stale)
 }
 
-// RevokeUser revokes the certificates of a user; see muster.Authority.RevokeUser.
+// RevokeUser revokes the certificates of a user; see private.Authority.RevokeUser.
 func (k *Keeper) RevokeUser(ctx context.Context, name string) error {
 	if _, err := k.Cluster.ReadIndex(ctx); err != nil {
 		return err

@@ -44,7 +44,7 @@ func (a *approvals) joinSetting(all *replicated.Membership) cluster.JoinPolicy {
 	return cmp.Or(all.Policy.Join, a.cfg.Policy.Join)
 }
 
-// confidential reports whether the program restricts who may read the data; see muster.Config.Confidential.
+// confidential reports whether the program restricts who may read the data; see startup.Options.Confidential.
 func (a *approvals) confidential() bool { return a.cfg.Confidential != nil && a.cfg.Confidential() }
 
 // peersTrusted reports whether every node that can connect has shown a join token, a cluster token or a certificate.

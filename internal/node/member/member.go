@@ -37,13 +37,13 @@ type Config struct {
 	// ConfiguredCluster preserves the configured cluster name, since a name stored on disk may override Cluster. It is
 	// empty unless the node stores its cluster's name.
 	ConfiguredCluster string
-	AdoptClusterName  bool // see muster.Config
+	AdoptClusterName  bool // see startup.Options
 
 	Features     cluster.Features // the features that this program supports
 	PeersTrusted bool             // every peer has shown a join token or a certificate of the configured authority
 	MovesToTLS   bool             // the member also accepts peers without a certificate until it has recorded TLSPeers
 	Discovers    bool             // discovery may find addresses besides the seeds
-	Confidential func() bool      // see muster.Config; may be nil
+	Confidential func() bool      // see startup.Options; may be nil
 	Open         OpenPorts
 	Hold         *Hold // may be nil
 

@@ -45,8 +45,8 @@ type State struct {
 	// Cluster is the name of the member's cluster. It is saved only if the node is configured to remember that name;
 	// see [State.ClusterName].
 	Cluster string `json:"cluster_name,omitempty"`
-	// StartedNew records the founding mode, such as Single, if the node was first started with muster.StateNew. The
-	// node can then finish founding the cluster even if it is restarted with muster.StateExisting. Earlier releases
+	// StartedNew records the founding mode, such as Single, if the node was first started with startup.StateNew. The
+	// node can then finish founding the cluster even if it is restarted with startup.StateExisting. Earlier releases
 	// ignore this field.
 	StartedNew string `json:"started_new,omitempty"`
 	// Begun is set once the node has a log and a snapshot. From then on it refuses to start

@@ -129,7 +129,7 @@ func restoreSaved(dir string, opt Founder, b *snapshot.Saved) (Restored, error) 
 // maxRestoredIndex is the highest index or term accepted in a backup, so that the restored log has room to grow.
 const maxRestoredIndex = 1 << 62
 
-// checkSafeguards returns an error if s is neither zero nor a possible result of muster.Node.Safeguards.
+// checkSafeguards returns an error if s is neither zero nor a possible result of private.Node.Safeguards.
 func checkSafeguards(s cluster.Safeguards) error {
 	if s.Voters < 0 || s.Voters == 0 && (s.Keyring != "" || !reflect.ValueOf(s.Policy).IsZero()) {
 		return fmt.Errorf("the number of voters is %d", s.Voters)

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/service/outage"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -54,7 +55,7 @@ func TestForwardedChoiceExcludesAnother(t *testing.T) {
 		post := admin.Client{Addr: "n2:2379", Do: (&http.Client{Transport: &http.Transport{
 			DisableKeepAlives: true, DialContext: address.Dialer(w.net.Node(servertest.ClientHost)),
 		}}).Do}
-		n1, err := w.host("n1").server.Node().Inspect(w.t.Context())
+		n1, err := private.NodeOf(w.host("n1").server.Node().Node).Inspect(w.t.Context())
 		w.check(err)
 		_, err = post.Post(w.t.Context(), outage.SurvivorPath+"?member="+n1.ID.String(),
 			outage.RecoveryRequest{ID: n1.ID, Epoch: n1.Epoch, Chosen: "n2"})

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -39,7 +40,7 @@ func pausedPair(t *testing.T) *mustertest.Cluster {
 func announcedPair(t *testing.T) *mustertest.Cluster {
 	c := led(t, mustertest.Options{})
 	for _, name := range []string{"n4", "n5"} {
-		if _, err := c.Member("n1").Announce(t.Context(), []string{"http://" + mustertest.Addr(name)}, true); err != nil {
+		if _, err := private.NodeOf(c.Member("n1").Node).Announce(t.Context(), []string{"http://" + mustertest.Addr(name)}, true); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/pki"
@@ -122,7 +123,7 @@ func (w *world) clientTLS(name string) *tls.Config {
 	if w.token(name) == "" || w.variant.etcdFlags {
 		return nil
 	}
-	config, err := muster.TokenTLS(w.token(name))
+	config, err := private.TokenTLS(w.token(name))
 	w.check(err)
 	return config
 }

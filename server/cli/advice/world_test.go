@@ -26,9 +26,9 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -165,7 +165,7 @@ func (w *world) start(hosts string, flags ...string) {
 		}
 		w.firewall.config(name, &cfg.Node)
 		w.net.Up(name)
-		d := deps.Edit(&cfg.Node.Internal)
+		d := private.Options(&cfg.Node)
 		d.ClientNetwork, d.FS, d.Descriptors = w.net.Node(name), h.disk, h.files
 		if w.asTCP {
 			cfg.Node.Network, d.ClientNetwork = bubble.AsTCP(cfg.Node.Network), bubble.AsTCP(d.ClientNetwork)

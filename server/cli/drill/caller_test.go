@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -37,7 +37,7 @@ func (r *run) newCaller(user string, options ...grpc.DialOption) *caller {
 		c.user = user
 	}
 	if c.tls != nil && c.user == "" {
-		c.tls, _ = muster.TokenTLS(r.options.token) // the token is valid
+		c.tls, _ = private.TokenTLS(r.options.token) // the token is valid
 	}
 	return c
 }

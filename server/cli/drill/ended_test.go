@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/private"
 )
 
 // This file crashes all members just after a change of access, and starts each of them alone.
@@ -34,7 +35,7 @@ func (e *episode) grantRight(ctx context.Context, kind int) (*right, error) {
 		token, root := muster.NewToken(0), e.root.admin(e.leader())
 		info, _ := muster.ParseToken(token)
 		r := &right{holder: e.newStranger(), change: "token revoke", entry: []byte(info.ID + " was revoked")}
-		r.holder.tls, _ = muster.TokenTLS(token)
+		r.holder.tls, _ = private.TokenTLS(token)
 		r.end = func(ctx context.Context) error { return errorOf(root.RevokeToken(ctx, info.ID)) }
 		return r, errorOf(root.AddToken(ctx, token))
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/adminapi"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -56,7 +57,7 @@ func (m *member) operator() *caller {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := m.run.newStranger()
-	c.tls, _ = muster.TokenTLS(m.witnessToken) // a witness that runs has a valid token
+	c.tls, _ = private.TokenTLS(m.witnessToken) // a witness that runs has a valid token
 	return c
 }
 
@@ -98,7 +99,7 @@ func (r *run) adminWithProof(m *member) *admin.Client {
 	client.Do = func(req *http.Request) (*http.Response, error) {
 		reader, _ := req.GetBody() // the body is in memory
 		body, _ := io.ReadAll(reader)
-		proof, _ := muster.ProveToken(r.options.token, body) // the token is valid
+		proof, _ := private.ProveToken(r.options.token, body) // the token is valid
 		req.Header.Set(adminapi.ProofHeader, proof)
 		return do(req)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/offline"
@@ -531,7 +532,7 @@ func TestRevokedTokenOpensNoRestoredCluster(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		leaked, valid := muster.NewToken(0), muster.NewToken(0)
 		h := foundWithToken(t, c, leaked)
-		authority := h.Server().Node().Authority()
+		authority := private.AuthorityOf(h.Server().Node().Authority())
 		before := authority.Trust()
 		check(t, authority.AddToken(t.Context(), valid))
 		check(t, authority.RevokeToken(t.Context(), before.Tokens[0].ID))
@@ -546,7 +547,7 @@ func TestRevokedTokenOpensNoRestoredCluster(t *testing.T) {
 		h.Config.Node.Token = valid
 		start(t, h)
 		c.WaitReady(h)
-		if !h.Server().Node().Authority().Trusts(before.Authorities[0]) {
+		if !private.AuthorityOf(h.Server().Node().Authority()).Trusts(before.Authorities[0]) {
 			t.Error("the valid token has not restored the authority")
 		}
 	})
@@ -556,7 +557,7 @@ func TestUnusableTokenIsReportedBeforeALoss(t *testing.T) {
 	for want, ttl := range map[string]time.Duration{"has expired": 5 * time.Minute, "was revoked": 0} {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 			h := foundWithToken(t, c, muster.NewToken(ttl))
-			if authority := h.Server().Node().Authority(); ttl == 0 {
+			if authority := private.AuthorityOf(h.Server().Node().Authority()); ttl == 0 {
 				check(t, authority.AddToken(t.Context(), muster.NewToken(0)))
 				check(t, authority.RevokeToken(t.Context(), authority.Trust().Tokens[0].ID))
 			}

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server"
@@ -42,7 +43,7 @@ func foundEastAndWest(t *testing.T, c *servertest.Cluster, remote int, prepare f
 		h := c.Add()
 		h.Config.Node.Zone = "west"
 		prepare(h)
-		_, err := c.Leader().Server().Node().Announce(t.Context(), []string{"http://" + h.PeerAddr()}, false)
+		_, err := private.NodeOf(c.Leader().Server().Node().Node).Announce(t.Context(), []string{"http://" + h.PeerAddr()}, false)
 		check(t, err)
 		start(t, h)
 		awaitCaughtUp(t, time.Minute, h)

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -92,7 +93,7 @@ func TestWitnessWithATokenAdmitsNoStranger(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		token := muster.NewToken(0)
 		_, _, w := foundWithWitness(c, func(h *servertest.Host) { h.Config.Node.Token = token })
-		root, err := muster.TokenTLS(token)
+		root, err := private.TokenTLS(token)
 		check(t, err)
 		stranger := root.Clone()
 		stranger.Certificates, stranger.GetClientCertificate = nil, nil

@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -51,7 +52,7 @@ func newSite(t *testing.T, c *servertest.Cluster) *site {
 	s := &site{Cluster: c, t: t}
 	s.data = c.Found(2, func(h *servertest.Host) { h.Config.Node.Token = token })
 	var err error
-	s.root, err = muster.TokenTLS(token)
+	s.root, err = private.TokenTLS(token)
 	check(t, err)
 	s.write()
 	s.witness = c.Add()
@@ -61,7 +62,9 @@ func newSite(t *testing.T, c *servertest.Cluster) *site {
 	return s
 }
 
-func (s *site) authority() *muster.Authority { return s.Leader().Server().Node().Authority() }
+func (s *site) authority() *private.Authority {
+	return private.AuthorityOf(s.Leader().Server().Node().Authority())
+}
 
 // newToken gives the witness a new witness token for its next start.
 func (s *site) newToken() {
@@ -447,7 +450,7 @@ func TestMembersAcceptAWitnessTokenOnNeitherPort(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		s := newSite(t, c)
 		ctx, token, x := t.Context(), s.witness.Config.Node.Token, s.steal()
-		config, err := muster.TokenTLS(token)
+		config, err := private.TokenTLS(token)
 		check(t, err)
 		config.VerifyConnection = nil
 		own, err := x.keyring.NodeSource(x.keyring.Own().ID(), x.genuine.Self.Incarnation)(x509.ExtKeyUsageClientAuth)
@@ -460,8 +463,8 @@ func TestMembersAcceptAWitnessTokenOnNeitherPort(t *testing.T) {
 					t.Errorf("the client port of %s responds with %s", h.Name, body)
 				}
 			}
-			proof, err := muster.ProveToken(token, []byte(http.MethodPost))
-			if check(t, err); h.Server().Node().Authority().ProvenToken([]byte(http.MethodPost), proof) != "" {
+			proof, err := private.ProveToken(token, []byte(http.MethodPost))
+			if check(t, err); private.AuthorityOf(h.Server().Node().Authority()).ProvenToken([]byte(http.MethodPost), proof) != "" {
 				t.Errorf("%s accepts a proof of the witness token", h.Name)
 			}
 

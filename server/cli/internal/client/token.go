@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
@@ -69,7 +70,7 @@ func (t *clusterToken) load(flags *pflag.FlagSet, env map[string]string, hasCert
 	}
 	info, _ := muster.ParseToken(token) // it was checked above
 	t.id, t.secret = info.ID, token
-	if t.tls, err = muster.TokenTLS(token); err != nil {
+	if t.tls, err = private.TokenTLS(token); err != nil {
 		return cmdline.WithHint(fmt.Errorf("%s: %s", t.source, strings.TrimPrefix(err.Error(), muster.ErrConfig.Error()+": ")), otherToken)
 	}
 	return nil
@@ -92,7 +93,7 @@ func (t *clusterToken) prove(req *http.Request) error {
 	if err != nil {
 		return err
 	}
-	proof, err := muster.ProveToken(t.secret, body)
+	proof, err := private.ProveToken(t.secret, body)
 	req.Header.Set(adminapi.ProofHeader, proof)
 	return err
 }
@@ -173,15 +174,15 @@ func (c *Client) ClusterFor(ctx context.Context, ttl time.Duration) (migrationst
 
 // IssueWithKey generates a private key and requests a certificate for it from the cluster. The key is PEM-encoded.
 func (c *Client) IssueWithKey(ctx context.Context, t pki.Terms) (issued admin.Certificate, key []byte, err error) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	secret, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return issued, nil, err
 	}
-	der, err := x509.MarshalPKCS8PrivateKey(private)
+	der, err := x509.MarshalPKCS8PrivateKey(secret)
 	if err != nil {
 		return issued, nil, err
 	}
-	issued, err = c.IssueWith(ctx, private.Public(), t)
+	issued, err = c.IssueWith(ctx, secret.Public(), t)
 	return issued, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
 }
 

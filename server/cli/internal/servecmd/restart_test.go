@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/statefulset"
@@ -51,7 +51,7 @@ func TestMemberRestartsOnlyForARepairOrForItsMode(t *testing.T) {
 		bubble.Loopback(t, func(t testing.TB) {
 			node := muster.Config{DataDir: t.TempDir(), PeerListen: bubble.FreeAddr(t), Single: true, Network: bubble.Network(t)}
 			cfg := server.Config{Listen: bubble.FreeAddr(t), Node: node}
-			deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
+			private.Options(&cfg.Node).ClientNetwork = bubble.Network(t)
 			err := runMember(t.Context(), &tt.mode, cfg, slog.New(slog.DiscardHandler))
 			if err != tt.want || tt.mode.starts != tt.starts {
 				t.Errorf("%+v: got %v, want %v after %d starts", tt.mode, err, tt.want, tt.starts)

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server"
@@ -99,7 +99,7 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 		return err
 	}
 	if p.Network != nil {
-		cfg.Node.Network, deps.Edit(&cfg.Node.Internal).ClientNetwork = p.Network, p.Network
+		cfg.Node.Network, private.Options(&cfg.Node).ClientNetwork = p.Network, p.Network
 	}
 	log = log.With("node", cfg.Node.Name)
 	ignoreAuditSignals(cfg.Audit)

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
@@ -52,7 +52,7 @@ func TestStartWithoutInodesGivesAdvice(t *testing.T) {
 	disk := crashfs.New()
 	disk.SetCapacity(crashfs.Capacity{Inodes: 3})
 	cfg := server.Config{Listen: "127.0.0.1:0", Node: muster.Config{DataDir: "/data", PeerListen: "127.0.0.1:0", Single: true}}
-	deps.Edit(&cfg.Node.Internal).FS = disk
+	private.Options(&cfg.Node).FS = disk
 	_, err := startServer(t.Context(), cfg, slog.New(slog.DiscardHandler))
 	if e, ok := errors.AsType[*cmdline.ExitError](err); !ok || e.Code != cmdline.ExitDisk || !strings.Contains(e.Hint, "inodes") {
 		t.Errorf("error %#v, want one with advice about inodes", err)

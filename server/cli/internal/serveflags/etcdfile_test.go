@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
@@ -17,6 +19,10 @@ import (
 func differences(path string, got, want, defaults reflect.Value) (list []string) {
 	switch {
 	case got.Kind() == reflect.Struct:
+		if cfg, ok := reflect.TypeAssert[muster.Config](got); ok {
+			options := func(c muster.Config) reflect.Value { return reflect.ValueOf(*private.Options(&c)) }
+			list = differences(path, options(cfg), options(want.Interface().(muster.Config)), options(defaults.Interface().(muster.Config)))
+		}
 		for field := range got.Type().Fields() {
 			if i := field.Index[0]; field.IsExported() {
 				list = append(list, differences(path+"."+field.Name, got.Field(i), want.Field(i), defaults.Field(i))...)

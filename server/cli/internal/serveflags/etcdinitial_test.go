@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/replicated"
 )
 
@@ -104,7 +105,7 @@ func TestAddressOfARestartedMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		self := cluster.Member{PeerAddr: tt.stored, MovesTo: tt.movesTo}
-		if got := cfg.Node.Readvertise(self, replicated.Membership{Members: []cluster.Member{self, {}}}); got != tt.want {
+		if got := private.Options(&cfg.Node).Readvertise(self, replicated.Membership{Members: []cluster.Member{self, {}}}); got != tt.want {
 			t.Errorf("%s: advertises %q, want %q", tt.name, got, tt.want)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -67,9 +68,9 @@ func (f *Flags) applyToken(cfg *server.Config) (err error) {
 	if cfg.Node.Token = cmp.Or(fromFile, direct); cfg.Node.Token == "" && !f.podToken {
 		return nil
 	}
-	cfg.Node.TokenSource = config.Source(f.set, "token-file")
+	private.Options(&cfg.Node).TokenSource = config.Source(f.set, "token-file")
 	if direct != "" && fromFile == "" {
-		cfg.Node.TokenSource = config.Source(f.set, "token")
+		private.Options(&cfg.Node).TokenSource = config.Source(f.set, "token")
 	}
 	if w := config.TokenFileWarning(f.tokenFile); w != "" && cfg.Node.Logger != nil {
 		cfg.Node.Logger.Warn(w)

@@ -116,7 +116,7 @@ type Config struct {
 	MinLeaseTTL int64
 	// PeerScheme is the scheme of the members' peer URLs. The default is http.
 	PeerScheme string
-	// MovingToTLS is [muster.Node.MovingToTLS]. It may be nil.
+	// MovingToTLS is [private.Node.MovingToTLS]. It may be nil.
 	MovingToTLS func() bool
 	// MaxRequestBytes limits one write. The default is [DefaultMaxRequestBytes].
 	MaxRequestBytes int

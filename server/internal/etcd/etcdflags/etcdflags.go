@@ -18,6 +18,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -192,14 +194,15 @@ func (t *translator) translate() {
 
 // configure implements [Result.Configure].
 func (t *translator) configure(c *muster.Config) {
-	c.KeepClusterName, c.AdoptClusterName = true, t.existing
+	options := private.Options(c)
+	options.KeepClusterName, options.AdoptClusterName = true, t.existing
 	c.Policy.AllVote, c.Policy.ListedOnly = true, true
 	c.AllowUnauthenticated = true // each of etcd's URLs has a scheme
-	c.InitialState = muster.StateNew
+	options.InitialState = startup.StateNew
 	if t.existing {
-		c.InitialState = muster.StateExisting
+		options.InitialState = startup.StateExisting
 	}
-	c.Readvertise = t.readvertise
+	options.Readvertise = t.readvertise
 	if t.isSolitary() {
 		foundAtOnce(c, t.peerListen[0].Port())
 	}

@@ -151,7 +151,7 @@ func (t *translator) seeds(members map[string]string, listed []*url.URL, own *ur
 	}
 }
 
-// readvertise implements [muster.Config.Readvertise]. As in etcd, a member keeps its registered address until `etcdctl
+// readvertise implements [startup.Options.Readvertise]. As in etcd, a member keeps its registered address until `etcdctl
 // member update` changes it. Unlike in etcd, a member that no longer listens there switches to the address in its
 // flags.
 func (t *translator) readvertise(self cluster.Member, all replicated.Membership) string {

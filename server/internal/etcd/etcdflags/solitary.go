@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/replicated"
 )
 
@@ -40,7 +41,8 @@ func foundAtOnce(c *muster.Config, port string) {
 	_, err := os.Lstat(record)
 	c.FoundAtOnce = errors.Is(err, os.ErrNotExist)
 	note := func() { _ = os.Mkdir(record, 0o700) } // it may exist
-	onEvent, readvertise := c.OnEvent, c.Readvertise
+	options := private.Options(c)
+	onEvent, readvertise := c.OnEvent, options.Readvertise
 	c.OnEvent = func(e event.Event) {
 		switch e.(type) {
 		case event.MemberAdded, event.Joined:
@@ -50,7 +52,7 @@ func foundAtOnce(c *muster.Config, port string) {
 			onEvent(e)
 		}
 	}
-	c.Readvertise = func(self cluster.Member, all replicated.Membership) string { // at each start of a member
+	options.Readvertise = func(self cluster.Member, all replicated.Membership) string { // at each start of a member
 		if len(all.Members) > 1 {
 			note()
 		}

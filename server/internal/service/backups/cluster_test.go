@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
@@ -59,7 +59,7 @@ func newCluster(t testing.TB, n int, change func(*cluster, *server.Config)) *clu
 			Name: name, DataDir: t.TempDir(), PeerListen: addrs[i], Seeds: addrs[:n], Single: n == 1, Network: bubble.Network(t),
 			Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", name),
 		}}
-		deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
+		private.Options(&cfg.Node).ClientNetwork = bubble.Network(t)
 		if n == 1 {
 			cfg.Node.Seeds = nil
 		}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -55,7 +55,7 @@ func (f interceptedFS) Remove(name string) error {
 // intercepted returns a change for newCluster that gives each server an interceptedFS.
 func intercepted(intercept func(operation, name string) error) func(*cluster, *server.Config) {
 	return func(_ *cluster, cfg *server.Config) {
-		deps.Edit(&cfg.Node.Internal).FS = &interceptedFS{fsys.OS, intercept}
+		private.Options(&cfg.Node).FS = &interceptedFS{fsys.OS, intercept}
 	}
 }
 

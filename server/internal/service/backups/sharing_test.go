@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/deps"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
@@ -70,7 +70,7 @@ func newHosts(t testing.TB, configured bool, mounted ...int) (c *cluster, hosts 
 	c = newCluster(t, 3, func(c *cluster, cfg *server.Config) {
 		h := &host{FS: fsys.OS, share: c.dir, local: t.TempDir()}
 		h.mounted.Store(slices.Contains(mounted, len(hosts)))
-		hosts, deps.Edit(&cfg.Node.Internal).FS = append(hosts, h), h
+		hosts, private.Options(&cfg.Node).FS = append(hosts, h), h
 		c.check(os.MkdirAll(c.dir, 0o700))
 		if configured {
 			cfg.Backup = server.Backup{To: c.dir, MaxLoss: 200 * time.Millisecond}

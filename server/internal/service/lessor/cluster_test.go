@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server/internal/service"
@@ -65,10 +66,10 @@ func (w *world) start(names ...string) {
 	for _, name := range names {
 		m := w.Member(name)
 		k := lessor.NewKeeper(lessor.Config{
-			Node: m.Node, Store: store(m), CheckpointInterval: noteEvery,
+			Node: private.NodeOf(m.Node), Store: store(m), CheckpointInterval: noteEvery,
 		})
 		ctx, cancel := context.WithCancel(w.ctx)
-		member := &service.Member{Context: ctx, Node: m.Node, Store: store(m), Services: []service.Service{k.Service()}}
+		member := &service.Member{Context: ctx, Node: private.NodeOf(m.Node), Store: store(m), Services: []service.Service{k.Service()}}
 		member.Start(w.muxes[name])
 		w.stops[name] = func() { cancel(); member.Close() }
 		w.mu.Lock()

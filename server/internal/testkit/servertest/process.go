@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/server"
@@ -90,7 +90,7 @@ func (p *process) run() {
 // serverConfig returns the configuration of a server that uses the disk, network and clock of this process.
 func (p *process) serverConfig() server.Config {
 	cfg := p.config
-	d := deps.Edit(&cfg.Node.Internal)
+	d := private.Options(&cfg.Node)
 	d.FS = mounts{p}
 	d.Clock = func() time.Time { return time.Now().Add(time.Duration(p.host.clockOffset.Load())) }
 	if limit := int(p.host.descriptorLimit.Load()); limit > 0 {

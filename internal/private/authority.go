@@ -1,21 +1,43 @@
-package muster
+package private
 
 import (
 	"context"
 	"crypto"
+	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"math/big"
 	"slices"
 	"time"
 	"unicode/utf8"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/pki"
 )
 
-// This file has the methods of Authority for the certificates of clients.
+// maxUserName is the maximum length of the user name in a certificate, in bytes.
+const maxUserName = 1 << 10
+
+// Authority adds the methods for the certificates of clients to a [muster.Authority].
+type Authority struct {
+	*muster.Authority
+	node    Node
+	keyring *trust.Keyring
+	caller  Caller // see For
+}
+
+// AuthorityOf returns a with its private methods, or nil if a is nil.
+func AuthorityOf(a *muster.Authority) *Authority {
+	if a == nil {
+		return nil
+	}
+	n := NodeOf(startup.Hooks.AuthorityNode(a).(*muster.Node))
+	return &Authority{Authority: a, node: n, keyring: startup.Hooks.Keyring(n.Node)}
+}
 
 // Caller describes who requests a certificate or adds a cluster token. If several fields are set, only the first of
 // them is recorded as the requester. The zero value stands for the program itself.
@@ -33,7 +55,7 @@ type Caller struct {
 // For returns an Authority that acts on behalf of c. Its Issue and AddToken methods record c as the origin of the new
 // certificate or token, and fail if c's credentials have been revoked or are an application's. Its methods that revoke
 // certificates never end c's own cluster token.
-func (a *Authority) For(c Caller) *Authority { return &Authority{a.node, a.keyring, c} }
+func (a *Authority) For(c Caller) *Authority { return &Authority{a.Authority, a.node, a.keyring, c} }
 
 // origin returns a record identifying the [Caller] passed to [Authority.For]. The cluster stores this record with each
 // certificate or cluster token issued to that caller.
@@ -59,6 +81,21 @@ func (a *Authority) callerToken() string {
 	return a.caller.TokenID
 }
 
+// AddToken is like [muster.Authority.AddToken], but records the [Caller] as the token's origin.
+func (a *Authority) AddToken(ctx context.Context, token string) error {
+	t, err := parseToken(token)
+	if err != nil {
+		return err
+	}
+	return a.node.Explain(a.node.node().Keyring.AddToken(ctx, t, func(r *trust.Record) (pki.Origin, error) {
+		origin, err := a.origin(r)
+		if err == nil && !trust.EndOf(a.caller.Certificate).IsZero() { // a node that joins with the token would stay
+			err = errors.New("a certificate with an end can't add cluster tokens")
+		}
+		return origin, err
+	}))
+}
+
 // Issue returns a certificate for a client, followed by its chain, in PEM. The certificate has
 // the common name user, and is valid for ttl. It can't be used by a node, nor by a server.
 //
@@ -72,13 +109,13 @@ func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey
 // refused while a member runs that release.
 func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Terms) ([]byte, error) {
 	refused := func(format string, args ...any) error {
-		return &RefusedError{Code: reasoncode.Invalid, Reason: fmt.Sprintf(format, args...)}
+		return &muster.RefusedError{Code: reasoncode.Invalid, Reason: fmt.Sprintf(format, args...)}
 	}
 	switch {
 	case t.Proxy && t.User != "":
 		return nil, refused("the certificate of a proxy has no user")
-	case !t.Proxy && t.User == "" || len(t.User) > maxName || !utf8.ValidString(t.User):
-		return nil, refused("the name of a user must be UTF-8 of 1 to %d bytes", maxName)
+	case !t.Proxy && t.User == "" || len(t.User) > maxUserName || !utf8.ValidString(t.User):
+		return nil, refused("the name of a user must be UTF-8 of 1 to %d bytes", maxUserName)
 	case trust.ContainsToken(t.User): // the list and each handshake would show it
 		return nil, refused("the name of a user must not contain a token")
 	case t.TTL <= 0:
@@ -127,7 +164,7 @@ func (a *Authority) signAndList(
 	return chain, nil
 }
 
-// Certificates returns the client certificates that this node knows. After [Authority.Sync] the
+// Certificates returns the client certificates that this node knows. After [muster.Authority.Sync] the
 // list is up to date.
 func (a *Authority) Certificates() pki.Certificates { return a.keyring.Certificates() }
 
@@ -276,4 +313,56 @@ func ProveToken(token string, request []byte) (proof string, err error) {
 func (a *Authority) ProvenToken(request []byte, proof string) (id string) {
 	a.node.node().Keyring.Update()
 	return a.keyring.Proven(request, proof)
+}
+
+// CheckRetire returns an error if [muster.Authority.Retire] could lock a client out. Above all, it names the valid
+// certificates that the new authority has not renewed. It can't tell whether clients have loaded their renewals.
+func (a *Authority) CheckRetire() error { return a.keyring.CheckRetire() }
+
+// ServerCredentials returns the credentials for one connection to a port on which the program
+// serves clients. serverName is the name that the client has sent ([tls.ClientHelloInfo]). The
+// certificate is valid for hosts, which are names and IP addresses, and is renewed like a
+// member's. Roots verifies the certificates of [Authority.Issue].
+//
+// If the client uses [TokenTLS], the certificate and the roots come from its token instead.
+// Other clients get an untrusted certificate and no roots until the cluster has an authority.
+func (a *Authority) ServerCredentials(serverName string, hosts []string) (pki.Credentials, error) {
+	return a.keyring.ServerCredentials(serverName, hosts)
+}
+
+// CheckServerName returns an error if serverName, from a TLS handshake, shows that the client uses [TokenTLS] with a
+// cluster token that is unknown, revoked or expired. Such a client aborts the handshake itself, so the server must call
+// CheckServerName if it wants to record the failed attempt.
+func (a *Authority) CheckServerName(serverName string) error {
+	return a.keyring.CheckServerName(serverName)
+}
+
+// Trusts reports whether root, the last certificate in a client's verified chain, is still trusted. It returns false if
+// root belongs to a retired authority, or to a revoked or expired token. Such a change takes effect as soon as it is in
+// this node's log. A server calls Trusts to decide which open connections to close.
+func (a *Authority) Trusts(root *x509.Certificate) bool {
+	return !slices.ContainsFunc(a.node.node().Keyrings(), func(k *trust.Keyring) bool { return !k.Trusts(root) })
+}
+
+// TokenTLS returns a client TLS configuration derived from a cluster token, so the client needs no certificate files.
+// The client uses the token to verify the server, and presents a certificate with the common name "root". The server
+// must use [Authority.ServerCredentials], and must receive the configuration's ServerName unchanged. Errors: ErrConfig
+// if the token is invalid or has expired.
+func TokenTLS(token string) (*tls.Config, error) {
+	t, err := parseToken(token)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.CheckExpiry(time.Now()); err != nil {
+		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	return t.ClientConfig(), nil
+}
+
+func parseToken(token string) (trust.Token, error) {
+	t, err := trust.ParseToken(token)
+	if err != nil {
+		return t, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	return t, nil
 }

@@ -1,0 +1,2 @@
+// Package startup holds the settings of a node that are not public.
+package startup
