@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/musterhq/muster/internal/storage/offline"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -101,7 +101,7 @@ func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restoration, erro
 	if err != nil {
 		return Restoration{}, err
 	}
-	restored, err := offline.RestoreFrom(dir, checked, r)
+	restored, err := recovery.RestoreFrom(dir, checked, r)
 	if err != nil {
 		return Restoration{}, classify(err)
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/statehash"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
@@ -159,10 +159,10 @@ func classify(err error) error {
 	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
 		statemachine.ErrDamaged, datadir.ErrRecurring, statehash.ErrReplayDiffers,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
-		ErrRolledBack, ErrOldGeneration, offline.ErrUnfit, offline.ErrNotOutdated,
+		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, recovery.ErrNotOutdated,
 		member.ErrPin, member.ErrUnsupported, member.ErrOtherRole, fsys.ErrNoAccess):
 		return fmt.Errorf("%w: %w", ErrData, err)
-	case is(datadir.ErrPinPlace, offline.ErrZones):
+	case is(datadir.ErrPinPlace, recovery.ErrZones):
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	case is(raftlog.ErrFailed, datadir.ErrFailed, snapshot.ErrStorage, snapshot.ErrNoSpace), fsys.IsFull(err):
 		return fmt.Errorf("%w: %w", ErrDisk, err)

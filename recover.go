@@ -9,10 +9,10 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 )
 
 // Inspection describes the data directory of a stopped node.
@@ -86,15 +86,15 @@ type Inspection struct {
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
-func (r *Inspection) Role() cluster.Role { return (*offline.Report)(r).Role() }
+func (r *Inspection) Role() cluster.Role { return (*recovery.Report)(r).Role() }
 
 // NeedsOutdated reports whether [ForceNew] would refuse this directory unless [ForceNewOptions.Outdated] is set. If so,
 // r.Unfit gives the reason.
-func (r *Inspection) NeedsOutdated() bool { return (*offline.Report)(r).NeedsOutdated() }
+func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOutdated() }
 
 // LacksWrites reports whether the cluster has stopped because this member lacks acknowledged writes that another
 // member has. Outdated names that member.
-func (r *Inspection) LacksWrites() bool { return (*offline.Report)(r).LacksWrites() }
+func (r *Inspection) LacksWrites() bool { return (*recovery.Report)(r).LacksWrites() }
 
 // Compare returns a positive number if r is the better member to re-form the cluster around. It is the only place
 // where survivors are ranked. The first of these that differs decides:
@@ -136,7 +136,7 @@ func (r *Inspection) CompareLog(o *Inspection) int {
 // VoterZonesAfter returns the voter zones that would result from calling [Recover] with opt on this member, or nil if
 // the cluster has none. It returns ErrConfig if opt.VoterZones is invalid, or is required but not set.
 func (r *Inspection) VoterZonesAfter(opt RecoverOptions) ([]string, error) {
-	zones, err := (*offline.Report)(r).VoterZonesAfter(opt.Survivors, opt.VoterZones)
+	zones, err := (*recovery.Report)(r).VoterZonesAfter(opt.Survivors, opt.VoterZones)
 	return zones, classify(err)
 }
 
@@ -157,7 +157,7 @@ type Reformation struct {
 // state machine. Errors: ErrData if the directory is in use, doesn't belong to muster, or is so
 // damaged that the end of the log or the membership is unknown; ErrDisk.
 func Inspect(dir string) (Inspection, error) {
-	r, err := offline.Inspect(dir, offline.Options{})
+	r, err := recovery.Inspect(dir, recovery.Options{})
 	return Inspection(r), classify(err)
 }
 
@@ -178,7 +178,7 @@ func (n *Node) inspect(ctx context.Context) (Inspection, error) {
 	}
 	self := n.Status().Self // a repair may have replaced the identity with which the directory was opened
 	id := wire.Identity{Incarnation: self.Incarnation, NodeID: self.ID, Name: self.Name}
-	return Inspection(offline.InspectRunning(n.run.dir, id, held)), nil
+	return Inspection(recovery.InspectRunning(n.run.dir, id, held)), nil
 }
 
 // ForceNewOptions are the options of ForceNew. The zero value is valid.
@@ -236,7 +236,7 @@ type RecoverOptions struct {
 
 // Recover is like [ForceNew], with more options.
 func Recover(dir string, opt RecoverOptions) (Reformation, error) {
-	out, err := offline.ForceNew(dir, offline.Options{
+	out, err := recovery.ForceNew(dir, recovery.Options{
 		Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recoveryTime(nil), Command: opt.Command, Survivors: opt.Survivors,
 		VoterZones: opt.VoterZones, Revision: opt.Revision,
 	})
@@ -253,7 +253,7 @@ func Recover(dir string, opt RecoverOptions) (Reformation, error) {
 //
 // After an error or a crash, call Rejoin again. Errors: ErrData, and disk errors.
 func Rejoin(dir string) (kept string, err error) {
-	kept, err = offline.Rejoin(dir, offline.Options{})
+	kept, err = recovery.Rejoin(dir, recovery.Options{})
 	return kept, classify(err)
 }
 

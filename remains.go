@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
@@ -42,7 +42,7 @@ type Remains struct {
 	Damage []error
 
 	dir  *datadir.Dir
-	read *offline.Remains
+	read *recovery.Remains
 }
 
 // RemainingSnapshot is a snapshot that [OpenRemains] has found in a data directory.
@@ -68,7 +68,7 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	if err != nil {
 		return nil, classify(err)
 	}
-	read, err := offline.ReadRemains(d)
+	read, err := recovery.ReadRemains(d)
 	if err != nil {
 		return nil, classify(errors.Join(err, d.Close()))
 	}

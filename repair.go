@@ -9,10 +9,10 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/node"
-	"github.com/musterhq/muster/internal/repair"
+	"github.com/musterhq/muster/internal/recovery"
+	"github.com/musterhq/muster/internal/recovery/repair"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/offline"
 )
 
 // Repairs returns how often damage was found in this node's data directory, and how often it was
@@ -34,7 +34,7 @@ type running struct {
 
 	// inspectDamaged reports on the data directory as it was before the repair. It is set only for a repair that needs
 	// other members.
-	inspectDamaged func() (offline.Report, error)
+	inspectDamaged func() (recovery.Report, error)
 }
 
 // node returns the internal node to which the methods of [Node] currently delegate.
@@ -58,8 +58,8 @@ func (s *starting) startRepair(nc node.Config) *Node {
 	}
 	done := make(chan struct{})
 	n := &Node{run: &running{done: done, repairs: nc.Repairs, keyring: nc.Keyring, dir: nc.Dir}, addr: nc.Self.PeerAddr}
-	held, inspectErr := offline.InspectDamaged(nc.Dir, errors.New(nc.Repairs.Record().Repair.Damage.Err))
-	n.run.inspectDamaged = func() (offline.Report, error) { return held, inspectErr }
+	held, inspectErr := recovery.InspectDamaged(nc.Dir, errors.New(nc.Repairs.Record().Repair.Damage.Err))
+	n.run.inspectDamaged = func() (recovery.Report, error) { return held, inspectErr }
 	n.run.first = node.StartIdle(nc, func(ctx context.Context, report func(event.Reason)) error {
 		second, err := s.repairAndStart(ctx, nc, &held, report)
 		if err != nil {
@@ -79,7 +79,7 @@ func (s *starting) startRepair(nc node.Config) *Node {
 }
 
 func (s *starting) repairAndStart(
-	ctx context.Context, nc node.Config, held *offline.Report, report func(event.Reason),
+	ctx context.Context, nc node.Config, held *recovery.Report, report func(event.Reason),
 ) (*node.Node, error) {
 	listen := addrs(s.cfg.PeerListen)
 	for i, l := range nc.Listeners {

@@ -8,9 +8,9 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/trust"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -84,7 +84,7 @@ func RestoreWithFeatures(
 		return Restoration{}, err
 	}
 	checked.FS, checked.Safeguards = fsys.FromContext(ctx), new(cluster.Safeguards)
-	r, err := offline.Restore(dir, checked, func(files string) (uint64, cluster.Features, error) {
+	r, err := recovery.Restore(dir, checked, func(files string) (uint64, cluster.Features, error) {
 		index, required, err := write(files)
 		if s := opt.Safeguards; s != nil {
 			*checked.Safeguards = *s
@@ -110,8 +110,8 @@ func Retire(dir, name string) (moved bool, err error) {
 }
 
 // check validates opt for a restore to dir, and returns it with the default name filled in. Errors match ErrConfig.
-func (opt RestoreOptions) check(dir string) (offline.Founder, error) {
-	out := offline.Founder{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds), Origin: opt.Origin}
+func (opt RestoreOptions) check(dir string) (recovery.Founder, error) {
+	out := recovery.Founder{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds), Origin: opt.Origin}
 	var faults []error
 	fault := func(format string, args ...any) { faults = append(faults, wording.Errorf(format, args...)) }
 	if dir == "" {

@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/repair"
+	"github.com/musterhq/muster/internal/recovery/repair"
 	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/datadir"

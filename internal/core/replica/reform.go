@@ -68,7 +68,7 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 	before := len(r.membership.Members)
 	r.membership.Rejoin = c.Rejoin
 	r.membership.Reform(only, c.Generation, index)
-	r.membership.Policy, _ = r.membership.Policy.Edited(c.Policy) // package offline has checked the settings
+	r.membership.Policy, _ = r.membership.Policy.Edited(c.Policy) // package recovery has checked the settings
 	leave := &raftpb.ConfChangeV2{}
 	// Leave any joint configuration first. Raft can't nest them, and without a majority this one can't end normally.
 	if r.joint() {

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// The functions in this file are for package offline, which reads damaged data directories.
+// The functions in this file are for package recovery, which reads damaged data directories.
 
 // AppliedMeta returns the metadata that a snapshot at the applied index would have. It returns nil if the node has
 // applied nothing.

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -272,7 +272,7 @@ func (r *run) stopAll() (release func()) {
 func (e *episode) survey() (s recovercmd.Survey, damaged *member) {
 	var ofDamaged *muster.Inspection
 	for _, m := range e.everyone() {
-		report, err := offline.Inspect(servertest.DataDir, offline.Options{FS: fsys.FromContext(m.Context())})
+		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: fsys.FromContext(m.Context())})
 		r := (*muster.Inspection)(&report)
 		if err == nil {
 			_, err = snapshot.MarkUnfit(m.Context(), r)
@@ -314,14 +314,14 @@ func (e *episode) reform() {
 	e.mayFork.Store(true)
 	e.reach(operatorReforms)
 	e.say("the operator re-forms the cluster around %s", keep.Name)
-	opt := offline.Options{FS: fsys.FromContext(keep.Context()), Outdated: s.Best().NeedsOutdated()}
+	opt := recovery.Options{FS: fsys.FromContext(keep.Context()), Outdated: s.Best().NeedsOutdated()}
 	if !opt.Outdated { // otherwise the command says to run force-new --outdated
 		opt.Survivors = s.Members()
 	}
-	_, err := offline.ForceNew(servertest.DataDir, opt)
-	if errors.Is(err, offline.ErrZones) { // the command asks for --voter-zones
+	_, err := recovery.ForceNew(servertest.DataDir, opt)
+	if errors.Is(err, recovery.ErrZones) { // the command asks for --voter-zones
 		opt.VoterZones = e.zonesIn(keep.region())
-		_, err = offline.ForceNew(servertest.DataDir, opt)
+		_, err = recovery.ForceNew(servertest.DataDir, opt)
 	}
 	if err != nil {
 		e.fail("recovery on %s: %v", keep.Name, err)

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/history"
 	"github.com/musterhq/muster/server/cli/internal/recovercmd"
@@ -147,7 +147,7 @@ func (p *promotion) promote() error {
 	defer p.best.hold()()
 	p.best.Stop()
 	command, _ := kv.EncodeBump(p.bump) // the number is valid
-	return errorOf(offline.ForceNew(servertest.DataDir, offline.Options{
+	return errorOf(recovery.ForceNew(servertest.DataDir, recovery.Options{
 		FS:        fsys.FromContext(p.best.Context()),
 		Now:       time.Now(),
 		Command:   command,
@@ -228,11 +228,11 @@ func (p *promotion) bringBack(oldLeader *member) error {
 		}
 		p.say("the operator runs recover rejoin on %s", m.Name)
 		p.reach(oldMemberRejoins)
-		opt := offline.Options{FS: fsys.FromContext(m.Context())}
-		kept, err := offline.Rejoin(servertest.DataDir, opt)
+		opt := recovery.Options{FS: fsys.FromContext(m.Context())}
+		kept, err := recovery.Rejoin(servertest.DataDir, opt)
 		if err == nil && m == oldLeader {
-			var r offline.Report
-			if r, err = offline.Inspect(kept, opt); err == nil {
+			var r recovery.Report
+			if r, err = recovery.Inspect(kept, opt); err == nil {
 				_, err = snapshot.Writes(m.Context(), kept, r.SharedRevision, func(e *mvccpb.Event) error {
 					listed = listed || string(e.Kv.Key) == lostKey
 					return nil

@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -210,7 +210,7 @@ func TestRestoredClusterHasOneName(t *testing.T) {
 			start(t, hosts...)
 			awaitKeys(t, 3, hosts...)
 			hosts[0].Stop()
-			stored, err := offline.Inspect(servertest.DataDir, offline.Options{FS: fsys.FromContext(hosts[0].Context())})
+			stored, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: fsys.FromContext(hosts[0].Context())})
 			if check(t, err); stored.Cluster != "renamed" {
 				t.Errorf("the data directory has the name %q", stored.Cluster)
 			}

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/reasoncode"
-	"github.com/musterhq/muster/internal/storage/offline"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -259,12 +259,12 @@ func reform(t *testing.T, c *servertest.Cluster, keep *servertest.Host) {
 		remains, err := muster.OpenRemains(h.Context(), servertest.DataDir)
 		check(t, err)
 		check(t, remains.Close())
-		report, err := offline.Inspect(servertest.DataDir, offline.Options{FS: h.Disk()})
+		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: h.Disk()})
 		check(t, err)
 		if report.BestCopy != (h == keep) || (remains.BetterCopy == keep.Name) == (h == keep) {
 			t.Errorf("%s is to be kept, but %s names %q and reports %+v", keep.Name, h.Name, remains.BetterCopy, report)
 		}
-		_, err = offline.ForceNew(servertest.DataDir, offline.Options{FS: h.Disk()})
+		_, err = recovery.ForceNew(servertest.DataDir, recovery.Options{FS: h.Disk()})
 		if (err == nil) != (h == keep) {
 			t.Fatalf("force-new on %s, while %s is to be kept: %v", h.Name, keep.Name, err)
 		}

@@ -19,8 +19,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -488,7 +488,7 @@ func TestLastSurvivorIsReformedDespiteDamage(t *testing.T) {
 				}
 				what := how + " " + patterns
 				for again := range 2 {
-					out, err := offline.ForceNew(servertest.DataDir, offline.Options{FS: m.Disk()})
+					out, err := recovery.ForceNew(servertest.DataDir, recovery.Options{FS: m.Disk()})
 					if err != nil || len(out.Lost) != 2 || out.Before != (again == 1) {
 						t.Fatalf("%s: %+v, %v", what, out, err)
 					}
@@ -526,14 +526,14 @@ func TestMemberThatCannotStartIsUnfit(t *testing.T) {
 			for pattern := range strings.FieldsSeq(c.files) {
 				m.harmValue(m.oldestKey(), pattern)
 			}
-			opt := offline.Options{FS: m.Disk()}
-			report, err := offline.Inspect(servertest.DataDir, opt)
+			opt := recovery.Options{FS: m.Disk()}
+			report, err := recovery.Inspect(servertest.DataDir, opt)
 			m.must(err)
 			unfit, err := snapshot.MarkUnfit(m.Context(), (*muster.Inspection)(&report))
 			if err != nil || unfit != c.unfit || unfit != strings.Contains(report.Unfit, "muster snapshot save") {
 				t.Errorf("%s: unfit: %t, %q, error: %v", c.name, unfit, report.Unfit, err)
 			}
-			_, err = offline.ForceNew(servertest.DataDir, opt)
+			_, err = recovery.ForceNew(servertest.DataDir, opt)
 			m.must(err)
 			if started, _ := m.check(c.name); started == c.unfit {
 				t.Errorf("%s: started: %t", c.name, started)
@@ -559,13 +559,13 @@ func TestForceNewReportsADamagedEndOfTheLog(t *testing.T) {
 		m.harmValue("last", "log/*.log")
 		delete(m.written, "last")
 
-		opt := offline.Options{FS: m.Disk()}
-		report, err := offline.Inspect(servertest.DataDir, opt)
+		opt := recovery.Options{FS: m.Disk()}
+		report, err := recovery.Inspect(servertest.DataDir, opt)
 		m.must(err)
 		if unfit, err := snapshot.MarkUnfit(m.Context(), (*muster.Inspection)(&report)); err != nil || unfit || !report.LogInDoubt {
 			t.Errorf("inspection: %+v, error: %v", report, err)
 		}
-		if out, err := offline.ForceNew(servertest.DataDir, opt); err != nil || !out.LostEnd {
+		if out, err := recovery.ForceNew(servertest.DataDir, opt); err != nil || !out.LostEnd {
 			t.Errorf("force-new: %+v, error: %v", out, err)
 		}
 		if started, _ := m.check("after force-new"); !started {

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/replicated"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/history"
 )
@@ -95,7 +95,7 @@ func (w *World) promoteRegion(region string) {
 	data := slices.DeleteFunc(slices.Clone(survivors), (*node).isWitness)
 	best := slices.MaxFunc(data, func(a, b *node) int { return a.proc.logEnd().Compare(b.proc.logEnd()) })
 	shared, all := w.checker.sharedWith(best.proc), best.proc.view.Membership
-	opt := offline.Options{Cluster: clusterName, Now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}
+	opt := recovery.Options{Cluster: clusterName, Now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}
 	for _, n := range survivors {
 		opt.Survivors = append(opt.Survivors, cluster.Member{Name: n.name, PeerAddr: n.host})
 		if !n.isWitness() && n.proc.applied > shared {
@@ -112,7 +112,7 @@ func (w *World) promoteRegion(region string) {
 	w.logf("operator: the %s is promoted from %s, which has the committed entries up to %d", region, best.host, shared)
 	best.kill()
 	opt.FS = best.fs
-	if _, err := offline.ForceNew(dataDir, opt); err != nil {
+	if _, err := recovery.ForceNew(dataDir, opt); err != nil {
 		w.fail("the %s can't be promoted from %s: %v", region, best.host, err)
 		return
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/core/formation"
-	"github.com/musterhq/muster/internal/storage/offline"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/history"
@@ -103,8 +103,8 @@ func (s *scene) survivor(behind *node) *node {
 		if n == behind || l != nil && n == l.node {
 			continue
 		}
-		a, err1 := offline.Inspect(dataDir, offline.Options{FS: n.fs.Kill()})
-		b, err2 := offline.Inspect(dataDir, offline.Options{FS: behind.fs.Kill()})
+		a, err1 := recovery.Inspect(dataDir, recovery.Options{FS: n.fs.Kill()})
+		b, err2 := recovery.Inspect(dataDir, recovery.Options{FS: behind.fs.Kill()})
 		if err1 != nil || err2 != nil || (*muster.Inspection)(&a).Compare((*muster.Inspection)(&b)) < 0 {
 			s.stop("%v, %v: %+v and %+v", err1, err2, a, b)
 		}
@@ -115,9 +115,9 @@ func (s *scene) survivor(behind *node) *node {
 
 // forceNew re-forms the cluster with a stopped node as the only member, and gives
 // up the others. Entries that only the others had are lost.
-func (o *operators) forceNew(n *node) offline.Outcome {
+func (o *operators) forceNew(n *node) recovery.Outcome {
 	w := o.w
-	out, err := offline.ForceNew(dataDir, offline.Options{FS: n.fs, Cluster: clusterName})
+	out, err := recovery.ForceNew(dataDir, recovery.Options{FS: n.fs, Cluster: clusterName})
 	if err != nil {
 		w.fail("%s can't be made the only one: %v", n.host, err)
 		return out

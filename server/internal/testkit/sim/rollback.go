@@ -9,7 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/reasoncode"
-	"github.com/musterhq/muster/internal/storage/offline"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/history"
 )
@@ -244,7 +244,7 @@ func (w *World) reformAround(keep *node) {
 	for _, n := range w.nodes {
 		n.kill()
 	}
-	if _, err := offline.ForceNew(dataDir, offline.Options{FS: keep.fs, Cluster: clusterName, Outdated: keep.refused}); err != nil {
+	if _, err := recovery.ForceNew(dataDir, recovery.Options{FS: keep.fs, Cluster: clusterName, Outdated: keep.refused}); err != nil {
 		w.fail("the advice to keep %s can't be followed: %v", keep.host, err)
 		return
 	}

@@ -6,9 +6,9 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -32,7 +32,7 @@ func (d *Disk) snapshotDamage() error {
 // checkSnapshot rebuilds the member's snapshot if it is needed and damaged, or records that a peer must supply one.
 func (d *Disk) checkSnapshot() error {
 	cause := d.snapshotDamage()
-	if !offline.IsDamage(cause) {
+	if !recovery.IsDamage(cause) {
 		return cause
 	}
 	if d.Log.LastIndex() == 0 {

@@ -1,4 +1,4 @@
-// Package offline works on the data directory of a stopped member. [Inspect] reports what
+// Package recovery works on the data directory of a stopped member. [Inspect] reports what
 // it holds, [ForceNew] re-forms a cluster around the member after the majority was lost,
 // and [Restore] and [RestoreFrom] create a directory for a new cluster from a backup.
 //
@@ -20,4 +20,4 @@
 // ForceNew first stores its decision in the state document, and then writes the entry. If
 // it is interrupted in between, the next start of the member, or the next call of a function
 // of this package, writes the entry.
-package offline
+package recovery

@@ -9,11 +9,11 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wording"
@@ -171,7 +171,7 @@ func (d *Disk) open() (err error) {
 		return err
 	}
 	stateErr := d.loadState()
-	if stateErr != nil && !offline.IsDamage(stateErr) {
+	if stateErr != nil && !recovery.IsDamage(stateErr) {
 		return stateErr
 	}
 	if stateErr != nil && d.state.Stage != wire.InCluster {
@@ -189,7 +189,7 @@ func (d *Disk) open() (err error) {
 	case stateErr != nil:
 		err = d.require(needIdentity, datadir.PartState, stateErr)
 	default:
-		if err = d.openLog(); offline.IsDamage(err) {
+		if err = d.openLog(); recovery.IsDamage(err) {
 			err = d.require(needIdentity, datadir.PartLog, err)
 		}
 	}
@@ -227,11 +227,11 @@ func (d *Disk) beginRejoin() error {
 // withAdvice adds advice for the operator to an error about damage that this node can't repair. path is the data
 // directory. Other errors are returned unchanged.
 func withAdvice(path string, err error) error {
-	if !offline.IsDamage(err) {
+	if !recovery.IsDamage(err) {
 		return err
 	}
 	return wording.Errorf("%w; this node knows no other copy to repair it from: put the file back, or %s; "+
-		"if other members run, start this node with an empty data directory and {--join-only}", err, offline.Advice(path))
+		"if other members run, start this node with an empty data directory and {--join-only}", err, recovery.Advice(path))
 }
 
 // loadState reads the member's state file into d.state. If the file is damaged or missing, it returns that error, and
@@ -244,7 +244,7 @@ func (d *Disk) loadState() error {
 	if err == nil && !found && (snap != nil || d.Snapshots.Unreadable() != nil) {
 		err = d.Dir.Verify(datadir.PartState) // the state is saved before the first snapshot
 	}
-	if offline.IsDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
+	if recovery.IsDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
 		d.state = member.JoinedState(&snap.Membership, d.opt.Dir.Name)
 	}
 	return err
@@ -413,7 +413,7 @@ func (d *Disk) tryOpenMachine() error {
 // other members connect.
 func (d *Disk) checkPeersFile() error {
 	cause := d.Dir.Verify(datadir.PartPeers)
-	if !offline.IsDamage(cause) {
+	if !recovery.IsDamage(cause) {
 		return cause
 	}
 	if err := d.Repairs.Found(datadir.PartPeers, cause); err != nil {

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/offline"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
@@ -29,8 +29,8 @@ const maxOwnRepairs = 5
 // repairFromOwnFiles tries to rebuild the damaged part from the member's other files. It returns errRepaired on
 // success, and nil if the files don't suffice. alone reports whether they show that this is the only member.
 func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, err error) {
-	r, err := offline.ReadRemains(d.Dir)
-	if offline.IsDamage(err) {
+	r, err := recovery.ReadRemains(d.Dir)
+	if recovery.IsDamage(err) {
 		return false, nil
 	}
 	if err != nil {
@@ -70,14 +70,14 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 	case err == nil:
 		d.ownRepairs++
 		return r.Alone, errRepaired
-	case errors.Is(err, errNotEnough), offline.IsDamage(err), errors.Is(err, statemachine.ErrDamaged):
+	case errors.Is(err, errNotEnough), recovery.IsDamage(err), errors.Is(err, statemachine.ErrDamaged):
 		return r.Alone, nil
 	}
 	return r.Alone, err
 }
 
 // rewriteIdentity rebuilds the identity file of a cluster's only member from its entry in the membership.
-func (d *Disk) rewriteIdentity(r *offline.Remains, begin func() error) error {
+func (d *Disk) rewriteIdentity(r *recovery.Remains, begin func() error) error {
 	self, ok := r.Self()
 	if name := d.opt.Dir.Name; !ok || name != "" && name != self.Name {
 		return errNotEnough
@@ -99,7 +99,7 @@ func (d *Disk) rewriteIdentity(r *offline.Remains, begin func() error) error {
 }
 
 // rewriteSnapshot restores the manifest of the newest snapshot from its copy, or else takes a new snapshot.
-func (d *Disk) rewriteSnapshot(r *offline.Remains, begin func() error) error {
+func (d *Disk) rewriteSnapshot(r *recovery.Remains, begin func() error) error {
 	if len(r.Snapshots) > 0 && r.Snapshots[0].ManifestErr != nil && r.Snapshots[0].Snapshot != nil {
 		setAside := func(path string) error { return d.Repairs.SetFileAside(path, filepath.Base(path)) }
 		return inOrder(begin, func() error { return r.Snapshots[0].RestoreManifest(setAside) })
@@ -113,7 +113,7 @@ func (d *Disk) rewriteSnapshot(r *offline.Remains, begin func() error) error {
 }
 
 // snapshotMachine replaces all snapshots with a new snapshot of the state machine, at the index at which it was opened.
-func (d *Disk) snapshotMachine(r *offline.Remains, begin func() error) (snapshot.Meta, error) {
+func (d *Disk) snapshotMachine(r *recovery.Remains, begin func() error) (snapshot.Meta, error) {
 	meta, exact, err := r.MetaAt(d.Opened)
 	if err != nil {
 		return meta, err
@@ -146,7 +146,7 @@ func (d *Disk) snapshotMachine(r *offline.Remains, begin func() error) (snapshot
 }
 
 // rewriteLog replaces the log with its intact suffix, if a snapshot or the state machine covers all earlier entries.
-func (d *Disk) rewriteLog(r *offline.Remains, begin func() error) error {
+func (d *Disk) rewriteLog(r *recovery.Remains, begin func() error) error {
 	// Give up if the end of the log may be lost. A member with peers must never forget a vote or an acknowledged entry.
 	if r.OpenEnd || !r.Alone && (r.LostEnd || r.Log.StaleHard || r.Log.Torn) {
 		return errNotEnough

@@ -5,7 +5,7 @@
 //
 //   - A damaged state machine is rebuilt from the member's snapshot and log.
 //   - A damaged log is cut to its intact suffix, if the snapshot or the state machine has all entries
-//     before that, and no vote or acknowledgement can be lost. See offline.ReadRemains.
+//     before that, and no vote or acknowledgement can be lost. See recovery.ReadRemains.
 //   - The only member of a cluster rebuilds its identity and state files from the membership. It rebuilds its snapshot
 //     from the copy of the manifest, or from its state machine.
 //   - A damaged snapshot is replaced by the empty first snapshot, if the log is still complete, or
