@@ -162,7 +162,7 @@ func classify(err error) error {
 		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, recovery.ErrNotOutdated,
 		member.ErrPin, member.ErrUnsupported, member.ErrOtherRole, fsys.ErrNoAccess):
 		return fmt.Errorf("%w: %w", ErrData, err)
-	case is(datadir.ErrPinPlace, recovery.ErrZones):
+	case is(datadir.ErrPinPlace):
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	case is(raftlog.ErrFailed, datadir.ErrFailed, snapshot.ErrStorage, snapshot.ErrNoSpace), fsys.IsFull(err):
 		return fmt.Errorf("%w: %w", ErrDisk, err)

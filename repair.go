@@ -34,7 +34,7 @@ type running struct {
 
 	// inspectDamaged reports on the data directory as it was before the repair. It is set only for a repair that needs
 	// other members.
-	inspectDamaged func() (recovery.Report, error)
+	inspectDamaged func() (Inspection, error)
 }
 
 // node returns the internal node to which the methods of [Node] currently delegate.
@@ -59,7 +59,7 @@ func (s *starting) startRepair(nc node.Config) *Node {
 	done := make(chan struct{})
 	n := &Node{run: &running{done: done, repairs: nc.Repairs, keyring: nc.Keyring, dir: nc.Dir}, addr: nc.Self.PeerAddr}
 	held, inspectErr := recovery.InspectDamaged(nc.Dir, errors.New(nc.Repairs.Record().Repair.Damage.Err))
-	n.run.inspectDamaged = func() (recovery.Report, error) { return held, inspectErr }
+	n.run.inspectDamaged = func() (Inspection, error) { return held, inspectErr }
 	n.run.first = node.StartIdle(nc, func(ctx context.Context, report func(event.Reason)) error {
 		second, err := s.repairAndStart(ctx, nc, &held, report)
 		if err != nil {
@@ -79,7 +79,7 @@ func (s *starting) startRepair(nc node.Config) *Node {
 }
 
 func (s *starting) repairAndStart(
-	ctx context.Context, nc node.Config, held *recovery.Report, report func(event.Reason),
+	ctx context.Context, nc node.Config, held *Inspection, report func(event.Reason),
 ) (*node.Node, error) {
 	listen := addrs(s.cfg.PeerListen)
 	for i, l := range nc.Listeners {

@@ -10,11 +10,11 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // ErrUnfit is returned if a cluster can't be re-formed around a member. The error text
@@ -41,49 +41,11 @@ type Options struct {
 	Revision   int64
 }
 
-// Report is the result of [Inspect]. It is converted to muster.Inspection, which documents the fields.
-type Report struct {
-	Dir, Name   string
-	ID          cluster.NodeID
-	Incarnation cluster.Incarnation
-	Epoch       uint64
-	Cluster     string
-	ClusterID   cluster.ClusterID
-	Generation  uint64
-	ReformedBy  cluster.NodeID
-	Stage       string
-	Restored    bool
-	NodeRole    cluster.NodeRole
-
-	Term, LastTerm, LastIndex, First, Committed, Snapshot uint64
-
-	Members           []cluster.Member
-	Removed           []replicated.Tombstone
-	Joint             bool
-	Policy            cluster.Policy
-	SharedIndex       uint64
-	SharedRevision    int64
-	MissedGenerations uint64
-	Outdated, Unfit   string
-	Damage            string
-	LogInDoubt        bool
-	BestCopy          bool
-	Duplicate         bool
-	CompleteAsOf      time.Time
-}
-
-// Role returns the role of this member at the end of the log, or 0 if it is no member.
-func (r *Report) Role() cluster.Role {
-	m := replicated.Membership{Members: r.Members}
-	self, _ := m.Member(r.ID)
-	return self.Role
-}
-
 // Outcome is the result of [ForceNew]; see muster.Reformation.
 type Outcome struct {
-	Report
+	cluster.Inspection
 	Kept, Unknown uint64
-	Lost          []replicated.Tombstone
+	Lost          []cluster.Tombstone
 	Before        bool
 	LostEnd       bool
 }
@@ -92,25 +54,25 @@ type Outcome struct {
 // member can still detect a damaged end of the log when it starts. If a crash has interrupted an operation that the
 // member will finish at startup, the report shows the finished result. Inspect returns the errors of packages datadir,
 // raftlog and snapshot, such as [datadir.ErrInUse] if the node is running.
-func Inspect(dir string, opt Options) (Report, error) {
+func Inspect(dir string, opt Options) (cluster.Inspection, error) {
 	p, err := open(dir, opt)
 	if err != nil {
-		return Report{}, err
+		return cluster.Inspection{}, err
 	}
 	r := p.report()
 	return r, p.close()
 }
 
 // InspectRunning is like [Inspect] for the directory of a member that runs.
-func InspectRunning(dir *datadir.Dir, self wire.Identity, held member.Recovered) Report {
+func InspectRunning(dir *datadir.Dir, self wire.Identity, held member.Recovered) cluster.Inspection {
 	return (&stopped{dir: dir, self: self, held: held}).report()
 }
 
 // InspectDamaged is like [Inspect] for a directory whose repair is about to begin. cause is the damage.
-func InspectDamaged(dir *datadir.Dir, cause error) (Report, error) {
+func InspectDamaged(dir *datadir.Dir, cause error) (cluster.Inspection, error) {
 	p := &stopped{dir: dir, cause: cause}
 	if err := p.readRemains(); err != nil {
-		return Report{}, err
+		return cluster.Inspection{}, err
 	}
 	return p.report(), nil
 }
@@ -142,7 +104,7 @@ type stopped struct {
 	// These fields are set if the directory is damaged. log is nil then.
 	cause    error
 	stateErr error
-	damage   string // for Report.Damage
+	damage   string // for cluster.Inspection.Damage
 }
 
 func open(path string, opt Options) (*stopped, error) {
@@ -233,10 +195,10 @@ func (p *stopped) close() error {
 	return errors.Join(err, p.dir.Close())
 }
 
-func (p *stopped) report() Report {
+func (p *stopped) report() cluster.Inspection {
 	h, id := &p.held, p.dir.Identity()
 	all := &h.Replayed.Membership
-	r := Report{
+	r := cluster.Inspection{
 		Dir: p.dir.Path(), Name: p.self.Name, ID: p.self.NodeID, Incarnation: p.self.Incarnation, Epoch: id.Epoch,
 		Cluster: all.Cluster, ClusterID: h.State.ClusterID, Generation: max(all.Generation, h.State.Generation),
 		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil, NodeRole: h.State.NodeRole,
@@ -264,7 +226,7 @@ func (p *stopped) report() Report {
 }
 
 // completeAsOf returns the time up to which the member has all acknowledged writes, or the zero time.
-func (p *stopped) completeAsOf(r *Report) time.Time {
+func (p *stopped) completeAsOf(r *cluster.Inspection) time.Time {
 	lag := p.held.Lag
 	if lag.Index == 0 {
 		if _, err := p.dir.LoadLag(&lag); err != nil {
@@ -279,25 +241,8 @@ func (p *stopped) completeAsOf(r *Report) time.Time {
 	return lag.AsOf
 }
 
-// These are the reasons for which ForceNew refuses a member unless Options.Outdated is set: an earlier ForceNew
-// excluded the member, its disk was rolled back, it lacks acknowledged writes, or its state is wrong.
-const (
-	outdated   = "the cluster was re-formed without it: take a member of the new one, unless that was a mistake"
-	rolledBack = "its data directory is an old copy: re-form the cluster around another member, unless this one has the most data"
-	diverged   = "another member has acknowledged writes that it lacks, whatever their last terms are: take that member"
-	differs    = "its state differs from that of the majority: re-form the cluster around another member, unless none is left"
-)
-
-// NeedsOutdated reports whether ForceNew accepts the member only with Options.Outdated.
-func (r *Report) NeedsOutdated() bool {
-	return r.Unfit == outdated || r.Unfit == rolledBack || r.Unfit == diverged || r.Unfit == differs
-}
-
-// LacksWrites reports whether this member is known to lack acknowledged writes that another member has.
-func (r *Report) LacksWrites() bool { return r.Unfit == diverged }
-
 // unfit returns why the cluster can't be re-formed around the member, or "".
-func (p *stopped) unfit(r *Report) string {
+func (p *stopped) unfit(r *cluster.Inspection) string {
 	h := &p.held
 	_, lacksWrites := h.State.BetterCopy(r.ID)
 	switch {
@@ -312,14 +257,14 @@ func (p *stopped) unfit(r *Report) string {
 	case h.Replayed.Removed != nil || r.Role() == 0:
 		return "its log holds its own removal: take another member's"
 	case h.State.Outdated != "":
-		return outdated
+		return wording.UnfitOutdated
 	case lacksWrites:
-		return diverged
+		return wording.UnfitDiverged
 	case h.State.RolledBack != "":
-		return rolledBack
+		return wording.UnfitRolledBack
 	}
 	if record, _ := p.dir.LoadDiffers(r.ID, r.Generation); record.Differs {
-		return differs
+		return wording.UnfitDiffers
 	}
 	return ""
 }
@@ -332,19 +277,19 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	name := opt.Cluster
 	switch {
 	case r.Unfit != "":
-		return Outcome{Report: r}, fmt.Errorf("%w: %s", ErrUnfit, r.Unfit)
+		return Outcome{Inspection: r}, fmt.Errorf("%w: %s", ErrUnfit, r.Unfit)
 	case name != "" && name != r.Cluster:
-		return Outcome{Report: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory",
+		return Outcome{Inspection: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory",
 			ErrUnfit, r.Cluster, name)
 	}
-	policy, err := r.recoveryPolicy(opt)
+	policy, err := recoveryPolicy(&r, opt)
 	if err != nil {
-		return Outcome{Report: r}, err
+		return Outcome{Inspection: r}, err
 	}
 	// Open the log for writing only after all checks: doing so drops a torn record, and a refusal must change nothing.
 	p.writable = true
 	if err := p.reread(); err != nil {
-		return Outcome{Report: r}, err
+		return Outcome{Inspection: r}, err
 	}
 	// A repeated call must not increment the generation (the count of recoveries) again. If two members are re-formed
 	// by mistake, equal generations reveal the conflict, whereas a higher one would silently win.
@@ -357,15 +302,15 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 			Now: opt.Now, Command: opt.Command, Survivors: opt.Survivors, Revision: opt.Revision, Policy: policy,
 		})
 		if err != nil {
-			return Outcome{Report: r}, err
+			return Outcome{Inspection: r}, err
 		}
 	}
 	index := p.held.State.Reform.Index
 	out.Kept, out.Unknown = p.held.State.Reform.Kept(), p.held.State.Reform.Unknown
 	if err := p.reread(); err != nil {
-		return Outcome{Report: r}, err
+		return Outcome{Inspection: r}, err
 	}
-	out.Report = p.report()
+	out.Inspection = p.report()
 	for _, t := range out.Removed {
 		if t.Index == index {
 			out.Lost = append(out.Lost, t)

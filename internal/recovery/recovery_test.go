@@ -176,7 +176,7 @@ func TestForceNew(t *testing.T) {
 			}
 			if out.Generation != 1 || out.Term != 1_000_002 || out.LastIndex != last+1 || out.Committed != last+1 || out.Joint ||
 				len(out.Members) != 1 || out.Role() != cluster.Voter || out.ID != all[0].ID {
-				t.Fatalf("after: %+v", out.Report)
+				t.Fatalf("after: %+v", out.Inspection)
 			}
 			after := logOf(t, fs)
 			for i, e := range before {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
 )
 
@@ -20,7 +21,7 @@ var (
 )
 
 // zonesOf returns the sorted zones of the members that satisfy the predicate.
-func (r *Report) zonesOf(counts func(cluster.Member) bool) (zones []string) {
+func zonesOf(r *cluster.Inspection, counts func(cluster.Member) bool) (zones []string) {
 	for _, m := range r.Members {
 		if m.Zone != "" && counts(m) {
 			zones = append(zones, m.Zone)
@@ -30,20 +31,23 @@ func (r *Report) zonesOf(counts func(cluster.Member) bool) (zones []string) {
 	return slices.Compact(zones)
 }
 
-// VoterZonesAfter returns the voter zones to use after recovering the cluster from this member. wanted is the
-// operator's choice, if any. The cluster is assumed to span two regions: the current voter zones, and all other zones.
-func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([]string, error) {
+// VoterZonesAfter returns the voter zones to use after recovering the cluster from the member r, or nil if the
+// cluster has none. wanted is the operator's choice, if any. It returns an ErrConfig that is also [ErrZones] if wanted
+// is invalid, or is required but not set.
+//
+// The cluster is assumed to span two regions: the current voter zones, and all other zones.
+func VoterZonesAfter(r *cluster.Inspection, survivors []cluster.Member, wanted []string) ([]string, error) {
 	mayVote := func(m cluster.Member) bool { return m.NodeRole.MayVote() || m.ID == r.ID }
 	survives := func(m cluster.Member) bool {
 		return m.ID == r.ID || slices.ContainsFunc(survivors, func(s cluster.Member) bool { return s.Name == m.Name })
 	}
-	alive := r.zonesOf(func(m cluster.Member) bool { return mayVote(m) && m.NodeRole.StoresData() && survives(m) })
+	alive := zonesOf(r, func(m cluster.Member) bool { return mayVote(m) && m.NodeRole.StoresData() && survives(m) })
 	isStandby := func(m cluster.Member) bool { return mayVote(m) && !r.Policy.VotesIn(m.Zone) }
 	switch {
 	case len(r.Policy.VoterZones) == 0:
 		return nil, nil
 	case len(wanted) > 0:
-		known := r.zonesOf(func(m cluster.Member) bool { return slices.Contains(wanted, m.Zone) })
+		known := zonesOf(r, func(m cluster.Member) bool { return slices.Contains(wanted, m.Zone) })
 		if len(known) == len(wanted) && slices.ContainsFunc(alive, cluster.Policy{VoterZones: wanted}.VotesIn) {
 			return wanted, nil
 		}
@@ -55,16 +59,16 @@ func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([
 	// A survivor is outside the voter zones, so move the votes to the standby zones. If the caller listed the
 	// survivors, each standby zone with data must have one; a zone without a survivor might belong to a third region.
 	case len(survivors) == 0,
-		slices.Equal(alive, r.zonesOf(func(m cluster.Member) bool { return isStandby(m) && m.NodeRole.StoresData() })):
-		return r.zonesOf(isStandby), nil
+		slices.Equal(alive, zonesOf(r, func(m cluster.Member) bool { return isStandby(m) && m.NodeRole.StoresData() })):
+		return zonesOf(r, isStandby), nil
 	}
-	return nil, fmt.Errorf("%w: voter-zones is %q, the members are in %q, and the survivors in %q", ErrZones,
-		r.Policy.Get("voter-zones"), strings.Join(r.zonesOf(mayVote), ","), strings.Join(alive, ","))
+	return nil, fmt.Errorf("%w: %w: voter-zones is %q, the members are in %q, and the survivors in %q", member.ErrConfig, ErrZones,
+		r.Policy.Get("voter-zones"), strings.Join(zonesOf(r, mayVote), ","), strings.Join(alive, ","))
 }
 
 // recoveryPolicy returns the policy settings to change when the cluster is re-formed, or nil if voter-zones is unset.
-func (r *Report) recoveryPolicy(opt Options) (map[string]string, error) {
-	zones, err := r.VoterZonesAfter(opt.Survivors, opt.VoterZones)
+func recoveryPolicy(r *cluster.Inspection, opt Options) (map[string]string, error) {
+	zones, err := VoterZonesAfter(r, opt.Survivors, opt.VoterZones)
 	if err != nil || len(r.Policy.VoterZones) == 0 {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ func imageOf(fs fsys.FS, content string) func(string) (uint64, cluster.Features,
 var restoreOpt = Founder{Name: "n1", Cluster: "c"}
 
 // restored looks whether the directory is a member's that has the image.
-func restored(t *testing.T, fs *crashfs.FS) Report {
+func restored(t *testing.T, fs *crashfs.FS) cluster.Inspection {
 	t.Helper()
 	r, err := Inspect(path, Options{FS: fs})
 	check(t, err)

@@ -9,15 +9,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// Tombstone records that a member was removed. Tombstones are never deleted.
-type Tombstone struct {
-	ID    cluster.NodeID `json:"id"`
-	Name  string         `json:"name"`
-	Index uint64         `json:"index"` // log index of the removal
-
-	WitnessToken string `json:"witness_token,omitempty"` // see [cluster.Member]
-}
-
 // Outcome records the result of one membership request. If the request is
 // repeated with the same ID, it gets the same response.
 type Outcome struct {
@@ -49,11 +40,11 @@ type Membership struct {
 	// then. A removal that leaves fewer voters lowers it. Releases before 0.5.0 don't store it.
 	Size int `json:"size,omitempty"`
 
-	Members  []cluster.Member `json:"members"`            // sorted by ID, no duplicates
-	Removed  []Tombstone      `json:"removed,omitempty"`  // sorted by ID, no duplicates
-	Leaving  []cluster.Member `json:"leaving,omitempty"`  // removed, but still in the current joint configuration
-	Outcomes []Outcome        `json:"outcomes,omitempty"` // oldest first, at most MaxOutcomes
-	Policy   cluster.Policy   `json:"policy,omitzero"`    // the settings that were changed
+	Members  []cluster.Member    `json:"members"`            // sorted by ID, no duplicates
+	Removed  []cluster.Tombstone `json:"removed,omitempty"`  // sorted by ID, no duplicates
+	Leaving  []cluster.Member    `json:"leaving,omitempty"`  // removed, but still in the current joint configuration
+	Outcomes []Outcome           `json:"outcomes,omitempty"` // oldest first, at most MaxOutcomes
+	Policy   cluster.Policy      `json:"policy,omitzero"`    // the settings that were changed
 
 	Announced []cluster.Announced `json:"announced,omitempty"` // members announced but not joined yet; sorted by ID, no duplicates
 
@@ -190,7 +181,7 @@ func (m *Membership) Remove(id cluster.NodeID, index uint64) {
 	if !ok {
 		return
 	}
-	t := Tombstone{ID: id, Name: m.Members[i].Name, Index: index, WitnessToken: m.Members[i].WitnessToken}
+	t := cluster.Tombstone{ID: id, Name: m.Members[i].Name, Index: index, WitnessToken: m.Members[i].WitnessToken}
 	m.Leaving = append(m.Leaving, m.Members[i])
 	m.Members = slices.Delete(m.Members, i, i+1)
 	m.Size = min(m.Size, max(1, len(m.Voters())))
@@ -219,7 +210,7 @@ func (m *Membership) Reform(only cluster.Member, generation, index uint64) {
 }
 
 // Tombstone returns the tombstone of a removed member.
-func (m *Membership) Tombstone(id cluster.NodeID) (Tombstone, bool) {
+func (m *Membership) Tombstone(id cluster.NodeID) (cluster.Tombstone, bool) {
 	return find(m.Removed, id, compareTombstone)
 }
 
@@ -254,4 +245,4 @@ func (m *Membership) Outcome(request string) (Outcome, bool) {
 
 func compareMember(m cluster.Member, id cluster.NodeID) int { return cmp.Compare(m.ID, id) }
 
-func compareTombstone(t Tombstone, id cluster.NodeID) int { return cmp.Compare(t.ID, id) }
+func compareTombstone(t cluster.Tombstone, id cluster.NodeID) int { return cmp.Compare(t.ID, id) }

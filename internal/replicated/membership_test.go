@@ -42,7 +42,7 @@ func TestMembershipOps(t *testing.T) {
 	if _, ok := m.Member(2); ok || len(m.Members) != 3 || len(m.Leaving) != 2 {
 		t.Fatalf("members %v, leaving %v", m.Members, m.Leaving)
 	}
-	want := []Tombstone{{ID: 2, Name: "n2", Index: 10}, {ID: 4, Name: "n4", Index: 9}}
+	want := []cluster.Tombstone{{ID: 2, Name: "n2", Index: 10}, {ID: 4, Name: "n4", Index: 9}}
 	if !slices.Equal(m.Removed, want) {
 		t.Fatalf("tombstones %v", m.Removed)
 	}
@@ -146,4 +146,3 @@ func FuzzMembership(f *testing.F) {
 		}
 	})
 }
-

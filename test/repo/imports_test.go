@@ -20,7 +20,7 @@ const (
 // allowed lists the folders that the packages in each folder may import, besides each other.
 // A package belongs to the deepest folder that is listed. "." is only the root package.
 var allowed = map[string]string{
-	"cluster":                  "internal/units",
+	"cluster":                  "internal/units internal/wording",
 	"pki":                      "",
 	"statemachine":             "",
 	"event":                    "cluster internal/units internal/wording",
@@ -66,19 +66,19 @@ var allowed = map[string]string{
 	// The store and the server import neither the core nor the runtime.
 	"kv":                "statemachine internal/kv",
 	"internal/kv":       files + "statemachine internal/descriptors internal/fair internal/wait internal/warnings",
-	"server":            small + public + files + "internal/adminapi internal/kv internal/compare internal/node/member internal/private internal/startup internal/diagnose internal/network/certs internal/setting internal/replicated",
-	"server/cli":        small + public + files + "server internal/adminapi internal/private internal/kv internal/network/certs internal/testkit/loopback internal/replicated",
+	"server":            small + public + files + "internal/recovery internal/adminapi internal/kv internal/compare internal/node/member internal/private internal/startup internal/diagnose internal/network/certs internal/setting internal/replicated",
+	"server/cli":        small + public + files + "internal/recovery server internal/adminapi internal/private internal/kv internal/network/certs internal/testkit/loopback internal/replicated",
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
 	"cmd/muster":        "server/cli",
 
 	// Services import nothing of the client port.
-	"server/internal/service": small + public + files + "internal/adminapi internal/kv internal/compare internal/diagnose " +
+	"server/internal/service": small + public + files + "internal/recovery internal/adminapi internal/kv internal/compare internal/diagnose " +
 		"internal/replicated internal/setting server/internal/backup/archive server/internal/backup/snapshot server/internal/backup/target",
 
 	// The commands for snapshots read the library's own files.
-	"server/internal/backup":          small + public + files + "server internal/kv internal/storage/snapshot",
+	"server/internal/backup":          small + public + files + "internal/recovery server internal/kv internal/storage/snapshot",
 	"server/internal/backup/founding": small + public + files + "server internal/adminapi internal/diagnose internal/storage/datadir",
-	"server/cli/internal/backupcmd":   small + public + files + "server internal/kv internal/storage/snapshot",
+	"server/cli/internal/backupcmd":   small + public + files + "internal/recovery server internal/kv internal/storage/snapshot",
 
 	"server/internal/testkit": public + "server internal",
 	"server/test":             "server/internal/testkit",

@@ -64,7 +64,7 @@ func isCurrentCopy(m MemberState) bool { return hasData(m) && m.Active && !m.Lac
 func (x *simulation) whyDegraded(size int) []event.Reason {
 	v := newView(x.State, x.policy)
 	quorum, copies, least := majority(len(v.voters)), len(where(v.voters, isCurrentCopy)), v.policy.MinCopies
-	all := replicated.Membership{Members: x.assumedMembers(nil), Size: size, Removed: make([]replicated.Tombstone, len(x.Removed))}
+	all := replicated.Membership{Members: x.assumedMembers(nil), Size: size, Removed: make([]cluster.Tombstone, len(x.Removed))}
 	alone := copies == 1 && ExpectsCopies(&all, x.settings, false)
 	if countActive(v.voters) < quorum || copies == 0 || copies >= max(quorum, least) && !alone {
 		return nil

@@ -6,7 +6,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Effects is what the caller of a [Replica] has to carry out. The elements of each slice are in the order in which
@@ -25,11 +24,11 @@ type Effects struct {
 	OwnChanges []wire.Change
 	Events     []event.Event
 
-	TakeSnapshot      bool                  // a follower needs a newer snapshot than the newest one
-	MembershipChanged bool                  // see Replica.Membership
-	Removed           *replicated.Tombstone // this member was removed from the cluster
-	LostEntries       *LostEntries          // this member must stop, because its disk has lost data
-	Diverged          *Diverged             // the cluster must stop, because its leader has lost data
+	TakeSnapshot      bool               // a follower needs a newer snapshot than the newest one
+	MembershipChanged bool               // see Replica.Membership
+	Removed           *cluster.Tombstone // this member was removed from the cluster
+	LostEntries       *LostEntries       // this member must stop, because its disk has lost data
+	Diverged          *Diverged          // the cluster must stop, because its leader has lost data
 }
 
 // LostEntries says that this member acknowledged entries that are missing from its

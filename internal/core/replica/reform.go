@@ -104,8 +104,8 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 type Replayed struct {
 	Membership replicated.Membership
 	ConfState  *raftpb.ConfState
-	Joint      bool                  // the log ends in a joint configuration
-	Removed    *replicated.Tombstone // set if the log removes the member that it belongs to
+	Joint      bool               // the log ends in a joint configuration
+	Removed    *cluster.Tombstone // set if the log removes the member that it belongs to
 }
 
 // Replay returns the membership after all entries of a stopped member's log, committed or

@@ -54,7 +54,7 @@ type node struct {
 	appends   []Append         // at the log writer
 	applies   []Apply          // at the applier
 	wanted    bool             // an image is to be taken
-	gone      *replicated.Tombstone
+	gone      *cluster.Tombstone
 	restoring bool // a snapshot waits for what is at the applier
 	hung      bool // the disk neither writes nor fails
 	busy      bool // the applier doesn't finish

@@ -98,7 +98,7 @@ func (a *approvals) mayJoin(all *replicated.Membership, j wire.Join) bool {
 		return true
 	}
 	// A survivor that took part in `muster recover quorum` needs no approval, unless it was removed after the recovery.
-	removedSince := func(t replicated.Tombstone) bool { return t.Name == node.Name && t.Index > all.Rejoin.Index }
+	removedSince := func(t cluster.Tombstone) bool { return t.Name == node.Name && t.Index > all.Rejoin.Index }
 	if addr, ok := all.Rejoin.Approved[node.Name]; ok && addr == node.PeerAddr && !slices.ContainsFunc(all.Removed, removedSince) {
 		return true
 	}

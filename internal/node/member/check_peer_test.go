@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/replicated"
 )
 
 // someone is a node whose disk has been booted so often, with words of that
@@ -33,7 +32,7 @@ func view() *View {
 	for _, name := range []string{"n1", "n2", "n3"} {
 		v.Membership.Members = append(v.Membership.Members, someone(name, 0).Self.Member(cluster.Voter))
 	}
-	v.Membership.Removed = []replicated.Tombstone{{ID: someone("n9", 0).Self.NodeID, Name: "n9", Index: 3}}
+	v.Membership.Removed = []cluster.Tombstone{{ID: someone("n9", 0).Self.NodeID, Name: "n9", Index: 3}}
 	v.known = runsByID{someone("n2", 0).Self.NodeID: {run: wire.Run{Epoch: 5, Boot: "five"}}}
 	return v
 }

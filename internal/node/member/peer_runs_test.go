@@ -109,7 +109,7 @@ func TestMeetIsRemembered(t *testing.T) {
 	if again := newMember(t, s); !maps.Equal(again.runs.known.runs(), want) {
 		t.Errorf("after a restart: %v", again.runs.known)
 	}
-	m.runs.forgetRemoved(replicated.Membership{Removed: []replicated.Tombstone{{ID: someone("n2", 0).Self.NodeID}, {ID: someone("n3", 0).Self.NodeID}},
+	m.runs.forgetRemoved(replicated.Membership{Removed: []cluster.Tombstone{{ID: someone("n2", 0).Self.NodeID}, {ID: someone("n3", 0).Self.NodeID}},
 		Leaving: []cluster.Member{{ID: someone("n3", 0).Self.NodeID}}})
 	if len(m.runs.known) != 1 || m.runs.known[someone("n3", 0).Self.NodeID].run.Epoch != 1 {
 		t.Errorf("n2 was removed, and n3 is leaving: %v", m.runs.known)

@@ -73,7 +73,7 @@ func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone boo
 	_, err := disk.State.LoadPeers(&doc)
 	alone = len(addrs) == 0 && err == nil
 	for id := range doc.Met {
-		alone = alone && slices.ContainsFunc(all.Removed, func(t replicated.Tombstone) bool { return t.ID == id })
+		alone = alone && slices.ContainsFunc(all.Removed, func(t cluster.Tombstone) bool { return t.ID == id })
 	}
 	return addrs, alone
 }

@@ -231,7 +231,7 @@ func (p *promotion) bringBack(oldLeader *member) error {
 		opt := recovery.Options{FS: fsys.FromContext(m.Context())}
 		kept, err := recovery.Rejoin(servertest.DataDir, opt)
 		if err == nil && m == oldLeader {
-			var r recovery.Report
+			var r muster.Inspection
 			if r, err = recovery.Inspect(kept, opt); err == nil {
 				_, err = snapshot.Writes(m.Context(), kept, r.SharedRevision, func(e *mvccpb.Event) error {
 					listed = listed || string(e.Kv.Key) == lostKey

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -100,7 +101,7 @@ func (c *quorumCall) chooseZones() (err error) {
 		return cmdline.Usagef("--voter-zones needs a cluster with the setting voter-zones; set that after the recovery")
 	}
 	wanted := c.VoterZones
-	c.VoterZones, err = best.VoterZonesAfter(muster.RecoverOptions{Survivors: c.Members(), VoterZones: wanted})
+	c.VoterZones, err = recovery.VoterZonesAfter(&best.Inspection, c.Members(), wanted)
 	if err != nil {
 		for _, zone := range wanted {
 			if !slices.ContainsFunc(best.Members, func(m cluster.Member) bool { return m.Zone == zone }) {

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -168,7 +169,7 @@ func (v *survivorService) post(ctx context.Context, r *http.Request) (any, error
 		return nil, fmt.Errorf("%w: the cluster is not re-formed from %s: %s", muster.ErrRefused, s.Name, cause)
 	}
 	opt := muster.RecoverOptions{Command: command, Survivors: req.Survivors, VoterZones: req.VoterZones, Revision: s.Revision}
-	if _, err := s.VoterZonesAfter(opt); err != nil {
+	if _, err := recovery.VoterZonesAfter(&s.Inspection, opt.Survivors, opt.VoterZones); err != nil {
 		return nil, err
 	}
 	if err := v.chosen.accept(s.Name, s.Generation, true); err != nil {

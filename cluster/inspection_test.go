@@ -1,14 +1,14 @@
-package muster_test
+package cluster_test
 
 import (
 	"testing"
 
-	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 )
 
 // The best survivor has the highest last term, then the longest log.
 func TestInspectionCompare(t *testing.T) {
-	reports := []muster.Inspection{
+	reports := []cluster.Inspection{
 		{LastTerm: 2, LastIndex: 9}, {LastTerm: 3, LastIndex: 5}, {LastTerm: 3, LastIndex: 6},
 		{LastTerm: 2, BestCopy: true}, {Generation: 1, LastTerm: 1},
 	}
