@@ -18,8 +18,8 @@ func TestLinkedModules(t *testing.T) {
 	modules := strings.Fields(string(out))
 	slices.Sort(modules)
 	want := []string{
-		"github.com/klauspost/compress", modulePath, "go.etcd.io/raft/v3", "golang.org/x/sys", "golang.org/x/time",
-		"google.golang.org/protobuf",
+		"github.com/dustin/go-humanize", "github.com/klauspost/compress", modulePath, "go.etcd.io/raft/v3", "golang.org/x/sys",
+		"golang.org/x/text", "golang.org/x/time", "google.golang.org/protobuf",
 	}
 	if got := slices.Compact(modules); !slices.Equal(got, want) {
 		t.Errorf("linked modules:\n%q\nwant\n%q", got, want)
