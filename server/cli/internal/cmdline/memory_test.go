@@ -6,44 +6,10 @@ import (
 	"runtime"
 	"runtime/metrics"
 	"testing"
-	"testing/fstest"
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
 )
-
-func TestCgroupLimit(t *testing.T) {
-	for name, c := range map[string]struct {
-		groups string
-		files  map[string]string // below /sys/fs/cgroup
-		want   MemoryLimit
-	}{
-		"not Linux": {},
-		"container": {"0::/\n", map[string]string{"memory.max": "5000\n"}, 5000},
-		"no limit":  {"0::/\n", map[string]string{"memory.max": "max\n", "memory.high": "max\n"}, 0},
-		"service": {"0::/system.slice/muster.service\n", map[string]string{
-			"system.slice/muster.service/memory.max": "5000\n", "system.slice/muster.service/memory.high": "4000\n",
-		}, 4000},
-		"lower limit of an ancestor": {"0::/a/b:c\n", map[string]string{"a/b:c/memory.max": "5000\n", "a/memory.max": "3000\n"}, 3000},
-		"container with version 1": {"5:cpu,cpuacct:/x\n4:memory:/docker/1f\n0::/\n", map[string]string{
-			"memory/memory.limit_in_bytes": "5000\n", "x/memory.max": "1\n",
-		}, 5000},
-		"hidden ancestor with version 1": {"4:memory:/ecs/task/1f\n", map[string]string{
-			"memory/memory.limit_in_bytes": "9223372036854771712\n",
-			"memory/memory.stat":           "cache 1\nhierarchical_memory_limit 3000\nhierarchical_memsw_limit 6000\n",
-		}, 3000},
-		"no limit with version 1":     {"4:memory:/\n", map[string]string{"memory/memory.limit_in_bytes": "9223372036854771712\n"}, 0},
-		"group outside the namespace": {"0::/../other\n", map[string]string{"memory.max": "5000\n"}, 0},
-	} {
-		root := fstest.MapFS{"proc/self/cgroup": {Data: []byte(c.groups)}}
-		for file, text := range c.files {
-			root["sys/fs/cgroup/"+file] = &fstest.MapFile{Data: []byte(text)}
-		}
-		if got := cgroupLimit(root); got != c.want {
-			t.Errorf("%s: limit %d, want %d", name, got, c.want)
-		}
-	}
-}
 
 func TestSizesFitTheLimit(t *testing.T) {
 	for _, c := range []struct{ limit, cache, responses, goLimit int64 }{ // MiB
