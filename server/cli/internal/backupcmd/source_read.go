@@ -72,7 +72,7 @@ func (b *Source) hintForMissingMoment() string {
 	tooEarly := !at.Time.IsZero() && at.Time.Before(first.Time) || at.Revision > 0 && at.Revision < first.Revision
 	switch {
 	case time.Until(at.Time) > time.Second:
-		return "That time is in the future. Check its zone and date: a time without a date is today, unless you add 'yesterday'."
+		return "That time is in the future. Check its zone and date: a time without a date is today, unless it begins with 'yesterday'."
 	case at.Time.After(last.Time) && b.Direct() && !b.Config.IsDirectory():
 		return fmt.Sprintf("For the last restore point, use %s.\n"+
 			"An idle cluster writes to a bucket only every few minutes, so nothing may have changed since, but the files can't\n"+

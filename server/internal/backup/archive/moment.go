@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"time"
-	_ "time/tzdata" // the container image has no files of zones
+	_ "time/tzdata" // for the variable TZ: the container image has no files of zones
 
 	"github.com/musterhq/muster/internal/units"
 )

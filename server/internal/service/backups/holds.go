@@ -6,12 +6,10 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/adminapi"
-	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 )
@@ -27,7 +25,7 @@ func CheckHoldName(name string) error {
 	if !holdName.MatchString(name) {
 		return fmt.Errorf("%q is not a valid name for a hold: want a letter, and up to 62 letters, digits, '.', '_' or '-'", name)
 	}
-	if _, err := units.ParseTime(name, time.Now()); err == nil || slices.Contains([]string{"now", "newest", "latest"}, name) {
+	if slices.Contains([]string{"now", "today", "yesterday", "newest", "latest"}, name) {
 		return fmt.Errorf("%q is not a valid name for a hold, because it also means a time", name)
 	}
 	return nil
