@@ -60,8 +60,8 @@ var durationPart = regexp.MustCompile(`^([0-9]+\.?[0-9]*|\.[0-9]+) ?(\pL+) ?`)
 // ParseDuration is like [time.ParseDuration], and also accepts days and weeks, as in 7d and 4w, months of
 // 30 days (mo), years of 365 days (y), and units in words.
 //
-// The settings of backups are stored as they were typed, and release 0.3.0 reads exactly this syntax. A new
-// form would have to be converted before it is stored.
+// The settings of backups are stored as they were typed, so no form may be removed. A new form would have to be
+// converted before it is stored, because a member on release 0.6.0 reads exactly this syntax.
 func ParseDuration(text string) (time.Duration, error) {
 	rest := oneSpace(text)
 	if d, err := time.ParseDuration(rest); err == nil {
@@ -106,15 +106,15 @@ func ParseSeconds(text string) (int64, error) {
 	return seconds, nil
 }
 
-// IsGoDuration reports whether [time.ParseDuration] accepts text. That is the only syntax supported by etcd, and by the
-// policy settings of release 0.3.0.
+// IsGoDuration reports whether [time.ParseDuration] accepts text. That is the only syntax of etcd, and of policy
+// settings in the log.
 func IsGoDuration(text string) bool {
 	_, err := time.ParseDuration(text)
 	return err == nil
 }
 
 // FormatDuration formats d compactly and without rounding: "1h" rather than "1h0m0s". The largest unit is the hour, so
-// that every release can parse the result.
+// that [time.ParseDuration] accepts the result.
 func FormatDuration(d time.Duration) string {
 	switch {
 	case d == 0:
