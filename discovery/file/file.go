@@ -58,25 +58,16 @@ func (p *Provider) read() ([]string, error) {
 		// Refuse anything but a regular file, because opening a pipe could block.
 		return nil, fmt.Errorf("%s is not a regular file; put a list of peers there, one host:port per line", p.Path)
 	}
-	b, err := textfile.ReadLimited(p.Path, textfile.MaxSettings)
+	b, err := textfile.Read(p.Path, textfile.MaxSettings)
 	if err != nil {
 		return nil, fmt.Errorf("%w; the file will be read again", err)
 	}
-	text, err := textfile.Decode(b)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", p.Path, err)
-	}
-	return p.parse(text)
-}
-
-func (p *Provider) parse(text string) ([]string, error) {
 	var addrs []string
 	var bad []error
-	n := 0
-	for line := range strings.Lines(text) {
-		n++
+	for i, line := range textfile.Lines(b) {
+		n := i + 1
 		line, _, _ = strings.Cut(line, "#")
-		if err := textfile.CheckLine(line); err != nil {
+		if err := textfile.CheckUTF8(line); err != nil {
 			bad = append(bad, fmt.Errorf("%s:%d: %w", p.Path, n, err))
 			continue
 		}

@@ -214,7 +214,8 @@ func TestOtherPrograms(t *testing.T) {
 		"a:1\u00a0# rack 1\nb:1": {"a:1 b:1"},
 		"a:1,\nb:1, http://c:1/": {"a:1 b:1 c:1"},
 		"a:1 # B\xfcro\nb:1":     {"a:1 b:1"},
-		"b\xfcro:1\na:1":         {"a:1", "error: :1: byte 0xfc is not UTF-8; save the file as UTF-8"},
+		"b\xfcro:1\na:1":         {"a:1", "error: :1: the text is not UTF-8; save the file as UTF-8"},
+		"a:1\nb\u200b:1":         {"a:1", `error: :2: "b\u200b:1" has the invisible character U+200B`},
 		"http://a:1/v2\nb:1":     {"b:1", "error: :1: \"http://a:1/v2\" has a path"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

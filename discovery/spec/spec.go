@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/discovery/file"
 	"github.com/musterhq/muster/discovery/internal/look"
 	"github.com/musterhq/muster/discovery/multicast"
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 // Forms describes the forms that [Parse] accepts, one per line, for help texts.
@@ -66,6 +67,9 @@ func parseDNS(rest string) (discovery.Provider, error) {
 
 // checkName returns an error if name can't be a domain name.
 func checkName(name string) error {
+	if err := textfile.CheckVisible(name); err != nil {
+		return fmt.Errorf("the domain name %w", err)
+	}
 	switch {
 	case name == "":
 		return errors.New("the domain name is missing")

@@ -41,6 +41,7 @@ func TestErrors(t *testing.T) {
 		"dns:x:y:1":         `port "y:1" is not`,
 		"dns:10.0.0.1:2380": "is an IP address",
 		"dns:x/y":           `"x/y" is not a domain name`,
+		"dns:x\u200b":       "the domain name has the invisible character U+200B",
 		"srv:":              "after srv: is missing",
 		"srv:x:2380":        `"x:2380" is not a domain name`,
 		"file:":             "after file: is missing",

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 // Address is a host, which may be empty, and a port.
@@ -26,6 +28,9 @@ var ErrForm = errors.New("is not host:port")
 // address, as in: "a" is not host:port.
 func Parse(s string) (Address, error) {
 	s = strings.TrimSpace(s)
+	if err := textfile.CheckVisible(s); err != nil {
+		return Address{}, err
+	}
 	scheme, rest, ok := strings.Cut(s, "://")
 	if !ok {
 		scheme, rest = "", s

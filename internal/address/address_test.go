@@ -32,6 +32,8 @@ func TestParseNamesTheFault(t *testing.T) {
 		"a":                     "is not host:port",
 		"a:1 b:1":               "is not host:port",
 		"a b:1":                 "is not host:port",
+		"a\u00a0b:1":            "has the invisible character U+00A0",
+		"\u200bhttp://a:1":      "has the invisible character U+200B",
 		"a:1:2":                 "is not host:port",
 		"http://a":              "is not host:port",
 		"a:":                    "is not host:port: the port is missing",

@@ -1,96 +1,41 @@
-// Package textfile reads text files, tolerating the byte order marks, UTF-16 encoding and line endings that various
-// editors and shells produce.
+// Package textfile reads text in UTF-8, or in UTF-16 with a byte order mark.
 package textfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
-	"unicode/utf16"
+	"unicode"
 	"unicode/utf8"
+
+	encoding "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // MaxSettings is the size limit for files of settings, in bytes.
 const MaxSettings = 1 << 20
 
-// ReadSettings reads a file of settings and decodes it with [Decode]. If the file has characters
-// in another encoding, the error names the line.
-func ReadSettings(path string) (string, error) {
-	b, err := ReadLimited(path, MaxSettings)
-	if err != nil {
-		return "", err
-	}
-	text, err := Decode(b)
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
-	}
-	n := 0
-	for line := range strings.Lines(text) {
-		n++
-		if err := CheckLine(line); err != nil {
-			return "", fmt.Errorf("%s:%d: %w", path, n, err)
-		}
-	}
-	return text, nil
+// NewReader returns a reader that removes a byte order mark from r, and converts UTF-16 to UTF-8. Input without a mark
+// is unchanged. The first read waits for three bytes.
+func NewReader(r io.Reader) io.Reader {
+	return transform.NewReader(r, encoding.BOMOverride(transform.Nop))
 }
 
-// Decode converts text to UTF-8 with "\n" as line endings. UTF-16 must have a byte order mark.
-// No-break spaces become ordinary spaces, except in quotation marks. Use [CheckLine] to detect
-// other encodings.
-func Decode(b []byte) (string, error) {
-	b, err := Unmark(b)
-	if err != nil {
-		return "", err
+// Decode is like [NewReader] for a slice, but returns an error for invalid UTF-16. The decoder puts U+FFFD in place of
+// invalid bytes, which would silently change a secret.
+func Decode(b []byte) ([]byte, error) {
+	text, err := io.ReadAll(NewReader(bytes.NewReader(b)))
+	if replacement := []byte("\ufffd"); bytes.Count(text, replacement) > bytes.Count(b, replacement) {
+		return nil, errors.New("the text has the byte order mark of UTF-16, but is not valid UTF-16; save it as UTF-8")
 	}
-	return plainSpaces(UnixLines(string(b))), nil
+	return text, err
 }
 
-// plainSpaces converts the Unicode spaces that word processors insert (no-break, figure and ideographic) to ASCII
-// spaces. Single-line quoted strings are left alone.
-func plainSpaces(text string) string {
-	if !strings.ContainsAny(text, otherSpaces) {
-		return text
-	}
-	var out strings.Builder
-	for line := range strings.Lines(text) {
-		for line != "" {
-			plain, quoted := line, ""
-			if i := strings.IndexAny(line, `"'`); i >= 0 {
-				if end := strings.IndexByte(line[i+1:], line[i]); end >= 0 {
-					plain, quoted = line[:i], line[i:i+end+2]
-				}
-			}
-			out.WriteString(spaces.Replace(plain))
-			out.WriteString(quoted)
-			line = line[len(plain)+len(quoted):]
-		}
-	}
-	return out.String()
-}
-
-const otherSpaces = "\u00a0\u2007\u202f\u3000"
-
-var spaces = strings.NewReplacer("\u00a0", " ", "\u2007", " ", "\u202f", " ", "\u3000", " ")
-
-// CheckLine returns an error if a line is not UTF-8 text.
-func CheckLine(line string) error {
-	if strings.Contains(line, "\x00") {
-		return errors.New("there is a zero byte, as in UTF-16 without a byte order mark; save the file as UTF-8")
-	}
-	for i, r := range line {
-		if r == utf8.RuneError && !strings.HasPrefix(line[i:], string(utf8.RuneError)) {
-			return fmt.Errorf("byte 0x%02x is not UTF-8; save the file as UTF-8", line[i])
-		}
-	}
-	return nil
-}
-
-// ReadLimited reads a file. It returns an error if the file has more than limit bytes.
-func ReadLimited(path string, limit int64) ([]byte, error) {
+// Read reads a file and decodes it with [Decode]. It returns an error if the file has more than limit bytes.
+func Read(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -103,34 +48,49 @@ func ReadLimited(path string, limit int64) ([]byte, error) {
 	if int64(len(b)) > limit {
 		return nil, fmt.Errorf("%s has more than %d KiB, the limit for such a file", path, limit>>10)
 	}
+	if b, err = Decode(b); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
 	return b, nil
 }
 
-// Unmark removes a byte order mark. Text that has the mark of UTF-16 becomes
-// UTF-8; other bytes stay as they are.
-func Unmark(b []byte) ([]byte, error) {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(b, []byte("\xef\xbb\xbf")):
-		return b[3:], nil
-	case bytes.HasPrefix(b, []byte("\xff\xfe")):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(b, []byte("\xfe\xff")):
-		order = binary.BigEndian
-	default:
-		return b, nil
+// ReadSettings returns the text of a file of settings, with "\n" as its line ending. If the text is not UTF-8, the error
+// names the line.
+func ReadSettings(path string) (string, error) {
+	b, err := Read(path, MaxSettings)
+	if err != nil {
+		return "", err
 	}
-	if len(b)%2 != 0 {
-		return nil, errors.New("the file has a UTF-16 byte order mark, but has an odd number of bytes; save it as UTF-8")
+	lines := Lines(b)
+	for i, line := range lines {
+		if err := CheckUTF8(line); err != nil {
+			return "", fmt.Errorf("%s:%d: %w", path, i+1, err)
+		}
 	}
-	var units []uint16
-	for i := 2; i < len(b); i += 2 {
-		units = append(units, order.Uint16(b[i:]))
-	}
-	return []byte(string(utf16.Decode(units))), nil
+	return strings.Join(lines, "\n"), nil
 }
 
-// UnixLines converts the line endings "\r\n" and "\r" to "\n".
-func UnixLines(text string) string {
-	return strings.ReplaceAll(strings.ReplaceAll(text, "\r\n", "\n"), "\r", "\n")
+// Lines splits text at each "\n", "\r\n" or "\r".
+func Lines(text []byte) []string {
+	return strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), "\n")
+}
+
+// CheckUTF8 returns an error if s is not UTF-8 or has a zero byte, as UTF-16 without a byte order mark does.
+func CheckUTF8(s string) error {
+	if !utf8.ValidString(s) || strings.Contains(s, "\x00") {
+		return errors.New("the text is not UTF-8; save the file as UTF-8")
+	}
+	return nil
+}
+
+// CheckVisible returns an error if s has a character that looks like a space or like nothing, other than the space and
+// the tab. The text of the error is meant to follow a subject, as in: the line has the invisible character U+200B.
+func CheckVisible(s string) error {
+	for _, r := range s {
+		ignorable := unicode.In(r, unicode.Other_Default_Ignorable_Code_Point, unicode.Variation_Selector)
+		if ignorable || !unicode.IsPrint(r) && r != '\t' {
+			return fmt.Errorf("has the invisible character %U", r)
+		}
+	}
+	return nil
 }

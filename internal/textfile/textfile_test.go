@@ -2,6 +2,7 @@ package textfile
 
 import (
 	"encoding/binary"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,8 +28,6 @@ func TestReadSettings(t *testing.T) {
 		"UTF-16 big endian":    inUTF16(binary.BigEndian, text),
 		"Windows line endings": strings.ReplaceAll(text, "\n", "\r\n"),
 		"old Mac line endings": strings.ReplaceAll(text, "\n", "\r"),
-		"no-break spaces":      strings.ReplaceAll(text, " ", "\u00a0"),
-		"other spaces":         strings.Replace(strings.Replace(text, " ", "\u202f", 1), " ", "\u3000", 1),
 	} {
 		path := filepath.Join(t.TempDir(), "f")
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
@@ -40,20 +39,42 @@ func TestReadSettings(t *testing.T) {
 	}
 }
 
-// TestQuotedSpacesStay: a path may have a no-break space in it.
-func TestQuotedSpacesStay(t *testing.T) {
-	const text = "a:\u00a0\"/my\u00a0data\"\u00a0# it's\nb:\u00a0'x\u00a0y'\n"
-	const want = "a: \"/my\u00a0data\" # it's\nb: 'x\u00a0y'\n"
-	if got, err := Decode([]byte(text)); got != want || err != nil {
-		t.Errorf("%q, %v; want %q", got, err, want)
+// A secret may be any bytes, so decoding must never replace one.
+func TestDecodeKeepsBytesOrFails(t *testing.T) {
+	for in, want := range map[string]string{
+		"":                          "",
+		"a":                         "a",
+		"\x01\x80\xff\ufffd\r\n":    "\x01\x80\xff\ufffd\r\n",
+		"\ufeff\xff a\u00a0b\ufeff": "\xff a\u00a0b\ufeff",
+		inUTF16(binary.BigEndian, strings.Repeat("a😀", 5000)): strings.Repeat("a😀", 5000),
+	} {
+		if got, err := Decode([]byte(in)); string(got) != want || err != nil {
+			t.Errorf("%.20q: %.20q, %v; want %.20q", in, got, err, want)
+		}
+	}
+	for _, in := range []string{"\xff\xfea\x00\n", "\xfe\xff\xd8\x00\x00a", "\xfe\xff\xdc\x00\xdc\x00"} {
+		if got, err := Decode([]byte(in)); err == nil {
+			t.Errorf("the invalid UTF-16 %q is read as %q", in, got)
+		}
+	}
+}
+
+func TestCheckVisible(t *testing.T) {
+	if err := CheckVisible("Zürich\t東京 😀"); err != nil {
+		t.Error(err)
+	}
+	for _, r := range "\x1b\u00a0\u00ad\u200b\u200e\u2028\u3000\u3164\ufe0f\ufeff" {
+		if err := CheckVisible("a" + string(r)); err == nil || !strings.HasSuffix(err.Error(), fmt.Sprintf("%U", r)) {
+			t.Errorf("%U: %v", r, err)
+		}
 	}
 }
 
 func TestReadSettingsNamesLineAndRemedy(t *testing.T) {
 	for content, want := range map[string]string{
-		"a: 1\r\nname: Zo\xeb\r\n":         "f:2: byte 0xeb is not UTF-8; save the file as UTF-8",
-		"a\x00:\x00 \x001\x00\n\x00":       "f:1: there is a zero byte, as in UTF-16 without a byte order mark; save the file as UTF-8",
-		"\xff\xfea":                        "f: the file has a UTF-16 byte order mark, but has an odd number of bytes; save it as UTF-8",
+		"a: 1\r\nname: Zo\xeb\r\n":         "f:2: the text is not UTF-8; save the file as UTF-8",
+		"a\x00:\x00 \x001\x00\n\x00":       "f:1: the text is not UTF-8; save the file as UTF-8",
+		"\xff\xfea":                        "f: the text has the byte order mark of UTF-16, but is not valid UTF-16; save it as UTF-8",
 		strings.Repeat("#", MaxSettings+1): "f has more than 1024 KiB, the limit for such a file",
 	} {
 		t.Chdir(t.TempDir())

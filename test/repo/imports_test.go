@@ -25,7 +25,7 @@ var allowed = map[string]string{
 	"statemachine":             "",
 	"event":                    "cluster internal/units internal/wording",
 	"discovery":                small,
-	"internal/address":         "",
+	"internal/address":         "internal/textfile",
 	"internal/adminapi":        ". cluster event internal/elements",
 	"internal/clock":           "",
 	"internal/private":         ". cluster event pki internal/network/trust internal/node internal/reasoncode internal/startup",

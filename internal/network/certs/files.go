@@ -56,19 +56,14 @@ func (f Files) pair(usage x509.ExtKeyUsage) (cert, key string) {
 // of revoked certificates are the largest.
 const maxFile = 64 << 20
 
-// ReadFile reads a file of certificates or keys. If the file has PEM blocks, it may
-// use any line endings, any indentation, and any text encoding that package textfile
-// supports.
+// ReadFile reads a file of certificates or keys. It removes the indentation of PEM blocks, because package pem would
+// silently skip an indented block.
 func ReadFile(path string) ([]byte, error) {
-	b, err := textfile.ReadLimited(path, maxFile)
-	if err != nil {
-		return nil, err
+	b, err := textfile.Read(path, maxFile)
+	if err != nil || !bytes.Contains(b, []byte("-----BEGIN ")) {
+		return b, err
 	}
-	text, err := textfile.Unmark(b)
-	if err != nil || !bytes.Contains(text, []byte("-----BEGIN ")) {
-		return b, nil //nolint:nilerr // the file is not text
-	}
-	lines := strings.Split(textfile.UnixLines(string(text)), "\n")
+	lines := textfile.Lines(b)
 	for i, l := range lines {
 		lines[i] = strings.TrimSpace(l)
 	}

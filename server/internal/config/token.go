@@ -56,14 +56,13 @@ func DecodeToken(r io.Reader) (string, error) {
 	if len(b) > textfile.MaxSettings {
 		return "", fmt.Errorf("it is longer than %d MiB, the limit for a token", textfile.MaxSettings>>20)
 	}
-	text, err := textfile.Decode(b)
-	if err != nil {
+	if b, err = textfile.Decode(b); err != nil {
 		return "", err
 	}
-	if strings.Contains(text, "\x00") {
-		return "", textfile.CheckLine(text)
+	if err := textfile.CheckUTF8(string(b)); err != nil {
+		return "", err
 	}
-	return CheckToken(text)
+	return CheckToken(string(b))
 }
 
 // CheckToken validates a cluster token, and returns it without surrounding white space.

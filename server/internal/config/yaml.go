@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -36,6 +37,9 @@ func ReadYAML(path string, repeats Repeats) (*yaml.Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := checkVisible(path, text); err != nil {
+		return nil, err
+	}
 	var top *yaml.Node
 	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
 		var doc yaml.Node
@@ -55,6 +59,21 @@ func ReadYAML(path string, repeats Repeats) (*yaml.Node, error) {
 				"delete the --- to apply the settings that follow it, or delete those settings", path, doc.Line)
 		}
 	}
+}
+
+// comment matches the comment in a line of YAML.
+var comment = regexp.MustCompile(`(^|[ \t])#.*`)
+
+// checkVisible returns an error if text has an invisible character outside its comments. YAML takes even a no-break
+// space for a part of the key or value, so a pasted one could select another host or another data directory.
+func checkVisible(path, text string) error {
+	for i, line := range strings.Split(text, "\n") {
+		if err := textfile.CheckVisible(comment.ReplaceAllString(line, "")); err != nil {
+			return fmt.Errorf(`%s:%d: the line %w; type the line again, or write the character as an escape, as in "a\u00a0b"`,
+				path, i+1, err)
+		}
+	}
+	return nil
 }
 
 // syntaxError explains an error of the YAML parser.

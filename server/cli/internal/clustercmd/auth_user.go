@@ -103,12 +103,12 @@ func passwordReader(p *cmdline.Process, cmd *cobra.Command) func(name string) (s
 				return "", cmdline.Usagef("the passwords differ")
 			}
 		} else {
-			r, err := cmdline.SkipByteOrderMark(bufio.NewReader(p.Input(cmdline.MaxLineBytes)))
-			if err == nil {
-				password, err = r.ReadString('\n')
-			}
+			password, err = bufio.NewReader(p.TextInput(cmdline.MaxLineBytes)).ReadString('\n')
 			if err != nil && err != io.EOF {
 				return "", fmt.Errorf("read the password: %w", err)
+			}
+			if strings.Contains(password, "\ufffd") {
+				return "", cmdline.Usagef("the password has the character U+FFFD, which stands for invalid text; save it as UTF-8")
 			}
 			password = strings.TrimRight(password, "\r\n")
 		}

@@ -101,7 +101,7 @@ func certRevokeCommand(p *cmdline.Process) *cobra.Command {
 
 // revoke revokes the certificate that arg names: a file, or a serial number in one of the forms that openssl prints.
 func revoke(ctx context.Context, s *client.Session, arg string, unlisted bool) (admin.Revocation, error) {
-	text, err := textfile.ReadLimited(arg, 1<<20)
+	text, err := textfile.Read(arg, 1<<20)
 	if err == nil {
 		cert, err := firstCertificate(text)
 		if err != nil {

@@ -43,7 +43,7 @@ The output begins with SUCCESS or FAILURE. The exit code is 0 in both cases.`,
 		if *interactive || cmdline.IsTerminal(p.In) {
 			prompts = p.Err
 		}
-		req, err := readTxn(p.Input(etcdflags.MaxRequestBytes), prompts)
+		req, err := readTxn(p.TextInput(etcdflags.MaxRequestBytes), prompts)
 		if err != nil {
 			return cmdline.Usagef("%w; nothing was sent", err)
 		}
@@ -71,13 +71,7 @@ func readTxn(in io.Reader, prompts io.Writer) (*pb.TxnRequest, error) {
 	} {
 		fmt.Fprintf(prompts, "%s:\n", list.name)
 		for {
-			var err error
-			if number++; number == 1 {
-				if r, err = cmdline.SkipByteOrderMark(r); err != nil {
-					return nil, err
-				}
-			}
-			if number > maxTxnLines {
+			if number++; number > maxTxnLines {
 				return nil, fmt.Errorf("the input has more than %d lines, the limit of this command", maxTxnLines)
 			}
 			line, err := r.ReadString('\n')

@@ -9,6 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
 func TestReadTxn(t *testing.T) {
@@ -29,7 +31,8 @@ func TestReadTxn(t *testing.T) {
 		wide = append(wide, byte(u), byte(u>>8))
 	}
 	for _, input := range []string{text, text + "\n\n", crlf, "\ufeff" + crlf, string(wide)} {
-		if got, err := readTxn(strings.NewReader(input), io.Discard); err != nil || !proto.Equal(got, want) {
+		p := cmdline.Process{In: strings.NewReader(input)}
+		if got, err := readTxn(p.TextInput(1<<20), io.Discard); err != nil || !proto.Equal(got, want) {
 			t.Errorf("%q: got %v, %v", input, got, err)
 		}
 	}

@@ -2,7 +2,6 @@ package cmdline
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +22,15 @@ const MaxLineBytes = textfile.MaxSettings
 // that keeps its input in memory must read it in this way, because a pipe may never end.
 func (p *Process) Input(limit int64) io.Reader {
 	return limitedInput{http.MaxBytesReader(nil, io.NopCloser(p.In), limit)}
+}
+
+// TextInput is like [Process.Input], but decodes a file or a pipe with [textfile.NewReader]. A terminal is read as it
+// is, because the decoder would hold back a short first line.
+func (p *Process) TextInput(limit int64) io.Reader {
+	if IsTerminal(p.In) {
+		return p.Input(limit)
+	}
+	return textfile.NewReader(p.Input(limit))
 }
 
 type limitedInput struct{ io.Reader }
@@ -59,18 +67,6 @@ func (p *Process) Confirm(ctx context.Context, question string) bool {
 func IsTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
-}
-
-// SkipByteOrderMark returns a reader of the text in r without its byte order mark.
-func SkipByteOrderMark(r *bufio.Reader) (*bufio.Reader, error) {
-	if first, _ := r.Peek(1); len(first) == 0 || first[0] < 0xef {
-		return r, nil
-	}
-	b, err := io.ReadAll(r)
-	if err == nil {
-		b, err = textfile.Unmark(b)
-	}
-	return bufio.NewReader(bytes.NewReader(b)), err
 }
 
 // AskPassword prints the question, and reads a password without echoing it. The reader must be a terminal.

@@ -92,10 +92,7 @@ func (s *containerSettings) readFiles() error {
 			continue
 		}
 		file := s.take(variable)
-		b, err := textfile.ReadLimited(file, textfile.MaxSettings)
-		if err == nil {
-			b, err = textfile.Unmark(b)
-		}
+		b, err := textfile.Read(file, textfile.MaxSettings)
 		if err != nil {
 			return fmt.Errorf("%s: %w", variable, err)
 		}

@@ -117,15 +117,15 @@ func TestConfigFileFromOtherPrograms(t *testing.T) {
 		utf16 += string([]byte{byte(r), byte(r >> 8)})
 	}
 	for name, file := range map[string]string{
-		"document start":       "# a comment\n---\n" + text,
-		"document end":         text + "...\n",
-		"empty documents":      "---\n" + text + "---\n# a comment\n---\n~\n...\n",
-		"UTF-16":               utf16,
-		"byte order mark":      "\ufeff" + text,
-		"Windows line endings": strings.ReplaceAll(text, "\n", "\r\n"),
-		"old Mac line endings": strings.ReplaceAll(text, "\n", "\r"),
-		"no-break spaces":      strings.ReplaceAll(text, " ", "\u00a0"),
-		"a list line by line":  "name: n1\nzone: Zürich\nseeds: |\n  a:1\n  b:2\n",
+		"document start":              "# a comment\n---\n" + text,
+		"document end":                text + "...\n",
+		"empty documents":             "---\n" + text + "---\n# a comment\n---\n~\n...\n",
+		"UTF-16":                      utf16,
+		"byte order mark":             "\ufeff" + text,
+		"Windows line endings":        strings.ReplaceAll(text, "\n", "\r\n"),
+		"old Mac line endings":        strings.ReplaceAll(text, "\n", "\r"),
+		"no-break spaces in comments": "#\u00a0a\n" + strings.ReplaceAll(text, "\n", " # a\u00a0b\n"),
+		"a list line by line":         "name: n1\nzone: Zürich\nseeds: |\n  a:1\n  b:2\n",
 	} {
 		f, _, err := load(t, nil, file)
 		if err != nil {
@@ -140,14 +140,23 @@ func TestConfigFileFromOtherPrograms(t *testing.T) {
 
 func TestUnreadableFileNamesLineAndRemedy(t *testing.T) {
 	for file, says := range map[string]string{
-		"name: n1\nzone: Z\xfcrich\n": "muster.yaml:2: byte 0xfc is not UTF-8; save the file as UTF-8",
-		"name: n1\nseeds:\n\t- a:1\n": "muster.yaml:3: the line is indented with a tab; YAML requires spaces",
-		"```yaml\nname: n1\n```\n":    "muster.yaml:1: ``` is not YAML; delete the line",
-		strings.Repeat("#", 1<<20+1):  "muster.yaml has more than 1024 KiB",
+		"name: n1\nzone: Z\xfcrich\n":                      "muster.yaml:2: the text is not UTF-8; save the file as UTF-8",
+		"name: n1\nseeds:\n- a:1\n- \"b\u200b:1\"\n":       "muster.yaml:4: the line has the invisible character U+200B",
+		"name:\u00a0n1\n":                                  "muster.yaml:1: the line has the invisible character U+00A0",
+		"name: n1\r\ndata-dir: /data\u00a0# a comment\r\n": "muster.yaml:2: the line has the invisible character U+00A0",
+		"name: n1\nseeds:\n\t- a:1\n":                      "muster.yaml:3: the line is indented with a tab; YAML requires spaces",
+		"```yaml\nname: n1\n```\n":                         "muster.yaml:1: ``` is not YAML; delete the line",
+		strings.Repeat("#", 1<<20+1):                       "muster.yaml has more than 1024 KiB",
 	} {
 		if _, err := config.ReadYAML(write(t, file), config.RefuseRepeats); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%.20q: %v; want %s", file, err, says)
 		}
+	}
+}
+
+func TestInvisibleCharacterMayBeAnEscape(t *testing.T) {
+	if f, _, err := load(t, nil, `zone: "a\u00a0b"`); err != nil || f.Node.Zone != "a\u00a0b" {
+		t.Errorf("zone %q, %v", f.Node.Zone, err)
 	}
 }
 

@@ -461,12 +461,9 @@ func (f *Flags) joinToken() (string, error) {
 	if f.joinTokenFile == "" {
 		return "", nil
 	}
-	b, err := textfile.ReadLimited(f.joinTokenFile, textfile.MaxSettings)
+	b, err := textfile.Read(f.joinTokenFile, textfile.MaxSettings)
 	if err != nil {
 		return "", wording.Errorf("{--join-token-file}: %w", err)
-	}
-	if b, err = textfile.Unmark(b); err != nil {
-		return "", wording.Errorf("{--join-token-file} %s: %w", f.joinTokenFile, err)
 	}
 	if len(b) == 0 {
 		return "", wording.Errorf("{--join-token-file}: %s is empty", f.joinTokenFile)
@@ -476,12 +473,9 @@ func (f *Flags) joinToken() (string, error) {
 
 // readPassword reads a password from a file, which must contain a single line.
 func readPassword(path string) (string, error) {
-	b, err := textfile.ReadLimited(path, textfile.MaxSettings)
-	if err == nil {
-		b, err = textfile.Unmark(b)
-	}
+	b, err := textfile.Read(path, textfile.MaxSettings)
 	password := strings.Trim(string(b), "\r\n")
-	switch err = cmp.Or(err, textfile.CheckLine(password)); {
+	switch err = cmp.Or(err, textfile.CheckUTF8(password)); {
 	case err != nil:
 		return "", err
 	case password == "":

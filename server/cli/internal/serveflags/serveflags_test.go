@@ -51,7 +51,7 @@ func TestRootPasswordFile(t *testing.T) {
 	}
 	for content, want := range map[string]string{
 		" a:b $c\r\n": " a:b $c", "\ufeff\nab\n\n": "ab", "\xff\xfea\x00b\x00\r\x00\n\x00": "ab", "\n": "", "": "",
-		"# note\nab\n": "", "a\x00b\x00": "", "caf\xe9": "",
+		"# note\nab\n": "", "a\x00b\x00": "", "caf\xe9": "", "a\u00a0b\u200b\n": "a\u00a0b\u200b", "\xff\xfea\x00b": "",
 	} {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)

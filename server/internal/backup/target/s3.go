@@ -79,13 +79,13 @@ func (b *bucket) configure(ctx context.Context, c Config, allowed *Allowlist) er
 	if c.CAFile != "" {
 		var data []byte
 		err := newDisk(c.CAFile).run(ctx, func(func() error) (err error) {
-			data, err = textfile.ReadLimited(c.CAFile, textfile.MaxSettings)
+			data, err = textfile.Read(c.CAFile, textfile.MaxSettings)
 			return err
 		})
 		if err != nil {
 			return fmt.Errorf("read the S3 authority: %s", err.Error()) // must not wrap fs.ErrNotExist
 		}
-		if b.ca, _ = textfile.Unmark(data); !x509.NewCertPool().AppendCertsFromPEM(b.ca) {
+		if b.ca = data; !x509.NewCertPool().AppendCertsFromPEM(b.ca) {
 			return fmt.Errorf("the S3 authority %s has no certificate in PEM format", c.CAFile)
 		}
 	}
