@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/dustin/go-humanize"
 )
 
 // sizePrefixes lists the unit prefixes for sizes, in ascending order.
@@ -55,15 +57,5 @@ func FormatSize(n int64) string {
 	return strconv.FormatInt(n, 10) + unit
 }
 
-// Bytes formats a number of bytes for people, such as 512 B or 12.0 MiB.
-func Bytes(n int64) string {
-	const unit = 1024
-	if n < unit {
-		return fmt.Sprintf("%d B", n)
-	}
-	v, i := float64(n)/unit, 0
-	for ; v >= unit && i < len(sizePrefixes)-1; i++ {
-		v /= unit
-	}
-	return fmt.Sprintf("%.1f %ciB", v, sizePrefixes[i])
-}
+// Bytes formats a number of bytes for people, such as 512 B, 1.5 KiB or 12 MiB. A negative number counts as zero.
+func Bytes(n int64) string { return humanize.IBytes(uint64(max(n, 0))) }

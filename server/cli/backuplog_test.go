@@ -27,7 +27,7 @@ func TestBackupLogLeadsToTheUndo(t *testing.T) {
 		o.try(cmdline.ExitOK, "del /app/ --prefix")
 		o.try(cmdline.ExitOK, "put /app/new v")
 		began := time.Now()
-		out := o.try(cmdline.ExitOK, "backup log --prefix /", "14  delete  12 keys that begin with /app/\n", "/app/new  (new, 1 B)")
+		out := o.try(cmdline.ExitOK, "backup log --prefix /", "14        delete  12 keys that begin with /app/\n", "/app/new  (new, 1 B)")
 		if time.Since(began) > time.Minute {
 			t.Error("the command has waited for the regular shipment")
 		}

@@ -301,8 +301,8 @@ func TestKeys(t *testing.T) {
 			{"del k --prefix", "3 deleted\n", ""},
 			{"get none", "", "no such key\n"},
 			{"get k", `KEY      VALUE         REVISION  VERSION
-k        a value              7        3
-"k\xff"  "two\nlines"         8        1
+k        a value       7         3
+"k\xff"  "two\nlines"  8         1
 `, "2 of 3 keys shown\n"},
 			{"get k --output json", `{
   "revision": 9,

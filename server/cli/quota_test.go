@@ -33,7 +33,7 @@ func TestQuotaAndDuCommands(t *testing.T) {
 		o.try(cmdline.ExitOK, "put "+prefix+"a 22")
 		o.try(cmdline.ExitOK, "put /b 1")
 		o.try(cmdline.ExitOK, "quota list", "11 B", "100%  "+escaped)
-		o.try(cmdline.ExitOK, "du / --limit 1", "11 B", "10 B  "+escaped, "(1 more)")
+		o.try(cmdline.ExitOK, "du / --limit 1", "11 B", "10 B     "+escaped, "(1 more)")
 		o.try(cmdline.ExitOK, "du / --output json", `"name_base64": "LxtbMkr/Ji8="`)
 		o.try(cmdline.ExitOK, "quota set --keys 010 "+prefix, "10 keys")
 		o.try(cmdline.ExitOK, "quota delete "+prefix)

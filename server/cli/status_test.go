@@ -21,9 +21,9 @@ term     3
 the voters are being changed
 
 ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED
-0000000000000001  a     leader   h1:2379  h1:2380     12         12       12
-0000000000000002  bb    voter    h2:2379  h2:2380      4          -        -  dial tcp: refused
-0000000000000003  c     learner  -        h3:2380      -          -        -  receives a snapshot: 2.0 KiB of 3.0 MiB
+0000000000000001  a     leader   h1:2379  h1:2380  12     12         12
+0000000000000002  bb    voter    h2:2379  h2:2380  4      -          -        dial tcp: refused
+0000000000000003  c     learner  -        h3:2380  -      -          -        receives a snapshot: 2.0 KiB of 3.0 MiB
 `
 	if code != cmdline.ExitOK || out != want || stderr != "" {
 		t.Errorf("exit %d\n%s%s\nwant\n%s", code, out, stderr, want)
@@ -46,9 +46,9 @@ rollback to release 0.3.0 or later
 automatic changes of the members are paused: ask Ann
 
 ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED
-0000000000000009  a     leader   -        h1:2380      -          -        -
-0000000000000002  b     voter    -        h2:2380      -          -        -  lost its disk; 0000000000000001 replaces it; no answer
-0000000000000001  b     learner  -        h2:2380      -          -        -  new disk; replaces 0000000000000002
+0000000000000009  a     leader   -        h1:2380  -      -          -
+0000000000000002  b     voter    -        h2:2380  -      -          -        lost its disk; 0000000000000001 replaces it; no answer
+0000000000000001  b     learner  -        h2:2380  -      -          -        new disk; replaces 0000000000000002
 `
 	if code != cmdline.ExitOK || out != want || stderr != "" {
 		t.Errorf("exit %d\n%s%s\nwant\n%s", code, out, stderr, want)

@@ -99,7 +99,7 @@ func printListing(w io.Writer, l backups.Listing) {
 		rows = append(rows, []string{cmdline.LocalTime(f.Time), fmt.Sprint(f.Revision), units.Bytes(f.Bytes), describeState(f)})
 	}
 	fmt.Fprintln(w)
-	cmdline.Table(w, []string{"FULL BACKUP", "#REVISION", "#SIZE", ""}, rows)
+	cmdline.Table(w, []string{"FULL BACKUP", "REVISION", "SIZE", ""}, rows)
 }
 
 // describeState returns a label for a full backup that is in an unusual state, or "".
@@ -149,7 +149,7 @@ func printHolds(w io.Writer, holds []backups.ListedHold) {
 		rows = append(rows, []string{h.Name, cmdline.LocalTime(h.Time), fmt.Sprint(h.Revision), note})
 	}
 	fmt.Fprintln(w)
-	cmdline.Table(w, []string{"HOLD", "TIME", "#REVISION", ""}, rows)
+	cmdline.Table(w, []string{"HOLD", "TIME", "REVISION", ""}, rows)
 }
 
 // printWindows prints the periods that can be restored, and the gaps between them.

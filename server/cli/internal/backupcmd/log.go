@@ -126,7 +126,7 @@ func (l *logRun) printLine(p archive.Point, kind, text string, object any) (err 
 		_, err = fmt.Fprintf(l.session, "%s\n", cmdline.CompactJSON(object))
 		return err
 	}
-	const columns = "%-*s  %8v  %-6s  %s\n"
+	const columns = "%-*s  %-8v  %-6s  %s\n"
 	when := logTime(p.Time)
 	width := len(when)
 	if p.Time.IsZero() {

@@ -92,7 +92,7 @@ func (r setResult) print(w io.Writer) {
 			rows = append(rows, []string{fmt.Sprintf("  (and %d more)", more)})
 		}
 		fmt.Fprintln(w)
-		cmdline.Table(w, []string{"EXPIRING FULL BACKUP", "#REVISION", "#SIZE"}, rows)
+		cmdline.Table(w, []string{"EXPIRING FULL BACKUP", "REVISION", "SIZE"}, rows)
 	}
 	if !r.DryRun && p.GraceLeft > 0 && r.previous.Keep != r.Settings.Keep {
 		cmdline.Printf(w, "\nTo keep them, run before then: muster backup set --keep %s\n", wording.ShellQuote(r.previous.Keep))

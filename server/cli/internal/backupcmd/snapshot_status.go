@@ -116,7 +116,7 @@ func printLibraryStatus(out *cmdline.Printer, writeOut string, f *libraryFile) e
 			"use `muster snapshot status`, with or without --output json", writeOut)
 	}
 	return out.Print(f, func(w io.Writer) {
-		cmdline.Table(w, []string{"CLUSTER", "MEMBERS", "#INDEX", "#APP-VERSION", "#SIZE"}, [][]string{{
+		cmdline.Table(w, []string{"CLUSTER", "MEMBERS", "INDEX", "APP-VERSION", "SIZE"}, [][]string{{
 			f.Cluster, strings.Join(f.Members, ","), fmt.Sprint(f.Index), fmt.Sprint(f.AppVersion), units.Bytes(f.Size),
 		}})
 	})
@@ -126,7 +126,7 @@ func printLibraryStatus(out *cmdline.Printer, writeOut string, f *libraryFile) e
 // names and order, so that existing scripts keep working.
 var statusFormats = map[string]func(io.Writer, snapshotStatus){
 	"table": func(w io.Writer, s snapshotStatus) {
-		cmdline.Table(w, []string{"HASH", "#REVISION", "#COMPACTED", "#KEYS", "#VERSIONS", "#SIZE"}, [][]string{{
+		cmdline.Table(w, []string{"HASH", "REVISION", "COMPACTED", "KEYS", "VERSIONS", "SIZE"}, [][]string{{
 			fmt.Sprintf("%08x", s.Hash), fmt.Sprint(s.Revision), fmt.Sprint(max(s.Compacted, 0)),
 			fmt.Sprint(s.Keys), fmt.Sprint(s.Versions), units.Bytes(s.Bytes),
 		}})

@@ -96,5 +96,5 @@ func printUsage(w io.Writer, u space.Usage) {
 		add(u.Others, fmt.Sprintf("(%d more)", u.OtherChildren))
 	}
 	add(u.Total, "(total)")
-	cmdline.Table(w, []string{"#KEYS", "#SIZE", "#OLD VERSIONS", "#HISTORY", "NAME"}, rows)
+	cmdline.Table(w, []string{"KEYS", "SIZE", "OLD VERSIONS", "HISTORY", "NAME"}, rows)
 }

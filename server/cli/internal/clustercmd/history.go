@@ -154,7 +154,7 @@ func (h history) print(w io.Writer, diff bool) {
 		fmt.Fprintf(w, "revision %d: %s\n%s", v.ModRevision, v.Change, cmdline.EscapeLines(text, ""))
 	}
 	if !diff {
-		cmdline.Table(w, []string{"#REVISION", "CHANGE", "#VERSION", "#SIZE", "VALUE"}, rows)
+		cmdline.Table(w, []string{"REVISION", "CHANGE", "VERSION", "SIZE", "VALUE"}, rows)
 	}
 	if h.Next > 0 {
 		fmt.Fprintf(w, "\nThere are older versions: continue with --rev %d, or list all with --limit 0.\n", h.Next)

@@ -119,6 +119,10 @@ func (l *keyList) noteEnd(part *pb.RangeResponse, last bool) {
 	}
 }
 
+// maxColumnWidth is the maximum width to which a column of keys or values is padded. A wider cell shifts the rest of its
+// own row, instead of widening every row.
+const maxColumnWidth = 64
+
 // writeTable writes a table row for each key. Unlike with [cmdline.Table], columns may widen from one call to the next.
 func (l *keyList) writeTable(w io.Writer, kvs []*mvccpb.KeyValue) {
 	if l.keysOnly {
@@ -137,14 +141,13 @@ func (l *keyList) writeTable(w io.Writer, kvs []*mvccpb.KeyValue) {
 	}
 	for _, row := range rows {
 		for i, cell := range row {
-			if n := utf8.RuneCountInString(cell); n <= cmdline.MaxColumnWidth {
+			if n := utf8.RuneCountInString(cell); n <= maxColumnWidth {
 				l.width[i] = max(l.width[i], n)
 			}
 		}
 	}
 	for _, row := range rows {
-		fmt.Fprintf(w, "%-*s  %-*s  %*s  %*s\n",
-			l.width[0], row[0], l.width[1], row[1], l.width[2], row[2], l.width[3], row[3])
+		fmt.Fprintf(w, "%-*s  %-*s  %-*s  %s\n", l.width[0], row[0], l.width[1], row[1], l.width[2], row[2], row[3])
 	}
 }
 

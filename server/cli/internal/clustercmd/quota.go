@@ -117,5 +117,5 @@ func printQuotas(w io.Writer, quotas []space.Quota) {
 		}
 		rows = append(rows, []string{keys, maxKeys, size, maxSize, used, cmdline.FormatPrefix(string(q.Raw))})
 	}
-	cmdline.Table(w, []string{"#KEYS", "#MAX KEYS", "#SIZE", "#MAX SIZE", "#USED", "PREFIX"}, rows)
+	cmdline.Table(w, []string{"KEYS", "MAX KEYS", "SIZE", "MAX SIZE", "USED", "PREFIX"}, rows)
 }

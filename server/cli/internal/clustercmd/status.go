@@ -121,7 +121,7 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 		}
 		rows = append(rows, append(row, memberNotes(m, replacementNote(m.ID, byID))))
 	}
-	header := []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "#MATCH", "#COMMITTED", "#APPLIED"}
+	header := []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "MATCH", "COMMITTED", "APPLIED"}
 	if hasReleases(&st) {
 		header = append(header, "RELEASE")
 	}
@@ -129,7 +129,7 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 		header = append(header, "APP-VERSION")
 	}
 	if len(st.Zones) > 0 {
-		header = append(header, "ZONE", "#LAG")
+		header = append(header, "ZONE", "LAG")
 	}
 	cmdline.Table(w, append(header, ""), rows)
 }

@@ -110,12 +110,12 @@ type topColumn struct {
 }
 
 var topColumns = []topColumn{
-	{top.Calls, " CALLS", rateCell}, {top.Writes, "WRITES", rateCell}, {top.Reads, " READS", rateCell},
+	{top.Calls, "CALLS ", rateCell}, {top.Writes, "WRITES", rateCell}, {top.Reads, "READS ", rateCell},
 	{top.Failures, "FAILURES", rateCell}, {top.Refusals, "REFUSALS", rateCell},
-	{top.Bytes, "     BYTES", sizeCell}, {top.History, "   HISTORY", sizeCell}, {top.ReadTime, "READ-TIME", timeCell},
-	{top.WatchEvents, "EVENTS", rateCell}, {top.Waited, "  WAIT", timeCell}, {top.Connects, "CONNECTS", rateCell},
+	{top.Bytes, "BYTES     ", sizeCell}, {top.History, "HISTORY   ", sizeCell}, {top.ReadTime, "READ-TIME", timeCell},
+	{top.WatchEvents, "EVENTS", rateCell}, {top.Waited, "WAIT  ", timeCell}, {top.Connects, "CONNECTS", rateCell},
 	{top.Connections, "CONNECTIONS*", countCell}, {top.Streams, "STREAMS*", countCell},
-	{top.Watches, "WATCHES*", countCell}, {top.Leases, "LEASES*", countCell}, {top.Memory, "   MEMORY*", sizeCell},
+	{top.Watches, "WATCHES*", countCell}, {top.Leases, "LEASES*", countCell}, {top.Memory, "MEMORY*   ", sizeCell},
 }
 
 // fitColumns returns the non-empty columns of `muster top`, and the width that remains for names. If names would get
@@ -188,7 +188,7 @@ func formatTop(r top.Report, q top.Query, width int) string {
 	}
 	var header []string
 	for _, c := range columns {
-		header = append(header, "#"+c.title)
+		header = append(header, c.title)
 	}
 	b.WriteString("\n")
 	cmdline.Table(&b, append(header, ""), rows)

@@ -28,16 +28,16 @@ func TestTopTable(t *testing.T) {
 	const want = `Per second in the whole cluster, sorted by load; * is held, not per second
 Not counted: n\x1b2 did not respond
 
-WRITES       BYTES  READ-TIME    WAIT  STREAMS*
-  1200     5.0 MiB      20 ms   2.5 s       900  all requests
+WRITES  BYTES       READ-TIME  WAIT    STREAMS*
+1200    5.0 MiB     20 ms      2.5 s   900       all requests
 
                                                  PREFIXES
-  1200     5.0 MiB      20 ms   2.5 s       900  a/  by ann@h
-     -           -          -       -         -  (other)
+1200    5.0 MiB     20 ms      2.5 s   900       a/  by ann@h
+-       -           -          -       -         (other)
 
                                                  KEYS
-     -           -          -       -         -  a/\xff…
-     -           -          -       -         -  a/very/long/name/tha…es/not/fit
+-       -           -          -       -         a/\xff…
+-       -           -          -       -         a/very/long/name/tha…es/not/fit
 `
 	if got != want {
 		t.Errorf("got\n%swant\n%s", got, want)

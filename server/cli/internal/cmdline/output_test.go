@@ -17,11 +17,15 @@ func TestEscape(t *testing.T) {
 	}
 }
 
-func TestOneLargeCellDoesNotWidenOtherRows(t *testing.T) {
+func TestColumnsContinueAfterAnEmptyRow(t *testing.T) {
 	var out strings.Builder
-	large := strings.Repeat("x", 1<<20)
-	Table(&out, []string{"KEY", "#SIZE"}, [][]string{{"a", "1"}, {large, "2"}, {"long", "3"}})
-	if want := "KEY   SIZE\na        1\n" + large + "     2\nlong     3\n"; out.String() != want {
-		t.Errorf("got %d bytes, want %d", out.Len(), len(want))
+	Table(&out, []string{"KEY", "SIZE", ""}, [][]string{{"ü", "1", ""}, nil, {"a\tb\n", "22", "note"}})
+	const want = `KEY     SIZE
+ü       1
+
+a\tb\n  22    note
+`
+	if out.String() != want {
+		t.Errorf("got\n%swant\n%s", &out, want)
 	}
 }

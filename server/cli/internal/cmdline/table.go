@@ -5,42 +5,23 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"unicode/utf8"
+	"text/tabwriter"
 )
 
-// MaxColumnWidth is the maximum width to which a table column is padded. A wider cell shifts the rest of its own row,
-// instead of widening every row.
-const MaxColumnWidth = 64
-
-// Table prints rows below a header, and escapes their cells. Columns whose header begins with "#"
-// hold numbers and are aligned to the right.
+// Table prints rows below a header, and escapes their cells. A nil row is an empty line.
 func Table(w io.Writer, header []string, rows [][]string) {
-	width := make([]int, len(header))
-	right := make([]bool, len(header))
-	head := make([]string, len(header))
-	for i, h := range header {
-		head[i], right[i] = strings.CutPrefix(h, "#")
-	}
-	rows = append([][]string{head}, rows...)
-	for _, row := range rows {
+	var text strings.Builder
+	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	for _, row := range append([][]string{header}, rows...) {
+		cells := make([]string, len(header)) // tabwriter would end a column at a row that lacks its cell
 		for i, cell := range row {
-			if n := utf8.RuneCountInString(Escape(cell)); n <= MaxColumnWidth {
-				width[i] = max(width[i], n)
-			}
+			cells[i] = Escape(cell)
 		}
+		fmt.Fprintln(table, strings.Join(cells, "\t"))
 	}
-	for _, row := range rows {
-		var line strings.Builder
-		for i, cell := range row {
-			cell = Escape(cell)
-			padding := strings.Repeat(" ", max(0, width[i]-utf8.RuneCountInString(cell)))
-			if right[i] {
-				line.WriteString(padding + cell + "  ")
-			} else {
-				line.WriteString(cell + padding + "  ")
-			}
-		}
-		fmt.Fprintln(w, strings.TrimRight(line.String(), " "))
+	_ = table.Flush() // writes to memory
+	for line := range strings.Lines(text.String()) {
+		fmt.Fprintln(w, strings.TrimRight(line, " \n"))
 	}
 }
 
