@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -81,10 +82,10 @@ func (d plainDiscovery) Find(ctx context.Context, self string, report func([]str
 // addressFaults calls fault for each invalid address in c. Call it before the addresses are
 // normalised by withPlainAddresses.
 func (c Config) addressFaults(fault func(string, ...any)) {
-	checkText(fault, "{--seeds}", strings.Join(c.Seeds, ","), maxList)
-	checkText(fault, "{--peer-listen}", c.PeerListen, maxName)
-	checkText(fault, "{--peer-advertise}", c.PeerAdvertise, maxName)
-	checkText(fault, "{node --advertise}", c.ClientAdvertise, maxList)
+	setting.CheckText(fault, "{--seeds}", strings.Join(c.Seeds, ","), setting.MaxList)
+	setting.CheckText(fault, "{--peer-listen}", c.PeerListen, setting.MaxName)
+	setting.CheckText(fault, "{--peer-advertise}", c.PeerAdvertise, setting.MaxName)
+	setting.CheckText(fault, "{node --advertise}", c.ClientAdvertise, setting.MaxList)
 	seen := map[string]bool{}
 	for _, s := range address.List(strings.Join(c.Seeds, ",")) {
 		c.checkPeer(fault, "{--seeds}:", s, true)

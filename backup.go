@@ -60,7 +60,7 @@ func (n *Node) backup(ctx context.Context, w io.Writer, force bool) (BackupInfo,
 	saved, err := n.node().Backup(ctx, w, force, n.node().Safeguards)
 	switch {
 	case errors.Is(err, snapshot.ErrDamaged):
-		return BackupInfo{}, classify(err)
+		return BackupInfo{}, recovery.Classify(err)
 	case err != nil: // not classified: a full disk behind w is no ErrDisk of this node
 		return BackupInfo{}, n.Explain(err)
 	}
@@ -70,40 +70,4 @@ func (n *Node) backup(ctx context.Context, w io.Writer, force bool) (BackupInfo,
 		AppVersion: saved.Membership.Features.AppVersion(),
 		Doubt:      strings.Join(saved.Doubt, "\n"),
 	}, nil
-}
-
-// RestoreFrom restores a snapshot file that [Node.Backup] has written. It creates the data directory dir for a
-// founder of a new cluster. dir must have no files of a node, and is complete and durable when RestoreFrom returns.
-// RestoreFrom reads r once, to its end. It needs no state machine: Start gives the restored state to the machine.
-// The file may be compressed or in an archive, as `muster snapshot save` writes it.
-//
-// Call it for one node, or with the same file for several. Then start all nodes with their usual Config, the others
-// with empty directories. When all seeds, or Config.Expect nodes, have responded, the restored nodes found one
-// cluster, and the empty nodes join it. A node without seeds or discovery founds the cluster alone, at once. So
-// call RestoreFrom for a node with Config.Single: if it starts empty before the others, it founds an empty cluster.
-//
-// A restored node doesn't serve while a peer holds another snapshot or is in the old cluster;
-// [Node.Why] explains that. The new cluster has a new ID, so that members of the old one are
-// refused. Its terms are above those of the old one; see [Node.Lead].
-//
-// The new cluster requires the same features and application version as the old one did, so a
-// program that is too old can't open dir. The default of opt.Cluster is the name of the old cluster.
-//
-// The new cluster has the settings of [Node.SetPolicy], and promotes the nodes that join until it has
-// as many voters as the old one. If only one of several nodes is restored, and the old cluster had
-// several voters, no command is accepted until a second node votes. If Config.Token was valid in the old
-// cluster when the file was written, the new cluster keeps the [Authority], with its tokens and revocations.
-//
-// Errors: [ErrBadBackup], ErrData, ErrDisk, ErrConfig, and those of r. After an error or a crash, call RestoreFrom
-// again. Don't start the node then: it gets no part of the backup, and may found an empty cluster.
-func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restoration, error) {
-	checked, err := opt.check(dir)
-	if err != nil {
-		return Restoration{}, err
-	}
-	restored, err := recovery.RestoreFrom(dir, checked, r)
-	if err != nil {
-		return Restoration{}, classify(err)
-	}
-	return Restoration(restored), nil
 }

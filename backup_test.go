@@ -91,3 +91,17 @@ func TestUnusablePackedInputIsABadBackup(t *testing.T) {
 		}
 	}
 }
+
+// An ignored reader or callback would restore another state than the caller meant.
+func TestRestoreFromNeedsExactlyOneSource(t *testing.T) {
+	write := func(string) (muster.ImportedState, error) { return muster.ImportedState{Index: 2}, nil }
+	dir := filepath.Join(t.TempDir(), "data")
+	_, neither := muster.RestoreFrom(dir, muster.RestoreOptions{}, nil)
+	_, both := muster.RestoreFrom(dir, muster.RestoreOptions{Import: write}, bytes.NewReader(nil))
+	if !errors.Is(neither, muster.ErrConfig) || !errors.Is(both, muster.ErrConfig) {
+		t.Errorf("without a source: %v; with both: %v; want ErrConfig", neither, both)
+	}
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a refused restore has left %s: %v", dir, err)
+	}
+}

@@ -47,15 +47,9 @@
 //   - Tokens and certificates: [Authority], [PeerTLS], [ParseToken], [NewWitnessToken].
 //   - A lost majority: [Inspect], then [Recover] or its short form [ForceNew]. [Rejoin] brings back
 //     a member that the recovery has left behind.
+//   - A directory that is too damaged to start: [OpenRemains].
 //   - Another transport than TCP: [Network].
 //   - Commands that free a full disk: [WithReserve].
 //   - The reason for a refusal: [RefusedError].
 //   - The release of muster: [Version].
-//
-// # For servers and tools
-//
-// muster's etcd server, its commands and its importers are built on these names. Most applications don't need them.
-//
-//   - Importing data of another format: [RestoreWithFeatures].
-//   - Reading a damaged data directory: [OpenRemains], [RemainingSnapshot], [IndexRange].
 package muster

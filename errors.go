@@ -3,7 +3,6 @@ package muster
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
@@ -17,9 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
-	"github.com/musterhq/muster/statemachine"
 )
 
 // Errors of this package. Compare them with errors.Is. Their texts contain details and may
@@ -87,7 +84,7 @@ var (
 	// incomplete, belong to another node, program, role or user, or require a feature that this program lacks. The
 	// error may also match ErrRolledBack, ErrOldGeneration or [io/fs.ErrPermission]. A node also stops with ErrData
 	// if, after a change to the program, replaying the log produces a different state.
-	ErrData = errors.New("data directory refused")
+	ErrData = recovery.ErrData
 
 	// ErrNeedsRepair means that the node has stopped because it found damage that it can't repair while running, or
 	// because it must join a cluster that [Recover] has re-formed. Call Start again with a new state machine: Start
@@ -105,7 +102,7 @@ var (
 
 	// ErrDisk means that a write or sync failed, or that the disk was full when the node started.
 	// The node has stopped. What it acknowledged before is kept.
-	ErrDisk = errors.New("disk failed")
+	ErrDisk = recovery.ErrDisk
 
 	// ErrStalled means that a node could not close its files because disk writes are hanging. The files stay open and
 	// the data directory stays locked until the disk recovers or the process exits. As in a crash, no acknowledged
@@ -145,30 +142,6 @@ func (e *RefusedError) Unwrap() error { return ErrRefused }
 // RefusalCode returns Code. Callers that can't import this type can ask for an interface with
 // this method.
 func (e *RefusedError) RefusalCode() string { return e.Code }
-
-// classify wraps an error from an internal package in the matching public error: ErrData,
-// ErrDisk or ErrConfig. It returns other errors unchanged.
-func classify(err error) error {
-	is := func(targets ...error) bool {
-		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
-	}
-	var corrupt *raftlog.CorruptError
-	switch {
-	case err == nil, is(ErrRemoved, ErrData, ErrDisk):
-		return err
-	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
-		statemachine.ErrDamaged, datadir.ErrRecurring, statehash.ErrReplayDiffers,
-		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
-		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, recovery.ErrNotOutdated,
-		member.ErrPin, member.ErrUnsupported, member.ErrOtherRole, fsys.ErrNoAccess):
-		return fmt.Errorf("%w: %w", ErrData, err)
-	case is(datadir.ErrPinPlace):
-		return fmt.Errorf("%w: %w", ErrConfig, err)
-	case is(raftlog.ErrFailed, datadir.ErrFailed, snapshot.ErrStorage, snapshot.ErrNoSpace), fsys.IsFull(err):
-		return fmt.Errorf("%w: %w", ErrDisk, err)
-	}
-	return err
-}
 
 // whyStopped converts err, the error that stopped this node, into a Reason for [Node.Why].
 func whyStopped(err error, name string) event.Reason {

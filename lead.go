@@ -23,9 +23,8 @@ import "context"
 // since each earlier recovery, the clock has advanced by at least a microsecond per election.
 //
 // Even with a wrong clock, the new term exceeds the term of the survivor, or of the backup given to RestoreFrom. If the
-// clock is behind that term, or past the year 2112, at least a million terms are skipped. RestoreWithFeatures has no
-// previous term to go by, and relies on the clock alone. It doesn't matter which release wrote or restored the backup,
-// but restored nodes running an older release start at term 2.
+// clock is behind that term, or past the year 2112, at least a million terms are skipped. A restore with
+// [RestoreOptions.Import] has no previous term to go by, and relies on the clock alone.
 func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error {
 	first := n.node()
 	err := first.Lead(ctx, work)

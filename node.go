@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -299,7 +300,7 @@ func (n *Node) Done() <-chan struct{} { return n.run.done }
 
 // Err returns the error that stopped the node: ErrRemoved, ErrDisk, ErrData, ErrNeedsRepair, ErrRolledBack, ErrConfig,
 // or an error from its state machine. It returns nil while the node runs and after Close.
-func (n *Node) Err() error { return classify(n.node().Err()) }
+func (n *Node) Err() error { return recovery.Classify(n.node().Err()) }
 
 // PeerAddr returns the address at which peers reach this node. If PeerListen had port 0, it
 // contains the port that was chosen.

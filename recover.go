@@ -3,14 +3,10 @@ package muster
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/recovery"
-	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Inspection describes the data directory of a stopped node. [cluster.Inspection.Compare] ranks the survivors of a
@@ -32,7 +28,7 @@ type Reformation struct {
 // damaged that the end of the log or the membership is unknown; ErrDisk.
 func Inspect(dir string) (Inspection, error) {
 	r, err := recovery.Inspect(dir, recovery.Options{})
-	return r, classify(err)
+	return r, recovery.Classify(err)
 }
 
 // inspect is like the function [Inspect], but for a node that is running or awaiting repair. Members and Committed
@@ -48,7 +44,7 @@ func (n *Node) inspect(ctx context.Context) (Inspection, error) {
 	}
 	held, err := n.node().Recovered(ctx)
 	if err != nil {
-		return Inspection{}, classify(err)
+		return Inspection{}, recovery.Classify(err)
 	}
 	self := n.Status().Self // a repair may have replaced the identity with which the directory was opened
 	id := wire.Identity{Incarnation: self.Incarnation, NodeID: self.ID, Name: self.Name}
@@ -110,10 +106,10 @@ type RecoverOptions struct {
 // Recover is like [ForceNew], with more options.
 func Recover(dir string, opt RecoverOptions) (Reformation, error) {
 	out, err := recovery.ForceNew(dir, recovery.Options{
-		Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recoveryTime(nil), Command: opt.Command, Survivors: opt.Survivors,
+		Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recovery.Time(nil), Command: opt.Command, Survivors: opt.Survivors,
 		VoterZones: opt.VoterZones, Revision: opt.Revision,
 	})
-	return Reformation(out), classify(err)
+	return Reformation(out), recovery.Classify(err)
 }
 
 // Rejoin prepares the data directory of a node that has stopped with ErrOldGeneration. When the node is next started
@@ -127,23 +123,5 @@ func Recover(dir string, opt RecoverOptions) (Reformation, error) {
 // After an error or a crash, call Rejoin again. Errors: ErrData, and disk errors.
 func Rejoin(dir string) (kept string, err error) {
 	kept, err = recovery.Rejoin(dir, recovery.Options{})
-	return kept, classify(err)
-}
-
-// recoveryTime returns the current time, from which a restored or re-formed cluster derives its first Raft term. It
-// sleeps briefly first, so that the clock advances between two recoveries even in virtual time. Otherwise the new term
-// might not exceed the terms already used.
-func recoveryTime(c clock.Clock) time.Time {
-	time.Sleep(time.Millisecond)
-	return c.Now()
-}
-
-// LastStart returns the time at which the node in dir was last started, or was restored if it has not
-// run yet. It returns the zero time if dir has no node or can't be read. Unlike [Inspect], it opens no
-// file, so it also works if the node runs or is damaged.
-//
-// Deprecated: Only muster itself needs it, to choose between its own files and etcd's in a data directory.
-func LastStart(dir string) time.Time {
-	t, _, _ := datadir.LastStart(fsys.OS, dir)
-	return t
+	return kept, recovery.Classify(err)
 }

@@ -6,15 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -60,17 +55,17 @@ type IndexRange struct {
 
 // OpenRemains locks and reads the data directory of a stopped node, however damaged it is. It changes no file. Use it
 // if the directory is the last copy of the data, and both Start and ForceNew refuse it. Load the newest state that is
-// intact, bring it up to date with [Remains.Replay], and found a new cluster from it with [RestoreWithFeatures].
+// intact, bring it up to date with [Remains.Replay], and found a new cluster from it with [RestoreOptions.Import].
 //
 // The caller must close the result. Errors: ErrData if the directory is in use, or is not that of a node with data.
 func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	d, err := datadir.OpenDamaged(dir, fsys.FromContext(ctx))
 	if err != nil {
-		return nil, classify(err)
+		return nil, recovery.Classify(err)
 	}
 	read, err := recovery.ReadRemains(d)
 	if err != nil {
-		return nil, classify(errors.Join(err, d.Close()))
+		return nil, recovery.Classify(errors.Join(err, d.Close()))
 	}
 	if self, ok := read.Self(); ok && !self.NodeRole.StoresData() || !read.State.NodeRole.StoresData() {
 		read.Close()
@@ -95,7 +90,7 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	for _, s := range read.Snapshots {
 		err := s.Verify(snapshot.Until(ctx))
 		if err != nil && !errors.Is(err, snapshot.ErrDamaged) {
-			return nil, classify(errors.Join(err, r.Close()))
+			return nil, recovery.Classify(errors.Join(err, r.Close()))
 		}
 		if err != nil && s.Snapshot != nil {
 			r.Damage = append(r.Damage, err)
@@ -114,13 +109,8 @@ func (r *Remains) Close() error {
 // Lost returns the ranges of missing or damaged log entries in (after, r.LastIndex]. It never reports index 1, which
 // stands for the cluster's initial empty state.
 func (r *Remains) Lost(after uint64) (lost []IndexRange) {
-	log := r.read.Log
-	for at := log.Reach(max(after, member.GenesisIndex), raftlog.Intact); at < r.LastIndex; at = log.Reach(at, raftlog.Intact) {
-		gap := IndexRange{First: at + 1, Last: r.LastIndex}
-		if next := log.NextIntact(at); next != 0 {
-			gap.Last = min(gap.Last, next-1)
-		}
-		lost, at = append(lost, gap), gap.Last
+	for first, last := range r.read.Lost(after) {
+		lost = append(lost, IndexRange{first, last})
 	}
 	return lost
 }
@@ -130,27 +120,11 @@ func (r *Remains) Lost(after uint64) (lost []IndexRange) {
 func (r *Remains) Replay(
 	ctx context.Context, after, last uint64, apply func(through uint64, entries []statemachine.Entry) error,
 ) error {
-	log := r.read.Log
-	for first := log.NextIntact(after); first != 0 && first <= last; first = log.NextIntact(after) {
-		after = min(last, log.Reach(first, raftlog.Intact))
-		err := log.Each(first, after+1, func(entries []*raftpb.Entry) error {
-			var commands []statemachine.Entry
-			for _, e := range entries {
-				err := member.EachCommand(e, func(_ wire.RequestID, cmd []byte) {
-					commands = append(commands, statemachine.Entry{Index: e.GetIndex(), Term: e.GetTerm(), Command: cmd})
-				})
-				if err != nil {
-					return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
-				}
-			}
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			return apply(entries[len(entries)-1].GetIndex(), commands)
-		})
-		if err != nil {
-			return classify(err)
-		}
-	}
-	return nil
+	return recovery.Classify(r.read.Replay(ctx, after, last, apply))
+}
+
+// Safeguards returns what a restored cluster must keep, as of the end of the readable log. It needs no cluster
+// token. The result is zero if the directory has no readable membership.
+func (r *Remains) Safeguards() cluster.Safeguards {
+	return r.read.Safeguards()
 }

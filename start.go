@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/recovery/repair"
 	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/storage/ballast"
@@ -83,12 +84,12 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	n, err := s.start()
 	if err != nil {
 		s.undo()
-		return nil, classify(fsys.ExplainAccess(cfg.DataDir, err))
+		return nil, recovery.Classify(fsys.ExplainAccess(cfg.DataDir, err))
 	}
 	slow.Stop()
 	if err := n.node().AwaitRefusal(ctx); err != nil {
 		_ = n.Close() // Start returns the first error
-		return nil, classify(err)
+		return nil, recovery.Classify(err)
 	}
 	return n, nil
 }
@@ -189,7 +190,7 @@ func (s *starting) start() (*Node, error) {
 	}
 	nc.Started = s.Clock.Now()
 	if s.state.Restored != nil {
-		nc.Started = recoveryTime(s.Clock)
+		nc.Started = recovery.Time(s.Clock)
 	}
 	// secure wraps the network in TLS, so it must come before listen. Otherwise the listeners would accept plain
 	// text.

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
@@ -36,7 +37,7 @@ func NewWitnessToken(w pki.Witness) (string, error) {
 	if w.Name == "" {
 		fault("the witness has no name")
 	}
-	checkText(fault, "the description of the witness", w.Cluster+w.Name+w.Addr+w.Zone, maxName)
+	setting.CheckText(fault, "the description of the witness", w.Cluster+w.Name+w.Addr+w.Zone, setting.MaxName)
 	if len(faults) > 0 {
 		return "", configError(faults)
 	}

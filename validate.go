@@ -10,10 +10,10 @@ import (
 	"strings"
 	"syscall"
 	"time"
-	"unicode/utf8"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/node"
+	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -101,10 +101,6 @@ const (
 	// minToken is the minimum length of a join token in bytes. A shorter one could be brute-forced from recorded
 	// traffic.
 	minToken = 16
-	// maxName limits a name or an address, and maxList a list of them, in bytes. The limits ensure that all members'
-	// names and addresses fit in one message and in a snapshot manifest.
-	maxName = 1 << 10
-	maxList = 64 << 10
 	// maxHeartbeat and maxElectionTimeout keep the multiples of these durations from overflowing.
 	maxHeartbeat       = time.Hour
 	maxElectionTimeout = 24 * time.Hour
@@ -150,20 +146,9 @@ func (c Config) checkNames(fault func(string, ...any)) {
 	if c.Name == "" {
 		fault("no name: set {--name}")
 	}
-	checkText(fault, "{--name}", c.Name, maxName)
-	checkText(fault, "{--cluster}", c.Cluster, maxName)
-	checkText(fault, "{--zone}", c.Zone, maxName)
-}
-
-// checkText reports a fault if s is longer than limit bytes or is not valid UTF-8. Such a setting can't be stored or
-// sent to other members.
-func checkText(fault func(string, ...any), what wording.Name, s string, limit int) {
-	switch {
-	case len(s) > limit:
-		fault("%s has %d bytes: at most %d", what, len(s), limit)
-	case !utf8.ValidString(s): // JSON would change it
-		fault("%s %.200q is not valid UTF-8", what, s)
-	}
+	setting.CheckText(fault, "{--name}", c.Name, setting.MaxName)
+	setting.CheckText(fault, "{--cluster}", c.Cluster, setting.MaxName)
+	setting.CheckText(fault, "{--zone}", c.Zone, setting.MaxName)
 }
 
 func (c Config) checkFeatures(fault func(string, ...any)) {
@@ -174,7 +159,7 @@ func (c Config) checkFeatures(fault func(string, ...any)) {
 		}
 		names = append(names, string(f))
 	}
-	checkText(fault, "Config.Features", strings.Join(names, ","), maxList)
+	setting.CheckText(fault, "Config.Features", strings.Join(names, ","), setting.MaxList)
 	if c.AppVersion < 0 {
 		fault("Config.AppVersion %d: want 0 or more", c.AppVersion)
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/hashicorp/internal/store"
 )
 
@@ -56,7 +55,7 @@ type Imported struct {
 // node with other seeds accepts no command until a second node votes.
 //
 // After an error or a crash, call Import again, and don't start the nodes: they may found an empty cluster. Errors:
-// [ErrInUse], [ErrNoMajority], errors that name a source that can't be used, and those of muster.RestoreWithFeatures, such as
+// [ErrInUse], [ErrNoMajority], errors that name a source that can't be used, and those of muster.RestoreFrom, such as
 // muster.ErrData if dir already belongs to a node.
 func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err error) {
 	var members []*member
@@ -99,15 +98,16 @@ func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err
 	// never goes back, so a timestamp that is years ahead could not be corrected.
 	head := header{At: position{Index: out.Index, Term: out.Term}, SnapshotSize: h.baseSize}
 	through := max(out.Index, 2)
-	restore := muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster, Safeguards: new(cluster.Safeguards)}
+	state := muster.ImportedState{Index: through}
 	for _, s := range h.configuration.Servers {
 		if s.Suffrage == raft.Voter {
-			restore.Safeguards.Voters++
+			state.Safeguards.Voters++
 		}
 	}
-	_, err = muster.RestoreWithFeatures(ctx, dir, restore, func(dir string) (uint64, cluster.Features, error) {
-		return through, nil, writeCheckpoint(ctx, dir, through, head, func(w io.Writer) error { return h.write(ctx, w, &out) })
-	})
+	write := func(dir string) (muster.ImportedState, error) {
+		return state, writeCheckpoint(ctx, dir, through, head, func(w io.Writer) error { return h.write(ctx, w, &out) })
+	}
+	_, err = muster.RestoreFrom(dir, muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster, Import: write}, nil)
 	if err != nil {
 		return Imported{}, err
 	}

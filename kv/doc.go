@@ -18,5 +18,5 @@
 // Node.ReadIndex first for a linearizable read. To watch keys, call [Store.NewWatches].
 //
 // To save the store to a file, call [Store.Export]. To found a cluster from that file, call [Import] and
-// [PrepareFounding] in the callback of muster.RestoreWithFeatures.
+// [PrepareFounding] in the function muster.RestoreOptions.Import.
 package kv

@@ -11,7 +11,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -96,13 +95,13 @@ func ExampleImport() {
 	check(file.Close())
 	check(node.Close())
 
-	write := func(files string) (index uint64, _ cluster.Features, err error) {
+	write := func(files string) (state muster.ImportedState, err error) {
 		if err = kv.Import(ctx, file.Name(), files, nil); err == nil {
-			index, err = kv.PrepareFounding(nil, files, kv.FoundingOptions{BumpRevision: 1000, MarkCompacted: true})
+			state.Index, err = kv.PrepareFounding(nil, files, kv.FoundingOptions{BumpRevision: 1000, MarkCompacted: true})
 		}
-		return index, nil, err
+		return state, err
 	}
-	_, err = muster.RestoreWithFeatures(ctx, filepath.Join(dir, "new"), muster.RestoreOptions{Name: "new"}, write)
+	_, err = muster.RestoreFrom(filepath.Join(dir, "new"), muster.RestoreOptions{Name: "new", Import: write}, nil)
 	check(err)
 
 	node, store = start("new")

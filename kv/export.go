@@ -53,7 +53,7 @@ type FoundingOptions struct {
 }
 
 // PrepareFounding turns the files that [Import] has written to dir into the initial state of a new cluster. It returns
-// the index for muster.RestoreWithFeatures. If fs is nil, dir is in the operating system's file system.
+// the index for muster.ImportedState. If fs is nil, dir is in the operating system's file system.
 func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, err error) {
 	return kv.PrepareFounding(fs, dir, kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted})
 }

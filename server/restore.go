@@ -15,7 +15,9 @@ import (
 // RestoreOptions configures [Restore]. The zero value is valid.
 type RestoreOptions struct {
 	Name, Cluster string // see muster.RestoreOptions
-	Seeds         string // see muster.RestoreOptions
+	// Seeds is a comma-separated list of the peer addresses of all nodes in the new cluster. The node uses it if it is
+	// started with neither seeds nor discovery. It then won't found a cluster alone, even with Config.Single.
+	Seeds string
 
 	// By default the revision of the new cluster jumps above all that clients may have seen, and its history counts as
 	// compacted; see kv.JumpRevision. The import of a stopped etcd keeps the revisions, because it loses no writes.

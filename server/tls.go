@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
@@ -99,7 +99,7 @@ func (c Config) recordClientAuth() {
 	if !c.requiresClientCert() || c.Node.DataDir == "" || c.Etcd.MemberDir {
 		return
 	}
-	if _, err := c.fs().Stat(path); err != nil && !muster.LastStart(c.Node.DataDir).IsZero() {
+	if _, err := c.fs().Stat(path); err != nil && !recovery.LastStart(c.Node.DataDir).IsZero() {
 		// A member must start on a full disk too. Without the file, the next start asks for the setting.
 		_ = fsys.WriteFile(c.fs(), path, func(fsys.File) error { return nil })
 	}

@@ -1,6 +1,10 @@
-// Package recovery works on the data directory of a stopped member. [Inspect] reports what
-// it holds, [ForceNew] re-forms a cluster around the member after the majority was lost,
-// and [Restore] and [RestoreFrom] create a directory for a new cluster from a backup.
+// Package recovery works on the data directory of a stopped member:
+//
+//   - [Inspect] reports what the directory holds.
+//   - [ForceNew] re-forms a cluster around the member after the majority was lost. [Rejoin] prepares a member that
+//     was left behind.
+//   - [Restore] and [RestoreFrom] create a directory for a new cluster from a backup.
+//   - [ReadRemains] reads what is intact in a damaged directory. Package repair uses that when the member starts.
 //
 // The functions lock the directory, so they fail while the node runs. They don't open the
 // state machine. The operator decides which member to use, and whether the others are lost.

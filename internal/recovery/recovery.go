@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
@@ -90,6 +91,14 @@ func ForceNew(dir string, opt Options) (Outcome, error) {
 	}
 	out, err := p.forceNew(opt)
 	return out, cmp.Or(err, p.close())
+}
+
+// Time returns the current time, from which a restored or re-formed cluster derives its first Raft term. It
+// sleeps briefly first, so that the clock advances between two recoveries even in virtual time. Otherwise the new term
+// might not exceed the terms already used.
+func Time(c clock.Clock) time.Time {
+	time.Sleep(time.Millisecond)
+	return c.Now()
 }
 
 // stopped is the open data directory of a stopped member.

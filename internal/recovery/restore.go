@@ -3,8 +3,11 @@ package recovery
 import (
 	"cmp"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
+	"net"
+	"os"
 	"reflect"
 	"strings"
 
@@ -13,26 +16,57 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/core/membership"
+	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // Founder describes the node whose data directory [Restore] creates, and its new cluster.
 type Founder struct {
-	FS      fsys.FS  // nil: fsys.OS
-	Name    string   // of the member; it must be started with the same name
-	Cluster string   // name of the new cluster
-	Source  string   // identifies the content of the backup; "": the files that the callback writes do
-	Seeds   []string // see [member.Restored]
+	FS      fsys.FS // nil: fsys.OS
+	Name    string  // of the member; it must be started with the same name. Default: the host name
+	Cluster string  // name of the new cluster. Default: the name in the snapshot file, or "muster"
+	Source  string  // identifies the content of the backup; "": the files that the callback writes do
+	// Seeds lists the peer addresses of all nodes in the new cluster. The node uses them if it is started with neither
+	// seeds nor discovery. It then won't found a cluster alone.
+	Seeds []string
 
 	Term   uint64          // see [member.Restored]
 	Origin *cluster.Origin // read after the callback has returned; may be nil
-	// Safeguards is read like Origin. Its OtherKeyrings must be related to its Keyring; see package trust.
+	// Safeguards is read like Origin, and may be nil. [RestoreFrom] takes them from the file instead.
 	Safeguards *cluster.Safeguards
+}
+
+// check validates f for a restore to dir, and fills in the default name. Errors match ErrConfig.
+func (f *Founder) check(dir string) error {
+	var faults []error
+	fault := func(format string, args ...any) { faults = append(faults, wording.Errorf(format, args...)) }
+	if dir == "" {
+		fault("no directory to restore to")
+	}
+	if f.Name == "" {
+		var err error
+		if f.Name, err = os.Hostname(); err != nil {
+			fault("this machine has no host name; set {restore --name}: %w", err)
+		}
+	}
+	setting.CheckText(fault, "{restore --name}", f.Name, setting.MaxName)
+	setting.CheckText(fault, "{restore --cluster}", f.Cluster, setting.MaxName)
+	for _, seed := range f.Seeds {
+		if _, _, err := net.SplitHostPort(seed); err != nil {
+			fault("{restore --seeds}: %w", err)
+		}
+	}
+	if len(faults) > 0 {
+		return fmt.Errorf("%w: %w", member.ErrConfig, errors.Join(faults...))
+	}
+	return nil
 }
 
 // Restored is the result of [Restore]. It is converted to muster.Restoration, which documents the fields.
@@ -53,9 +87,28 @@ type Restored struct {
 // The cluster gets a new ID, so members of the original cluster are refused. Other nodes are restored from the same
 // backup, or join with empty data directories; see [member.Restored].
 //
-// dir must be empty or missing. No node can start from it until Restore returns, at which point it is durable. Errors
-// come from package datadir or from the callback.
+// dir must be empty or missing. No node can start from it until Restore returns, at which point it is durable. Errors:
+// ErrData, ErrDisk, ErrConfig, and those of the callback.
 func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Features, error)) (Restored, error) {
+	opt.Cluster = cmp.Or(opt.Cluster, "muster")
+	if err := opt.check(dir); err != nil {
+		return Restored{}, err
+	}
+	given, kept := opt.Safeguards, new(cluster.Safeguards)
+	opt.Safeguards = kept
+	out, err := assemble(dir, opt, func(files string) (uint64, cluster.Features, error) {
+		index, required, err := write(files)
+		if given != nil {
+			*kept = *given
+			kept.OtherKeyrings = trust.Related(given.Keyring, given.OtherKeyrings)
+		}
+		return index, required, err
+	})
+	return out, Classify(err)
+}
+
+// assemble implements [Restore] for valid options. opt.Safeguards must not be nil.
+func assemble(dir string, opt Founder, write func(dir string) (uint64, cluster.Features, error)) (Restored, error) {
 	out := Restored{Dir: dir, Name: opt.Name, Cluster: opt.Cluster}
 	err := datadir.Assemble(dir, datadir.Options{FS: opt.FS, Name: opt.Name}, func(d *datadir.Dir) error {
 		inc := d.Identity().Incarnation
@@ -66,7 +119,7 @@ func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Fe
 		_, _ = rand.Read(nonce) // never fails
 		raw := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: opt.Cluster, Founders: []wire.Identity{self}, Nonce: nonce}.Encode()
 		out.ID, out.ClusterID = self.NodeID, wire.GenesisID(raw)
-		kept := cmp.Or(opt.Safeguards, &cluster.Safeguards{})
+		kept := opt.Safeguards
 		snap, err := found(d, raw, kept, write)
 		if err != nil {
 			return err
@@ -102,11 +155,17 @@ func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Fe
 // takes the required features and the safeguards from the backup, and the name of the cluster too if opt has none.
 // It also returns [snapshot.ErrBadBackup] and the errors of r.
 func RestoreFrom(dir string, opt Founder, r io.Reader) (out Restored, err error) {
+	if err := opt.check(dir); err != nil {
+		return Restored{}, err
+	}
 	err = snapshot.UseSaved(r, func(b *snapshot.Saved) error {
 		out, err = restoreSaved(dir, opt, b)
 		return err
 	})
-	return out, err
+	if err != nil {
+		return Restored{}, Classify(err)
+	}
+	return out, nil
 }
 
 func restoreSaved(dir string, opt Founder, b *snapshot.Saved) (Restored, error) {
@@ -119,7 +178,7 @@ func restoreSaved(dir string, opt Founder, b *snapshot.Saved) (Restored, error) 
 	opt.Safeguards = cmp.Or(b.Safeguards, new(membership.Safeguards(&b.Membership)))
 	opt.Term = b.Term
 	opt.Cluster = cmp.Or(opt.Cluster, b.Membership.Cluster)
-	out, err := Restore(dir, opt, func(files string) (uint64, cluster.Features, error) {
+	out, err := assemble(dir, opt, func(files string) (uint64, cluster.Features, error) {
 		return b.Index, b.Membership.Features, b.Extract(cmp.Or(opt.FS, fsys.OS), files)
 	})
 	out.Doubt = strings.Join(b.Doubt, "\n")

@@ -15,13 +15,20 @@ import (
 // the commands and snapshots of package hashicorp.
 
 // buildProgram builds a program in releasedData with the module in the directory module, and returns its path.
-func buildProgram(t *testing.T, module, name string) string {
+// edits are pairs of an old and a new text, which adapt the source to an API that has changed.
+func buildProgram(t *testing.T, module, name string, edits ...string) string {
 	t.Helper()
 	source, err := filepath.Abs(filepath.Join(releasedData, name, "main.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	readFile(t, source) // so that a change there ends the cached result
+	text := readFile(t, source) // so that a change there ends the cached result
+	if len(edits) > 0 {
+		source = filepath.Join(t.TempDir(), "main.go")
+		if err := os.WriteFile(source, []byte(strings.NewReplacer(edits...).Replace(text)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
 	program := filepath.Join(t.TempDir(), name)
 	if err := testproc.Build(t.Context(), module, program, source); err != nil {
 		t.Fatal(err)

@@ -14,7 +14,13 @@ import (
 func TestProgramWithTheStoreUpgradesAndDowngrades(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
-	released, today := buildProgram(t, releasedSource(t), "store"), buildProgram(t, ".", "store")
+	released, today := buildProgram(t, releasedSource(t), "store"), buildProgram(t, ".", "store",
+		"\t\"github.com/musterhq/muster/cluster\"\n", "",
+		"(uint64, cluster.Features, error)", "(muster.ImportedState, error)",
+		"return index, nil, err", "return muster.ImportedState{Index: index}, err",
+		`RestoreWithFeatures(ctx, dir, muster.RestoreOptions{Name: "store"}, write)`,
+		`RestoreFrom(dir, muster.RestoreOptions{Name: "store", Import: write}, nil)`,
+	)
 	expect := func(program, dir, action, arg, want string) {
 		t.Helper()
 		if got := runProgram(t, program, dir, action, arg); got != want {

@@ -33,7 +33,7 @@ var contextKeys = map[string]string{
 
 // fileOperations lists the files and folders that may take a file system from a context. They work on snapshot files,
 // backups and stopped nodes; see fsys.NewContext.
-const fileOperations = "remains.go restore.go internal/kv/import.go internal/kv/load.go internal/kv/etcdsnap " +
+const fileOperations = "remains.go internal/kv/import.go internal/kv/load.go internal/kv/etcdsnap " +
 	"server/internal/backup/archive server/internal/backup/restore server/internal/backup/snapshot " +
 	"server/internal/service/migration/back.go"
 

@@ -43,7 +43,7 @@ var allowed = map[string]string{
 	"internal/warnings":        "",
 	"internal/release":         "cluster",
 	"internal/replicated":      "cluster",
-	"internal/setting":         "cluster internal/units",
+	"internal/setting":         "cluster internal/units internal/wording",
 	"internal/network":         small + "cluster pki internal/replicated",
 	"internal/compare":         "cluster internal/wait internal/wording",
 	"internal/diagnose":        "cluster event internal/units internal/reasoncode internal/network/wire internal/wording internal/replicated",
@@ -61,7 +61,7 @@ var allowed = map[string]string{
 	"internal/testkit":         public + "internal",
 	"test":                     public + "internal/testkit",
 
-	"internal/recovery": "cluster internal/core internal/network/wire internal/node/member internal/storage internal/wording internal/replicated",
+	"internal/recovery": "statemachine internal/clock internal/network/trust internal/node/statehash internal/setting cluster internal/core internal/network/wire internal/node/member internal/storage internal/wording internal/replicated",
 
 	// The store and the server import neither the core nor the runtime.
 	"kv":                "statemachine internal/kv",

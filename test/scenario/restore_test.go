@@ -1,6 +1,7 @@
 package scenario_test
 
 import (
+	"errors"
 	"os"
 	"testing"
 	"time"
@@ -17,18 +18,14 @@ func restoreJournal(t *testing.T, c *mustertest.Cluster, name, command string) {
 	if err := os.RemoveAll(c.Dir(name)); err != nil {
 		t.Fatal(err)
 	}
-	//nolint:staticcheck // the deprecated name must keep working, and it calls the other two
-	_, err := muster.Restore(c.Dir(name), muster.RestoreOptions{Name: name}, func(dir string) (uint64, error) {
+	write := func(dir string) (muster.ImportedState, error) {
 		j := &mustertest.Journal{}
-		if _, err := j.Open(t.TempDir()); err != nil {
-			return 0, err
-		}
+		_, err := j.Open(t.TempDir())
 		defer j.Close()
-		if _, err := j.Apply(5, []statemachine.Entry{{Index: 5, Command: []byte(command)}}); err != nil {
-			return 0, err
-		}
-		return 5, j.Checkpoint(dir)
-	})
+		_, applyErr := j.Apply(5, []statemachine.Entry{{Index: 5, Command: []byte(command)}})
+		return muster.ImportedState{Index: 5}, errors.Join(err, applyErr, j.Checkpoint(dir))
+	}
+	_, err := muster.RestoreFrom(c.Dir(name), muster.RestoreOptions{Name: name, Import: write}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,15 +22,14 @@ func restoreWith(t *testing.T, c *mustertest.Cluster, s cluster.Safeguards, name
 	t.Helper()
 	for _, name := range names {
 		os.RemoveAll(c.Dir(name))
-		opt := muster.RestoreOptions{Name: name, Safeguards: &s}
-		_, err := muster.RestoreWithFeatures(t.Context(), c.Dir(name), opt, func(dir string) (uint64, cluster.Features, error) {
+		write := func(dir string) (muster.ImportedState, error) {
 			j := &mustertest.Journal{}
 			_, err := j.Open(t.TempDir())
 			defer j.Close()
 			_, applyErr := j.Apply(5, []statemachine.Entry{{Index: 5, Command: []byte("restored")}})
-			return 5, nil, errors.Join(err, applyErr, j.Checkpoint(dir))
-		})
-		if err != nil {
+			return muster.ImportedState{Index: 5, Safeguards: s}, errors.Join(err, applyErr, j.Checkpoint(dir))
+		}
+		if _, err := muster.RestoreFrom(c.Dir(name), muster.RestoreOptions{Name: name, Import: write}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}

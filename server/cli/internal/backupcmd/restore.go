@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
@@ -223,7 +223,7 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 	case path == "-":
 	case takeover.IsDirectory(path):
 		run = c.fromEtcd
-	case !muster.LastStart(path).IsZero():
+	case !recovery.LastStart(path).IsZero():
 		run = c.fromMember
 	case strings.HasPrefix(path, "s3://"), err == nil && info.IsDir():
 		if c.likeEtcdutl {

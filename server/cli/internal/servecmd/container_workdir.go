@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
@@ -163,7 +164,7 @@ func refuseDataDirs(found []string) error {
 			return fmt.Errorf("can't tell whether %s has this member's data: %w", dir, err)
 		}
 		holds := "etcd's data, which muster has not imported"
-		if started := muster.LastStart(dir); !started.IsZero() {
+		if started := recovery.LastStart(dir); !started.IsZero() {
 			holds = "data on which muster last started at " + started.UTC().Format(time.RFC3339)
 		}
 		fmt.Fprintf(&list, "\n  %s has %s", dir, holds)

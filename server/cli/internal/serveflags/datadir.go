@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -54,5 +55,5 @@ func (f *Flags) CheckHostName(dataDir string) error {
 // mayHaveNode reports whether dir is the data directory of a node, or can't be read.
 func mayHaveNode(dir string) bool {
 	_, err := os.ReadDir(dir)
-	return errors.Is(err, fs.ErrPermission) || !muster.LastStart(dir).IsZero()
+	return errors.Is(err, fs.ErrPermission) || !recovery.LastStart(dir).IsZero()
 }

@@ -15,9 +15,11 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/snapshotv1"
 	"github.com/musterhq/muster/internal/kv/storefs"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -43,7 +45,7 @@ const (
 
 // Options configures [Run]. The zero value is valid.
 type Options struct {
-	Name, Cluster, Seeds string // see muster.RestoreOptions; the default of Cluster is the old name, if it is known
+	Name, Cluster, Seeds string // see recovery.Founder; the default of Cluster is the old name, if it is known
 
 	// BumpRevision is added to the revision; 0 keeps the revisions. If it is nil, the new cluster begins with a jump of
 	// the revision instead (see kv.JumpRevision), unless the source is an [Etcd], which lacks no writes.
@@ -199,12 +201,23 @@ func (j *job) prepare(files string) (index uint64, err error) {
 //
 // Restored nodes form a cluster only if their log indexes and ids match. Different releases may restore them, so a
 // [Source] must never change how it computes those two values.
-func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) (err error) {
-	node := muster.RestoreOptions{Name: j.opt.Name, Cluster: j.opt.Cluster, Seeds: j.opt.Seeds, Source: id, Origin: &j.origin}
-	node.Safeguards, node.Cluster = &j.safeguards, cmp.Or(node.Cluster, j.safeguards.Cluster)
-	j.result.Restoration, err = muster.RestoreWithFeatures(ctx, j.dir, node, func(files string) (uint64, cluster.Features, error) {
+func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	founder := recovery.Founder{
+		FS:         fsys.FromContext(ctx),
+		Name:       j.opt.Name,
+		Cluster:    cmp.Or(j.opt.Cluster, j.safeguards.Cluster),
+		Source:     id,
+		Seeds:      address.List(j.opt.Seeds),
+		Origin:     &j.origin,
+		Safeguards: &j.safeguards,
+	}
+	restored, err := recovery.Restore(j.dir, founder, func(files string) (uint64, cluster.Features, error) {
 		index, err := write(files)
 		return index, j.required, err
 	})
+	j.result.Restoration = muster.Restoration(restored)
 	return err
 }

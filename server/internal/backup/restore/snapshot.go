@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
@@ -75,7 +75,7 @@ func (m Member) restore(ctx context.Context, j *job) error {
 
 func (m Member) retire() error {
 	name := "replaced-" + time.Now().UTC().Format("20060102T150405.000Z")
-	moved, err := muster.Retire(m.Dir, name)
+	moved, err := recovery.Retire(m.Dir, name)
 	if moved && m.Moved != nil {
 		m.Moved(filepath.Join(m.Dir, name))
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/etcdsnap"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -84,7 +85,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 	if err != nil || !hasNode(dir) && now.hasEtcdFiles() && now.mark.ID == "" {
 		return Exported{Unchanged: true}, err
 	}
-	started := muster.LastStart(dir)
+	started := recovery.LastStart(dir)
 	if started.IsZero() {
 		return out, refuse(fmt.Errorf("%s has no data of muster", dir), "Give the data directory of a stopped member.")
 	}
@@ -128,7 +129,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 	}
 	c := newEtcdCluster(stored.Name, members, fmt.Sprint(revision, sum))
 	err = etcddir.Create(staging, walDir, c)
-	if err == nil && !muster.LastStart(dir).Equal(started) {
+	if err == nil && !recovery.LastStart(dir).Equal(started) {
 		err = refuse(errors.New("the node was started during the export"), "Stop it, and repeat the command.")
 	}
 	if err != nil {

@@ -25,6 +25,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/restore"
@@ -156,7 +157,7 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 	// imported them before.
 	isNew := !r.Member.hasEtcdFiles() || r.copied || r.isReplacedBy(now)
 	if r.Member.Content == nothing {
-		isNew = now.Created.After(muster.LastStart(dir))
+		isNew = now.Created.After(recovery.LastStart(dir))
 	}
 	switch _, isMember := etcd.Members[etcd.Self]; {
 	case hasNode(dir) && !(etcd.Restored && isNew && now.mark.ID == ""):
@@ -307,7 +308,7 @@ func resumeRecord(dir string, log *slog.Logger) (memberRecord, error) {
 
 // retire moves the files of the node that is being replaced to the subdirectory r.Retiring, and saves r.
 func (r *memberRecord) retire(dir string, log *slog.Logger) error {
-	moved, err := muster.Retire(dir, r.Retiring)
+	moved, err := recovery.Retire(dir, r.Retiring)
 	if err != nil {
 		return err
 	}
@@ -320,7 +321,7 @@ func (r *memberRecord) retire(dir string, log *slog.Logger) error {
 }
 
 // hasNode reports whether a data directory has the files of a node.
-func hasNode(dir string) bool { return !muster.LastStart(dir).IsZero() }
+func hasNode(dir string) bool { return !recovery.LastStart(dir).IsZero() }
 
 // hasServed reports whether the node in dir may have served clients. It returns false only for a freshly restored node
 // that has yet to be part of a cluster. If the node is running or damaged, it errs on the side of true. It reads the

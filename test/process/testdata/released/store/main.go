@@ -1,5 +1,5 @@
 // This program uses package kv without the server, as the documentation of release 0.6.0 describes. It builds with that
-// release and with today's library.
+// release, and with today's library after the test has replaced RestoreWithFeatures.
 //
 //	store DIR put KEY       puts a key with a large value, and lists the keys
 //	store DIR export FILE   saves the store, and lists the keys

@@ -1,0 +1,23 @@
+package recovery
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// LastStart returns the time at which the node in dir was last started, or was restored if it has not run yet. It
+// returns the zero time if dir has no node or can't be read. Unlike [Inspect], it opens no file, so it also works if
+// the node runs or is damaged.
+func LastStart(dir string) time.Time {
+	t, _, _ := datadir.LastStart(fsys.OS, dir)
+	return t
+}
+
+// Retire moves a stopped node's files into a new subdirectory of dir, to free dir for a new node or a restore; see
+// [datadir.Retire]. Errors: ErrData if the node is running, ErrDisk.
+func Retire(dir, name string) (moved bool, err error) {
+	moved, err = datadir.Retire(fsys.OS, dir, name)
+	return moved, Classify(err)
+}
