@@ -15,5 +15,7 @@ type MemberReport struct {
 	Name    string         `json:"name"`
 	Err     string         `json:"err,omitempty"` // why the member could not be asked; the fields below are then empty
 	Reasons []Reason       `json:"reasons,omitempty"`
-	Reach   *cluster.Reach `json:"reach,omitempty"`
+
+	// Contacts lists the peers that the member is in contact with, in at least one direction.
+	Contacts []cluster.NodeID `json:"contacts,omitempty"`
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reach"
 	"github.com/musterhq/muster/internal/reasoncode"
 )
 
@@ -15,7 +16,10 @@ import (
 func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey) {
 	running := map[cluster.NodeID]bool{status.Self.ID: true}
 	for _, w := range survey.Members {
-		addRunning(running, w.Reach)
+		running[w.ID] = running[w.ID] || w.Err == ""
+		for _, peer := range w.Contacts {
+			running[peer] = true
+		}
 	}
 	for _, r := range own {
 		if r.Code == reasoncode.OneWayLink {
@@ -43,20 +47,23 @@ func adviseDisk(member event.MemberReport, reports []event.MemberReport) {
 	}
 }
 
-// addRunning marks the sender of a connectivity report as running, along with the peers that it is in contact with. The
-// report may be nil.
-func addRunning(running map[cluster.NodeID]bool, report *cluster.Reach) {
-	if report == nil {
-		return
+// addRunning marks the sender of a report as running, along with the peers that it is in contact with.
+func addRunning(running map[cluster.NodeID]bool, report *reach.Report) {
+	for _, id := range append(Contacts(report), report.Self) {
+		running[id] = true
 	}
-	running[report.Self] = true
+}
+
+// Contacts returns the peers that the sender of a report is in contact with, and which are therefore running.
+func Contacts(report *reach.Report) (peers []cluster.NodeID) {
 	for _, l := range report.Links {
 		// Count a one-way connection only if it has lasted a while. Just after a peer has stopped, one direction may
 		// still seem to work.
 		if l.Connected && l.Hears() || (l.Connected || l.Hears()) && l.For >= reportDelay {
-			running[l.Peer] = true
+			peers = append(peers, l.Peer)
 		}
 	}
+	return peers
 }
 
 // adviseRepair updates reasons to recommend fixing the network where a member is running but unreachable. reporter is

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reach"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/units"
 )
@@ -120,18 +121,18 @@ func lostData(s *State, p Peer) bool {
 }
 
 // votesText returns the known votes as the end of a sentence, or "" if there are none.
-func votesText(e cluster.Election, self cluster.NodeID, name func(cluster.NodeID) string) string {
+func votesText(e reach.Election, self cluster.NodeID, name func(cluster.NodeID) string) string {
 	var parts []string
 	if e.Vote == self {
 		parts = append(parts, fmt.Sprintf("this node voted for itself in term %d", e.Term))
 	} else if e.Vote != 0 {
 		parts = append(parts, fmt.Sprintf("this node voted for %s in term %d", name(e.Vote), e.Term))
 	}
-	ballots := slices.SortedStableFunc(slices.Values(e.Ballots), func(a, b cluster.Ballot) int {
+	ballots := slices.SortedStableFunc(slices.Values(e.Ballots), func(a, b reach.Ballot) int {
 		return cmp.Or(strings.Compare(name(a.Candidate), name(b.Candidate)), strings.Compare(name(a.Voter), name(b.Voter)))
 	})
 	for _, b := range ballots {
-		overtaken := func(x cluster.Ballot) bool {
+		overtaken := func(x reach.Ballot) bool {
 			return b.Poll && !x.Poll && x.Candidate == b.Candidate && x.Voter == b.Voter && x.Term >= b.Term
 		}
 		if slices.ContainsFunc(ballots, overtaken) || b.Granted && !b.Poll && b.Voter == self && b.Candidate == e.Vote {
@@ -145,7 +146,7 @@ func votesText(e cluster.Election, self cluster.NodeID, name func(cluster.NodeID
 	return "; " + strings.Join(parts, "; ")
 }
 
-func ballotText(b cluster.Ballot, self cluster.NodeID, name func(cluster.NodeID) string) string {
+func ballotText(b reach.Ballot, self cluster.NodeID, name func(cluster.NodeID) string) string {
 	who := func(id cluster.NodeID) string {
 		if id == self {
 			return "this node"
@@ -165,15 +166,15 @@ func ballotText(b cluster.Ballot, self cluster.NodeID, name func(cluster.NodeID)
 		units.Span(b.Ago), refusalText(b))
 }
 
-func refusalText(b cluster.Ballot) string {
+func refusalText(b reach.Ballot) string {
 	switch b.Why {
-	case cluster.RefusedVoted:
+	case reach.RefusedVoted:
 		return "; it had voted for another candidate"
-	case cluster.RefusedLogBehind:
+	case reach.RefusedLogBehind:
 		return "; the candidate's log is behind"
-	case cluster.RefusedHearsLeader:
+	case reach.RefusedHearsLeader:
 		return "; it had a leader"
-	case cluster.RefusedOldTerm:
+	case reach.RefusedOldTerm:
 		return "; that term was over"
 	}
 	return ""
@@ -181,7 +182,7 @@ func refusalText(b cluster.Ballot) string {
 
 // votesSeen returns the candidate that each voter voted for in the current term, as far as
 // this node has seen.
-func votesSeen(e cluster.Election, self cluster.NodeID) map[cluster.NodeID]cluster.NodeID {
+func votesSeen(e reach.Election, self cluster.NodeID) map[cluster.NodeID]cluster.NodeID {
 	votes := map[cluster.NodeID]cluster.NodeID{}
 	for _, b := range e.Ballots {
 		if b.Poll || b.Term != e.Term {
@@ -222,7 +223,7 @@ func splitReason(votes map[cluster.NodeID]cluster.NodeID, term uint64, voters in
 
 // whyLeaderNotHeard returns a diagnosis for each member that has been leaderless for a while, even though another
 // member sees a leader.
-func whyLeaderNotHeard(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
+func whyLeaderNotHeard(s *State, seen map[cluster.NodeID]*reach.Report) []event.Reason {
 	var leader cluster.NodeID
 	term := uint64(0)
 	for _, r := range seen {
@@ -246,7 +247,7 @@ func whyLeaderNotHeard(s *State, seen map[cluster.NodeID]*cluster.Reach) []event
 
 // votesOf returns the candidate that each member says it voted for in the latest term, and
 // that term.
-func votesOf(seen map[cluster.NodeID]*cluster.Reach) (votes map[cluster.NodeID]cluster.NodeID, term uint64) {
+func votesOf(seen map[cluster.NodeID]*reach.Report) (votes map[cluster.NodeID]cluster.NodeID, term uint64) {
 	for _, r := range seen {
 		term = max(term, r.Election.Term)
 	}

@@ -8,11 +8,12 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reach"
 )
 
 // Peer is the state of this node's connections with another member.
 type Peer struct {
-	cluster.Link
+	reach.Link
 	Addr       string
 	Refusal    *wire.Refusal // why the connection that this node dialled was refused, or nil
 	OwnRefusal bool          // this node refused that connection, not the peer

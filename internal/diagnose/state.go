@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reach"
 	"github.com/musterhq/muster/internal/replicated"
 )
 
@@ -16,7 +17,7 @@ import (
 type State struct {
 	Status     cluster.Status
 	Membership replicated.Membership // with the last known peer addresses
-	Reach      cluster.Reach
+	Reach      reach.Report
 	Core       []event.Reason // what package formation or the leader's planner waits for
 
 	Peers         []Peer    // sorted by ID

@@ -6,21 +6,22 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/reach"
 )
 
 // Survey compares this member's state with the reports of the other members, and explains
 // the problems that no member can see alone: broken connections, members that don't hear
-// the leader, and split votes.
-func Survey(s *State, reports []event.MemberReport) []event.Reason {
+// the leader, and split votes. A report is nil if its member has not responded.
+func Survey(s *State, reports []*reach.Report) []event.Reason {
 	if Halted(s.Core) {
 		return nil
 	}
-	seen := map[cluster.NodeID]*cluster.Reach{s.Reach.Self: &s.Reach}
+	seen := map[cluster.NodeID]*reach.Report{s.Reach.Self: &s.Reach}
 	hasLeader := s.Reach.Leader != 0
-	for _, w := range reports {
-		if w.Reach != nil {
-			seen[w.ID] = w.Reach
-			hasLeader = hasLeader || w.Reach.Leader != 0
+	for _, r := range reports {
+		if r != nil {
+			seen[r.Self] = r
+			hasLeader = hasLeader || r.Leader != 0
 		}
 	}
 	out := append(whyLinks(s, seen), whyLeaderNotHeard(s, seen)...)
@@ -43,7 +44,7 @@ type direction struct {
 // directionFrom returns what is known about the messages from one member to another. The
 // receiver's report counts more than the sender's, because the sender can't know whether its
 // messages arrive. seen holds the reports of all members that have responded.
-func directionFrom(from, to cluster.NodeID, seen map[cluster.NodeID]*cluster.Reach) direction {
+func directionFrom(from, to cluster.NodeID, seen map[cluster.NodeID]*reach.Report) direction {
 	var w direction
 	if r := seen[from]; r != nil {
 		if l, ok := r.Link(to); ok {
@@ -70,7 +71,7 @@ type pair struct {
 
 // whyLinks diagnoses broken connections between members. A member that may be down gets a single reason, rather than
 // one per connection.
-func whyLinks(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
+func whyLinks(s *State, seen map[cluster.NodeID]*reach.Report) []event.Reason {
 	var pairs []pair
 	bad := map[cluster.NodeID]int{} // number of broken connections of each member that may be down
 	running := map[cluster.NodeID]bool{}
@@ -121,8 +122,8 @@ func (p pair) works() bool {
 }
 
 // anyRefusal reports whether the reachability reports show a refused connection between a and b, in either direction.
-func anyRefusal(a, b cluster.NodeID, seen map[cluster.NodeID]*cluster.Reach) bool {
-	is := func(r *cluster.Reach, peer cluster.NodeID) bool {
+func anyRefusal(a, b cluster.NodeID, seen map[cluster.NodeID]*reach.Report) bool {
+	is := func(r *reach.Report, peer cluster.NodeID) bool {
 		if r == nil {
 			return false
 		}

@@ -7,28 +7,29 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/reach"
 )
 
 // seenBy builds what members say of their links. "a-b" means that a's connection
 // to b stands and b hears a; what isn't listed is broken for a minute.
-func seenBy(heard string, links ...string) (*State, map[cluster.NodeID]*cluster.Reach) {
+func seenBy(heard string, links ...string) (*State, map[cluster.NodeID]*reach.Report) {
 	s := &State{}
 	ids := map[string]cluster.NodeID{"a": 1, "b": 2, "c": 3}
 	for _, name := range []string{"a", "b", "c"} {
 		s.Membership.Members = append(s.Membership.Members,
 			cluster.Member{ID: ids[name], Name: name, Role: cluster.Voter, PeerAddr: name + ":1"})
 	}
-	seen := map[cluster.NodeID]*cluster.Reach{}
+	seen := map[cluster.NodeID]*reach.Report{}
 	for from, id := range ids {
 		if !strings.Contains(heard, from) {
 			continue
 		}
-		r := &cluster.Reach{Self: id, Name: from}
+		r := &reach.Report{Self: id, Name: from}
 		for to, peer := range ids {
 			if to == from {
 				continue
 			}
-			l := cluster.Link{Peer: peer, For: 60_000, Heard: 60_000, Err: "no route"}
+			l := reach.Link{Peer: peer, For: 60_000, Heard: 60_000, Err: "no route"}
 			if slices.Contains(links, from+"-"+to) {
 				l.Connected, l.Err = true, ""
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/reach"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -74,9 +75,9 @@ func (n *Node) state(v *member.View) *diagnose.State {
 		Core: slices.Concat(v.Why, n.scrubber.Why(), n.Keyring.Why(), n.TLSMove.Why(),
 			whyDescriptors(n.cfg.Descriptors), n.Clocks.Why(), n.hashes.WhyReplayDiffers(), n.reserve.why()),
 		OtherClusters: v.OtherClusters,
-		Reach: cluster.Reach{
+		Reach: reach.Report{
 			Self: v.Status.Self.ID, Name: v.Status.Self.Name, Leader: v.Status.Leader, State: v.Status.State,
-			Election: v.Election, Links: []cluster.Link{},
+			Election: v.Election, Links: []reach.Link{},
 		},
 		Refusals:     n.refusals.own(now),
 		DiskFull:     n.disk.full(),
@@ -93,7 +94,7 @@ func (n *Node) state(v *member.View) *diagnose.State {
 		s.Membership.Members[i].PeerAddr = v.Addr(m)
 	}
 	for _, p := range n.tr.Peers() {
-		l := cluster.Link{Peer: p.ID, Connected: p.Connected, Heard: -1, Err: p.Err, Refused: p.Refusal != nil}
+		l := reach.Link{Peer: p.ID, Connected: p.Connected, Heard: -1, Err: p.Err, Refused: p.Refusal != nil}
 		l.For = now.Sub(cmp.Or(p.Since, p.Began)).Milliseconds()
 		if !p.Heard.IsZero() {
 			l.Heard = now.Sub(p.Heard).Milliseconds()
@@ -137,17 +138,19 @@ func (n *Node) Survey(ctx context.Context) event.Survey {
 	}
 	others := slices.DeleteFunc(n.state(v).MembersByName(), func(m cluster.Member) bool { return m.ID == v.Status.Self.ID })
 	out.Members = make([]event.MemberReport, len(others))
+	reports := make([]*reach.Report, len(others))
 	var group sync.WaitGroup
 	for i, m := range others {
-		group.Go(func() { out.Members[i] = n.fetchReport(ctx, v.Addr(m), m) })
+		group.Go(func() { out.Members[i], reports[i] = n.fetchReport(ctx, v.Addr(m), m) })
 	}
 	group.Wait()
-	out.Reasons = append(out.Reasons, diagnose.Survey(n.state(v), out.Members)...)
+	out.Reasons = append(out.Reasons, diagnose.Survey(n.state(v), reports)...)
 	return out
 }
 
-// fetchReport asks member m at addr what it waits for and which members it can reach.
-func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) event.MemberReport {
+// fetchReport asks member m at addr what it waits for and which members it can reach. The second result is nil if m
+// has not sent its connections.
+func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) (event.MemberReport, *reach.Report) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	w := event.MemberReport{ID: m.ID, Name: m.Name}
@@ -162,12 +165,13 @@ func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) e
 	case resp.Reach == nil:
 		w.Err = "it doesn't understand the request: it runs another version"
 	default:
-		w.Reach = &resp.Reach.Reach
+		w.Contacts = diagnose.Contacts(&resp.Reach.Reach)
 		if err := json.Unmarshal(resp.Reach.Why, &w.Reasons); err != nil {
 			w.Err = "its reasons can't be read: " + err.Error()
 		}
+		return w, &resp.Reach.Reach
 	}
-	return w
+	return w, nil
 }
 
 // answerReach answers the Survey of another member of the same cluster.

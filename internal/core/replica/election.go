@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/reach"
 )
 
 // election records, for diagnostics, the votes that this member has seen since it last knew a leader.
@@ -21,7 +22,7 @@ type election struct {
 }
 
 type ballot struct {
-	cluster.Ballot
+	reach.Ballot
 	tick uint64
 }
 
@@ -38,23 +39,23 @@ func (e *election) noteReceived(m *raftpb.Message) {
 	e.noteTransfer(m)
 	switch typ {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		b := cluster.Ballot{Candidate: from, Voter: self, Term: m.GetTerm(), Poll: typ == raftpb.MsgPreVote}
+		b := reach.Ballot{Candidate: from, Voter: self, Term: m.GetTerm(), Poll: typ == raftpb.MsgPreVote}
 		now := e.raft.BasicStatus()
 		switch vote := cluster.NodeID(now.GetVote()); { // the order of raft's rules
 		case b.Term < now.GetTerm():
-			b.Why = cluster.RefusedOldTerm
+			b.Why = reach.RefusedOldTerm
 		case e.hasLeader() && !isTransferVote(m): // Raft thesis, section 4.2.3
-			b.Why = cluster.RefusedHearsLeader
+			b.Why = reach.RefusedHearsLeader
 		case b.Term == now.GetTerm() && vote != 0 && vote != from:
-			b.Why = cluster.RefusedVoted
+			b.Why = reach.RefusedVoted
 		default:
-			b.Why = cluster.RefusedLogBehind
+			b.Why = reach.RefusedLogBehind
 		}
 		e.addBallot(b)
 	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
-		b := cluster.Ballot{Candidate: self, Voter: from, Term: m.GetTerm(), Poll: typ == raftpb.MsgPreVoteResp, Granted: !m.GetReject()}
+		b := reach.Ballot{Candidate: self, Voter: from, Term: m.GetTerm(), Poll: typ == raftpb.MsgPreVoteResp, Granted: !m.GetReject()}
 		if m.GetReject() && m.GetTerm() > e.basic.GetTerm()+1 {
-			b.Why = cluster.RefusedOldTerm
+			b.Why = reach.RefusedOldTerm
 		}
 		e.addBallot(b)
 	}
@@ -91,7 +92,7 @@ func (e *election) hasLeader() bool {
 	return e.termStart > 0 || e.basic.Lead != raft.None && e.tick-e.leaderAt < uint64(e.cfg.ElectionTicks)
 }
 
-func (e *election) addBallot(b cluster.Ballot) {
+func (e *election) addBallot(b reach.Ballot) {
 	e.ballots = slices.DeleteFunc(e.ballots, func(x ballot) bool {
 		return x.Candidate == b.Candidate && x.Voter == b.Voter && x.Poll == b.Poll
 	})
@@ -102,8 +103,8 @@ func (e *election) addBallot(b cluster.Ballot) {
 
 // Election returns the vote requests and responses that this member has seen, for
 // diagnostics.
-func (r *Replica) Election() cluster.Election {
-	out := cluster.Election{Term: r.basic.GetTerm(), Ballots: []cluster.Ballot{}}
+func (r *Replica) Election() reach.Election {
+	out := reach.Election{Term: r.basic.GetTerm(), Ballots: []reach.Ballot{}}
 	if out.Term != r.election.decided {
 		out.Vote = cluster.NodeID(r.basic.GetVote())
 	}
@@ -116,7 +117,7 @@ func (r *Replica) Election() cluster.Election {
 			out.Ballots = append(out.Ballots, x.Ballot)
 		}
 	}
-	slices.SortFunc(out.Ballots, func(a, b cluster.Ballot) int {
+	slices.SortFunc(out.Ballots, func(a, b reach.Ballot) int {
 		return cmp.Or(cmp.Compare(a.Candidate, b.Candidate), cmp.Compare(a.Voter, b.Voter), cmp.Compare(a.Term, b.Term))
 	})
 	return out

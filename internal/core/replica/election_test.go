@@ -7,17 +7,18 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/reach"
 )
 
 // ballotOf finds what a member has seen of a vote; zero: nothing.
-func (n *node) ballotOf(candidate, voter cluster.NodeID, ok func(cluster.Ballot) bool) bool {
-	return slices.ContainsFunc(n.rep.Election().Ballots, func(b cluster.Ballot) bool {
+func (n *node) ballotOf(candidate, voter cluster.NodeID, ok func(reach.Ballot) bool) bool {
+	return slices.ContainsFunc(n.rep.Election().Ballots, func(b reach.Ballot) bool {
 		return b.Candidate == candidate && b.Voter == voter && ok(b)
 	})
 }
 
-func refusedFor(why cluster.VoteRefusal) func(cluster.Ballot) bool {
-	return func(b cluster.Ballot) bool { return !b.Granted && b.Why == why }
+func refusedFor(why reach.VoteRefusal) func(reach.Ballot) bool {
+	return func(b reach.Ballot) bool { return !b.Granted && b.Why == why }
 }
 
 // A vote is refused to one whose log is behind; both ends tell it, the voter
@@ -34,9 +35,9 @@ func TestElectionTellsLogBehind(t *testing.T) {
 	w.lose = func(from, _ cluster.NodeID, m *raftpb.Message) bool {
 		return from == 2 && (m.GetType() == raftpb.MsgPreVote || m.GetType() == raftpb.MsgVote)
 	}
-	w.until("2 says that it refused 3", func() bool { return w.nodes[2].ballotOf(3, 2, refusedFor(cluster.RefusedLogBehind)) })
+	w.until("2 says that it refused 3", func() bool { return w.nodes[2].ballotOf(3, 2, refusedFor(reach.RefusedLogBehind)) })
 	w.until("3 says so too", func() bool {
-		return w.nodes[3].ballotOf(3, 2, func(b cluster.Ballot) bool { return !b.Granted })
+		return w.nodes[3].ballotOf(3, 2, func(b reach.Ballot) bool { return !b.Granted })
 	})
 	if e := w.nodes[3].rep.Election(); e.Leaderless == 0 {
 		t.Errorf("3 has a leader: %+v", e)
@@ -58,7 +59,7 @@ func TestElectionTellsLeaderHeard(t *testing.T) {
 	w.settle()
 	w.cut[[2]cluster.NodeID{1, 3}] = true // one way
 	for _, id := range []cluster.NodeID{1, 2} {
-		w.until("it is asked by 3", func() bool { return w.nodes[id].ballotOf(3, id, refusedFor(cluster.RefusedHearsLeader)) })
+		w.until("it is asked by 3", func() bool { return w.nodes[id].ballotOf(3, id, refusedFor(reach.RefusedHearsLeader)) })
 	}
 }
 
@@ -79,7 +80,7 @@ func TestElectionTellsSplitVote(t *testing.T) {
 		}
 		w.settle()
 		one, two := w.nodes[1], w.nodes[2]
-		if one.ballotOf(2, 1, refusedFor(cluster.RefusedVoted)) && two.ballotOf(1, 2, refusedFor(cluster.RefusedVoted)) {
+		if one.ballotOf(2, 1, refusedFor(reach.RefusedVoted)) && two.ballotOf(1, 2, refusedFor(reach.RefusedVoted)) {
 			if e := one.rep.Election(); e.Vote != 1 {
 				t.Errorf("1 voted for %d", e.Vote)
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/elements"
+	"github.com/musterhq/muster/internal/reach"
 	"github.com/musterhq/muster/internal/replicated"
 )
 
@@ -313,6 +314,6 @@ type Reach struct{}
 // ReachReply is the response to Reach. The field Why holds the reasons that
 // `muster why` shows for the member, as JSON that this package does not read.
 type ReachReply struct {
-	Reach cluster.Reach   `json:"reach"`
+	Reach reach.Report    `json:"reach"`
 	Why   json.RawMessage `json:"why,omitempty"`
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/reach"
 	"github.com/musterhq/muster/internal/replicated"
 )
 
@@ -23,7 +24,7 @@ type View struct {
 	OtherClusters []string              // addresses of members of other clusters with the same name; Why explains them
 	SnapshotErr   error                 // why no snapshot could be taken
 	SnapshotTime  time.Duration         // how long the node has been taking a snapshot; 0 if it takes none
-	Election      cluster.Election      // set for members only
+	Election      reach.Election        // set for members only
 	CutOff        bool                  // see [replica.Replica.CutOff]
 	Duplicate     *wire.Duplicate       // see [State.Duplicate]
 	AboutToRefuse bool                  // AboutToFound, but the node will stop with ErrConfig instead

@@ -134,7 +134,7 @@ func whyScreen(t *testing.T, a admin.WhyAnswer) string {
 }
 
 // tidy puts reasons into an order that doesn't depend on identities, and leaves
-// out the tables that the survey's reasons are made of.
+// out the members' contacts.
 func tidy(a *admin.WhyAnswer) {
 	sort := func(rs []event.Reason) []event.Reason {
 		return slices.SortedStableFunc(slices.Values(rs), func(x, y event.Reason) int { return strings.Compare(x.Code+x.Text, y.Code+y.Text) })
@@ -147,7 +147,7 @@ func tidy(a *admin.WhyAnswer) {
 		for i := range s.Members {
 			m := &s.Members[i]
 			ids[m.ID.String()] = m.Name
-			m.Reasons, m.Reach = sort(m.Reasons), nil
+			m.Reasons, m.Contacts = sort(m.Reasons), nil
 			m.Err = anyID.ReplaceAllString(same(m.Err), "an-ID")
 		}
 		s.Reasons = append([]event.Reason{}, s.Reasons...)
