@@ -153,8 +153,8 @@ type Config struct {
 	// MiB; it is limited to 1/32 of the disk. The members take their snapshots at different times.
 	//
 	// If the last snapshot was larger than both SnapshotLogBytes and 1 MiB, the log may grow to the size of that
-	// snapshot instead, unless the state machine is [statemachine.Sized]. A leader keeps more of its log for a member
-	// that is catching up: up to four times SnapshotLogBytes, or twice the size of its snapshot if that is more.
+	// snapshot instead, except with the store of package kv. A leader keeps more of its log for a member that is
+	// catching up: up to four times SnapshotLogBytes, or twice the size of its snapshot if that is more.
 	SnapshotLogBytes int64
 	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 100.
 	// Default: no limit.

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -33,10 +34,10 @@ type Store struct {
 
 var (
 	_ statemachine.Machine  = (*Store)(nil)
-	_ statemachine.Preparer = (*Store)(nil)
-	_ statemachine.Sized    = (*Store)(nil)
+	_ storehooks.Preparer   = (*Store)(nil)
+	_ storehooks.Sized      = (*Store)(nil)
 	_ statemachine.Verifier = (*Store)(nil)
-	_ statemachine.Waiter   = (*Store)(nil)
+	_ storehooks.Waiter     = (*Store)(nil)
 )
 
 // New returns a store that is not open yet. It can be opened only once.
@@ -92,10 +93,10 @@ func (s *Store) Close() error { return s.store.Close() }
 // Durable implements [statemachine.Machine].
 func (s *Store) Durable() (uint64, error) { return s.store.Durable() }
 
-// Prepare implements [statemachine.Preparer].
+// Prepare does a part of the work of the next Checkpoint in advance. The node calls it.
 func (s *Store) Prepare() error { return s.store.Prepare() }
 
-// ImageBytes implements [statemachine.Sized].
+// ImageBytes estimates the size of a checkpoint. settled is false if the store will soon shrink. The node calls it.
 func (s *Store) ImageBytes() (size int64, settled bool) { return s.store.ImageBytes() }
 
 // Verify implements [statemachine.Verifier].
@@ -109,8 +110,8 @@ func (s *Store) VerifyCheckpoint(dir string, through uint64, files []string, pac
 // Damaged implements [statemachine.Verifier].
 func (s *Store) Damaged() <-chan error { return s.store.Damaged() }
 
-// WaitsForRoom implements [statemachine.Waiter].
+// WaitsForRoom returns the error of a full disk while the store waits for space, and nil otherwise. The node calls it.
 func (s *Store) WaitsForRoom() error { return s.store.WaitsForRoom() }
 
-// Interrupt implements [statemachine.Waiter].
+// Interrupt ends all waits for disk space. The node calls it before Close.
 func (s *Store) Interrupt() { s.store.Interrupt() }

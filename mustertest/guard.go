@@ -3,6 +3,7 @@ package mustertest
 import (
 	"time"
 
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -130,40 +131,40 @@ func (g *guard) Check() (warnings []string, err error) {
 }
 
 func (g *guard) Prepare() error {
-	if p, ok := g.Machine.(statemachine.Preparer); ok {
+	if p, ok := g.Machine.(storehooks.Preparer); ok {
 		return p.Prepare()
 	}
 	return nil
 }
 
 func (g *guard) Preview(first uint64, entries []statemachine.Entry) {
-	if p, ok := g.Machine.(statemachine.Previewer); ok {
+	if p, ok := g.Machine.(storehooks.Previewer); ok {
 		p.Preview(first, entries)
 	}
 }
 
 func (g *guard) PreviewGap(first, last uint64) {
-	if p, ok := g.Machine.(statemachine.Previewer); ok {
+	if p, ok := g.Machine.(storehooks.Previewer); ok {
 		p.PreviewGap(first, last)
 	}
 }
 
 func (g *guard) ImageBytes() (size int64, settled bool) {
-	if s, ok := g.Machine.(statemachine.Sized); ok {
+	if s, ok := g.Machine.(storehooks.Sized); ok {
 		return s.ImageBytes()
 	}
 	return 0, false
 }
 
 func (g *guard) WaitsForRoom() error {
-	if w, ok := g.Machine.(statemachine.Waiter); ok {
+	if w, ok := g.Machine.(storehooks.Waiter); ok {
 		return w.WaitsForRoom()
 	}
 	return nil
 }
 
 func (g *guard) Interrupt() {
-	if w, ok := g.Machine.(statemachine.Waiter); ok {
+	if w, ok := g.Machine.(storehooks.Waiter); ok {
 		w.Interrupt()
 	}
 }

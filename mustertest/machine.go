@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -158,7 +159,7 @@ func (s *subject) durable() uint64 {
 
 // checkpoint writes a checkpoint of the machine to a new directory.
 func (s *subject) checkpoint() (dir string) {
-	if p, ok := s.Machine.(statemachine.Preparer); ok {
+	if p, ok := s.Machine.(storehooks.Preparer); ok {
 		check(p.Prepare(), "Prepare")
 	}
 	dir = s.w.tempDir()

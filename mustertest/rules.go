@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/musterhq/muster/statemachine"
+	"github.com/musterhq/muster/internal/storehooks"
 )
 
 // rule is one rule of the contract of [statemachine.Machine]. Its test calls fail
@@ -201,7 +201,7 @@ func (w *harness) durableBesideApply() {
 			if err == nil && d < last {
 				err = fmt.Errorf("the index decreased from %d to %d", last, d)
 			}
-			if p, ok := s.Machine.(statemachine.Preparer); ok && err == nil {
+			if p, ok := s.Machine.(storehooks.Preparer); ok && err == nil {
 				err = p.Prepare()
 			}
 			last, beside = d, err

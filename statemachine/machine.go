@@ -86,33 +86,3 @@ type Base struct{}
 
 // Durable returns 0.
 func (Base) Durable() (uint64, error) { return 0, nil }
-
-// Preparer is implemented by machines that can do part of the work of the next
-// Checkpoint in advance. Prepare is called before Checkpoint, from another
-// goroutine, and possibly during Apply.
-type Preparer interface {
-	Prepare() error
-}
-
-// Sized is implemented by machines that can estimate their checkpoint size. It is meant for machines whose checkpoints
-// share files with the live state, so that deleted data occupies disk space until the checkpoint is removed.
-type Sized interface {
-	// ImageBytes returns the approximate size of a checkpoint taken now.
-	// settled is false if the state will soon shrink without further commands.
-	// ImageBytes is called every few seconds from another goroutine, possibly
-	// during Apply.
-	ImageBytes() (size int64, settled bool)
-}
-
-// Waiter is implemented by machines that wait while the disk is full, instead
-// of returning an error.
-type Waiter interface {
-	// WaitsForRoom returns the disk-full error if the machine is waiting for disk space, and nil otherwise. It may be
-	// called at any time.
-	WaitsForRoom() error
-
-	// Interrupt makes all current and future waits return an error. It is
-	// called before Close when the node is about to stop, possibly during any
-	// other method.
-	Interrupt()
-}

@@ -14,13 +14,14 @@ import (
 	"github.com/musterhq/muster/internal/kv/auth"
 	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
 )
 
 // This file lets leases be renewed while a slow command blocks Apply, possibly for many seconds. The store tracks the
 // unapplied lease and user commands in the log, and predicts their effect.
 
-var _ statemachine.Previewer = (*Store)(nil)
+var _ storehooks.Previewer = (*Store)(nil)
 
 // previewed is a command that is in the Raft log, but not applied yet.
 type previewed struct {
@@ -69,7 +70,7 @@ func (g *gap) extend(first, last uint64) {
 	*g = gap{first, last}
 }
 
-// Preview implements [statemachine.Previewer].
+// Preview implements [storehooks.Previewer].
 func (s *Store) Preview(first uint64, entries []statemachine.Entry) {
 	p := &s.preview
 	for _, l := range p.lists() {
@@ -93,7 +94,7 @@ func (s *Store) Preview(first uint64, entries []statemachine.Entry) {
 	}
 }
 
-// PreviewGap implements [statemachine.Previewer].
+// PreviewGap implements [storehooks.Previewer].
 func (s *Store) PreviewGap(first, last uint64) {
 	for _, l := range s.preview.lists() {
 		l.mu.Lock()

@@ -2,7 +2,7 @@ package kv
 
 import "github.com/musterhq/muster/internal/kv/engine"
 
-// Prepare implements [statemachine.Preparer]. It flushes the database, so that a
+// Prepare implements [storehooks.Preparer]. It flushes the database, so that a
 // Checkpoint right afterwards has little left to flush.
 func (s *Store) Prepare() error { return engineOf(s).Use(engineOf(s).PrepareCheckpoint) }
 

@@ -99,7 +99,7 @@ func (s *Store) Written() int64 { return s.cached.written.Load() }
 // backups still need. The errors are [ErrClosed], and those of ctx and of the disk.
 func (s *Store) Purged(ctx context.Context) error { return engineOf(s).Purged(ctx) }
 
-// ImageBytes implements [statemachine.Sized]. It estimates the size of a snapshot in
+// ImageBytes implements [storehooks.Sized]. It estimates the size of a snapshot in
 // bytes. settled is true when all compacted history is purged and no tables are being
 // merged.
 func (s *Store) ImageBytes() (size int64, settled bool) {

@@ -9,15 +9,16 @@ import (
 	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/mvcc"
 	"github.com/musterhq/muster/internal/kv/watch"
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
 )
 
 var (
 	_ statemachine.Machine  = (*Store)(nil)
-	_ statemachine.Preparer = (*Store)(nil)
-	_ statemachine.Sized    = (*Store)(nil)
+	_ storehooks.Preparer   = (*Store)(nil)
+	_ storehooks.Sized      = (*Store)(nil)
 	_ statemachine.Verifier = (*Store)(nil)
-	_ statemachine.Waiter   = (*Store)(nil)
+	_ storehooks.Waiter     = (*Store)(nil)
 )
 
 // Store is the key-value store. A node calls Open, Apply, Checkpoint, Restore and Close, one
@@ -87,14 +88,14 @@ func New(opt Options) *Store {
 	return s
 }
 
-// WaitsForRoom implements [statemachine.Waiter]. It returns the disk-full error while a
+// WaitsForRoom implements [storehooks.Waiter]. It returns the disk-full error while a
 // write is waiting for disk space.
 func (s *Store) WaitsForRoom() error {
 	_, cause := engineOf(s).Room.Full()
 	return cause
 }
 
-// Interrupt implements [statemachine.Waiter]. It makes writes stop waiting for disk
+// Interrupt implements [storehooks.Waiter]. It makes writes stop waiting for disk
 // space, except for writes of Pebble's manifest.
 func (s *Store) Interrupt() { engineOf(s).Room.Close() }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/statemachine"
 )
 
 // diskInterval is the time between two checks of the free space.
@@ -20,7 +20,7 @@ type diskMonitor struct {
 	live    *live.State
 	space   func() (free, total int64, err error) // see Config.DiskSpace
 	room    *fsys.Room
-	machine statemachine.Waiter // nil if the state machine can't wait for room
+	machine storehooks.Waiter // nil if the state machine can't wait for room
 	emit    func(event.Event)
 
 	low atomic.Pointer[event.DiskSpace] // nil: there is enough free space

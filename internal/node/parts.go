@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/node/scrub"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -24,9 +25,9 @@ func (n *Node) connectParts() {
 	n.backlog.committed = map[cluster.NodeID]time.Duration{}
 	cfg.Monitor.Attach(n.backlog.waitingCallers)
 	n.preview = preview{live: n.live, own: cfg.Keyring}
-	n.preview.machine, _ = cfg.Disk.Machine.(statemachine.Previewer)
+	n.preview.machine, _ = cfg.Disk.Machine.(storehooks.Previewer)
 	n.disk = diskMonitor{live: n.live, space: cfg.DiskSpace, room: cfg.Room, emit: n.emit}
-	n.disk.machine, _ = cfg.Disk.Machine.(statemachine.Waiter)
+	n.disk.machine, _ = cfg.Disk.Machine.(storehooks.Waiter)
 	n.reserve.n = n
 	n.captures.live = n.live
 	n.captures.machine, _ = cfg.Disk.Machine.(statemachine.Capturer)

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -21,8 +22,8 @@ import (
 // preview is what the node knows about the entries of its log that are not applied.
 type preview struct {
 	live    *live.State
-	machine statemachine.Previewer // nil if the state machine has no previews
-	own     *trust.Keyring         // nil if the node has no token
+	machine storehooks.Previewer // nil if the state machine has no previews
+	own     *trust.Keyring       // nil if the node has no token
 
 	incomplete atomic.Bool                      // the log could not be read at the start
 	committed  atomic.Uint64                    // see cluster.Glance.Previewed
@@ -57,7 +58,7 @@ type committedKeyring struct {
 }
 
 // ReadAhead waits until every command that was committed before the call is either applied, or was shown to the state
-// machine in advance (see [statemachine.Previewer]); see private.Node.ReadAhead.
+// machine in advance (see [storehooks.Previewer]); see private.Node.ReadAhead.
 func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 	// If the state machine could not preview all unapplied commands, the read must wait until they are applied.
 	return n.awaitRead(ctx, !n.preview.incomplete.Load())
@@ -140,7 +141,7 @@ func (p *preview) addSnapshot(index uint64) {
 	p.addEntries(index+1, nil)
 }
 
-// addGap calls [statemachine.Previewer.PreviewGap], if the state machine has that method.
+// addGap calls [storehooks.Previewer.PreviewGap], if the state machine has that method.
 func (p *preview) addGap(first, last uint64) {
 	if p.machine != nil {
 		p.machine.PreviewGap(first, last)
@@ -148,7 +149,7 @@ func (p *preview) addGap(first, last uint64) {
 }
 
 // advanceCommit publishes the commit index, so that the state machine knows which previewed commands are committed; see
-// [statemachine.Previewer] and cluster.Glance.Previewed. New entries must be previewed first, or the commands that they
+// [storehooks.Previewer] and cluster.Glance.Previewed. New entries must be previewed first, or the commands that they
 // overwrite would appear committed.
 //
 // If a received snapshot is waiting for the applier, held is its index; otherwise held is 0.

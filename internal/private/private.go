@@ -29,7 +29,7 @@ func (n Node) node() *node.Node { return startup.Hooks.Node(n.Node) }
 
 // ReadAhead is like [muster.Node.ReadIndex], but doesn't wait for a busy state machine. It returns a committed index that is
 // at least the commit index at the time of the call. Every command up to that index has been applied or passed to the
-// machine's [statemachine.Previewer], and the [Authority] reflects all certificate changes up to that index. If this
+// machine's [storehooks.Previewer], and the [Authority] reflects all certificate changes up to that index. If this
 // member is the leader of the same term before and after the call, a quorum has confirmed its leadership.
 func (n Node) ReadAhead(ctx context.Context) (uint64, error) {
 	if err := n.node().CheckHasData(); err != nil {

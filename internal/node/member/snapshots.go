@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -207,7 +208,7 @@ func (s *Snapshots) take() {
 		if s.cfg.BeforeSnapshot != nil {
 			roomErr = s.cfg.BeforeSnapshot()
 		}
-		if p, ok := s.disk.Machine.(statemachine.Preparer); ok && roomErr == nil {
+		if p, ok := s.disk.Machine.(storehooks.Preparer); ok && roomErr == nil {
 			err = p.Prepare()
 		}
 	}, func() {
@@ -405,7 +406,7 @@ const (
 // checkSize periodically measures the state machine. If it has shrunk to well below the size of the current snapshot,
 // checkSize takes a new snapshot to free disk space.
 func (s *Snapshots) checkSize() {
-	machine, ok := s.disk.Machine.(statemachine.Sized)
+	machine, ok := s.disk.Machine.(storehooks.Sized)
 	if !ok || s.checkingSize || s.ticks < s.nextCheck {
 		return
 	}
