@@ -33,9 +33,6 @@ type Config struct {
 	// OldestRelease is the oldest release of muster that can open this member's files, if they set a limit that no
 	// required feature shows. The cluster status takes it into account.
 	OldestRelease string
-	// StoreFormat returns the format of the store in a cluster that requires these features, for the cluster status.
-	// Default: the status has no format.
-	StoreFormat func(required cluster.Features) int
 
 	// RequestType is the type of the requests that the members' handlers send each other. Register
 	// [Handler.Answer] for it in the node's [muster.RequestMux], as the example of [NewHandler] does.

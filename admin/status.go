@@ -36,8 +36,6 @@ type ClusterStatus struct {
 	// from the features that the cluster and the data directories of the responding members require. It is empty if the
 	// responding node is no member, or runs a release up to 0.5.0.
 	OldestRelease string `json:"oldest_release,omitempty"`
-	// StoreFormat is the format of the server's store, 1 or 2. It is 0 if it is unknown; see Config.StoreFormat.
-	StoreFormat int `json:"store_format,omitempty"`
 
 	Degraded *cluster.Degraded `json:"degraded,omitempty"` // see cluster.Status
 
@@ -130,16 +128,11 @@ func (h *Handler) ClusterStatus(ctx context.Context) ClusterStatus {
 		func() memberStatus { return h.ownStatus(st) }, func(v memberStatus) cluster.NodeID { return v.Self.ID })
 	out := merge(st, views, errs, time.Since(began))
 	out.addAppVersions(h.node.Status()) // the requests may have opened connections
-	var required cluster.Features
-	for i, v := range views { // this member may lag behind the others
+	for i, v := range views {           // this member may lag behind the others
 		if errs[i] == nil {
-			required = append(required, v.Features...)
 			oldest := release.Oldest(slices.Concat(v.Features, v.RecordedFeatures))
 			out.OldestRelease = max(out.OldestRelease, oldest, v.OldestRelease)
 		}
-	}
-	if h.cfg.StoreFormat != nil && out.OldestRelease != "" {
-		out.StoreFormat = h.cfg.StoreFormat(required)
 	}
 	return out
 }

@@ -23,6 +23,11 @@ type Options struct {
 	CacheBytes int64        // size of the cache in memory; 0: 128 MiB
 	Logger     *slog.Logger // nil: warnings and errors go to slog.Default
 	TempDir    string       // for the temporary files of [Store.Export]; "": the store's own directory
+
+	// BlobFiles makes this member keep values of 1 KiB or more in separate files, which needs less CPU time and fewer
+	// disk writes. It is store format 2 of the server, and uses a feature that is experimental in Pebble, the storage
+	// engine. Members may differ in it, and may change it at any start.
+	BlobFiles bool
 }
 
 // Store is the key-value store. The node calls the methods that implement interfaces of package statemachine. The
@@ -42,7 +47,9 @@ var (
 
 // New returns a store that is not open yet. It can be opened only once.
 func New(opt Options) *Store {
-	return &Store{kv.New(kv.Options{CacheBytes: opt.CacheBytes, Logger: opt.Logger, TempDir: opt.TempDir})}
+	return &Store{kv.New(kv.Options{
+		CacheBytes: opt.CacheBytes, Logger: opt.Logger, TempDir: opt.TempDir, BlobFiles: opt.BlobFiles,
+	})}
 }
 
 // Range executes a range request, which must have passed [Check]. It sees one revision, and doesn't block writes. The

@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/adminapi"
-	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -37,20 +36,11 @@ func (s *Server) newAdmin() *admin.Handler {
 		RefuseIssue:   s.cfg.refusesClusterCertificates(),
 		CheckClients:  s.checkClients,
 		Protection:    s.protection,
-		StoreFormat:   storeFormat,
 		OldestRelease: oldest,
 		RequestType:   service.AdminRequest,
 		PeerTimeout:   peerTimeout,
 		Fallback:      s.clientOf,
 	})
-}
-
-// storeFormat returns the store format of a cluster that requires these features.
-func storeFormat(required cluster.Features) int {
-	if required.Has(kv.FeatureFormat2) {
-		return 2
-	}
-	return 1
 }
 
 // diskUsage measures the store and the file system of this member.

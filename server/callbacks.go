@@ -72,16 +72,11 @@ func (c *callbacks) addTo(cfg *muster.Config) {
 	}
 }
 
-// markNewCluster adds an event hook that records the defaults of a new cluster when the node founds one: the store
-// format, and the initial history retention.
+// markNewCluster adds an event hook that records the initial history retention when the node founds a cluster.
 func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
 	next := node.OnEvent
 	node.OnEvent = func(e event.Event) {
-		f, founded := e.(event.Founded)
-		if founded && c.StoreFormat != 1 {
-			_ = maintenance.MarkNewFormat(fs, node.DataDir, f.Cluster) // the service says so if the cluster keeps format 1
-		}
-		if founded && c.AutoCompaction.Initial {
+		if f, founded := e.(event.Founded); founded && c.AutoCompaction.Initial {
 			if err := maintenance.NoteInitialRetention(fs, node.DataDir, f.Cluster); err != nil {
 				node.Logger.Warn("can't record the initial retention, so the cluster may keep all history", "err", err)
 			}

@@ -117,10 +117,9 @@ type Config struct {
 
 	// CacheBytes is the size of the store's cache in memory. Default: that of package kv.
 	CacheBytes int64
-	// StoreFormat is 2 to switch the cluster to the format that writes large values fewer times, as soon as all members
-	// support it; see [kv.Store.EnableFormat2]. After that, it can't be downgraded to 0.4.0. With 1 on any member that
-	// stores data, the cluster doesn't switch by itself, even after a restart without the setting.
-	// Default: a new cluster switches at its first large value, and an older one keeps its format.
+	// StoreFormat is how this member stores values of 1 KiB or more. Format 2 keeps them in blob files, which needs fewer
+	// disk writes. Format 1 avoids that experimental feature of Pebble. Members may differ in it.
+	// Default: 2, or 1 if the data directory has a file named keeps-format-1.
 	StoreFormat int
 	// SnapshotTempDir is the directory in which snapshots for clients are prepared.
 	// Default: inside the data directory.

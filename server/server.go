@@ -39,7 +39,6 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/service/lessor"
-	"github.com/musterhq/muster/server/internal/service/maintenance"
 	"github.com/musterhq/muster/server/internal/service/migration"
 	"github.com/musterhq/muster/server/internal/service/outage"
 	"github.com/musterhq/muster/server/internal/service/space"
@@ -162,9 +161,8 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 
 	m := telemetry.NewMetrics(cfg.Metrics == "extensive")
 	cb := &callbacks{metrics: m, guard: compare.NewGuard(), hold: cfg.newHold(), rangeWrites: etcdapi.NewRangeWrites(cfg.Node.Logger)}
-	cb.requests.Handle(service.FormatRequest, maintenance.AnswerFormat(cfg.fs(), cfg.Node.DataDir, cfg.StoreFormat))
 	store := kv.New(kv.Options{
-		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
+		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir, BlobFiles: cfg.writesBlobFiles(),
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,
 		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, MemTableBytes: private.Options(&cfg.Node).MemTableBytes,
 		MaxResponseBytes: etcdapi.MaxAppliedResponseBytes(cfg.Limits.responseBytes(), cfg.Limits.MaxResponseBytes),
@@ -266,7 +264,7 @@ func newServer(
 	auth.MayHashTokens = s.mayHashTokens
 	s.intake = budget.NewIntake(cfg.waitingBytes(), debug.SetMemoryLimit(-1)/2)
 	api := etcdapi.Config{
-		Node: s.node, Store: reads, Size: store.Size, Compress: store.Compress,
+		Node: s.node, Store: reads, Size: store.Size, Compress: kv.Compress,
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
 		Auth: auth, Leases: s.leases, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,

@@ -29,7 +29,6 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 		storeQuota.Service(m),
 		s.reserve.Service(),
 		maintenance.CompactionService(m, cfg.AutoCompaction.Period, cfg.AutoCompaction.Revisions, cfg.AutoCompaction.Initial),
-		maintenance.FormatService(m, cfg.StoreFormat),
 		maintenance.HashService(m, !cfg.NoDataComparison, maintenance.HashSchedule(cfg.CorruptCheck)),
 		maintenance.AlarmService(m, s.outages.Record),
 		s.outages.Service(),

@@ -64,7 +64,4 @@ var (
 		"the replicated time, {time}, is ahead of this node's clock, {other time}; it stands still until a clock passes it",
 		"set the clocks of all members right; if the replicated time is still ahead, let the program set it back: "+
 			"with package typed, call Replica.ResetTime")
-	StoreFormatPending = reason[func(cause string) Reason](reasoncode.StoreFormatPending,
-		"the cluster can't switch to store format 2 yet: {cause}",
-		"start or upgrade the members that are named; until then, the cluster works with format 1")
 )

@@ -138,7 +138,7 @@ func TestEveryReaderReportsADamagedBlobFile(t *testing.T) {
 	must(t, errors.Join(d.Prepare(), d.compactAndPurge(4), d.mergeAll(), d.Close()))
 
 	run := func(t *testing.T, read func(*testing.T, *Store) error, how, when string) {
-		dir, s := d.copyToDisk(t), New(Options{CacheBytes: 1})
+		dir, s := d.copyToDisk(t), New(Options{CacheBytes: 1, BlobFiles: true})
 		defer s.Close()
 		s.engine().BlobDepth = 1
 		s.engine().Purge.KeepGarbage = true // otherwise the store may replace the file before the test damages it

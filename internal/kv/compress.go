@@ -26,10 +26,9 @@ const (
 )
 
 // Compress returns a shorter encoding of a put or a transaction, which may have been passed to [EncodeAs]. It returns
-// the command itself before [Store.EnableFormat2], if the command is of another kind, or if it would not shrink by an
-// eighth.
-func (s *Store) Compress(command []byte) []byte {
-	if len(command) < minCompressed || !engineOf(s).Separate.Load() {
+// the command itself if the command is of another kind, or if it would not shrink by an eighth.
+func Compress(command []byte) []byte {
+	if len(command) < minCompressed {
 		return command
 	}
 	_, inner, ok := splitCaller(command)

@@ -23,12 +23,9 @@ func TestCompressChangesOnlyCommandsThatShrink(t *testing.T) {
 		"delete":      {encode(t, &pb.DeleteRangeRequest{Key: []byte(text)}), false},
 	} {
 		ann := Caller{Name: "ann", Revision: 3}
-		caller, got, _ := splitCaller(compressed(EncodeAs(ann, c.command)))
+		caller, got, _ := splitCaller(Compress(EncodeAs(ann, c.command)))
 		if caller != ann || c.shrinks == bytes.Equal(got, c.command) || len(got) < len(c.command)/maxExpansion {
 			t.Errorf("%s: %d of %d bytes are left, with the caller %v", name, len(got), len(c.command), caller)
-		}
-		if !bytes.Equal(New(Options{}).Compress(c.command), c.command) {
-			t.Errorf("%s: compressed without format 2", name)
 		}
 	}
 }
@@ -39,7 +36,7 @@ func FuzzDecompress(f *testing.F) {
 	r := requests{Rand: newRand(1), large: true}
 	for range 20 {
 		plain := encode(f, &pb.PutRequest{Key: r.key(), Value: r.largeValue()})
-		b := compressed(plain)[1:]
+		b := Compress(plain)[1:]
 		f.Add(plain[1:])
 		f.Add(bytes.Clone(b))
 		f.Add(b[:r.IntN(40)])
@@ -50,7 +47,7 @@ func FuzzDecompress(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 5, 0xff, 0xff, 0xff, 0xff, 7})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		command := append([]byte{opPut}, b...)
-		if short := compressed(command); !bytes.Equal(short, command) {
+		if short := Compress(command); !bytes.Equal(short, command) {
 			if got, ok := decompress(short, newBytes); !ok || !bytes.Equal(got, command) {
 				t.Fatalf("got %x, %v; want %x", got, ok, command)
 			}

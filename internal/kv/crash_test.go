@@ -135,7 +135,7 @@ func collectCrashes(t *testing.T, log *script, seed uint64) (found []crashState)
 		s := New(smallOptions(disk.Pebble()))
 		s.engine().Purge = engine.PurgeLimits{Window: 3000, Batch: 300}
 		if seed >= format2Seed && (dir == "other" || durable.Load() > 0) { // after the first restart
-			s.EnableFormat2()
+			s.setBlobFiles(true)
 			s.engine().BlobDepth = 3
 		}
 		_, err := s.Open(dir)

@@ -36,12 +36,13 @@ func seedsOfBothFormats(n int) (seeds []uint64) {
 	return seeds
 }
 
-// compressed returns the command as a store with format 2 would propose it.
-var compressed = func() func([]byte) []byte {
-	s := New(Options{})
-	s.EnableFormat2()
-	return s.Compress
-}()
+// setBlobFiles changes Options.BlobFiles without a restart.
+func (s *Store) setBlobFiles(on bool) {
+	s.opt.BlobFiles = on
+	s.engine().Separate.Store(on)
+}
+
+func withBlobFiles(s *Store) { s.setBlobFiles(true) }
 
 // clearExpansions overwrites the memory of the decompressed commands, as a later Apply call may.
 func (s *Store) clearExpansions() {
@@ -70,7 +71,7 @@ func (u *format2Use) check(t *testing.T, seed uint64) {
 // cause a flush at some later time. The store rewrites its blob files only if they have more garbage than Pebble allows.
 func openBlobDriver(t *testing.T, opt Options, adjust ...func(*Store)) *driver {
 	keepGarbage := func(s *Store) { s.engine().Purge.KeepGarbage = true }
-	d := openDriver(t, opt, append(adjust, (*Store).EnableFormat2, keepGarbage)...)
+	d := openDriver(t, opt, append(adjust, withBlobFiles, keepGarbage)...)
 	d.put("a", largeText)
 	d.waitForIndex()
 	must(t, d.Reclaim(t.Context()))
@@ -166,6 +167,34 @@ func TestSizesIncludeBlobFiles(t *testing.T) {
 		d.expectSizes(50*size, 40*size)
 		must(t, d.Reclaim(t.Context()))
 		d.expectSizes(40*size, 40*size)
+	})
+}
+
+// A member without Options.BlobFiles may get blob files with a snapshot. It reads them and frees their space, but puts
+// no further value in one.
+func TestStoreWithoutBlobFilesKeepsOnlyThoseOfASnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 20_000
+		sender := openBlobDriver(t, Options{FS: vfs.NewMem()})
+		sender.putNumbered(0, 50, size)
+		must(t, errors.Join(sender.opt.FS.MkdirAll("image", 0o755), sender.Checkpoint("image")))
+		sender.setBlobFiles(false) // foundFrom copies the setting
+		d := sender.foundFrom(t)
+		received := d.blobFiles()
+		d.putNumbered(50, 100, size)
+		must(t, errors.Join(d.Prepare(), d.mergeAll()))
+		if synctest.Wait(); len(received) == 0 || !slices.Equal(d.blobFiles(), received) {
+			t.Errorf("the blob files are %q, want those of the snapshot, %q", d.blobFiles(), received)
+		}
+		if missing := d.checkNumbered(100, size); len(missing) > 0 {
+			t.Errorf("missing keys: %q", missing)
+		}
+		d.delete("a")
+		d.discardNumbered(0, 50)
+		must(t, d.Reclaim(t.Context()))
+		if synctest.Wait(); len(d.blobFiles()) > 0 || len(d.checkNumbered(100, size)) != 50 {
+			t.Errorf("after the received values are deleted, the blob files are %q", d.blobFiles())
+		}
 	})
 }
 

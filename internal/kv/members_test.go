@@ -61,8 +61,8 @@ func (m *member) apply(entries []statemachine.Entry) []statemachine.Result {
 		for i, e := range entries[:n] {
 			part[i] = statemachine.Entry{Index: e.Index, Command: append([]byte(nil), e.Command...), Wanted: m.IntN(3) > 0}
 		}
-		if m.large && m.IntN(10) == 0 { // members switch at different times
-			m.EnableFormat2()
+		if m.large && m.IntN(10) == 0 { // members change their format at different times
+			m.setBlobFiles(!m.opt.BlobFiles || m.IntN(4) > 0)
 		}
 		m.randomBatchLimits(m.Rand)
 		got, err := m.Apply(part[n-1].Index, part)
@@ -120,7 +120,7 @@ func (c *commander) plain() []byte {
 	}
 	must(c.t, err)
 	if c.large {
-		return compressed(cmd)
+		return Compress(cmd)
 	}
 	return cmd
 }

@@ -143,7 +143,7 @@ func (w *world) write() {
 	var reqs []proto.Message
 	var want []Reply
 	if w.index++; w.format2 && w.index >= w.format2From {
-		w.s.EnableFormat2()
+		w.s.setBlobFiles(true)
 	}
 	for range w.rnd.IntN(8) {
 		if w.rnd.IntN(2) == 0 {
@@ -155,7 +155,10 @@ func (w *world) write() {
 		}
 		reqs = append(reqs, req)
 		want = append(want, w.model.apply(req))
-		command := w.s.Compress(encode(w.t, req))
+		command := encode(w.t, req)
+		if w.format2 {
+			command = Compress(command)
+		}
 		l.entries = append(l.entries, statemachine.Entry{Index: w.index, Command: command, Wanted: w.rnd.IntN(4) > 0})
 	}
 	w.index += uint64(w.rnd.IntN(2))

@@ -98,7 +98,7 @@ func TestNativeExportHasWhatEtcdsFormatHas(t *testing.T) {
 		padding := strings.Repeat(".", int(seed%2)*engine.LargeValue)
 		for round := range 4 {
 			if seed >= format2Seed {
-				d.EnableFormat2()
+				d.setBlobFiles(true)
 				padding = strings.Repeat(".", engine.SeparatedValue)
 			}
 			if r.IntN(3) == 0 {
@@ -165,7 +165,7 @@ func TestNativeExportLinksOnlyBlobFilesWithoutSecrets(t *testing.T) {
 	_, err := d.Open(dir)
 	must(t, err)
 	defer d.Close()
-	d.EnableFormat2()
+	d.setBlobFiles(true)
 	secret := strings.Repeat("secret", 400)
 	d.put("a", largeText)
 	d.waitForIndex()

@@ -19,6 +19,11 @@ type Options struct {
 	Logger        *slog.Logger // nil: warnings and errors go to slog.Default
 	Tokens        Tokens       // stores the tokens of users; nil: don't store them
 
+	// BlobFiles makes the store keep values of 1 KiB or more in blob files, which merges of its tables don't rewrite.
+	// This is store format 2. Members may differ in it: every store reads blob files, and keeps those that it already
+	// has, or gets with a snapshot, while their values are in use.
+	BlobFiles bool
+
 	// TempDir is the directory for temporary copies of the store, such as those of
 	// Export. The default is the store's own directory, where Open deletes copies that
 	// a crash has left. With another FS, the default is [os.TempDir].

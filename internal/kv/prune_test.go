@@ -133,7 +133,7 @@ func TestPruneInSmallStepsKeepsTheValuesOfBlobFiles(t *testing.T) {
 func TestUsedLeavesOutExactlyTheHeldHistory(t *testing.T) {
 	depth.NoRace(t)
 	checkHeldHistory(t, newDriver(t))
-	d := openDriver(t, smallOptions(vfs.NewMem()), (*Store).EnableFormat2)
+	d := openDriver(t, smallOptions(vfs.NewMem()), withBlobFiles)
 	if checkHeldHistory(t, d); len(d.blobFiles()) == 0 {
 		t.Error("the store has no blob files")
 	}

@@ -22,7 +22,7 @@ func (d *driver) foundFrom(t *testing.T) *driver {
 	_, err := vfs.Clone(d.opt.FS, disk, "image", "image")
 	must(t, err)
 	next := openDriver(t, Options{FS: disk})
-	next.engine().Separate.Store(d.engine().Separate.Load())
+	next.setBlobFiles(d.opt.BlobFiles)
 	must(t, next.Restore("image", d.index))
 	next.index = d.index
 	return next
@@ -59,7 +59,7 @@ func TestSpaceComesBackAfterACompaction(t *testing.T) {
 			return d
 		},
 		"switched to format 2": func(_ *testing.T, d *driver) *driver {
-			d.EnableFormat2()
+			d.setBlobFiles(true)
 			d.compactAllBut(0)
 			return d
 		},
@@ -97,7 +97,7 @@ func TestSpaceComesBackAfterACompaction(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "db")
 			must(t, os.WriteFile(file, data, 0o600))
 			imported := importFile(t, file, FoundingOptions{})
-			imported.engine().Separate.Store(d.engine().Separate.Load())
+			imported.setBlobFiles(d.opt.BlobFiles)
 			imported.compactAllBut(0)
 			return imported
 		},
@@ -111,7 +111,7 @@ func TestSpaceComesBackAfterACompaction(t *testing.T) {
 				t.Run(fmt.Sprintf("%s/%d bytes/format 2 %t", name, size, format2), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						d, keys := openDriver(t, Options{FS: vfs.NewMem()}), 400_000/size
-						d.engine().Separate.Store(format2)
+						d.setBlobFiles(format2)
 						d.putNumbered(0, keys, size)
 						time.Sleep(time.Second) // the index is built
 						must(t, d.Reclaim(t.Context()))
@@ -133,7 +133,7 @@ func TestSpaceOfAFewLargeValuesComesBack(t *testing.T) {
 	for _, format2 := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			d := openDriver(t, Options{FS: vfs.NewMem()})
-			d.engine().Separate.Store(format2)
+			d.setBlobFiles(format2)
 			for i := range 2000 {
 				d.do(&pb.PutRequest{Key: fmt.Append(nil, "zeros", i), Value: make([]byte, 10_000)})
 			}
@@ -153,7 +153,7 @@ func TestSpaceComesBackAfterAMergeDuringARead(t *testing.T) {
 	for _, format2 := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			d := openDriver(t, Options{FS: vfs.NewMem()})
-			d.engine().Separate.Store(format2)
+			d.setBlobFiles(format2)
 			d.putNumbered(0, 200, 600)
 			time.Sleep(time.Second)
 			must(t, d.Reclaim(t.Context()))
@@ -178,7 +178,7 @@ func TestSpaceComesBackAfterAMergeDuringARead(t *testing.T) {
 func TestMeasurementDoesNotHideReadableVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := openDriver(t, Options{FS: vfs.NewMem()})
-		d.engine().Separate.Store(true)
+		d.setBlobFiles(true)
 		for i := range 8 {
 			if d.putNumbered(0, 100, 2000); i == 0 {
 				d.compactAllBut(0)
@@ -218,7 +218,7 @@ func TestSmallCompactionRewritesNothing(t *testing.T) {
 	for _, format2 := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			d := openDriver(t, Options{FS: vfs.NewMem()})
-			d.engine().Separate.Store(format2)
+			d.setBlobFiles(format2)
 			d.putNumbered(0, 200, 8000)
 			time.Sleep(time.Second)
 			must(t, d.Reclaim(t.Context()))

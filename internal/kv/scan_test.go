@@ -79,7 +79,7 @@ func TestScansOfManyBlobFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const files, keys = 12, 3000
 		fs := &blobReadsFS{FS: vfs.NewMem()}
-		d := openDriver(t, Options{FS: fs, CacheBytes: 1}, (*Store).EnableFormat2, func(s *Store) { s.engine().NoMerging = true })
+		d := openDriver(t, Options{FS: fs, CacheBytes: 1}, withBlobFiles, func(s *Store) { s.engine().NoMerging = true })
 		format1 := openDriver(t, Options{FS: vfs.NewMem()})
 		for _, d := range []*driver{d, format1} {
 			for file := range files {

@@ -75,6 +75,7 @@ func New(opt Options) *Store {
 	e := engine.New(engine.Options{
 		FS: opt.FS, CacheBytes: opt.CacheBytes, MemTableBytes: opt.MemTableBytes, Logger: opt.Logger, Fatal: opt.Fatal,
 	})
+	e.Separate.Store(opt.BlobFiles)
 	s.parts = &storeParts{engine: e, hub: watch.NewHub(e)}
 	a := applierOf(s)
 	a.cached, a.hub, a.counters = &s.cached, hubOf(s), &s.counters

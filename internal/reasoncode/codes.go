@@ -168,9 +168,6 @@ const (
 	ClientCertificateExpiring = "client_certificate_expiring"
 	RotationPending           = "rotation_pending"
 
-	// Upgrades.
-	StoreFormatPending = "store_format_pending"
-
 	// File descriptors.
 	DescriptorLimit = "descriptor_limit"
 

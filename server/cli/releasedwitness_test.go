@@ -102,19 +102,22 @@ func TestReleasedRegionDirectories(t *testing.T) {
 	}
 }
 
-// A member that a release has run with --store-format=1 keeps its new cluster on that format without the flag.
+// A member that a release has run with --store-format=1 keeps that format without the flag.
 func TestReleasedDirectoryKeepsStoreFormat1(t *testing.T) {
 	depth.NoRace(t)
 	t.Parallel()
 	for _, c := range releasedClusters(t, "format1.tar.gz") {
-		for _, want := range []string{"format 1", "format 2"} {
+		for _, want := range []bool{false, true} {
 			bubble.Loopback(t, func(t testing.TB) {
 				n1 := c.serve(t, "n1")
-				awaitOutput(t, "written", "put", "large", strings.Repeat("x", 1000), "--endpoint", n1.client)
-				time.Sleep(time.Minute)
-				expectOutput(t, cmdline.ExitOK, want, "status --endpoint "+n1.client)
+				awaitOutput(t, "written", "put", "large", strings.Repeat("x", 2000), "--endpoint", n1.client)
+				n1.signals <- os.Interrupt // the stop flushes the store
+				n1.wait()
 			})
-			// The second round shows that this file alone has prevented the switch.
+			if files, _ := filepath.Glob(c.path("n1/machine/db-*/*.blob")); len(files) > 0 != want {
+				t.Errorf("the store has the blob files %q; want any: %t", files, want)
+			}
+			// The second round shows that this file alone has prevented blob files.
 			if err := os.RemoveAll(c.path("n1/keeps-format-1")); err != nil {
 				t.Fatal(err)
 			}

@@ -33,7 +33,7 @@ ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED
 // TestStatusOfAWipedMember: of two with one name it says which is which, whatever
 // their IDs; and that nothing is changed automatically.
 func TestStatusOfAWipedMember(t *testing.T) {
-	e := answering(t, map[string]string{"GET /v1/status?cluster=1": `{"cluster":"c","cluster_id":"00000000000000090000000000000000","leader":"0000000000000009","leader_name":"a","term":3,"store_format":1,"oldest_release":"0.3.0","paused":"ask Ann","stage":"member","members":[
+	e := answering(t, map[string]string{"GET /v1/status?cluster=1": `{"cluster":"c","cluster_id":"00000000000000090000000000000000","leader":"0000000000000009","leader_name":"a","term":3,"oldest_release":"0.3.0","paused":"ask Ann","stage":"member","members":[
 {"id":"0000000000000001","name":"b","role":"learner","peer_addr":"h2:2380","replaces":"0000000000000002"},
 {"id":"0000000000000002","name":"b","role":"voter","peer_addr":"h2:2380","err":"no answer"},
 {"id":"0000000000000009","name":"a","role":"voter","leader":true,"peer_addr":"h1:2380"}]}`})
@@ -41,7 +41,6 @@ func TestStatusOfAWipedMember(t *testing.T) {
 	want := `cluster  c  00000000000000090000000000000000
 leader   a (0000000000000009)
 term     3
-store    format 1
 rollback to release 0.3.0 or later
 automatic changes of the members are paused: ask Ann
 

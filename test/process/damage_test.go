@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -93,34 +92,27 @@ func (m *member) repaired(n int) {
 	})
 }
 
-// withTables starts the members and gives each a table and, with store format 2, a blob file, which a stop writes.
+// withTables starts the members and gives each a table and a blob file, which a stop writes.
 func withTables(t *testing.T, ms []*member, flags ...string) {
 	for _, m := range ms {
 		m.start(flags...)
 	}
 	ready(t, ms...)
-	lacksBlobFile := func(m *member) bool {
-		files, _ := filepath.Glob(filepath.Join(m.Dir, "machine/db-*/*.blob"))
-		return len(files) == 0
+	putRandomValues(t, ms[0])
+	scanRandomValues(t, ms...)
+	for _, m := range ms {
+		m.term()
+		m.expectBlobFiles(true)
+		m.start(flags...)
+		ready(t, ms...)
 	}
-	// Each store switches to format 2 shortly after the cluster does, so the first round may be too early.
-	eventually(t, "each member has its files", func() bool {
-		putRandomValues(t, ms[0])
-		scanRandomValues(t, ms...)
-		for _, m := range ms {
-			m.term()
-			m.start(flags...)
-			ready(t, ms...)
-		}
-		return !slices.Contains(flags, format2) || !slices.ContainsFunc(ms, lacksBlobFile)
-	})
 }
 
 func TestDamagedLeaderAndReplacedMember(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
-	withTables(t, ms, noScrub, format2)
+	withTables(t, ms, noScrub)
 	damaged := leader(t, ms)
 	replaced := follower(ms, damaged)
 	damaged.overwrite("machine/db-*/*.blob")
@@ -196,7 +188,7 @@ func TestTruncatedLogAfterKill(t *testing.T) {
 
 func TestDiskThatKeepsFailing(t *testing.T) {
 	t.Parallel()
-	t.Run("table", func(t *testing.T) { keepDamaging(t, "--store-format=1", ".sst") })
+	t.Run("table", func(t *testing.T) { keepDamaging(t, format1, ".sst") })
 	t.Run("blob file", func(t *testing.T) { keepDamaging(t, format2, ".blob") })
 }
 
@@ -204,9 +196,7 @@ func TestDiskThatKeepsFailing(t *testing.T) {
 func keepDamaging(t *testing.T, format, suffix string) {
 	t.Parallel()
 	m := newMember(t, "n1", "--single", format)
-	if m.start(); format == format2 {
-		m.awaitFormat2()
-	}
+	m.start()
 	putRandomValues(t, m)
 	restartDamaged := func(flags ...string) {
 		m.term()

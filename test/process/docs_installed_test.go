@@ -128,9 +128,7 @@ func upgradeAndLoseMajority(t *testing.T) {
 	ms := installed(t)
 	const page = "docs/operate/upgrading.md"
 	ms[0].run(section(t, page, "Before you start"))
-	ms[0].expect(section(t, page, "Go back"), "store    format 1\nrollback to release 0.3.0 or later")
-	ms[0].run("echo 'store-format: 2' >>/etc/muster/muster.yaml; systemctl restart muster")
-	ms[1].await("muster status", "store    format 2\nrollback to release 0.5.0 or later")
+	ms[0].expect(section(t, page, "Go back"), "rollback to release 0.3.0 or later")
 
 	serving(5, ms...)
 	each(ms[1:], "systemctl kill muster")

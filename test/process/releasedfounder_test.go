@@ -13,16 +13,13 @@ import (
 // initialRetention has an effect only in a cluster that was founded with it.
 const initialRetention = "--initial-auto-compaction-retention=1h"
 
-// A cluster that a release has founded is still a new cluster for today's build: it compacts its history, and switches
-// to store format 2 at its first large value.
+// A cluster that a release has founded is still a new cluster for today's build: it compacts its history.
 func TestReleasedNewCluster(t *testing.T) {
 	t.Parallel()
 	for _, release := range releasesWith(t, "new.tar.gz") {
 		m := newMember(t, "n1", initialRetention)
 		m.Dir = unpacked(t, release, "new.tar.gz")
 		m.start()
-		put(t, dial(t, m), "large", strings.Repeat("x", 1000))
-		m.awaitFormat2()
 		eventually(t, "the cluster compacts", func() bool { return strings.Contains(m.Output(), "so it compacts its history") })
 	}
 }

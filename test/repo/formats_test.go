@@ -30,10 +30,8 @@ var formats = []format{
 	{"`state-hashes`", "2", "0.5.0", "e1105812", "internal/node/statehash", "", "0.4.0 finds no hash in it"},
 	{"`lag`", "1", "0.5.0", "3b2e1aa2", "internal/node/member", "", "earlier releases ignore it"},
 	{"`differs`", "1", "0.7.0", "a0cb564f", "internal/storage/datadir", "", "earlier releases ignore it"},
-	{"`founded-ID`", "1", "0.5.0", "e813f86c", "server/internal/service/maintenance", "",
-		"this member starts the switch to store format 2; earlier releases ignore it"},
-	{"`keeps-format-1`", "1", "0.6.0", "70f684fa", "server/internal/service/maintenance", "",
-		"records `--store-format=1`; earlier releases ignore it"},
+	{"`keeps-format-1`", "1", "0.6.0", "70f684fa", "server", "",
+		"empty; only 0.6.0 wrote it, for `--store-format=1`; it is still obeyed"},
 	{"`requires-client-certs`", "1", "0.7.0", "0bac62f1", "server", "",
 		"the member starts with `--tls-ca` alone; earlier releases ignore it"},
 	{"`program`", "1", "0.6.0", "08ad45ed", "internal/storage/filekind", "",
@@ -56,8 +54,8 @@ var formats = []format{
 	{"events of `kv`", "1", "0.1.0", "a11814f9", "internal/kv/mvcc", "eventFormat", ""},
 	{"index of `kv`", "1", "0.3.0", "01880de", "internal/kv/engine", "",
 		"earlier releases ignore it, and it is built again after they have written"},
-	{"blob files of `kv`", "1", "0.5.0", "188c06d9", "internal/kv/engine", "", "Pebble's; only with store format 2"},
-	{"compressed commands of `kv`", "1", "0.5.0", "188c06d9", "internal/kv", "", "only with store format 2"},
+	{"blob files of `kv`", "1", "0.5.0", "188c06d9", "internal/kv/engine", "", "Pebble's; written with store format 2"},
+	{"compressed commands of `kv`", "1", "0.5.0", "188c06d9", "internal/kv", "", "puts and transactions of 1 KiB or more"},
 	{"journal of `kv`", "1", "0.3.0", "24e8b54", "internal/kv/engine", "format", "only after backups were set"},
 	{"founding record and jump command of `kv`", "1", "0.7.0", "c8e87ed2", "internal/kv/engine", "",
 		"whether the revision must jump, and whether the initial retention applies"},
@@ -117,7 +115,7 @@ var requiredBy = map[string]string{
 	"backup-2":                        "a hold, a grace period other than 24 hours, or server-side encryption; a restore of a cluster that had backups",
 	"backup-3":                        "backups in separate directories, or in S3 with `s3-path-style` set to false",
 	"prefix-quota":                    "the first `muster quota set`; a restore of data with quotas",
-	"store-format-2":                  "the first value of 512 bytes or more in a new cluster; `--store-format=2`; a restore of a native snapshot with blob files",
+	"store-format-2":                  "a restore of a native snapshot with blob files; in 0.5.0 and 0.6.0, the switch to store format 2",
 	"revision-jump":                   "`muster restore` or `server.Restore`, unless they keep the revisions or add a given number",
 	"muster/token":                    "founding or joining with a cluster token; in a running cluster, the leader, once all members have the token",
 	"muster/certificate-revocation":   "the first revocation of a client certificate",
@@ -174,7 +172,7 @@ func TestListOfFeaturesIsGenerated(t *testing.T) {
 	declared := map[string]bool{all["cluster.appVersionPrefix"].value + "N": true}
 	for name, c := range all {
 		isFeature := c.typeName == "cluster.Feature" || c.typeName == "Feature" && strings.HasPrefix(name, "cluster.") ||
-			strings.HasPrefix(name, "kv.Feature") // untyped, because kv doesn't import package cluster
+			strings.HasPrefix(name, "internal/kv.Feature") // untyped, because kv doesn't import package cluster
 		if isFeature && !strings.HasPrefix(name, "examples/") {
 			declared[c.value] = true
 		}

@@ -68,9 +68,7 @@ func subtestInVirtualTime(t *testing.T, name string, f func(*testing.T)) {
 }
 
 func newStore(string) statemachine.Machine {
-	s := kv.New(kv.Options{CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
-	s.EnableFormat2()
-	return s
+	return kv.New(kv.Options{CacheBytes: 1 << 20, MemTableBytes: 1 << 20, BlobFiles: true})
 }
 
 // storedValue returns the value of a key. Every second value is large enough for a blob file.

@@ -46,9 +46,9 @@ type blobState struct {
 	objects objstorage.Provider   // Pebble's list of files; set before the first merge, which may precede Database.DB
 }
 
-// separates reports whether d writes its large values to blob files.
+// separates reports whether d's tables may refer to blob files.
 func (e *Engine) separates(d *Database) bool {
-	return d.blobs.existed || e.Separate.Load() && d.Index.HasLargeValue()
+	return d.blobs.existed || e.Separate.Load() && d.Index.hasLargeValue()
 }
 
 // separation returns the policy for d's next flush or merge.
@@ -61,6 +61,11 @@ func (e *Engine) separation(d *Database) pebble.ValueSeparationPolicy {
 		MaxBlobReferenceDepth: cmp.Or(e.BlobDepth, descriptors.Process.CopyTables()*3/4),
 		TargetGarbageRatio:    maxGarbage,
 		RewriteMinimumAge:     math.MinInt64, // the age is negative if the clock of the file's writer was ahead
+	}
+	if !e.Separate.Load() {
+		// Put no further value in a blob file. If Enabled were false instead, each merge would also copy the values of
+		// existing blob files into its tables, even on a disk that is nearly full.
+		p.MinimumSize = math.MaxInt32
 	}
 	// Writing the values again needs time and space. Engine.mergeAll would do it once for each level.
 	passingThrough := d.scheduler.held.Load() > 0 && !d.blobs.intoLastLevel.Load()

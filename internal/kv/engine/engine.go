@@ -31,7 +31,7 @@ type Engine struct {
 	Room  *fsys.Room    // makes writers wait while the disk is full
 	cache *pebble.Cache // set by Open
 
-	Separate  atomic.Bool // large values may be written to blob files
+	Separate  atomic.Bool // new large values are written to blob files; see kv.Options.BlobFiles
 	BlobDepth int         // if not 0, replaces the limit on overlapping blob files; see Engine.separation
 
 	mu      sync.RWMutex

@@ -47,8 +47,8 @@ func (x *Index) Complete() bool { return x.Phase.Load() == IndexComplete }
 // version of a key does the same to its index entry.
 func (x *Index) Maintained() bool { return x.Complete() || x.Phase.Load() == indexBuilding }
 
-// HasLargeValue reports whether the database is known to have had a value of at least LargeValue bytes.
-func (x *Index) HasLargeValue() bool { return x.Phase.Load() == indexNeeded || x.Maintained() }
+// hasLargeValue reports whether the database is known to have had a value of at least LargeValue bytes.
+func (x *Index) hasLargeValue() bool { return x.Phase.Load() == indexNeeded || x.Maintained() }
 
 // spanPolicy says how Pebble stores the records from the given key up to end. It gives the key versions tables of their
 // own, and keeps all other records out of blob files. So no block of the keys-only index contains a large value, and no

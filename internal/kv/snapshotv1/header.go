@@ -36,7 +36,7 @@ const (
 	magic       = "MUSTBAK1"
 	headLen     = len(magic) + 8
 	version     = 1
-	blobVersion = 2 // of a file with Pebble's blob files, which need a cluster with store format 2
+	blobVersion = 2 // of a file with Pebble's blob files
 	blockLen    = 512
 	maxHeader   = 64 << 20
 	maxTotal    = 1 << 50 // bytes in all files together

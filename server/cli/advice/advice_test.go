@@ -252,7 +252,6 @@ var followedElsewhere = map[string]string{
 	"server/internal/service/backups TestBackupsThatHaveNotResumed":    "BackupNotResumed",
 	"server/test/virtual TestWhyOnAnyMemberNamesTheFlowToRoot":         "RequestsQueued",
 	"server/test/virtual TestTopNamesEachKindOfMisbehavingClient":      "ClientHeavy ClientRefused",
-	"server/test/virtual TestWhyExplainsADelayedFormatSwitch":          "StoreFormatPending",
 	"server TestWhyNamesASlowWrite":                                    "WriteSlow",
 	"server TestAuditLogRecovers":                                      "AuditFailing",
 	"server TestManyLoginsAllSucceed":                                  "PasswordsWaiting",

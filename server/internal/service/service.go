@@ -36,7 +36,7 @@ const (
 	CertificateUseRequest   = 'u' // which certificates the member's clients use
 	CompactionRequest       = 'C' // fails unless the cluster was created with an initial retention
 	CredentialsRequest      = 'c'
-	FormatRequest           = 'f' // whether the operator has asked for store format 1
+	_                       = 'f' // release 0.6.0 asks whether the member keeps store format 1, and takes a refusal for no
 	HashRequest             = 'h'
 	ComparisonRequest       = 'H'
 	HeavyClientsRequest     = 'w' // which clients make requests wait

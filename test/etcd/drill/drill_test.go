@@ -158,11 +158,14 @@ func (d *drill) downgrade(m *member) {
 	d.start(m, d.muster)
 }
 
-// switchFormat restarts a member with store format 2, to which the cluster then switches.
-func (d *drill) switchFormat(m *member) {
+// switchFormat restarts each member with store format 2.
+func (d *drill) switchFormat(*member) {
 	d.storeFormat = 2
-	m.Kill()
-	d.start(m, d.muster)
+	for _, m := range d.members {
+		d.awaitHealthy()
+		m.Kill()
+		d.start(m, d.muster)
+	}
 }
 
 // damage flips bytes in a file that matches one of the patterns, while the member is running

@@ -52,9 +52,6 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	if p := st.Protection.Peers; p.Text != "" {
 		cmdline.Printf(w, "peers    %s\n", p.Text)
 	}
-	if st.StoreFormat != 0 {
-		cmdline.Printf(w, "store    format %d\n", st.StoreFormat)
-	}
 	if st.OldestRelease != "" {
 		cmdline.Printf(w, "rollback to release %s or later\n", st.OldestRelease)
 	}

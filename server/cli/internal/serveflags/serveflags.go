@@ -264,8 +264,8 @@ func (f *Flags) registerTiming(set *pflag.FlagSet) {
 	config.SizeVar(set, &n.SnapshotSendBytesPerSecond, "snapshot-send-rate", 0,
 		"how many bytes of a snapshot to send per second (default: no limit)")
 	set.IntVar(&f.server.StoreFormat, "store-format", 0,
-		"2 switches the cluster to the format that writes large values fewer times, and prevents a downgrade to 0.4.0; "+
-			"1, on any member that stores data, keeps the cluster from switching by itself (default: 2 in a new cluster)")
+		"how this member stores large values: 2 keeps them in blob files, which needs fewer disk writes; "+
+			"1 avoids that experimental feature of the storage engine (default: 2)")
 	config.DurationVar(set, &n.ScrubInterval, "scrub-interval", time.Minute,
 		"pause between two checks of all files for damage, which read up to 8 MiB per second; a negative value checks none")
 	config.DurationVar(set, &f.server.SlowRequest, "warning-unary-request-duration", 300*time.Millisecond,

@@ -170,7 +170,7 @@ func (j *job) prepare(files string) (index uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if image.HasBlobFiles() {
+	if image.HasBlobFiles() { // as in release 0.6.0, because restored nodes found a cluster only if their features match
 		j.required = append(j.required, kv.FeatureFormat2)
 	}
 	if index, err = kv.PrepareFounding(fs, files, opt); err != nil {

@@ -23,7 +23,6 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/backup/restore"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service/space"
@@ -62,7 +61,6 @@ func (m *member) must(err error) {
 func found(t *testing.T, c *servertest.Cluster, size int, snapshots bool) *member {
 	c.Log = io.Discard
 	hosts := c.Found(size, func(h *servertest.Host) {
-		h.Config.StoreFormat = 2
 		if snapshots {
 			h.Config.Node.SnapshotLogBytes = 40 << 10
 		}
@@ -74,7 +72,6 @@ func found(t *testing.T, c *servertest.Cluster, size int, snapshots bool) *membe
 	m.lease = lease.ID
 	_, err = pb.NewAuthClient(m.Conn()).RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "reader"})
 	m.must(err)
-	eventually.True(t, "the cluster has store format 2", func() bool { return m.Server().Status().Features.Has(kv.FeatureFormat2) })
 	// A change of the roles flushes the store in the background. That flush must not include the test's writes.
 	synctest.Wait()
 	return m

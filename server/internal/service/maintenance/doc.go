@@ -1,3 +1,3 @@
 // Package maintenance has the services that look after the store: they explain alarms, compact the history, compare the
-// hashes of the members, and switch to a new format.
+// hashes of the members, and raise the revision after a restore.
 package maintenance
