@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
 )
@@ -71,6 +72,11 @@ func (c Config) features() cluster.Features {
 	all := slices.Concat(wire.LibraryFeatures, c.Features)
 	if c.Token != "" {
 		all = append(all, wire.FeatureToken)
+	}
+	// No cluster version concerns the library yet. Announcing one would keep its members from comparing their state
+	// with members of the previous release, because that needs equal features.
+	if c.private.Server {
+		all = append(append(all, clusterversion.ServerBaseline...), clusterversion.Newest.Feature())
 	}
 	if c.AppVersion > 0 {
 		all = append(all, cluster.AppVersion(c.AppVersion))

@@ -30,9 +30,6 @@ type Config struct {
 	CheckClients func(context.Context) error
 	// Protection reports how this member's ports are secured, for the cluster status. Default: reported as unknown.
 	Protection func() Protection
-	// OldestRelease is the oldest release of muster that can open this member's files, if they set a limit that no
-	// required feature shows. The cluster status takes it into account.
-	OldestRelease string
 
 	// RequestType is the type of the requests that the members' handlers send each other. Register
 	// [Handler.Answer] for it in the node's [muster.RequestMux], as the example of [NewHandler] does.

@@ -92,13 +92,13 @@ func copiesWarning(members []cluster.MemberStatus, p cluster.Policy) string {
 
 // Plan returns the membership changes that the cluster would make next. See [muster.Node.Plan].
 func (c *Client) Plan(ctx context.Context, suppose string) (event.Forecast, error) {
-	return Get[event.Forecast](ctx, c, "/v1/plan"+query("if", setting.PortableAssumptions(suppose)))
+	return Get[event.Forecast](ctx, c, "/v1/plan"+query("if", suppose))
 }
 
 // plan returns the next membership change. Only the leader knows it, so other
 // members pass the request on.
 func (h *Handler) plan(ctx context.Context, r *http.Request) (any, error) {
-	suppose := setting.PortableAssumptions(r.URL.Query().Get("if")) // the leader may run an earlier release
+	suppose := r.URL.Query().Get("if")
 	forecast, err := h.node.Plan(ctx, suppose)
 	if !errors.Is(err, muster.ErrNotLeader) {
 		return forecast, err

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/release"
 )
 
 // ClusterStatus is the response to GET /v1/status?cluster=1, which `muster status`
@@ -32,7 +31,7 @@ type ClusterStatus struct {
 	// RequiredVersion is the application version that the cluster requires. It is nil if no member is known to have one.
 	RequiredVersion *int `json:"required_version,omitempty"`
 
-	// OldestRelease is the oldest release of muster to which all members can be downgraded, such as "0.4.0". It follows
+	// OldestRelease is the oldest release of muster to which all members can be downgraded, such as "0.6.0". It follows
 	// from the features that the cluster and the data directories of the responding members require. It is empty if the
 	// responding node is no member, or runs a release up to 0.5.0.
 	OldestRelease string `json:"oldest_release,omitempty"`
@@ -93,12 +92,11 @@ type MemberLine struct {
 // memberStatus is what a member tells the others about itself.
 type memberStatus struct {
 	cluster.Status
-	Protection    Protection `json:"protection,omitzero"`
-	OldestRelease string     `json:"oldest_release,omitempty"` // see Config.OldestRelease
+	Protection Protection `json:"protection,omitzero"`
 }
 
 func (h *Handler) ownStatus(st *cluster.Status) memberStatus {
-	return memberStatus{*st, h.protection(), h.cfg.OldestRelease}
+	return memberStatus{*st, h.protection()}
 }
 
 // Status returns what the node knows about itself and the cluster.
@@ -130,8 +128,7 @@ func (h *Handler) ClusterStatus(ctx context.Context) ClusterStatus {
 	out.addAppVersions(h.node.Status()) // the requests may have opened connections
 	for i, v := range views {           // this member may lag behind the others
 		if errs[i] == nil {
-			oldest := release.Oldest(slices.Concat(v.Features, v.RecordedFeatures))
-			out.OldestRelease = max(out.OldestRelease, oldest, v.OldestRelease)
+			out.OldestRelease = max(out.OldestRelease, v.OldestRelease)
 		}
 	}
 	return out

@@ -19,23 +19,36 @@ func AppVersion(v int) Feature { return Feature(appVersionPrefix + strconv.Itoa(
 
 // AppVersion returns the application version that f stands for, or 0 if f is another feature.
 func (f Feature) AppVersion() int {
-	if digits, ok := strings.CutPrefix(string(f), appVersionPrefix); ok {
-		if v, err := strconv.Atoi(digits); err == nil && v > 0 {
-			return v
-		}
+	if prefix, v := f.version(); prefix == appVersionPrefix {
+		return v
 	}
 	return 0
+}
+
+// version splits a feature of the form "muster/NAME=N" after the equals sign. v is 0 for any other feature.
+func (f Feature) version() (prefix string, v int) {
+	name, digits, ok := strings.Cut(string(f), "=")
+	if ok && strings.HasPrefix(name, "muster/") {
+		if v, err := strconv.Atoi(digits); err == nil && v > 0 {
+			return string(f[:len(name)+1]), v
+		}
+	}
+	return "", 0
 }
 
 // Features is a set of features, in any order.
 type Features []Feature
 
-// Has reports whether f is in the set. An application version includes all lower versions.
+// Has reports whether f is in the set. A version, such as an application version, includes all lower ones.
 func (s Features) Has(f Feature) bool {
-	if v := f.AppVersion(); v > 0 {
-		return v <= s.AppVersion()
+	prefix, v := f.version()
+	if v == 0 {
+		return slices.Contains(s, f)
 	}
-	return slices.Contains(s, f)
+	return slices.ContainsFunc(s, func(have Feature) bool {
+		havePrefix, haveVersion := have.version()
+		return havePrefix == prefix && haveVersion >= v
+	})
 }
 
 // AppVersion returns the highest application version in the set, or 0 if there is none.
@@ -55,8 +68,5 @@ func (s Features) Without(other Features) Features {
 // Guarantees reports whether the cluster refuses every program without f, so that even the members that are down
 // support it. That is so if the cluster requires f, or a feature that implies f.
 func (s *Status) Guarantees(f Feature) bool {
-	// A standby region may be unreachable for days, and can't confirm a feature meanwhile. But every release with the
-	// setting voter-zones has these older features too.
-	older := f == featureNodeRoles || f == "muster/typed-format-2"
-	return s.Features.Has(f) || older && s.Features.Has("muster/voter-zones")
+	return s.Features.Has(f)
 }

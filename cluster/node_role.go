@@ -28,26 +28,22 @@ type capabilities struct {
 	role       NodeRole
 	storesData bool
 	mayVote    bool
-	feature    Feature
 }
 
-const featureNodeRoles Feature = "muster/node-roles"
-
-// nodeRoles lists the capabilities of each role. A new role must come with a new feature, which keeps earlier releases
-// out of clusters that use the role.
+// nodeRoles lists the capabilities of each role. A new role needs a new cluster version.
 //
 // Access to the cluster's secrets depends on the token a member joined with, not on its role. See
 // [Member.WitnessToken].
 var nodeRoles = [...]capabilities{
 	{role: DataNode, storesData: true, mayVote: true},
-	{role: ReadReplica, storesData: true, feature: featureNodeRoles},
-	{role: Witness, mayVote: true, feature: featureNodeRoles},
+	{role: ReadReplica, storesData: true},
+	{role: Witness, mayVote: true},
 }
 
 // unknownRole holds the capabilities of roles that this release doesn't know. No such node may start or join, but a
 // tool can find one in the status or the data directory of a later release. The tool must assume that the node stores
 // data and doesn't vote.
-var unknownRole = capabilities{storesData: true, feature: featureNodeRoles}
+var unknownRole = capabilities{storesData: true}
 
 // row returns the capabilities of r. It runs for each Raft message, so it must not allocate.
 func (r NodeRole) row() *capabilities {
@@ -76,9 +72,6 @@ func (r NodeRole) MayLead() bool { return r.StoresData() && r.MayVote() }
 func (r NodeRole) MayBecome(next NodeRole) bool {
 	return r == next || next == DataNode && r.Known() && r.StoresData()
 }
-
-// Feature returns the feature that a cluster must require to have a member with this role, or "" if there is none.
-func (r NodeRole) Feature() Feature { return r.row().feature }
 
 // NodeRoles returns all roles that this release knows, beginning with the default.
 func NodeRoles() (all []NodeRole) {

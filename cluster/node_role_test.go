@@ -10,18 +10,16 @@ import (
 func TestCapabilitiesOfReleasedAndUnknownRoles(t *testing.T) {
 	type can struct {
 		known, store, vote, lead bool
-		feature                  cluster.Feature
 	}
-	const feature = "muster/node-roles"
 	for r, want := range map[cluster.NodeRole]can{
 		"":        {known: true, store: true, vote: true, lead: true},
-		"replica": {known: true, store: true, feature: feature},
-		"witness": {known: true, vote: true, feature: feature},
-		"unknown": {store: true, feature: feature},
+		"replica": {known: true, store: true},
+		"witness": {known: true, vote: true},
+		"unknown": {store: true},
 	} {
 		var got can
 		allocs := testing.AllocsPerRun(10, func() {
-			got = can{r.Known(), r.StoresData(), r.MayVote(), r.MayLead(), r.Feature()}
+			got = can{r.Known(), r.StoresData(), r.MayVote(), r.MayLead()}
 		})
 		if got != want || allocs > 0 {
 			t.Errorf("%s: %+v with %v allocations, want %+v with none", r, got, allocs, want)

@@ -37,9 +37,8 @@ type Status struct {
 	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires
 	Degraded  *Degraded   `json:"degraded,omitempty"`  // nil unless writes are on fewer disks than usual, or are refused
 
-	// RecordedFeatures are the features that Self's data directory requires beyond Features. For example, a call of
-	// Node.Require may have failed after this member had recorded the feature.
-	RecordedFeatures Features `json:"recorded_features,omitempty"`
+	// OldestRelease is the oldest release of muster to which Self can be downgraded, such as "0.6.0".
+	OldestRelease string `json:"oldest_release,omitempty"`
 
 	// Supported has the features of Self's program, and those that each connected member announced when it connected.
 	// A member may restart with fewer features, so only [Status.Guarantees] makes a feature safe to use in the log.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -23,23 +22,18 @@ var peerTimeout = time.Second
 
 // newAdmin returns the handler of the routes under /v1/.
 func (s *Server) newAdmin() *admin.Handler {
-	oldest := ""
-	if _, err := s.cfg.fs().Stat(filepath.Join(s.cfg.Node.DataDir, "member")); err == nil {
-		oldest = "0.3.0" // earlier releases refuse a directory with etcd's subdirectory "member"
-	}
 	return admin.NewHandler(admin.Config{
-		Node:          s.node,
-		Timeout:       s.cfg.RequestTimeout,
-		Disk:          s.diskUsage,
-		PeerTLS:       s.cfg.peerScheme() == "https",
-		Authority:     s.node.Authority(),
-		RefuseIssue:   s.cfg.refusesClusterCertificates(),
-		CheckClients:  s.checkClients,
-		Protection:    s.protection,
-		OldestRelease: oldest,
-		RequestType:   service.AdminRequest,
-		PeerTimeout:   peerTimeout,
-		Fallback:      s.clientOf,
+		Node:         s.node,
+		Timeout:      s.cfg.RequestTimeout,
+		Disk:         s.diskUsage,
+		PeerTLS:      s.cfg.peerScheme() == "https",
+		Authority:    s.node.Authority(),
+		RefuseIssue:  s.cfg.refusesClusterCertificates(),
+		CheckClients: s.checkClients,
+		Protection:   s.protection,
+		RequestType:  service.AdminRequest,
+		PeerTimeout:  peerTimeout,
+		Fallback:     s.clientOf,
 	})
 }
 

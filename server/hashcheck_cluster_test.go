@@ -19,7 +19,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -174,11 +173,6 @@ func (s scene) inServer(t *testing.T, c *servertest.Cluster, monitor bool) map[s
 		prepare(h)
 		h.Launch()
 		c.WaitReady(h)
-	}
-	if !monitor { // backups can first be set only while all members run
-		eventually.NoError(t, "backups are possible", func() error {
-			return first.Server().Node().Require(t.Context(), backups.Feature)
-		})
 	}
 	data := s.cast(t, first.Server().Status)
 	for _, h := range c.Hosts() {

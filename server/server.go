@@ -37,9 +37,7 @@ import (
 	"github.com/musterhq/muster/server/internal/clientport/lockapi"
 	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/service/lessor"
-	"github.com/musterhq/muster/server/internal/service/migration"
 	"github.com/musterhq/muster/server/internal/service/outage"
 	"github.com/musterhq/muster/server/internal/service/space"
 )
@@ -169,10 +167,6 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	})
 	nc := cfg.Node
 	nc.MaxCommandBytes, nc.MaxPendingBytes = cfg.commandBytes(), cfg.waitingBytes()
-	nc.Features = append(cluster.Features{
-		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, space.QuotaFeature, kv.FeatureFormat2,
-		backups.Feature3, kv.FeatureJump,
-	}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	if !cfg.storesData() {
 		nc.ClientAdvertise = "" // clients that read the member list would send their requests there

@@ -17,6 +17,9 @@ const (
 	noTLS          = "no connection with {node}: {cause}"
 )
 
+const upgradeInSteps = "upgrade the older members one release at a time; from before 0.6.0, upgrade all members to 0.6.0 first, " +
+	"or stop all of them and then start them with the new release"
+
 // Advice texts for recovery steps that discard data.
 const (
 	// Without --join-only, a node with an empty directory may found a second cluster.

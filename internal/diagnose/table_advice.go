@@ -68,9 +68,8 @@ var fixes = map[wire.RefusalCode]string{
 		"and re-form the cluster as `muster help recover` describes. If the others have a leader, keep the directory of " +
 		"{name} if clients have written to it since it was put back, and start {name} with " +
 		emptyAndJoin + ": it replaces the old member. If the original {name} still runs, just stop the copy",
-	wire.RefusedRemoved: "stop {name} if it still runs; to come back, it needs " + emptyAndJoin,
-	wire.RefusedProtocol: "run releases on both that have a protocol version in common; to upgrade from an old release, " +
-		"install the releases between them one after the other",
+	wire.RefusedRemoved:  "stop {name} if it still runs; to come back, it needs " + emptyAndJoin,
+	wire.RefusedProtocol: upgradeInSteps,
 	wire.RefusedCluster: "if both are to be in one cluster, start them with the same {--cluster}; " +
 		"otherwise remove the wrong address from the seeds",
 	wire.RefusedClusterID: "remove the wrong address from the seeds; two clusters can't be merged: to move a node to the " +

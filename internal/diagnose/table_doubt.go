@@ -9,9 +9,9 @@ var (
 	LogInDoubt = reason[func(missing, doubtful []string, clusterName string) Reason](reasoncode.LogInDoubt,
 		"no leader is elected without {missing}: "+logsInDoubt,
 		"start {missing}, or repair the network; nothing is lost then. Only if that is impossible: "+reform)
-	LogInDoubtAll = reason[func(doubtful []string, best, clusterName string) Reason](reasoncode.LogInDoubt,
+	LogInDoubtAll = reason[func(doubtful []string, clusterName string) Reason](reasoncode.LogInDoubt,
 		"no leader is elected: "+logsInDoubt+" that no other voter has",
-		"if {best} runs an earlier release, upgrade it. Otherwise, if this lasts: "+reform)
+		"if this lasts: "+reform)
 	LogInDoubtAlone = reason[func(index uint64, clusterName string) Reason](reasoncode.LogInDoubt,
 		"this node is the only voter, and does not lead: its log is damaged after index {index}, where it may have "+
 			"held acknowledged writes",

@@ -42,11 +42,8 @@ var (
 		"start both with the same {--cluster}, or remove the address from the seeds")
 	ClusterNameDiffersRefused = reason[func(node, clusterName string) Reason](reasoncode.ClusterNameDiffers,
 		"{node} belongs to a cluster with another name than \"{cluster name}\"", "")
-	VersionDiffers = reason[func(node, itsProtocols, protocols string) Reason](reasoncode.VersionDiffers,
-		"{node} speaks protocol {its protocols}, this node {protocols}",
-		"run releases of muster on both that have a protocol version in common")
-	VersionDiffersRefused = reason[func(node string) Reason](reasoncode.VersionDiffers,
-		"{node} and this node have no protocol version in common", "")
+	VersionDiffers = reason[func(node, cause string) Reason](reasoncode.VersionDiffers,
+		"{node} and this node can't be in one cluster: {cause}", upgradeInSteps)
 	SameNodeTwice = reason[func(otherAddr, addr string) Reason](reasoncode.SameNodeTwice,
 		"the addresses {other addr} and {addr} lead to the same node",
 		"list every founder once; if these are two nodes, one has a copy of the other's data directory, which must be emptied")

@@ -41,9 +41,6 @@ var (
 		"to replace {other name}, start the node with that name and an empty data directory; otherwise stop it")
 	NotApprovedSelf = reason[func(cluster cluster.ClusterID, cause string) Reason](reasoncode.NotApproved,
 		"this node needs approval to join cluster {cluster}", "{cause}")
-	JoinOpen = reason[func() Reason](reasoncode.JoinOpen,
-		"authentication is enabled, but any node that reaches the peer port can join and read all data, as before the upgrade",
-		"when all members are upgraded, run `muster policy set join=approved` as root; to keep joining open, set join=open")
 	OpenPort = reason[func(ports []string) Reason](reasoncode.OpenPort,
 		"this member accepts anyone at its {ports}, so new nodes need approval to join",
 		"restart one member at a time with a cluster token in {--token-file}, which `muster token new` prints, "+

@@ -21,7 +21,7 @@ var (
 		"no leader is elected, although all voters with data run: "+witnessAhead, giveUpUnstored)
 	WitnessHasSecrets = reason[func(name, addr string) Reason](reasoncode.WitnessHasSecrets,
 		"the witness {name} has joined with a cluster token, so it holds root's secrets: whoever has its disk can read and change all keys",
-		"when all members run release 0.5.0 or later: run `muster remove {name} --below-floor`, and delete its data directory and token. "+
+		"run `muster remove {name} --below-floor`, and delete its data directory and token. "+
 			"Give the members "+newSecrets+". "+
 			"Then start the witness with the output of `muster token witness {name} {addr}` as its {--token-file}")
 	WitnessHadSecrets = reason[func(ids []string) Reason](reasoncode.WitnessHasSecrets,

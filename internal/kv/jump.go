@@ -12,9 +12,6 @@ import (
 // No file knows the earlier revisions: there were writes after the backup, and the same backup may have been restored
 // before. Only the clock orders such clusters, so the revision follows the clock, as the Raft term does.
 
-// FeatureJump is the feature that a cluster must require if it is founded with [FoundingOptions.JumpAbove].
-const FeatureJump = "revision-jump"
-
 const (
 	// MinJump is the least by which a jump raises the revision. It far exceeds the number of writes that a restore
 	// typically loses, so a single jump is safe whatever the clock says.

@@ -25,7 +25,7 @@ type FoundingOptions struct {
 	MarkCompacted bool
 	// JumpAbove, if not 0, makes the new cluster begin with a jump of its revision, far above this one and above the
 	// snapshot's; see [Store.JumpDue]. Unlike BumpRevision, a jump is also safe if the snapshot was restored before.
-	// MarkCompacted then takes effect with the jump. The cluster must require [FeatureJump].
+	// MarkCompacted then takes effect with the jump. The cluster needs the version clusterversion.RevisionJump.
 	JumpAbove int64
 	// KeepAlarms keeps the raised alarms, as etcd does. By default they are cleared.
 	KeepAlarms bool

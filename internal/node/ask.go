@@ -40,7 +40,6 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 func (n *Node) askPeer(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error) {
 	// Once the request was sent, the peer may have acted on it. A missing response is then an unknown outcome.
 	a, sent, err := n.tr.Ask(ctx, to, question)
-	refusal, refused := errors.AsType[*wire.Refusal](err)
 	switch {
 	case err == nil:
 		return n.answerResult(to, a)
@@ -53,8 +52,6 @@ func (n *Node) askPeer(ctx context.Context, to cluster.NodeID, question []byte) 
 		return nil, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, err)
 	case errors.Is(err, transport.ErrNoPeer):
 		return nil, fmt.Errorf("%w: %s is not a member of this cluster", live.ErrRefused, to)
-	case refused && refusal.Code == wire.RefusedMalformed:
-		return nil, fmt.Errorf("%w: %s runs an older release, which does not support such requests", live.ErrRefused, to)
 	}
 	return nil, fmt.Errorf("%w: %w", live.ErrUnreachable, err)
 }

@@ -5,8 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
@@ -16,7 +14,6 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/reasoncode"
-	"github.com/musterhq/muster/internal/wait"
 )
 
 // changeOnce requests a membership or policy change once and waits for the reply.
@@ -108,53 +105,16 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 	if err := c.CheckSize(); err != nil {
 		return n.cfg.RefusedError(reasoncode.Invalid, err.Error())
 	}
-	for _, key := range slices.Sorted(maps.Keys(edits)) {
-		feature, ok := wire.SettingFeatures[key]
-		if !ok {
-			continue
-		}
-		// Validate the settings first, so that an invalid request doesn't make the cluster require the feature.
-		m := n.live.View().Membership
-		_, err := m.Policy.Edited(edits)
-		if err == nil && !m.Features.Has(feature) {
-			err, _ = onLoop(ctx, n, func() error { return n.m.CheckPolicy(edits) }) // if ctx has ended, Require fails
-		}
-		if err != nil {
-			return n.cfg.RefusedError(reasoncode.Invalid, err.Error())
-		}
-		// Require the feature before storing the setting, because a member of an earlier release would not enforce it.
-		if err := n.Features.Require(ctx, feature); err != nil {
-			return err
+	// A leader of release 0.6.0 doesn't require the feature of a setting by itself.
+	for key := range edits {
+		if f, ok := wire.SettingFeatures[key]; ok {
+			if err := n.Features.Require(ctx, f); err != nil {
+				return err
+			}
 		}
 	}
 	_, err := n.Change(ctx, c)
 	return err
-}
-
-// requireVoterZones enables the voter zones feature, so that the leader can store its configured zones in the policy.
-// It retries until every member has confirmed support. It runs on nodes that configure voter zones.
-func (n *Node) requireVoterZones() {
-	for warned := false; n.live.Wait(n.ctx, func(v *member.View) bool { return v.Status.Leader != 0 }) == nil; warned = true {
-		ctx, cancel := context.WithTimeout(n.ctx, 3*member.CallTimeout)
-		err := n.Features.Require(ctx, wire.FeatureVoterZones)
-		cancel()
-		if err == nil || wait.Sleep(n.ctx, n.live.ElectionTimeout) != nil {
-			return
-		}
-		if !warned && !n.live.View().Membership.Features.Has(wire.FeatureVoterZones) {
-			n.log.Warn("the cluster has not stored voter-zones yet", "err", err)
-		}
-	}
-}
-
-// requireInBackground implements member.Config.Require.
-func (n *Node) requireInBackground(f cluster.Feature, done func(error)) {
-	n.live.Go(func() {
-		ctx, cancel := context.WithTimeout(n.ctx, 3*member.CallTimeout)
-		defer cancel()
-		err := n.Features.Require(ctx, f)
-		n.call(func() { done(err) })
-	})
 }
 
 // Forecast returns the membership changes that the leader would make, or ErrNotLeader on any other node. The suppose

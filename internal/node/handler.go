@@ -28,10 +28,6 @@ func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 	n, v := (*Node)(x), x.live.View()
 	peer.Younger = n.isOlderThan(peer)
 	r := v.CheckPeer(peer, inbound)
-	if v.MustAskForName(peer, r) {
-		peer.ToName = n.expectedName(v, peer)
-		r = v.CheckPeer(peer, inbound)
-	}
 	if v.IsNews(peer, r) {
 		n.call(func() { n.m.PeerConnected(peer) })
 	}

@@ -24,7 +24,6 @@ import (
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/clocks"
 	"github.com/musterhq/muster/internal/node/features"
 	"github.com/musterhq/muster/internal/node/keyring"
@@ -129,8 +128,7 @@ type Node struct {
 	scrubber *scrub.Scrubber
 	idle     bool // see StartIdle
 
-	recentWhy atomic.Pointer[cachedWhy]     // see RecentWhy
-	expected  atomic.Pointer[wire.Identity] // the ID and the name that expectedName has found last, or nil
+	recentWhy atomic.Pointer[cachedWhy] // see RecentWhy
 
 	ctx      context.Context // live.Context()
 	ended    context.Context // ends when the node has ended; see end
@@ -165,7 +163,6 @@ func newNode(cfg Config) *Node {
 	n.ctx = n.live.Context()
 	n.cfg.Guard = cmp.Or(cfg.Guard, compare.NewGuard())
 	n.cfg.IsWrong = n.cfg.Guard.IsWrong
-	n.cfg.Require = n.requireInBackground
 	n.hashes = newHashes(n, cfg.Guard != nil)
 	n.cfg.Config.Logger = func(text string) { n.log.Debug("raft: " + text) } // events report what matters to operators
 	n.cfg.Discovers = len(cfg.Discovery) > 0
@@ -246,9 +243,6 @@ func Start(cfg Config) (*Node, error) {
 	n.Clocks.Start()
 	if cfg.Keyring != nil {
 		n.Keyring.Start()
-	}
-	if len(cfg.Policy.VoterZones) > 0 && cfg.Self.NodeRole.StoresData() {
-		n.live.Go(n.requireVoterZones)
 	}
 	if cfg.RecordsPeerMode {
 		n.live.Go(n.TLSMove.Run)

@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/clocks"
 	"github.com/musterhq/muster/internal/node/features"
@@ -33,12 +35,17 @@ func (n *Node) connectParts() {
 	n.captures.machine, _ = cfg.Disk.Machine.(statemachine.Capturer)
 	n.tracer = tracer{cfg.Timeline}
 
+	baseline := wire.LibraryFeatures
+	if cfg.Program == wire.ServerProgram { // another program may use these names for features of its own
+		baseline = slices.Concat(baseline, clusterversion.ServerBaseline)
+	}
 	n.Features = &features.Gate{
 		Live:         n.live,
 		Cluster:      n,
 		Transport:    n.tr,
 		Member:       m,
 		Supported:    cfg.Features,
+		Baseline:     baseline,
 		InApplier:    n.callbacks.inApplier,
 		RefusedError: cfg.RefusedError,
 	}

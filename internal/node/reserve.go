@@ -330,7 +330,7 @@ func (r *reserve) askVoters(ctx context.Context, own diskRoom, req wire.Room) (v
 		default:
 			asking.Go(func() {
 				if resp, _, err := r.n.tr.Call(ctx, v.Addr(m.Member), m.ID, wire.Request{Room: &req}); err == nil {
-					all[i] = diskRoom{*cmp.Or(resp.Room, &plenty), m.Member} // an earlier release keeps no reserve
+					all[i] = diskRoom{*cmp.Or(resp.Room, &plenty), m.Member}
 				}
 			})
 		}

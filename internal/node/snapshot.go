@@ -129,8 +129,6 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 			n.live.Stop(err)
 		case errors.Is(err, snapshot.ErrStale), errors.Is(err, snapshot.ErrNoSpace):
 			n.call(func() { n.m.Snapshots.Declined(peer, message) })
-		case peer.Agreed() < wire.RepairProtocol && (errors.Is(err, snapshot.ErrDamaged) || errors.Is(err, snapshot.ErrSender)):
-			n.call(func() { n.m.Snapshots.SenderDamaged(from) })
 		}
 		return
 	}

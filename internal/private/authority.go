@@ -123,11 +123,7 @@ func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.T
 	case t.MaxTTL != 0 && t.MaxTTL < time.Second:
 		return nil, refused("the end of a certificate must be at least 1s away, not %s", t.MaxTTL)
 	}
-	list := a.node.node().Keyring.ListCertificate
-	if t.Proxy || t.MaxTTL > 0 {
-		list = a.node.node().Keyring.ListLimitedCertificate
-	}
-	return a.signAndList(ctx, list, func(r *trust.Record) ([]byte, error) {
+	return a.signAndList(ctx, func(r *trust.Record) ([]byte, error) {
 		// Check the caller's credentials in the same atomic update that signs the certificate, so that they can't be
 		// revoked in between.
 		origin, err := a.origin(r)
@@ -143,18 +139,16 @@ func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.T
 // cluster's list, and revoking either revokes both. A renewal never extends the final expiry, if one is set; see
 // [pki.Terms].
 func (a *Authority) Renew(ctx context.Context, old *x509.Certificate) ([]byte, error) {
-	return a.signAndList(ctx, a.node.node().Keyring.ListCertificate, func(r *trust.Record) ([]byte, error) {
+	return a.signAndList(ctx, func(r *trust.Record) ([]byte, error) {
 		return r.Renew(old, a.keyring.Clock.Now())
 	})
 }
 
 // signAndList signs a certificate and adds it to the trust record, the replicated list of the cluster's authorities,
 // tokens and certificates. It returns the certificate only after the record has been updated.
-func (a *Authority) signAndList(
-	ctx context.Context, list func(context.Context, trust.Edit) error, sign func(*trust.Record) ([]byte, error),
-) ([]byte, error) {
+func (a *Authority) signAndList(ctx context.Context, sign func(*trust.Record) ([]byte, error)) ([]byte, error) {
 	var chain []byte
-	err := list(ctx, func(r *trust.Record) (changed bool, err error) {
+	err := a.node.node().Keyring.ListCertificate(ctx, func(r *trust.Record) (changed bool, err error) {
 		chain, err = sign(r)
 		return err == nil, err
 	})

@@ -52,7 +52,6 @@ const (
 	RateLimited      = "rate_limited"
 	JoinRefused      = "join_refused"
 	NotApproved      = "not_approved"
-	JoinOpen         = "join_open"
 	OpenPort         = "open_port"
 	LogNotKept       = "log_not_kept"
 	JoinsWait        = "joins_wait"

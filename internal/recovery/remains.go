@@ -163,8 +163,7 @@ func (r *Remains) findMembers() error {
 	if r.StateErr != nil && r.Exact && r.HardState().GetTerm() > member.GenesisTerm {
 		self, _ := r.Self()
 		r.State = member.JoinedState(new(r.Membership.Clone()), self.Name)
-		// The lost state file may have required approval of new nodes, so assume the stricter setting.
-		r.State.Begun, r.State.ApprovalByDefault = true, true
+		r.State.Begun = true
 	}
 	return nil
 }

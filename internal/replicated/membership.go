@@ -23,7 +23,7 @@ const MaxOutcomes = 1024
 // Membership lists the members of the cluster at one log index. It depends on
 // nothing but the log.
 type Membership struct {
-	// When adding a field that is not gated by a required feature, also add it to sentMembership in package member.
+	// When adding a field that no cluster version gates, also add it to sentMembership in package member.
 
 	Cluster string            `json:"cluster"` // name of the cluster
 	ID      cluster.ClusterID `json:"id"`
@@ -37,7 +37,7 @@ type Membership struct {
 	Rejoin Rejoin `json:"rejoin,omitzero"`
 
 	// Size is the cluster's original number of voters. It is recorded when the first non-founder joins, and is 0 until
-	// then. A removal that leaves fewer voters lowers it. Releases before 0.5.0 don't store it.
+	// then. A removal that leaves fewer voters lowers it.
 	Size int `json:"size,omitempty"`
 
 	Members  []cluster.Member    `json:"members"`            // sorted by ID, no duplicates

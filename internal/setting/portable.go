@@ -2,13 +2,12 @@ package setting
 
 import (
 	"maps"
-	"strings"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/units"
 )
 
-// Portable returns a copy of the policy edits in a form that every release can parse: a duration such as 7d becomes
+// Portable returns a copy of the policy edits in a form that the log accepts: a duration such as 7d becomes
 // 168h. Other values, including invalid ones, are unchanged.
 func Portable(edits map[string]string) map[string]string {
 	edits = maps.Clone(edits)
@@ -16,19 +15,6 @@ func Portable(edits map[string]string) map[string]string {
 		edits[key] = portableValue(key, value)
 	}
 	return edits
-}
-
-// PortableAssumptions rewrites the durations in a `muster plan` scenario, such as "fail n1, set dead-after=1d", so that
-// every release can parse them. See [Portable].
-func PortableAssumptions(text string) string {
-	parts := strings.Split(text, ",")
-	for i, part := range parts {
-		before, value, _ := strings.Cut(part, "=")
-		if key, ok := strings.CutPrefix(strings.TrimSpace(before), "set "); ok && value != "" {
-			parts[i] = before + "=" + portableValue(strings.TrimSpace(key), value)
-		}
-	}
-	return strings.Join(parts, ",")
 }
 
 func portableValue(key, value string) string {

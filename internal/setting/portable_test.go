@@ -14,8 +14,4 @@ func TestOnlyNewFormsOfDurationsAreConverted(t *testing.T) {
 	if got := Portable(edits); !maps.Equal(got, want) || edits["remove-after"] != "7d" {
 		t.Errorf("got %v from %v, want %v", got, edits, want)
 	}
-	const others = "fail n1, set leader-zones=1d,2d, set floor=, set x, "
-	if got := PortableAssumptions(others + "set dead-after = 1d"); got != others+"set dead-after =24h" {
-		t.Errorf("got %q", got)
-	}
 }

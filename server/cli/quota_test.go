@@ -7,11 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 func TestQuotaAndDuCommands(t *testing.T) {
@@ -64,14 +62,6 @@ func TestRestoredClusterHasTheQuotasOfThatMoment(t *testing.T) {
 		} {
 			dir := t.TempDir()
 			o.try(cmdline.ExitOK, "restore --name n1 --data-dir "+dir+" "+source)
-			remains, err := muster.OpenRemains(t.Context(), dir)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if remains.Features.Has(space.QuotaFeature) == (want == "no prefix") {
-				t.Errorf("restore %s: the node requires %q", source, remains.Features)
-			}
-			remains.Close()
 			o.endpoint, stop = alone(t, "n1", dir)
 			for strings.Contains(o.try(cmdline.ExitOK, "quota list"), "counting") {
 				time.Sleep(commandTime)

@@ -89,23 +89,28 @@ func TestJoinNeedsApproval(t *testing.T) {
 	ready(t, n1, n4)
 }
 
-// A cluster that has enabled authentication under release 0.2.0 admits nodes as before, and warns until its operator
-// sets the policy.
-func TestUpgradeKeepsJoiningOpen(t *testing.T) {
+// Release 0.2.0 admitted every node to a cluster with authentication. After the upgrade, new nodes need approval.
+func TestUpgradeClosesJoining(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1")
 	n1.Dir = unpacked(t, filepath.Join(releasedData, string(testproc.V02)), "n1.tar.gz")
 	n1.start()
-	n2 := startJoining(t, "n2", n1)
-	ready(t, n1, n2)
-	awaitAdvice(t, "`muster policy set join=approved`", n1, n2)
-	eventually(t, "n1 logs the warning", func() bool { return strings.Contains(n1.Output(), "join=approved") })
+	awaitAdvice(t, "not_approved", startJoining(t, "n2", n1))
+}
 
-	for _, setting := range []string{"join=approved", "join="} { // the default is then that of a new cluster
-		outputOf(t, n1.Program, "policy", "set", setting, "--endpoint", n1.Client, "--user", rootUser+":"+rootPassword)
-	}
-	n2.Kill()
-	eventually(t, "the warning ends", func() bool { return !strings.Contains(n1.why(), "join_open") })
-	awaitAdvice(t, "not_approved", startJoining(t, "n3", n1))
+// Release 0.6.0 asks for approval only if its state file says so.
+func TestDowngradeKeepsJoiningClosed(t *testing.T) {
+	depth.Slow(t)
+	released := testproc.LastRelease.Muster(t)
+	t.Parallel()
+	n1 := newMember(t, "n1", "--single", "--bcrypt-cost=4")
+	n1.start()
+	ready(t, n1)
+	succeeds(t, n1, "user", "add", "root:root")
+	succeeds(t, n1, "auth", "enable")
+	n1.term()
+	n1.Program = released
+	n1.start()
+	awaitAdvice(t, "not_approved", startJoining(t, "n2", n1))
 }

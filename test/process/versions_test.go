@@ -74,7 +74,7 @@ func TestMixedVersions(t *testing.T) {
 	for _, m := range ms {
 		eventually(t, m.Name+" says that the protocols differ", func() bool {
 			why := m.why()
-			return strings.Contains(why, wire.OwnProtocols()) && strings.Contains(why, fmt.Sprintf("version %d", later)) && strings.Contains(why, "release")
+			return strings.Contains(why, fmt.Sprint(wire.MinProtocol, " to ", wire.MaxProtocol)) && strings.Contains(why, fmt.Sprint(later, " to ", later))
 		})
 	}
 	before, err := rest[0].status()
@@ -95,7 +95,7 @@ func TestMixedVersions(t *testing.T) {
 	lone.start()
 	eventually(t, "one that is to join says it, too", func() bool { return strings.Contains(lone.why(), "protocol") })
 	eventually(t, "and so does the member that it asked", func() bool {
-		return strings.Contains(rest[0].why(), "speaks protocol version") && strings.Contains(rest[0].why(), "n4")
+		return strings.Contains(rest[0].why(), "with protocol versions") && strings.Contains(rest[0].why(), "n4")
 	})
 	lone.Kill()
 

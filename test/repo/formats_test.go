@@ -4,13 +4,13 @@ import (
 	"go/ast"
 	"go/token"
 	"go/types"
-	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/release"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/testkit/generated"
 )
 
@@ -94,40 +94,19 @@ var formats = []format{
 	{"commands and state of a migration", "3", "0.3.0", "9727fac", "server/internal/service/migration", "",
 		"encrypted credentials, and the file `migration-keys`"},
 	{"genesis record", "1", "0.1.0", "7d6c543", "internal/network/wire", "GenesisProtocol", ""},
-	{"protocol between members", "1", "0.1.0", "7d6c543", "internal/network/wire", "MinProtocol", ""},
-	{"protocol between members", "2", "0.2.0", "8b87e0f", "internal/network/wire", "",
-		"followers report that their disk or state machine has stalled"},
-	{"protocol between members", "3", "0.3.0", "fc3954c, 68cd938", "internal/network/wire", "MaxProtocol",
-		"required features, and a damaged member fetches a snapshot"},
+	{"protocol between members", "3", "0.3.0", "fc3954c, 68cd938", "internal/network/wire", "MaxProtocol", ""},
 }
 
 // notFormats are constants that are named like the version of a format, but need no row.
 var notFormats = []string{
-	"internal/kv/etcdsnap.boltVersion", "internal/network/wire.FeaturesProtocol", "internal/network/wire.RepairProtocol",
-	"sharedport.statusVersion",
+	"internal/kv/etcdsnap.boltVersion", "internal/network/wire.MinProtocol", "sharedport.statusVersion",
 }
 
-// requiredBy says what requires each feature of release.OfFeature.
-var requiredBy = map[string]string{
-	"migration":                       "`muster migrate`",
-	"migration-encrypted-credentials": "`muster migrate` with a password or a private key; the leader, for such a migration of an earlier release",
-	"backup":                          "the first `muster backup set`, or `--backup-to`",
-	"backup-2":                        "a hold, a grace period other than 24 hours, or server-side encryption; a restore of a cluster that had backups",
-	"backup-3":                        "backups in separate directories, or in S3 with `s3-path-style` set to false",
-	"prefix-quota":                    "the first `muster quota set`; a restore of data with quotas",
-	"store-format-2":                  "a restore of a native snapshot with blob files; in 0.5.0 and 0.6.0, the switch to store format 2",
-	"revision-jump":                   "`muster restore` or `server.Restore`, unless they keep the revisions or add a given number",
-	"muster/token":                    "founding or joining with a cluster token; in a running cluster, the leader, once all members have the token",
-	"muster/certificate-revocation":   "the first revocation of a client certificate",
-	"muster/join-policy":              "the policy setting `join`",
-	"muster/witness-token":            "a witness token",
-	"muster/voter-zones":              "the setting `voter-zones`",
-	"muster/certificate-limits":       "`muster cert client` with `--max-ttl` or `--proxy`",
-	"muster/recovery-command":         "a recovery from a lost majority that has raised the revision",
-	"muster/node-roles":               "a witness or a read replica; the policy setting `min-copies`",
-	"muster/typed-format-2": "package `typed`: the first command of a new cluster; " +
-		"in an older one, a value that JSON would change, or `ResetTime`",
-	"muster/app-version=N": "`Node.RequireVersion`; it includes all lower versions",
+// raisedBy says what raises a cluster to each cluster version.
+var raisedBy = map[clusterversion.Version]string{
+	clusterversion.Baseline:         "nothing: every cluster has it",
+	clusterversion.RevisionJump:     "`muster restore` or `server.Restore`, unless they keep the revisions or add a given number",
+	clusterversion.BackupAddressing: "backups in separate directories, or in S3 with `s3-path-style` set to false",
 }
 
 const formatsPage = "docs/reference/formats.md"
@@ -166,33 +145,16 @@ func TestListOfFormatsIsGenerated(t *testing.T) {
 	generated.Block(t, "ARCHITECTURE.md", "formats", table)
 }
 
-func TestListOfFeaturesIsGenerated(t *testing.T) {
+func TestListOfClusterVersionsIsGenerated(t *testing.T) {
 	t.Chdir(root)
-	all := constants(t)
-	declared := map[string]bool{all["cluster.appVersionPrefix"].value + "N": true}
-	for name, c := range all {
-		isFeature := c.typeName == "cluster.Feature" || c.typeName == "Feature" && strings.HasPrefix(name, "cluster.") ||
-			strings.HasPrefix(name, "internal/kv.Feature") // untyped, because kv doesn't import package cluster
-		if isFeature && !strings.HasPrefix(name, "examples/") {
-			declared[c.value] = true
+	table := generated.Header("cluster version", "oldest release", "raised by")
+	for v := clusterversion.Baseline; v <= clusterversion.Newest; v++ {
+		if raisedBy[v] == "" || v.Release() == "" {
+			t.Errorf("cluster version %d needs a row in raisedBy, and a release", v)
 		}
+		table += generated.Row(strconv.Itoa(int(v)), v.Release(), raisedBy[v])
 	}
-	names := slices.Sorted(maps.Keys(declared))
-	for where, list := range map[string]map[string]string{"this test": requiredBy, "release.OfFeature": release.OfFeature} {
-		if listed := slices.Sorted(maps.Keys(list)); !slices.Equal(names, listed) {
-			t.Fatalf("the code declares the features %q, but %s lists %q", names, where, listed)
-		}
-	}
-	for name, since := range release.OfFeature {
-		if len(since) != len("0.1.0") {
-			t.Errorf("%s: release.Oldest can't compare the release %s as a string", name, since)
-		}
-	}
-	table := generated.Header("feature", "since", "required by")
-	for _, name := range names {
-		table += generated.Row(generated.Code(name), release.OfFeature[name], requiredBy[name])
-	}
-	generated.Block(t, formatsPage, "features", table)
+	generated.Block(t, formatsPage, "cluster-versions", table)
 }
 
 // literal is a constant whose value is a literal.

@@ -41,7 +41,7 @@ var allowed = map[string]string{
 	"internal/units":           "",
 	"internal/wait":            "",
 	"internal/warnings":        "",
-	"internal/release":         "cluster",
+	"internal/clusterversion":  "cluster",
 	"internal/reach":           "cluster",
 	"internal/storehooks":      "statemachine",
 	"internal/replicated":      "cluster",
@@ -51,10 +51,10 @@ var allowed = map[string]string{
 	"internal/diagnose":        "cluster event internal/units internal/reasoncode internal/network/wire internal/wording internal/replicated internal/reach",
 	"internal/core":            "cluster event internal/units internal/reasoncode internal/diagnose internal/network/wire internal/setting internal/replicated internal/reach",
 	"internal/storage":         "cluster event internal/units internal/reasoncode internal/descriptors internal/diagnose internal/network/wire internal/wording internal/wait internal/replicated",
-	"internal/node":            small + "pki cluster event statemachine discovery internal/replicated internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting internal/reach internal/storehooks",
+	"internal/node":            small + "internal/clusterversion pki cluster event statemachine discovery internal/replicated internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting internal/reach internal/storehooks",
 	"internal/recovery/repair": small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/recovery internal/storage internal/replicated",
-	".":                        small + public + "internal/core internal/compare internal/startup internal/diagnose internal/network internal/node internal/recovery internal/storage internal/setting internal/replicated",
-	"admin":                    small + public + "internal/adminapi internal/private internal/diagnose internal/release internal/setting",
+	".":                        small + public + "internal/clusterversion internal/core internal/compare internal/startup internal/diagnose internal/network internal/node internal/recovery internal/storage internal/setting internal/replicated",
+	"admin":                    small + public + "internal/adminapi internal/private internal/diagnose internal/setting",
 	"typed":                    small + public,
 	"metrics":                  small + public,
 	"sharedport":               small + public,
@@ -69,16 +69,16 @@ var allowed = map[string]string{
 	"kv":                "statemachine internal/kv internal/storehooks",
 	"internal/kv":       files + "statemachine internal/descriptors internal/fair internal/wait internal/warnings internal/storehooks",
 	"server":            small + public + files + "internal/recovery internal/adminapi internal/kv internal/compare internal/node/member internal/private internal/startup internal/diagnose internal/network/certs internal/setting internal/replicated",
-	"server/cli":        small + public + files + "internal/recovery server internal/adminapi internal/private internal/kv internal/network/certs internal/testkit/loopback internal/replicated",
+	"server/cli":        small + public + files + "internal/clusterversion internal/recovery server internal/adminapi internal/private internal/kv internal/network/certs internal/testkit/loopback internal/replicated",
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
 	"cmd/muster":        "server/cli",
 
 	// Services import nothing of the client port.
-	"server/internal/service": small + public + files + "internal/recovery internal/adminapi internal/kv internal/compare internal/diagnose " +
+	"server/internal/service": small + public + files + "internal/clusterversion internal/recovery internal/adminapi internal/kv internal/compare internal/diagnose " +
 		"internal/replicated internal/setting server/internal/backup/archive server/internal/backup/snapshot server/internal/backup/target",
 
 	// The commands for snapshots read the library's own files.
-	"server/internal/backup":          small + public + files + "internal/recovery server internal/kv internal/storage/snapshot",
+	"server/internal/backup":          small + public + files + "internal/clusterversion internal/recovery server internal/kv internal/storage/snapshot",
 	"server/internal/backup/founding": small + public + files + "server internal/adminapi internal/diagnose internal/storage/datadir",
 	"server/cli/internal/backupcmd":   small + public + files + "internal/recovery server internal/kv internal/storage/snapshot",
 

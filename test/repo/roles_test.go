@@ -113,14 +113,9 @@ func TestComparisonsWithARoleAreFound(t *testing.T) {
 
 func TestTableOfRolesIsGenerated(t *testing.T) {
 	word := map[bool]string{true: "yes", false: "no"}
-	table := generated.Header("`--role`", "stores the data, serves clients", "may vote", "may lead", "required feature")
+	table := generated.Header("`--role`", "stores the data, serves clients", "may vote", "may lead")
 	for _, r := range cluster.NodeRoles() {
-		feature := string(r.Feature())
-		if _, ok := requiredBy[feature]; !ok && feature != "" {
-			t.Errorf("the role %s needs the feature %q, which is not in the list of features", r, feature)
-		}
-		table += generated.Row(generated.Code(r.String()), word[r.StoresData()], word[r.MayVote()], word[r.MayLead()],
-			generated.Code(feature))
+		table += generated.Row(generated.Code(r.String()), word[r.StoresData()], word[r.MayVote()], word[r.MayLead()])
 	}
 	generated.Block(t, "docs/operate/members/witness.md", "roles", table)
 }

@@ -111,7 +111,7 @@ func (f *Formation) HandleResponse(addr string, h wire.Hello, r wire.Response) {
 	for _, q := range answeredKinds(r) {
 		p.wait[q] = min(p.wait[q], retryTicks)
 	}
-	if h.Agreed() != 0 && h.Cluster == f.cfg.Cluster && !p.self {
+	if h.Cluster == f.cfg.Cluster && !p.self {
 		f.dispatch(addr, h, r)
 	}
 	f.proceed()

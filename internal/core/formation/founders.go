@@ -1,8 +1,6 @@
 package formation
 
-import (
-	"github.com/musterhq/muster/internal/network/wire"
-)
+import "github.com/musterhq/muster/internal/network/wire"
 
 // problemKind is the kind of a [problem]. [Formation.explain] has a reason for each kind.
 type problemKind int
@@ -116,8 +114,6 @@ func (f *Formation) problemWith(p *peer) problemKind {
 		return whyRefuses
 	case !p.live:
 		return whyUnreachable
-	case p.hello.Agreed() == 0:
-		return whyVersion
 	case p.hello.Cluster != f.cfg.Cluster:
 		return whyNameDiffers
 	case p.hello.Stage == wire.Removed:

@@ -142,7 +142,7 @@ func (f *Formation) checkRestoredFounders(proposed []wire.Identity) (code, why s
 }
 
 // backupOf returns the ID of the backup from which the given cluster was founded, or "". It takes the first nonempty ID
-// that any member reports, since members on older releases report none.
+// that any member reports.
 func (f *Formation) backupOf(id cluster.ClusterID) string {
 	if p := f.findPeer(func(p *peer) bool { return p.hello.ClusterID == id && p.hello.Backup != "" }); p != nil {
 		return p.hello.Backup

@@ -146,10 +146,8 @@ func (f *Formation) explainPeer(x problem) event.Reason {
 		return diagnose.ClusterNameDiffersRefused(node, f.cfg.Cluster)
 	case k == whyNameDiffers:
 		return diagnose.ClusterNameDiffers(node, p.hello.Cluster, f.cfg.Cluster)
-	case k == whyVersion && p.refusal != nil:
-		return diagnose.VersionDiffersRefused(node)
 	case k == whyVersion:
-		return diagnose.VersionDiffers(node, p.hello.Protocols(), wire.OwnProtocols())
+		return diagnose.VersionDiffers(node, p.refusal.Reason)
 	case k == whySameNode:
 		return diagnose.SameNodeTwice(x.other.addr, p.addr)
 	case k == whySameName:

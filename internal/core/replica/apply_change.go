@@ -85,8 +85,7 @@ func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 		r.applyRequirement(index, c.Require.Feature)
 	}
 	if c.Keyring != nil {
-		// Require support for cluster tokens in the same entry that stores them. A release without that support would
-		// drop the tokens from its snapshots, so it must not apply this entry.
+		// Require a cluster token of all members in the same entry that stores the tokens.
 		r.applyRequirement(index, wire.FeatureToken)
 		m.Keyring, m.KeyringVersion = c.Keyring.Sealed, c.Keyring.Version
 	}

@@ -9,7 +9,7 @@ import (
 // applyProgress is what a leader knows about a follower's state machine. The planner must not transfer leadership to a
 // member that has stored the log but is far from having applied it: writes would pause until the member has caught up.
 type applyProgress struct {
-	index  uint64 // the applied index; 0 for a witness, and for releases before 0.5.0, which don't report it
+	index  uint64 // the applied index; 0 for a witness
 	goal   uint64 // index that ends the current round, as in [peer.endRound]
 	began  uint64 // tick at which the round began
 	behind bool   // this round or the last one has taken at least the [StallLimit]
@@ -28,7 +28,7 @@ func (ps *peers) noteApplied(p *peer, m *raftpb.Message) {
 		return
 	}
 	applied := decodeApplied(m)
-	if applied == 0 { // the peer may have restarted with an earlier release
+	if applied == 0 { // a witness reports no index
 		p.apply = applyProgress{}
 		return
 	}

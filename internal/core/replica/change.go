@@ -133,7 +133,7 @@ func (q *changes) finish(index uint64) {
 // nothing to propose, because c is refused, already has an outcome, or must be retried.
 //
 // Some requests need another change first, which complete returns under a new request ID: a voter is demoted before its
-// removal, and a learner is promoted before it gets the leadership.
+// removal, a learner is promoted before it gets the leadership, and a feature is required before its first use.
 func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 	// If the request has been applied while it was queued, respond with its outcome. That happens when the caller
 	// retries a request that the previous leader had already put into the log.
@@ -165,8 +165,8 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 					Reason: "the leader has lost its connections to a quorum of the voters"}
 			}
 			// Record the voter count in the entry, to initialize [replicated.Membership.Size]. Counting at apply time
-			// would be nondeterministic: a member replaying an earlier release's log would get a different Size than a
-			// member starting from a snapshot.
+			// would be nondeterministic: after an upgrade, a member that replays an old log would get a different
+			// Size than a member that starts from a snapshot.
 			s.Size = len(q.membership.Voters())
 			c.Steps = q.namesakes.addSteps(s)
 			// Withdraw an approval before adding its node. Otherwise the node would be recorded as a requested voter.
@@ -189,7 +189,7 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 				c.Steps = steps(plan)
 			}
 		case wire.OpAnnounce:
-			// Members of earlier releases apply any number of announcements, so only the leader can enforce this.
+			// Only the leader enforces the limit, because an old log may have more announcements.
 			if len(q.membership.Announced) >= maxAnnounced {
 				return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: reasoncode.Invalid,
 					Reason: fmt.Sprintf("%d members were added or approved and have not joined, which is the limit: remove some", maxAnnounced)}
@@ -213,14 +213,16 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			return c, q.planner.refuseOrDelay(refused)
 		}
 	}
-	// Validate the setting min-copies before proposing the change, rather than when it is applied. Members of release
-	// 0.4.0 apply the entry without this check, so refusing it at that point would leave the members with different
-	// policies.
+	// Only the leader checks whether the members can satisfy the policy, because the result depends on its configuration.
 	if err := q.checkPolicy(c.Policy); err != nil {
 		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: reasoncode.Invalid, Reason: err.Error()}
 	}
 	if code, why := check(&q.membership, c); why != "" {
 		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: code, Reason: why}
+	}
+	if f := missingFeature(&q.membership, c); f != "" {
+		c = q.planner.ownChange(membership.Change{}, c.Why)
+		c.Require = wire.NewRequirement(f, q.membership.Members)
 	}
 	return c, nil
 }

@@ -28,15 +28,10 @@ func check(m *replicated.Membership, c wire.Change) (code, why string) {
 		if _, err := m.Policy.Edited(c.Policy); err != nil {
 			return reasoncode.Invalid, err.Error()
 		}
-		// Refuse durations that earlier releases can't parse, such as 7d. Members of those releases refuse the change,
-		// so accepting it here would leave the members with different policies.
+		// Refuse a duration such as 7d. Release 0.6.0 refuses it too, so accepting it would leave the members with
+		// different policies.
 		if !maps.Equal(c.Policy, setting.Portable(c.Policy)) {
 			return reasoncode.Invalid, "the member that got this request can't read the duration; write it as in 90s or 168h"
-		}
-		for _, key := range slices.Sorted(maps.Keys(c.Policy)) { // order-free: sorted
-			if f, ok := wire.SettingFeatures[key]; ok && !m.Features.Has(f) {
-				return reasoncode.Invalid, "the setting " + key + " needs a newer release on every member"
-			}
 		}
 		return "", ""
 	}
@@ -119,7 +114,7 @@ func checkStep(m *replicated.Membership, s wire.Step) (code, why string) {
 		why = unknown
 	case s.Op == wire.OpAdd && isMember:
 		why = fmt.Sprintf("%s is already a member", id)
-	case s.Op == wire.OpAdd && !knowsRole(m, s.Member.NodeRole):
+	case s.Op == wire.OpAdd && !s.Member.NodeRole.Known():
 		why = fmt.Sprintf("the members don't support the role %.100q", s.Member.NodeRole)
 	case s.Op == wire.OpAdd && holder != 0:
 		why = "the witness token was used by another node"
@@ -134,11 +129,6 @@ func checkStep(m *replicated.Membership, s wire.Step) (code, why string) {
 		return "", ""
 	}
 	return reasoncode.Invalid, why
-}
-
-// knowsRole reports whether all members understand a node role.
-func knowsRole(m *replicated.Membership, role cluster.NodeRole) bool {
-	return role.Known() && (role.Feature() == "" || m.Features.Has(role.Feature()))
 }
 
 func checkAddrs(m *replicated.Membership, s wire.Step, isMember bool) (code, why string) {

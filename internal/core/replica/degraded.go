@@ -210,11 +210,7 @@ func (d *degraded) note(m *raftpb.Message) {
 	if m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat || m.GetTerm() < d.basic.GetTerm() {
 		return
 	}
-	status, mayBreakPolicy := decodeDegraded(m)
-	if mayBreakPolicy {
-		d.inFlight.abandon(m.GetTerm())
-	}
-	d.set(status)
+	d.set(decodeDegraded(m))
 }
 
 // AvoidsWrites reports whether optional writes should be postponed to keep an absent voter electable. That is the case

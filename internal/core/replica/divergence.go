@@ -68,7 +68,7 @@ func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 	if index := earlier.DiffersAt(stored); index > base {
 		earlier = earlier.Through(index - 1)
 	} else if index > 0 {
-		earlier = wire.LogSummary{} // an earlier release has replaced the log
+		earlier = wire.LogSummary{} // the summary belongs to a log that was replaced
 	}
 	s := earlier.Through(base)
 	for _, x := range stored.Spans {
@@ -218,8 +218,8 @@ func leaderLog(m *raftpb.Message) (s wire.LogSummary, complete bool) {
 }
 
 // admitAck reports whether the index that a follower acknowledges in m is within this leader's log. A higher index
-// means that this leader has lost committed entries. Followers on earlier releases don't detect such a loss, and simply
-// respond with their own commit index.
+// means that this leader has lost committed entries. Raft responds to an append below the follower's commit index
+// with that index.
 func (t *terms) admitAck(m *raftpb.Message) bool {
 	index := m.GetIndex()
 	// Accept the acknowledgement only if its index is within this leader's log, which never shrinks during a term. Raft

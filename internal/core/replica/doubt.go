@@ -37,7 +37,7 @@ import (
 //     are destroyed, and at least one of them in a way that looks exactly like an incomplete write.
 //
 // Pre-votes follow the same rules, so that elections that can't succeed don't raise the term. A doubtful
-// vote is sent as a rejection with a mark, so a candidate of an earlier release doesn't count it.
+// vote is sent as a rejection with a mark, so raft doesn't count it by itself.
 
 // Doubt says that the log may lack entries that this member has acknowledged. The zero value means that
 // the log is complete. Package raftlog documents the fields.
@@ -116,7 +116,6 @@ func (d *doubts) watch() {
 	if self, ok := d.membership.Member(d.cfg.Self.ID); ok && d.basic.Lead != raft.None && d.tick >= d.nextAsk {
 		d.nextAsk = d.tick + uint64(d.cfg.ElectionTicks)
 		// To make the leader append a new entry, request a membership update of this member that changes nothing.
-		// Leaders of earlier releases understand that request too.
 		d.out.OwnChanges = append(d.out.OwnChanges, wire.Change{
 			Request: request,
 			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: replicated.Renewed(self, d.cfg.Self)}},
@@ -280,8 +279,6 @@ func (d *doubts) why() []event.Reason {
 		return nil
 	}
 	var doubtful, silent []string
-	var best reportedLog
-	var bestName string
 	for _, id := range voters {
 		m, _ := d.membership.Member(id)
 		l, ok := d.logOf(id)
@@ -291,9 +288,6 @@ func (d *doubts) why() []event.Reason {
 		}
 		if l.mark != sureVote {
 			doubtful = append(doubtful, m.Name)
-		}
-		if m.NodeRole.StoresData() && cmp.Or(cmp.Compare(l.term, best.term), cmp.Compare(l.index, best.index), cmp.Compare(bestName, m.Name)) > 0 {
-			best, bestName = l, m.Name
 		}
 	}
 	slices.Sort(doubtful)
@@ -305,7 +299,7 @@ func (d *doubts) why() []event.Reason {
 	case len(silent) > 0:
 		return []event.Reason{diagnose.LogInDoubt(silent, doubtful, d.membership.Cluster)}
 	case len(voters) > 1:
-		return []event.Reason{diagnose.LogInDoubtAll(doubtful, bestName, d.membership.Cluster)}
+		return []event.Reason{diagnose.LogInDoubtAll(doubtful, d.membership.Cluster)}
 	case d.own.mark() == damagedVote:
 		return []event.Reason{diagnose.LogInDoubtAlone(d.last, d.membership.Cluster)}
 	}

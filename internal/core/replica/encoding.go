@@ -31,9 +31,6 @@ import (
 //	a witness's MsgPreVoteResp  RejectHint       the checksum of the voters that the witness knows
 //	a witness's MsgPreVoteResp  Entries          entries that the candidate may append
 //
-// Release 0.5.0 added the applied index and the witness's entries, and 0.4.0 all other fields. Earlier releases ignore
-// them.
-//
 // TestRaftIgnoresBorrowedFields fails if an upgrade of raft begins to use one of them. Further down are the payloads
 // that raft leaves to its user, and the messages that muster builds in raft's place. Package wire defines the Data of
 // normal entries.
@@ -41,9 +38,9 @@ import (
 // While writes are stored on fewer disks than usual, the leader reports this in the RejectHint field of appends and
 // heartbeats. The low three bits hold these flags, and the remaining bits hold the number of disks.
 const (
-	hintLacking        = 1 << iota // the receiver may lack acknowledged writes
-	hintRefused                    // the leader refuses writes
-	hintMayBreakPolicy             // only from release 0.4.0, which may commit inherited entries on too few disks
+	hintLacking = 1 << iota // the receiver may lack acknowledged writes
+	hintRefused             // the leader refuses writes
+	_                       // unused
 	hintCopies
 )
 
@@ -64,18 +61,17 @@ func encodeDegraded(m *raftpb.Message, d *cluster.Degraded) {
 }
 
 // decodeDegraded extracts the leader's degraded status from an append or heartbeat. d is nil if writes reach the usual
-// number of disks. d.Lacking is either empty or holds just m's recipient. mayBreakPolicy reports whether the leader may
-// commit entries of earlier terms with too few copies.
-func decodeDegraded(m *raftpb.Message) (d *cluster.Degraded, mayBreakPolicy bool) {
+// number of disks. d.Lacking is either empty or holds just m's recipient.
+func decodeDegraded(m *raftpb.Message) (d *cluster.Degraded) {
 	hint := m.GetRejectHint()
 	if hint == 0 {
-		return nil, false
+		return nil
 	}
 	d = &cluster.Degraded{Copies: int(min(hint/hintCopies, math.MaxInt32)), Refused: hint&hintRefused != 0}
 	if hint&hintLacking != 0 {
 		d.Lacking = []cluster.NodeID{cluster.NodeID(m.GetTo())}
 	}
-	return d, hint&hintMayBreakPolicy != 0
+	return d
 }
 
 // encodeLogSummary adds the terms of the leader's log to a MsgApp or a MsgSnap.
@@ -94,7 +90,7 @@ func encodeApplied(m *raftpb.Message, applied uint64) { m.Index = new(applied) }
 func decodeApplied(m *raftpb.Message) uint64 { return m.GetIndex() }
 
 // encodeAcceptsUnlisted sets a flag in a heartbeat response: this member accepts a snapshot taken before it joined the
-// cluster. A leader whose release doesn't know the flag waits for a newer snapshot.
+// cluster.
 func encodeAcceptsUnlisted(m *raftpb.Message) { m.RejectHint = new(uint64(1)) }
 
 func decodeAcceptsUnlisted(m *raftpb.Message) bool { return m.GetRejectHint() == 1 }
@@ -109,8 +105,8 @@ const (
 )
 
 // encodeVoteMark marks m to warn that the sender's log may be incomplete. The message is a pre-vote request, or a
-// granted vote or pre-vote. A vote for another member is sent as a rejection, so that releases that ignore the mark
-// don't count it.
+// granted vote or pre-vote. A vote for another member is sent as a rejection, so that raft
+// doesn't count it by itself.
 func encodeVoteMark(m *raftpb.Message, mark voteMark) {
 	m.Context = []byte(mark)
 	if m.GetType() == raftpb.MsgVoteResp && m.GetTo() != m.GetFrom() {
@@ -187,10 +183,10 @@ func validHeartbeatContext(m *raftpb.Message) bool {
 }
 
 // A ReadIndex request's context is a sequence of big-endian uint64 values. Its length distinguishes a read from a lag
-// probe. Leaders of all releases echo the context unchanged.
+// probe. The leader echoes the context unchanged.
 const (
-	readRequestLen = 16 // the request's number and the sender's term; release 0.1.0 sends only the number
-	lagProbeLen    = 24 // the sender's ID, its Config.FirstSeq, and the time of the request in nanoseconds; since 0.5.0
+	readRequestLen = 16 // the request's number and the sender's term
+	lagProbeLen    = 24 // the sender's ID, its Config.FirstSeq, and the time of the request in nanoseconds
 )
 
 func encodeNumbers(numbers ...uint64) []byte {

@@ -36,7 +36,7 @@ func wantMessage(t *testing.T, name string, m proto.Message, want string) {
 func TestBorrowedFieldsKeepTheirBytes(t *testing.T) {
 	lacking := &cluster.Degraded{Copies: 1, Lacking: []cluster.NodeID{2}}
 	refused := &cluster.Degraded{Copies: 2, Refused: true}
-	degraded := func(m *raftpb.Message) any { d, _ := decodeDegraded(m); return d }
+	degraded := func(m *raftpb.Message) any { return decodeDegraded(m) }
 	summary := wire.LogSummary{Commit: 7, Spans: []wire.TermSpan{{First: 1, Last: 8, Term: 3, Leader: 9}}}
 	for _, c := range []struct {
 		name   string
@@ -103,9 +103,6 @@ func TestBorrowedFieldsKeepTheirBytes(t *testing.T) {
 		if got := c.decode(m); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: decoded %+v, want %+v", c.name, got, c.want)
 		}
-	}
-	if d, mayBreakPolicy := decodeDegraded(&raftpb.Message{RejectHint: new(uint64(12))}); d.Copies != 1 || !mayBreakPolicy {
-		t.Errorf("the flag of release 0.4.0: decoded %+v, %t", d, mayBreakPolicy)
 	}
 }
 

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
@@ -25,6 +26,24 @@ func checkRequirement(m *replicated.Membership, c wire.Change) (code, why string
 		}
 	}
 	return "", ""
+}
+
+// missingFeature returns a feature of the baseline that the log must contain before c, or "" if m has all of them; see
+// [wire.SettingFeatures]. All members support such a feature, so the leader requires it without asking them.
+func missingFeature(m *replicated.Membership, c wire.Change) cluster.Feature {
+	var needed cluster.Features
+	for _, key := range slices.Sorted(maps.Keys(c.Policy)) { // order-free: sorted
+		needed = wire.WithFeatures(needed, wire.SettingFeatures[key])
+	}
+	for _, s := range c.Steps {
+		if s.Op == wire.OpAdd {
+			needed = wire.WithFeatures(needed, wire.RoleFeature(s.Member.NodeRole))
+		}
+	}
+	if missing := needed.Without(m.Features); len(missing) > 0 {
+		return missing[0]
+	}
+	return ""
 }
 
 // checkKeyring refuses a change of the cluster's tokens and certificate authorities unless it is based on their current

@@ -44,7 +44,7 @@ func (r *Replica) plan() {
 		return
 	}
 	switch m := &r.membership; {
-	case len(r.cfg.Policy.VoterZones) > 0 && len(m.Policy.VoterZones) == 0 && m.Features.Has(wire.FeatureVoterZones):
+	case len(r.cfg.Policy.VoterZones) > 0 && len(m.Policy.VoterZones) == 0:
 		// Copy the setting voter-zones from this member's configuration into the replicated policy. Otherwise a later
 		// leader that was started without the setting would promote members in other zones. A recovery from a lost
 		// quorum also needs the setting.
@@ -71,9 +71,7 @@ func (r *Replica) leaveJoint() {
 	_ = r.propose(&raftpb.Entry{Type: raftpb.EntryConfChangeV2.Enum()}) // after an error plan tries again
 }
 
-// CheckPolicy returns an error if [membership.CheckPolicy] refuses the edited policy. It ignores invalid edits.
-func (r *Replica) CheckPolicy(edits map[string]string) error { return r.checkPolicy(edits) }
-
+// checkPolicy returns an error if [membership.CheckPolicy] refuses the edited policy. It ignores invalid edits.
 func (s *shared) checkPolicy(edits map[string]string) error {
 	edited, _ := s.membership.Policy.Edited(edits)
 	return membership.CheckPolicy(s.membership.Members, s.effectivePolicy(), edited.Or(s.cfg.Policy))

@@ -25,7 +25,7 @@ type Reform struct {
 
 	Command []byte            `json:"command,omitempty"` // for the state machine; its entry has the index Index-1
 	Rejoin  replicated.Rejoin `json:"rejoin,omitzero"`
-	Policy  map[string]string `json:"policy,omitempty"` // settings to change; needs wire.FeatureVoterZones
+	Policy  map[string]string `json:"policy,omitempty"` // settings to change
 }
 
 // Kept returns the index of the last log entry from before the recovery from the lost quorum.

@@ -44,7 +44,7 @@ const (
 	// generous because a single command can be expensive.
 	applyLimits = 10
 	// ackLimits is how long a follower may take to acknowledge an entry, in multiples of StallLimit. It lets the leader
-	// detect a stalled disk on members of earlier releases, which don't report stalls themselves.
+	// detect a stalled follower whose own report doesn't arrive.
 	ackLimits = 3
 	// followLimits is how long a log write may take, in multiples of StallLimit, before this member refuses clients.
 	// Clients would otherwise wait for entries that the member can't store.

@@ -25,14 +25,6 @@ func (e *OwnRefusal) Error() string {
 // Unwrap returns the *[wire.Refusal].
 func (e *OwnRefusal) Unwrap() error { return e.Refusal }
 
-// ownHello is the context key under which [WithHello] stores the handshake message to send on new connections.
-type ownHello struct{}
-
-// WithHello returns a context whose calls send h as their handshake message, instead of the result of Handler.Hello.
-func WithHello(ctx context.Context, h wire.Hello) context.Context {
-	return context.WithValue(ctx, ownHello{}, h)
-}
-
 // connect dials addr, completes the handshake within DialTimeout, and returns the connection and the peer's Hello. The
 // peer must have the given node ID, unless that ID is 0. The Hello is valid even if the error is an [OwnRefusal].
 func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpose, to cluster.NodeID) (*conn, wire.Hello, error) {
@@ -100,10 +92,7 @@ func (t *Transport) connectWith(ctx context.Context, dial dialFunc,
 
 // greetAcceptor performs the dialling side of the handshake: it sends this node's [wire.Hello] and reads the peer's.
 func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Purpose, to cluster.NodeID) (wire.Hello, error) {
-	own, ok := ctx.Value(ownHello{}).(wire.Hello)
-	if !ok {
-		own = t.cfg.Handler.Hello()
-	}
+	own := t.cfg.Handler.Hello()
 	own.Purpose, own.To = purpose, to
 	if to != 0 && t.cfg.PeerName != nil {
 		own.ToName = t.cfg.PeerName(to)

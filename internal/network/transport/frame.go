@@ -20,14 +20,10 @@ type framer struct {
 	target   int // 0: frameTarget
 	buf      []byte
 	write    func(frame []byte) error
-	protocol int   // version of the connection
 	tooLarge error // set by add if it has left out a message that fits into no frame
 }
 
 // add encodes a batch, and writes frames as they fill up.
-//
-// Content that needs a later protocol version is left out here, and not when it is
-// queued: the peer may have been restarted as an earlier release meanwhile.
 func (f *framer) add(b *wire.Batch) error {
 	for i, m := range b.Raft {
 		size := messageSize(m)
@@ -43,11 +39,7 @@ func (f *framer) add(b *wire.Batch) error {
 			return err
 		}
 	}
-	rest := wire.Batch{Rejects: b.Rejects}
-	// A peer of protocol 1 would reject the whole frame, with the Raft messages in it.
-	if f.protocol >= 2 {
-		rest.Stall = b.Stall
-	}
+	rest := wire.Batch{Rejects: b.Rejects, Stall: b.Stall}
 	if len(rest.Rejects) == 0 && rest.Stall == nil {
 		return nil
 	}

@@ -17,7 +17,7 @@ var errOutdated = errors.New("the token or authority of the connection is no lon
 
 // sendMessages sends the queued messages on c until the connection breaks or the
 // address of the peer changes. It closes c and returns the reason.
-func (p *peer) sendMessages(c *conn, addr string, protocol int) error {
+func (p *peer) sendMessages(c *conn, addr string) error {
 	ctx, end := context.WithCancelCause(p.ctx)
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	defer stop()
@@ -26,7 +26,7 @@ func (p *peer) sendMessages(c *conn, addr string, protocol int) error {
 		defer close(readEnded)
 		end(p.readKeepAlives(c))
 	}()
-	err := p.sendQueued(ctx, c, addr, protocol)
+	err := p.sendQueued(ctx, c, addr)
 	if half, ok := c.stream.(interface{ CloseWrite() error }); ok && errors.Is(err, errOutdated) && half.CloseWrite() == nil {
 		// Wait for the peer to close the connection, which it does after reading all messages. That way no message is
 		// lost, or overtaken by messages on the next connection.
@@ -57,8 +57,8 @@ func (p *peer) readKeepAlives(c *conn) error {
 // sendQueued sends messages until ctx ends or there is an error. Its writes have no
 // deadline, because a large frame takes long on a slow link: readKeepAlives notices
 // if no data arrives any more.
-func (p *peer) sendQueued(ctx context.Context, c *conn, addr string, protocol int) error {
-	out := framer{protocol: protocol, write: func(frame []byte) error {
+func (p *peer) sendQueued(ctx context.Context, c *conn, addr string) error {
+	out := framer{write: func(frame []byte) error {
 		_, err := c.Write(frame)
 		return err
 	}}

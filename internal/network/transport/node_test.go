@@ -26,7 +26,6 @@ type node struct {
 	control     func(ctx context.Context, peer wire.Hello, req wire.Request) wire.Response
 	messages    func(peer wire.Hello, b *wire.Batch)
 	takesNone   error // what Messages answers
-	maxProtocol int   // highest version in its Hello; 0: only version 1, as commit cfc75f0
 	question    func(ctx context.Context, peer wire.Hello, question []byte) wire.Answer
 	snapshot    func(ctx context.Context, peer wire.Hello, conn net.Conn)
 	got         []uint64 // index of each raft message, in order
@@ -36,7 +35,7 @@ type node struct {
 }
 
 func (n *node) Hello() wire.Hello {
-	return wire.Hello{Protocol: wire.MinProtocol, MaxProtocol: n.maxProtocol, Cluster: "c",
+	return wire.Hello{Protocol: wire.MinProtocol, Cluster: "c",
 		Self: wire.Identity{NodeID: n.id, Name: n.id.String()}}
 }
 

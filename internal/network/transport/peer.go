@@ -91,7 +91,7 @@ func (p *peer) status() PeerStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := PeerStatus{
-		ID: p.id, Addr: p.addr, Connected: p.connected, Protocol: p.hello.Agreed(), Since: p.since, Began: p.began, Heard: p.heard,
+		ID: p.id, Addr: p.addr, Connected: p.connected, Since: p.since, Began: p.began, Heard: p.heard,
 		Release: p.hello.Version, Features: p.hello.Features, Incoming: p.incoming,
 		QueueBytes: p.queue.bytes, Dropped: p.queue.dropped, Sent: p.traffic.sent.Load(), Received: p.traffic.received.Load(),
 	}
@@ -116,7 +116,7 @@ func (p *peer) run() {
 		if err == nil {
 			start := time.Now()
 			p.setConnected(start, hello)
-			err = p.sendMessages(c, addr, hello.Agreed())
+			err = p.sendMessages(c, addr)
 			broke = time.Now()
 			lasted = broke.Sub(start)
 		}

@@ -277,7 +277,6 @@ type PeerStatus struct {
 	ID         cluster.NodeID
 	Addr       string
 	Connected  bool             // this node has a connection to send messages
-	Protocol   int              // protocol version of that connection; 0: not connected
 	Release    string           // the peer's release, from its Hello on that connection; empty: not connected
 	Features   cluster.Features // likewise
 	Since      time.Time        // when Connected changed last; zero: never

@@ -315,16 +315,11 @@ func (r *Record) RevokeAll(own string, now time.Time) (changed bool) {
 // indexCertificates fills the fields of c that are derived from the client certificates in its trust record.
 func (c *keys) indexCertificates() {
 	r := c.record
-	c.certificates, c.anonymous, c.hasRevoked = make(map[family]*certificate, len(r.Certificates)), r.anonymous(), r.OnlyListed
+	c.certificates, c.anonymous = make(map[family]*certificate, len(r.Certificates)), r.anonymous()
 	for i, entry := range r.Certificates {
 		c.certificates[entry.Serial.family()] = &r.Certificates[i]
-		c.hasRevoked = c.hasRevoked || entry.Revoked != 0
-		c.hasLimited = c.hasLimited || entry.units() != nil
 	}
 }
-
-// HasRevoked reports whether the trust record revokes a client certificate.
-func (k *Keyring) HasRevoked() bool { return k.current.Load().hasRevoked }
 
 // incomplete reports whether the trust record may lack an entry for a valid client certificate.
 func (r *Record) incomplete() bool {

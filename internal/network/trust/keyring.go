@@ -45,8 +45,6 @@ type keys struct {
 
 	certificates map[family]*certificate // those of record
 	anonymous    []pki.Origin            // see Record.anonymous
-	hasRevoked   bool                    // the record revokes a client certificate
-	hasLimited   bool                    // see Keyring.HasLimited
 
 	mu      sync.Mutex
 	issued  map[[2]string]issued // by the ID of the issuer and the subject

@@ -42,7 +42,3 @@ func EndOf(leaf *x509.Certificate) (end time.Time) {
 }
 
 var errProxy = errors.New("the certificate of a proxy can't obtain certificates or cluster tokens")
-
-// HasLimited reports whether any client certificate in the trust record is limited, meaning that it has a renewal
-// deadline or names no user.
-func (k *Keyring) HasLimited() bool { return k.current.Load().hasLimited }

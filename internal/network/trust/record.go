@@ -24,14 +24,10 @@ type Record struct {
 	Authorities []authority  `json:"authorities"` // newest first; one, or two during a rotation
 	Tokens      []knownToken `json:"tokens"`      // oldest first
 
-	// Release 0.3.0 ignores the following fields, and drops them when it changes the trust record.
-
 	Certificates []certificate `json:"certificates,omitempty"` // oldest first
 	// OnlyListed is set once all client certificates were revoked. From then on, a certificate is valid only if
 	// Certificates has an entry for it.
 	OnlyListed bool `json:"only_listed,omitempty"`
-
-	// Release 0.4.0 ignores and drops the following fields, as well as certificate.HadUser and pki.Origin.Via.
 
 	// Traced is set once [pki.Origin.Via] is filled in for all certificates and tokens; see [Record.trace].
 	Traced bool `json:"traced,omitempty"`

@@ -98,7 +98,7 @@ func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, chang
 	return revoked, changed || len(revoked) > 0
 }
 
-// trace reconstructs Origin.Via, which release 0.4.0 neither sets nor preserves. Via lists the users through whom a
+// trace reconstructs Origin.Via, which a record of release 0.4.0 lacks. Via lists the users through whom a
 // credential was obtained, and trace finds them by following the chain of Origin.By links.
 //
 // Review revokes a credential if a user in Via lacks the root role. If authentication is already enabled, that could

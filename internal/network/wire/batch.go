@@ -42,7 +42,7 @@ type Batch struct {
 	Raft     []*raftpb.Message
 	Forwards []Forward
 	Rejects  []ForwardReject
-	Stall    *Stall // nil: nothing to report. Only peers that speak protocol version 2 can read it
+	Stall    *Stall // nil: nothing to report
 
 	FromWitness bool // the sender has a witness token. It is not sent: the transport of the receiver sets it
 }
@@ -55,7 +55,7 @@ const (
 	itemRaft    = 1 // protobuf raftpb.Message
 	itemForward = 2 // term uint64 LE | group, as in a commands entry
 	itemReject  = 3 // origin, seq, count uint64 LE | overloaded byte
-	itemStall   = 4 // log, apply uint64 LE; since protocol version 2
+	itemStall   = 4 // log, apply uint64 LE
 )
 
 // AppendBatch appends the encoding of b to dst.

@@ -58,7 +58,7 @@ const (
 // Error implements error.
 func (n *Nack) Error() string { return fmt.Sprintf("%s: %s", n.Code, n.Reason) }
 
-// Room asks a member how much disk space it has. Releases before 0.6.0 respond with a [Nack].
+// Room asks a member how much disk space it has.
 type Room struct {
 	// Wanted is the room in bytes that a waiting command needs beyond the reserve. A member that has less tries to free
 	// space before it responds. Release 0.6.0 ignores it.
@@ -80,7 +80,7 @@ type StateHash struct {
 	Index uint64 `json:"index"`
 	Sum   uint64 `json:"sum"`
 
-	// These are the fields of statemachine.Summary. Releases up to 0.4.0 don't send them.
+	// These are the fields of statemachine.Summary.
 	Method     string `json:"method,omitzero"`
 	Compatible bool   `json:"compatible,omitzero"`
 }
@@ -88,10 +88,10 @@ type StateHash struct {
 // Probe asks a node which other nodes it knows.
 type Probe struct {
 	// Successor is set if the sender has learned that the cluster was re-formed after a lost quorum, and describes the
-	// re-formed cluster. It requires FeatureVoterZones.
+	// re-formed cluster.
 	Successor *Successor `json:"successor,omitempty"`
 
-	Stopping bool `json:"stopping,omitempty"` // the sender is a member that is about to stop; releases before 0.5.0 ignore it
+	Stopping bool `json:"stopping,omitempty"` // the sender is a member that is about to stop
 }
 
 // ProbeReply is the response to [Probe].
@@ -103,7 +103,7 @@ type ProbeReply struct {
 	// cluster with. It is empty if the founders are given by a list of seeds.
 	Sees []cluster.Incarnation `json:"sees,omitempty"`
 	// Silent lists the addresses, from seeds or discovery, that the sender gets no response from. Like Sees, it is
-	// empty if the founders are a fixed seed list. Earlier releases ignore it.
+	// empty if the founders are a fixed seed list.
 	Silent []string `json:"silent,omitempty"`
 	// Aliases lists other addresses of the sender's machine, at which no other node runs. Like Sees, it is empty if
 	// the founders are given by a list of seeds.
@@ -182,7 +182,7 @@ type Join struct {
 	Cluster   string   `json:"cluster"`
 	Forwarded bool     `json:"forwarded,omitempty"` // a member has forwarded it to the leader
 
-	// ListedOnly is [cluster.Policy.ListedOnly] of the node. Earlier releases ignore it.
+	// ListedOnly is [cluster.Policy.ListedOnly] of the node.
 	ListedOnly bool `json:"listed_only,omitempty"`
 	// OpenPort is set if the node, or the member that has forwarded the request, has a port that accepts anyone, and its
 	// operator has not asked for that.
@@ -267,14 +267,14 @@ type Change struct {
 	Require    *Requirement      `json:"require,omitempty"`
 	Keyring    *KeyringUpdate    `json:"keyring,omitempty"`
 	Generation uint64            `json:"generation,omitempty"` // for OpReform: the new generation
-	Rejoin     replicated.Rejoin `json:"rejoin,omitzero"`      // for OpReform; earlier releases ignore it
+	Rejoin     replicated.Rejoin `json:"rejoin,omitzero"`      // for OpReform
 }
 
 // maxSteps limits the steps of a requested [Change].
 const maxSteps = 64
 
 // CheckSize returns an error if c is too large to be requested, because its validation would stall the event loop. It
-// must not be called for a change in the log, which members of earlier releases apply whatever its size.
+// must not be called for a change in the log, which all members must apply whatever its size.
 func (c Change) CheckSize() error {
 	if len(c.Steps) > maxSteps {
 		return fmt.Errorf("%w: a change may have at most %d steps", elements.ErrLimit, maxSteps)

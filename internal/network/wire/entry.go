@@ -35,7 +35,7 @@ var ErrCorruptEntry = errors.New("corrupt entry")
 // The commands of a group have consecutive request numbers.
 
 // HashPoint is the data of a Raft entry that makes all members hash their state machines. It is encoded as an empty
-// list of commands, so earlier releases apply it as a no-op.
+// list of commands.
 const HashPoint = string(rune(EntryCommands))
 
 // HasCommands reports whether the data of a normal entry contains commands.

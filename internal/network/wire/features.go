@@ -7,49 +7,41 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// FeatureJoinPolicy means that members understand the setting "join" of the membership policy.
-const FeatureJoinPolicy cluster.Feature = "muster/join-policy"
-
-// FeatureToken means that members connect only with a cluster token or the cluster's own certificate authority. A
-// node supports it if it has a cluster token.
+// FeatureToken means that members connect only with a cluster token or the cluster's own certificate authority. It is a
+// state, not a part of the baseline: a node supports it if it has a cluster token.
 const FeatureToken cluster.Feature = "muster/token"
 
-// FeatureRevocation means that members refuse the client certificates that the cluster has revoked.
-const FeatureRevocation cluster.Feature = "muster/certificate-revocation"
+// These features belong to the baseline, so all members support them.
+const (
+	FeatureJoinPolicy      cluster.Feature = "muster/join-policy"
+	FeatureRevocation      cluster.Feature = "muster/certificate-revocation"
+	FeatureNodeRoles       cluster.Feature = "muster/node-roles"
+	FeatureRecoveryCommand cluster.Feature = "muster/recovery-command"
+	FeatureVoterZones      cluster.Feature = "muster/voter-zones"
+)
 
-// FeatureCertificateLimits means that members enforce a client certificate's renewal deadline, and don't grant root
-// access to a certificate that names no user.
-const FeatureCertificateLimits cluster.Feature = "muster/certificate-limits"
+// LibraryFeatures lists the library's features in the baseline. Every node announces all of them, because data
+// directories may require them, and because release 0.6.0 takes a peer without them for an older one. Beside a peer
+// without FeatureJoinPolicy, for example, it writes login tokens to the log in plain text.
+//
+// The list is complete. A new feature gets a cluster version instead; see package clusterversion.
+var LibraryFeatures = cluster.Features{
+	FeatureJoinPolicy, FeatureRevocation, "muster/typed-format-2", FeatureNodeRoles, FeatureRecoveryCommand,
+	"muster/witness-token", "muster/certificate-limits", FeatureVoterZones,
+}
 
-// FeatureTypedFormat means that members can read package typed's format 2. It duplicates a constant in that package so
-// that every node can advertise it: callers of typed.New build their own Config and might forget to.
-const FeatureTypedFormat cluster.Feature = "muster/typed-format-2"
-
-// FeatureNodeRoles means that members support witnesses, read replicas and the "min-copies" policy setting.
-var FeatureNodeRoles = cluster.Witness.Feature()
-
-// FeatureRecoveryCommand means that the state machine understands the command that is appended to the log when a
-// cluster is re-formed after a lost quorum. In muster's server, that command raises the revision.
-const FeatureRecoveryCommand cluster.Feature = "muster/recovery-command"
-
-// FeatureWitnessToken means that members understand witness tokens, whose holders may only act as a witness and receive
-// none of the cluster's secrets.
-const FeatureWitnessToken cluster.Feature = "muster/witness-token"
-
-// FeatureVoterZones means that members understand the setting "voter-zones" of the membership policy.
-const FeatureVoterZones cluster.Feature = "muster/voter-zones"
-
-// SettingFeatures maps a setting of the membership policy to the feature that all members must support before it is
-// set. Otherwise members on an earlier release would reject the setting while the others applied it.
+// SettingFeatures maps a setting of the membership policy to the feature that the log must contain before the setting.
+// Otherwise release 0.6.0 refuses the change when it applies the entry, and the members' policies differ.
 var SettingFeatures = map[string]cluster.Feature{
 	"join": FeatureJoinPolicy, "min-copies": FeatureNodeRoles, "voter-zones": FeatureVoterZones,
 }
 
-// LibraryFeatures lists the features that this build supports with any state machine. A
-// new feature also gets a line in release.OfFeature.
-var LibraryFeatures = cluster.Features{
-	FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles, FeatureRecoveryCommand, FeatureWitnessToken,
-	FeatureCertificateLimits, FeatureVoterZones,
+// RoleFeature is like [SettingFeatures] for a member with the given role. It returns "" for a data node.
+func RoleFeature(role cluster.NodeRole) cluster.Feature {
+	if role == cluster.DataNode {
+		return ""
+	}
+	return FeatureNodeRoles
 }
 
 // WithFeatures returns the union of have and the non-empty features in add. It doesn't modify have.
@@ -71,10 +63,6 @@ func Describe(f cluster.Feature) string {
 	return fmt.Sprintf("the feature %q", f)
 }
 
-// FeaturesProtocol is the first protocol version in which a cluster can require features. Once a feature is required,
-// members stop offering lower versions, which locks out earlier releases.
-const FeaturesProtocol = 3
-
 // Require asks a member to record a required feature in its data directory.
 type Require struct {
 	Feature cluster.Feature `json:"feature"`
@@ -86,7 +74,16 @@ type RequireReply struct{}
 // Requirement is the content of a [Change] that makes the cluster require a feature.
 type Requirement struct {
 	Feature    cluster.Feature  `json:"feature"`
-	RecordedBy []cluster.NodeID `json:"recorded_by"` // the members that have responded to Require
+	RecordedBy []cluster.NodeID `json:"recorded_by"` // the members that are known to support it
+}
+
+// NewRequirement returns the requirement of a feature that all the given members are known to support.
+func NewRequirement(f cluster.Feature, members []cluster.Member) *Requirement {
+	r := &Requirement{Feature: f}
+	for _, m := range members {
+		r.RecordedBy = append(r.RecordedBy, m.ID)
+	}
+	return r
 }
 
 // KeyringUpdate is the content of a [Change] that replaces the trust record, which holds the cluster tokens and

@@ -19,7 +19,7 @@ type Genesis struct {
 	Seeds    []string   `json:"seeds,omitempty"`
 	Nonce    []byte     `json:"nonce"` // 16 random bytes
 
-	// Term is the initial Raft term if the founders were restored from a backup, or 0. Earlier releases ignore it.
+	// Term is the initial Raft term if the founders were restored from a backup, or 0.
 	Term uint64 `json:"term,omitempty"`
 
 	// Instead lists the earlier founding proposals that this one supersedes, oldest first, each represented by its
@@ -88,7 +88,7 @@ func FirstVoters(founders []Identity) []Identity {
 // Features returns the features required by the founders' roles.
 func (g Genesis) Features() (needed cluster.Features) {
 	for _, founder := range g.Founders {
-		needed = WithFeatures(needed, founder.NodeRole.Feature())
+		needed = WithFeatures(needed, RoleFeature(founder.NodeRole))
 	}
 	return needed
 }

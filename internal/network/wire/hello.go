@@ -17,20 +17,16 @@ const (
 	ForSnapshot Purpose = "snapshot" // see package snapshot
 
 	// ForQuestions marks a connection that carries an application's requests to another member ([Question]) and their
-	// responses ([Answer]). Older releases refuse it as malformed.
+	// responses ([Answer]).
 	ForQuestions Purpose = "questions"
 
-	// ForFetch is like ForSnapshot, but the dialler receives the snapshot. Older releases refuse
-	// it as malformed.
+	// ForFetch is like ForSnapshot, but the dialler receives the snapshot.
 	ForFetch Purpose = "fetch"
 
 	// ForCallback marks a connection that a member opens in advance for a witness that never dials. The witness later
-	// uses it as its own outgoing connection. It requires FeatureWitnessToken.
+	// uses it as its own outgoing connection.
 	ForCallback Purpose = "callback"
 )
-
-// RepairProtocol is the first protocol version in which members automatically repair damaged data directories.
-const RepairProtocol = 3
 
 // Stage is how far a node has got in founding or joining a cluster. A node stores a new
 // stage on disk before it reports it to others.
@@ -53,9 +49,9 @@ type Identity struct {
 	ClientAddr  string              `json:"client_addr,omitempty"`
 	ClientMore  string              `json:"client_more,omitempty"`
 	Zone        string              `json:"zone,omitempty"`
-	NodeRole    cluster.NodeRole    `json:"node_role,omitempty"` // needs FeatureNodeRoles
+	NodeRole    cluster.NodeRole    `json:"node_role,omitempty"`
 
-	WitnessToken string `json:"witness_token,omitempty"` // see [cluster.Member]; needs FeatureWitnessToken
+	WitnessToken string `json:"witness_token,omitempty"` // see [cluster.Member]
 }
 
 // Duplicate records that a member has lost its disk and founded a second cluster, while the first one still exists.
@@ -92,10 +88,10 @@ type Hello struct {
 	// 0 means the same as Protocol.
 	MaxProtocol int `json:"protocol_max,omitempty"`
 
-	// Existing is set if the sender has Seeds but was started to join an existing cluster. Earlier releases ignore it.
+	// Existing is set if the sender has Seeds but was started to join an existing cluster.
 	Existing bool `json:"existing,omitempty"`
 
-	// ToName is the name of the member that the sender expects to reach. Earlier releases don't send it.
+	// ToName is the name of the member that the sender expects to reach.
 	ToName string `json:"to_name,omitempty"`
 	// ToSecure is set if the member being dialled used TLS or a cluster token when the sender last reached it.
 	ToSecure  bool `json:"to_secure,omitempty"`
@@ -114,19 +110,19 @@ type Hello struct {
 	// Backup identifies the backup that the sender was restored from or, for a member, that
 	// its cluster was founded from.
 	Backup string `json:"backup,omitempty"`
-	// Origin says how recent that backup is, until the sender is a member. Earlier releases don't send it.
+	// Origin says how recent that backup is, until the sender is a member.
 	Origin cluster.Origin `json:"origin,omitzero"`
 
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
 	Program  Program          `json:"program,omitempty"`
 
-	Log      LogSummary `json:"log,omitzero"`       // of a member; earlier releases don't send it
+	Log      LogSummary `json:"log,omitzero"`       // of a member
 	Diverged Divergence `json:"diverged,omitempty"` // set if the sender has halted, because the members' logs differ
 	// Duplicate is set if the sender has halted because its cluster is a duplicate: a wiped member founded it while the
-	// original still existed. Earlier releases ignore this field.
+	// original still existed.
 	Duplicate *Duplicate `json:"duplicate,omitempty"`
 
-	ApprovalByDefault bool `json:"approval_by_default,omitempty"` // see State in package member
+	ApprovalByDefault bool `json:"approval_by_default,omitempty"` // always set; see State in package member
 
 	// TLS is set if the sender supports TLS on peer connections. A node that accepts both protocols sets it when it
 	// responds in plain text, so that the dialler can switch to TLS. If the connection already uses TLS, the receiver
@@ -142,7 +138,7 @@ type Hello struct {
 }
 
 // Program says whether a node is muster's etcd server, or a program with its own state machine. The two must not be in
-// one cluster. Program is empty for a node that may join either, such as a witness, and for earlier releases.
+// one cluster. Program is empty for a node that may join either, such as a witness.
 type Program string
 
 // The kinds of programs.

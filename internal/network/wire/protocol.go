@@ -1,52 +1,35 @@
 package wire
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+)
 
-// MinProtocol and MaxProtocol are the lowest and the highest version of the
-// protocol between members that this build speaks. Two members use the highest
-// version that both speak, and refuse each other with [RefusedProtocol] if
-// there is none.
+// MinProtocol and MaxProtocol are the lowest and the highest version of the protocol between members that this build
+// speaks. Two members use the highest version that both speak.
 //
-// A change that a member of the previous release can't read needs a new
-// version. Add the version to the list below and to the table in
-// test/repo/formats_test.go, and send the new content only to a peer whose connection
-// has that version ([Hello.Agreed]). Content that goes into the log needs a
-// feature instead; see [LibraryFeatures].
-//
-// Versions:
-//   - 1: commit cfc75f0
-//   - 2: followers report to their leader that their disk or state machine has
-//     stalled ([Stall])
-//   - 3: required features ([Require])
-const MinProtocol, MaxProtocol = 1, 3
+// A message that the previous release can't read needs a new version, and a row in test/repo/formats_test.go. Send it
+// only to a peer whose Hello has that version. Content that goes into the log needs a new cluster version instead.
+const MinProtocol, MaxProtocol = 3, 3
 
 // GenesisProtocol is the version in a [Genesis] record. It stays 1 as long as
 // the record has the same form: founders of different releases must be able to
 // accept the same record.
 const GenesisProtocol = 1
 
-// Agreed returns the protocol version of a connection between this build and
-// the sender of h: the highest one that both speak, or 0 if there is none.
-func (h *Hello) Agreed() int {
-	if h.Protocol > MaxProtocol || h.maxProtocol() < MinProtocol {
-		return 0
+// beforeBaseline matches the releases before 0.6.0. Nothing else in a Hello tells 0.5.0 from 0.6.0.
+var beforeBaseline = regexp.MustCompile(`^0\.[0-5]\.`)
+
+// Incompatible explains why this node can't be in a cluster with the sender of h, or returns "" if it can. The text is
+// shown on both nodes, so it calls this node by the given name.
+func (h *Hello) Incompatible(name string) string {
+	if beforeBaseline.MatchString(h.Version) {
+		return fmt.Sprintf("%s runs release %.20s, but %s accepts only 0.6.0 and later", h.Self.Name, h.Version, name)
 	}
-	return min(h.maxProtocol(), MaxProtocol)
-}
-
-// Protocols describes the protocol versions that the sender of h speaks.
-func (h *Hello) Protocols() string { return describeProtocols(h.Protocol, h.maxProtocol()) }
-
-// OwnProtocols describes the protocol versions that this build speaks.
-func OwnProtocols() string { return describeProtocols(MinProtocol, MaxProtocol) }
-
-// maxProtocol returns the highest version that the sender of h speaks. Old builds
-// (commit cfc75f0) send Protocol but not MaxProtocol.
-func (h *Hello) maxProtocol() int { return max(h.Protocol, h.MaxProtocol) }
-
-func describeProtocols(lowest, highest int) string {
-	if lowest == highest {
-		return fmt.Sprintf("version %d", lowest)
+	if highest := max(h.Protocol, h.MaxProtocol); h.Protocol > MaxProtocol || highest < MinProtocol {
+		return fmt.Sprintf("%s runs release %.20s with protocol versions %d to %d, but %s speaks %d to %d",
+			h.Self.Name, cmp.Or(h.Version, "unknown"), h.Protocol, highest, name, MinProtocol, MaxProtocol)
 	}
-	return fmt.Sprintf("versions %d to %d", lowest, highest)
+	return ""
 }

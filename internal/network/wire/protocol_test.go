@@ -2,51 +2,29 @@ package wire
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 )
 
-// The connection uses the highest version that both sides speak. A member of
-// commit cfc75f0 sends only the field protocol.
-func TestAgreedProtocol(t *testing.T) {
-	for _, c := range []struct {
-		hello string
-		want  int
-		says  string
-	}{
-		{`{"protocol":1}`, 1, "version 1"},
-		{`{"protocol":1,"protocol_max":1}`, 1, "version 1"},
-		{`{"protocol":1,"protocol_max":2}`, 2, "versions 1 to 2"},
-		{`{"protocol":2,"protocol_max":9}`, MaxProtocol, "versions 2 to 9"},
-		{`{"protocol":98,"protocol_max":99}`, 0, "versions 98 to 99"},
-		{`{"protocol":99}`, 0, "version 99"},
-		{`{}`, 0, "version 0"},
+func TestOnlyPeersSinceTheBaselineAreCompatible(t *testing.T) {
+	const old = "accepts only 0.6.0 and later"
+	for hello, want := range map[string]string{
+		`{"version":"0.1.0","protocol":1}`:                    old,
+		`{"version":"0.2.0","protocol":1,"protocol_max":2}`:   old,
+		`{"version":"0.5.0","protocol":1,"protocol_max":3}`:   old,
+		`{"version":"0.6.0","protocol":1,"protocol_max":3}`:   "",
+		`{"version":"0.6.0","protocol":3,"protocol_max":3}`:   "",
+		`{"version":"0.10.0","protocol":3,"protocol_max":9}`:  "",
+		`{"version":"0.50.0","protocol":3}`:                   "",
+		`{"version":"9.0.0","protocol":98,"protocol_max":99}`: "release 9.0.0 with protocol versions 98 to 99",
+		`{}`: "release unknown with protocol versions 0 to 0",
 	} {
 		var h Hello
-		if err := json.Unmarshal([]byte(c.hello), &h); err != nil {
+		if err := json.Unmarshal([]byte(hello), &h); err != nil {
 			t.Fatal(err)
 		}
-		if got, says := h.Agreed(), h.Protocols(); got != c.want || says != c.says {
-			t.Errorf("%s: version %d (%s), want %d (%s)", c.hello, got, says, c.want, c.says)
-		}
-	}
-}
-
-// A member of commit cfc75f0 accepts only a Hello and a genesis record whose
-// field protocol is 1.
-func TestReleasedMembersAcceptThisProtocol(t *testing.T) {
-	for name, v := range map[string]any{
-		"hello":   Hello{Protocol: MinProtocol, MaxProtocol: MaxProtocol},
-		"genesis": Genesis{Protocol: GenesisProtocol},
-	} {
-		b, err := json.Marshal(v)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var released struct {
-			Protocol int `json:"protocol"`
-		}
-		if err := json.Unmarshal(b, &released); err != nil || released.Protocol != 1 {
-			t.Errorf("%s: version %d (%v), want 1", name, released.Protocol, err)
+		if got := h.Incompatible("n1"); !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s: got %q, want %q", hello, got, want)
 		}
 	}
 }

@@ -23,6 +23,7 @@ type Gate struct {
 	Transport    Transport
 	Member       Member
 	Supported    cluster.Features // by this node's program
+	Baseline     cluster.Features // those that every member supports
 	InApplier    func() bool      // reports whether the state machine is the caller
 	RefusedError func(code, reason string) error
 }
@@ -36,7 +37,6 @@ type Cluster interface {
 // Transport is the part of the node's transport that this package uses.
 type Transport interface {
 	Call(ctx context.Context, addr string, to cluster.NodeID, req wire.Request) (wire.Response, wire.Hello, error)
-	Disconnect(cluster.NodeID)
 }
 
 // Member is the part of the local member that this package uses.
@@ -74,84 +74,28 @@ func (g *Gate) tryRequire(ctx context.Context, f cluster.Feature) error {
 	if v.Membership.Features.Has(f) {
 		return nil
 	}
-	// Check that all members support f before any of them records it, because a member that has recorded f refuses
-	// peers that lack it.
-	check := func(ctx context.Context, m cluster.Member) error { return g.checkSupport(ctx, m, f) }
-	if err := live.ForEachMember(ctx, v, check); err != nil {
-		return g.unconfirmed(ctx, err)
+	if !g.Baseline.Has(f) {
+		// Check that all members support f before any of them records it, because a member that has recorded f refuses
+		// peers that lack it.
+		check := func(ctx context.Context, m cluster.Member) error { return g.checkSupport(ctx, m, f) }
+		if err := live.ForEachMember(ctx, v, check); err != nil {
+			return g.unconfirmed(ctx, err)
+		}
+		// Every member must record f on disk before f appears in the log. Otherwise a lagging member could restart with
+		// an earlier release, and apply the log differently.
+		record := func(ctx context.Context, m cluster.Member) error { return g.Record(ctx, m, f) }
+		if err := live.ForEachMember(ctx, v, record); err != nil {
+			return live.WithContext(ctx, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, err))
+		}
 	}
-	// Every member must record f on disk before f appears in the log. Otherwise a lagging member could restart with an
-	// earlier release, and apply the log differently.
-	record := func(ctx context.Context, m cluster.Member) error { return g.Record(ctx, m, f) }
-	if err := live.ForEachMember(ctx, v, record); err != nil {
-		return live.WithContext(ctx, fmt.Errorf("%w: %w", live.ErrUnknownOutcome, err))
-	}
-	// List the members that have recorded f, so that the change is refused if a new member has joined in the meantime.
-	r := wire.Requirement{Feature: f}
-	for _, m := range v.Membership.Members {
-		r.RecordedBy = append(r.RecordedBy, m.ID)
-	}
-	if _, err := g.Cluster.Change(ctx, wire.Change{Require: &r, Why: "asked for"}); err != nil {
+	// The requirement lists the members, so that the change is refused if a new member has joined in the meantime.
+	r := wire.NewRequirement(f, v.Membership.Members)
+	if _, err := g.Cluster.Change(ctx, wire.Change{Require: r, Why: "asked for"}); err != nil {
 		return err
 	}
 	// Wait until this node has applied the change. Ignore the error, because the change is committed anyway.
 	_ = g.Live.Wait(ctx, func(v *member.View) bool { return v.Membership.Features.Has(f) })
 	return nil
-}
-
-// RequireOfRunning ensures that only members that support f take part in the cluster.
-//
-// Unlike Require, it succeeds while a minority is down. In that case the running members record f locally, and reject
-// any member that comes back without support for it. A later call commits f to the log once all members are up.
-func (g *Gate) RequireOfRunning(ctx context.Context, f cluster.Feature) error {
-	v := g.Live.View()
-	if v.Membership.Features.Has(f) {
-		return nil
-	}
-	var down sync.Map // has the IDs of the members that don't respond
-	err := live.ForEachMember(ctx, v, func(ctx context.Context, m cluster.Member) error {
-		ctx, cancel := context.WithTimeout(ctx, member.CallTimeout/2) // the caller needs time to use the feature
-		defer cancel()
-		if supported, err := g.SupportedBy(ctx, m); err != nil {
-			down.Store(m.ID, true)
-		} else if !supported.Has(f) {
-			return fmt.Errorf("member %s does not support %s; upgrade it", m.Name, wire.Describe(f))
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	// A majority of the voters must record f, so that the members without f can't form a quorum.
-	allRun, majority := true, 0
-	for _, m := range v.Membership.Members {
-		_, isDown := down.Load(m.ID)
-		allRun = allRun && !isDown
-		if m.Role == cluster.Voter && isDown {
-			majority--
-		} else if m.Role == cluster.Voter {
-			majority++
-		}
-	}
-	// If all members are up, simply call Require. If the leader is down or there is no quorum, call it for its error,
-	// which names the members that are down.
-	if _, leaderDown := down.Load(v.Status.Leader); allRun || leaderDown || majority <= 0 {
-		return g.Require(ctx, f)
-	}
-	err = live.ForEachMember(ctx, v, func(ctx context.Context, m cluster.Member) error {
-		if _, isDown := down.Load(m.ID); isDown {
-			return nil
-		}
-		return g.Record(ctx, m, f)
-	})
-	if err == nil {
-		// Disconnect the members that didn't respond. Features are checked only when a connection is opened, and a
-		// member that has merely paused would keep its connections.
-		for id := range down.Range {
-			g.Transport.Disconnect(id.(cluster.NodeID))
-		}
-	}
-	return err
 }
 
 // SupportedVersion returns the highest application version that all members support; see

@@ -1,32 +1,26 @@
 package features_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/node/features"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/testkit/fakenode"
 )
 
 func TestFeatureIsConfirmedThenRecordedThenLogged(t *testing.T) {
 	has := &wire.Hello{Features: cluster.Features{"f"}}
-	all, running := (*features.Gate).Require, (*features.Gate).RequireOfRunning
 	for name, tt := range map[string]struct {
-		require func(*features.Gate, context.Context, cluster.Feature) error
-		n2, n3  *wire.Hello // nil: the member is down
-		steps   string      // "": the call fails
+		baseline cluster.Features
+		n2, n3   *wire.Hello // nil: the member is down
+		steps    string      // "": the call fails
 	}{
-		"all support it":         {all, has, has, "record, record, record, require"},
-		"one lacks it":           {all, has, &wire.Hello{}, ""},
-		"one is down":            {all, has, nil, ""},
-		"running/all support it": {running, has, has, "record, record, record, require"},
-		"running/one lacks it":   {running, &wire.Hello{}, nil, ""},
-		"running/one is down":    {running, has, nil, "record, record, disconnect n3"},
-		"running/two are down":   {running, nil, nil, ""},
+		"all support it":               {nil, has, has, "record, record, record, require"},
+		"one lacks it":                 {nil, has, &wire.Hello{}, ""},
+		"one is down":                  {nil, has, nil, ""},
+		"in the baseline, one is down": {has.Features, has, nil, "require"},
 	} {
 		n := fakenode.New(t, 3)
 		for id, hello := range map[cluster.NodeID]*wire.Hello{2: tt.n2, 3: tt.n3} {
@@ -34,7 +28,9 @@ func TestFeatureIsConfirmedThenRecordedThenLogged(t *testing.T) {
 				n.StartPeer(id, *hello, 0)
 			}
 		}
-		err := tt.require(n.Gate(has.Features), t.Context(), "f")
+		gate := n.Gate(has.Features)
+		gate.Baseline = tt.baseline
+		err := gate.Require(t.Context(), "f")
 		if steps := n.Steps(); steps != tt.steps || (err != nil) != (steps == "") {
 			t.Errorf("%s: steps %q and error %v, want %q", name, steps, err, tt.steps)
 		}

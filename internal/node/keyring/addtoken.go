@@ -11,7 +11,7 @@ import (
 // with the token. It runs in the same atomic update that adds the token, so that the credentials can't be revoked in
 // between. It is nil if the program itself adds the token.
 func (k *Keeper) AddToken(ctx context.Context, t trust.Token, originOf func(*trust.Record) (pki.Origin, error)) error {
-	if err := k.PrepareWitness(ctx, t); err != nil {
+	if err := k.CheckWitness(ctx, t); err != nil {
 		return err
 	}
 	return k.Edit(ctx, "the token "+t.ID()+" was added", func(r *trust.Record) (changed bool, err error) {

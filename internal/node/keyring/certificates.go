@@ -8,11 +8,9 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/trust"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/reasoncode"
-	"github.com/musterhq/muster/internal/wait"
 )
 
 // This file changes the cluster's list of client certificates.
@@ -46,74 +44,10 @@ func (k *Keeper) commitCertificates(edit trust.Edit) error {
 	return k.Edit(ctx, "", edit)
 }
 
-// RevokeCertificates applies an edit that revokes client certificates. Unlike Edit, it first makes sure that all
-// members support revocation. It refuses an edit that would end the last cluster token.
+// RevokeCertificates is like Edit for an edit that revokes client certificates. It refuses an edit that would end the
+// last cluster token.
 func (k *Keeper) RevokeCertificates(ctx context.Context, why string, edit trust.Edit) error {
-	const refusal = "nothing was revoked, because a member of release 0.3.0 would still accept the certificate: "
-	edit = trust.KeepingLastToken(edit, k.Keyring.Clock.Now())
-	if err := k.requireFor(ctx, edit, wire.FeatureRevocation, refusal); err != nil {
-		return err
-	}
-	return k.Edit(ctx, why, edit)
-}
-
-// ListLimitedCertificate is like ListCertificate, but first requires [wire.FeatureCertificateLimits]. It is for
-// certificates that have a final expiry or lack a user name.
-func (k *Keeper) ListLimitedCertificate(ctx context.Context, edit trust.Edit) error {
-	const refusal = "nothing was issued, because a member of release 0.4.0 or earlier would ignore the certificate's limits: "
-	if err := k.requireFor(ctx, edit, wire.FeatureCertificateLimits, refusal); err != nil {
-		return err
-	}
-	return k.ListCertificate(ctx, edit)
-}
-
-// requireFor requires feature f on all running members, so that none of them will ignore the given edit. It only
-// dry-runs the edit; the caller must commit it. If a member lacks f, the error message starts with the refusal text.
-func (k *Keeper) requireFor(ctx context.Context, edit trust.Edit, f cluster.Feature, refusal string) error {
-	// Dry-run the edit first. Requiring the feature rules out a downgrade, so don't require it for an edit that fails.
-	err := k.Edit(ctx, "", func(r *trust.Record) (bool, error) {
-		_, err := edit(r)
-		return false, err
-	})
-	if err != nil {
-		return err
-	}
-	// Don't wait for members that are down, because a stolen certificate must be revoked at once. watchFeature later
-	// makes the whole cluster require the feature.
-	if err := k.Features.RequireOfRunning(ctx, f); err != nil {
-		// Report a refusal: some members may have recorded the feature, but the edit was certainly not made.
-		return k.RefusedError(string(wire.RefusedFeature), refusal+joinErrors(err))
-	}
-	return nil
-}
-
-// watchRevocations ensures that all members enforce certificate restrictions. It makes the cluster require
-// FeatureRevocation once a certificate is revoked, and FeatureCertificateLimits once a certificate has a final expiry
-// or no user. It runs until the node stops.
-func (k *Keeper) watchRevocations() {
-	k.Live.Go(func() {
-		k.watchFeature(wire.FeatureCertificateLimits, k.Keyring.HasLimited, "a member may ignore the limits of client certificates")
-	})
-	k.watchFeature(wire.FeatureRevocation, k.Keyring.HasRevoked, "a member may still accept the client certificates that were revoked")
-}
-
-// watchFeature periodically calls used, and makes the cluster require f once it returns true. If requiring f fails,
-// watchFeature logs the given warning once and keeps trying.
-func (k *Keeper) watchFeature(f cluster.Feature, used func() bool, warning string) {
-	for warned := false; wait.Sleep(k.Live.Context(), checkInterval) == nil; {
-		if !used() || k.Live.View().Membership.Features.Has(f) {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(k.Live.Context(), 3*member.CallTimeout)
-		if _, err := k.Cluster.ReadIndex(ctx); err == nil {
-			err := k.Features.RequireOfRunning(ctx, f)
-			if err != nil && !warned && k.Live.Context().Err() == nil {
-				warned = true
-				k.Live.Logger.Warn(warning, "err", joinErrors(err))
-			}
-		}
-		cancel()
-	}
+	return k.Edit(ctx, why, trust.KeepingLastToken(edit, k.Keyring.Clock.Now()))
 }
 
 // RevokeAnonymous revokes the certificates and tokens that were issued to unauthenticated callers; see
@@ -132,8 +66,6 @@ func (k *Keeper) RevokeAnonymous(ctx context.Context, open func(address string) 
 	if !k.Keyring.HasAnonymous(closed) {
 		return nil
 	}
-	// Unlike a manual revocation, go ahead even if a member still runs release 0.3.0, which ignores revocations: there
-	// is no operator to retry later. Afterwards, watchRevocations makes revocation support mandatory for all members.
 	var certificates, tokens []string
 	err := k.Edit(ctx, "", func(r *trust.Record) (bool, error) {
 		certificates, tokens = r.RevokeAnonymous(closed, k.Keyring.Clock.Now()) // this member has caught up by now
@@ -186,8 +118,7 @@ func (k *Keeper) RevokeUser(ctx context.Context, name string) error {
 	})
 }
 
-// revokeAndLog commits an edit of the trust record, and logs the serial numbers and token IDs that it revoked. Like
-// RevokeAnonymous, it doesn't wait until all members enforce revocations.
+// revokeAndLog commits an edit of the trust record, and logs the serial numbers and token IDs that it revoked.
 func (k *Keeper) revokeAndLog(ctx context.Context, msg string, edit func(*trust.Record) ([]string, bool)) error {
 	var revoked []string
 	err := k.Edit(ctx, "", func(r *trust.Record) (changed bool, _ error) {

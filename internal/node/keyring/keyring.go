@@ -65,7 +65,6 @@ type Features interface {
 	SupportedBy(context.Context, cluster.Member) (cluster.Features, error)
 	Record(context.Context, cluster.Member, cluster.Feature) error
 	Require(context.Context, cluster.Feature) error
-	RequireOfRunning(context.Context, cluster.Feature) error
 }
 
 // Dir keeps the keyring across restarts; see [datadir.Dir].
@@ -85,7 +84,6 @@ func (k *Keeper) Start() {
 	k.Live.Go(k.follow)
 	k.Live.Go(k.createAuthority)
 	k.Live.Go(func() { k.Keyring.RunQueue(k.Live.Context(), k.commitCertificates) })
-	k.Live.Go(k.watchRevocations)
 	k.Live.Go(k.trackExposed)
 }
 

@@ -96,26 +96,11 @@ func TestEditIsRepeatedAfterAConcurrentChange(t *testing.T) {
 			}
 			return r.Rotate()
 		})
-		if err != nil || calls != 2 || !f.Keyring.HasRevoked() || len(f.Keyring.Trust().Authorities) != 2 {
+		revoked := false
+		_, _, _ = f.Keyring.Edit(func(r *trust.Record) (bool, error) { revoked = r.OnlyListed; return false, nil })
+		if err != nil || calls != 2 || !revoked || len(f.Keyring.Trust().Authorities) != 2 {
 			t.Errorf("error %v after %d calls, want both changes after 2", err, calls)
 		}
-	})
-}
-
-func TestRevocationRequiresItsFeatureFirst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := start(t, wire.Hello{Features: cluster.Features{wire.FeatureToken}})
-		revoke := func(edit trust.Edit, wantErr error, wantSteps string) {
-			t.Helper()
-			err := f.RevokeCertificates(t.Context(), "", edit)
-			if steps := f.node.Steps(); !errors.Is(err, wantErr) || steps != wantSteps {
-				t.Errorf("error %v and steps %q, want %v and %q", err, steps, wantErr, wantSteps)
-			}
-		}
-		revoke(revokeAll, live.ErrRefused, "")
-		f.node.StartPeer(3, current, 0)
-		revoke(func(*trust.Record) (bool, error) { return false, errors.New("invalid") }, live.ErrRefused, "")
-		revoke(revokeAll, nil, "record, record, record, require, keyring")
 	})
 }
 

@@ -18,8 +18,7 @@ import (
 )
 
 // TLSMove completes the rolling switch of a cluster from plain text to TLS; see [transport.Move]. Each member stops
-// accepting plain text once it has reached all other members with TLS. The Raft log is not involved, so the members
-// that still use plain text may run an earlier release.
+// accepting plain text once it has reached all other members with TLS. The Raft log is not involved.
 type TLSMove struct {
 	Live      *live.State
 	Keyring   *trust.Keyring // nil without a token

@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/trust"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/reasoncode"
@@ -42,9 +41,8 @@ func (k *Keeper) Trust() pki.Trust {
 	return out
 }
 
-// PrepareWitness readies the cluster for t if it is a witness token. It checks that a node could join with t. It then
-// requires all members to support witness tokens, so that none mistakes t for a cluster token with full access.
-func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
+// CheckWitness returns an error if t is a witness token with which no node could join.
+func (k *Keeper) CheckWitness(ctx context.Context, t trust.Token) error {
 	if !t.IsWitnessToken() {
 		return nil
 	}
@@ -60,7 +58,7 @@ func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
 			return k.RefusedError(reasoncode.Invalid, fmt.Sprintf("the member %s at %s has that name or address", m.Name, m.PeerAddr))
 		}
 	}
-	return k.Features.Require(ctx, wire.FeatureWitnessToken)
+	return nil
 }
 
 // RevokeReplaced revokes obsolete witness tokens in r. A token is obsolete if its witness was removed, or if it is

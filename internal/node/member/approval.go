@@ -2,7 +2,6 @@ package member
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,7 +19,6 @@ type approvals struct {
 	*shared
 
 	waiting []unapproved // oldest first
-	warned  bool         // the warning about open joining was logged
 
 	restrictions int // number of pending changes that may end a node's right to join
 }
@@ -67,7 +65,7 @@ func (a *approvals) admitsUnapproved(all *replicated.Membership, j wire.Join) bo
 	case len(a.openPorts()) > 0, j.OpenPort && !a.cfg.Open.Wanted:
 		return false
 	}
-	return !a.state.ApprovalByDefault || !a.confidential()
+	return !a.confidential()
 }
 
 // mayJoin reports whether the policy admits a node that the leader has reached at its
@@ -187,56 +185,6 @@ func (a *approvals) why(all *replicated.Membership) (out []event.Reason) {
 		out = append(out, diagnose.OpenPortJoinOpen(ports))
 	case len(ports) > 0:
 		out = append(out, diagnose.OpenPort(ports))
-	case a.openSinceUpgrade(all):
-		out = append(out, diagnose.JoinOpen())
 	}
 	return out
-}
-
-// openSinceUpgrade reports whether the cluster restricts data access but still lets any node join, a default left over
-// from an earlier release. It returns false until this member knows a leader and has applied its log, because unapplied
-// entries may change the policy.
-func (a *approvals) openSinceUpgrade(all *replicated.Membership) bool {
-	if a.state.ApprovalByDefault || a.peersTrusted() || a.joinSetting(all) != "" || a.cfg.Policy.ListedOnly ||
-		!a.confidential() || len(a.cfg.Open.Peer) > 0 {
-		return false
-	}
-	leader, _ := a.rep.Leader()
-	applied, committed := a.rep.Indexes()
-	return leader != 0 && (a.warned || applied == committed)
-}
-
-// updateDefault sets State.ApprovalByDefault, unless that would change which nodes can join after an upgrade. Setting
-// it is safe if the cluster is new, data access is unrestricted, or the policy already requires approval. Otherwise
-// updateDefault warns once that any node may join.
-func (a *approvals) updateDefault() {
-	if a.state.ApprovalByDefault || a.cfg.Confidential == nil {
-		return
-	}
-	_, term := a.rep.Leader()
-	switch {
-	case a.state.Founded && term == GenesisTerm,
-		// Check for unrestricted access only on a leader that has applied its log. Another member may not have applied
-		// the commands that restrict access yet.
-		a.rep.LeadsUpToDate() && !a.confidential(),
-		a.view.Membership.Policy.Join == cluster.JoinApproved:
-		a.requireByDefault()
-	case !a.warned && a.openSinceUpgrade(&a.view.Membership):
-		a.warned = true
-		why := diagnose.JoinOpen()
-		a.runtime.Warn(why.Text, errors.New(why.WayOut))
-	}
-}
-
-// newJoinDefault reports whether State.ApprovalByDefault is set on a peer in this cluster, but not yet on this member.
-func (v *View) newJoinDefault(peer wire.Hello) bool {
-	return peer.ApprovalByDefault && !v.approvalByDefault && v.InCluster() && peer.ClusterID == v.Status.ClusterID
-}
-
-func (a *approvals) requireByDefault() {
-	next := a.state
-	next.ApprovalByDefault = true
-	if !a.failed && a.save(next) {
-		a.publish()
-	}
 }

@@ -124,14 +124,6 @@ func (m *Member) Forecast(suppose string) (event.Forecast, error) {
 	return m.rep.Forecast(suppose)
 }
 
-// CheckPolicy calls [replica.Replica.CheckPolicy], or returns nil if this node is in no cluster.
-func (m *Member) CheckPolicy(edits map[string]string) error {
-	if !m.InCluster() {
-		return nil
-	}
-	return m.rep.CheckPolicy(edits)
-}
-
 // TransferLeadership begins a transfer of leadership to the voter with the given ID or, if
 // the ID is 0, to the voter with the longest log. [Member.InCluster] must be true.
 func (m *Member) TransferLeadership(to cluster.NodeID) wire.ChangeReply {

@@ -1,7 +1,6 @@
 package member
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
@@ -15,12 +14,8 @@ func (v *View) Hello() wire.Hello {
 		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.Status.Cluster,
 		ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy, Kept: v.kept,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version, Backup: v.backup,
-		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault, HasLeader: v.Status.Leader != 0,
+		Features: v.cfg.Features, ApprovalByDefault: true, HasLeader: v.Status.Leader != 0,
 		Log: v.log, Diverged: v.diverged, Duplicate: v.Duplicate, Program: v.cfg.Program, Origin: v.origin,
-	}
-	// If features are required, demand a newer protocol version. That keeps out releases that can't check features.
-	if len(v.required) > 0 {
-		h.Protocol = max(h.Protocol, wire.FeaturesProtocol)
 	}
 	if h.Stage == wire.Blank || h.Stage == wire.Promised || h.Stage == wire.Accepted {
 		h.ClusterID = cluster.ClusterID{}
@@ -73,11 +68,9 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		}
 	}
 	needsProof := len(v.cfg.Tokens) > 0 && peer.Issuer == "" // a certificate from a token replaces the join token
-	switch {
-	case peer.Agreed() == 0:
-		return wire.RefusedProtocol, fmt.Sprintf("it is release %s and speaks protocol %s, %s is release %s and speaks %s; "+
-			"they have no protocol version in common", cmp.Or(peer.Version, "unknown"), peer.Protocols(),
-			self.Name, cmp.Or(v.cfg.Version, "unknown"), wire.OwnProtocols()), 0
+	switch incompatible := peer.Incompatible(self.Name); {
+	case incompatible != "":
+		return wire.RefusedProtocol, incompatible, 0
 	case needsProof && len(peer.Token) == 0:
 		return wire.RefusedToken, "it has no join token, but this cluster requires one", 0
 	case needsProof && !peer.Proven(v.cfg.Tokens):
@@ -111,10 +104,7 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		if inbound && !control {
 			return wire.RefusedNotMember, "this node is in no cluster yet", 0
 		}
-		if self.NodeRole.Feature() != "" {
-			code, why = v.checkFeatures(peer)
-		}
-		return code, why, 0
+		return "", "", 0
 	}
 	if code, why = v.checkGeneration(peer); code != "" {
 		return code, why, 0
@@ -197,7 +187,7 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	if refusal != nil && (refusal.Code == wire.RefusedNotMe || refusal.Code == wire.RefusedClusterID) {
 		return v.expectedBy(peer)
 	}
-	return (refusal == nil || refusal.Code.Temporary()) && (v.newAddress(peer) || v.newRun(peer) || v.newJoinDefault(peer))
+	return (refusal == nil || refusal.Code.Temporary()) && (v.newAddress(peer) || v.newRun(peer))
 }
 
 // PeerConnected handles a handshake that carries new information; see [View.IsNews]. It records the peer's address and
@@ -241,9 +231,6 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 	}
 	if m.view.learnsOfDuplicate(peer) {
 		m.others.haltDuplicate(peer.Duplicate)
-	}
-	if m.view.newJoinDefault(peer) {
-		m.approvals.requireByDefault()
 	}
 	newAddress, newRun := m.view.newAddress(peer), m.view.newRun(peer)
 	// Repeat the check on the event loop. The first check used an older View, and this member may since have seen a

@@ -53,8 +53,8 @@ func (m *Member) nameRefused(r *wire.Refusal) {
 			fmt.Errorf("%s at %s expects it as a member", r.From.Name, r.From.PeerAddr))
 		m.cfg.Cluster = r.Invites
 	case m.InCluster() && m.cfg.ConfiguredCluster != "" && m.state.Cluster == "" && r.Member == m.state.ClusterID:
-		// A member of this cluster has rejected the cluster's original name. Fall back to the configured name, which is
-		// what older releases always use.
+		// A member of this cluster has rejected the cluster's original name. Fall back to the configured name, which the
+		// other members may have used since before names were stored.
 		m.cfg.Cluster = m.cfg.ConfiguredCluster
 	}
 	m.publish()

@@ -3,7 +3,6 @@ package member
 import (
 	"fmt"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/replicated"
@@ -50,8 +49,7 @@ func (s *Snapshots) continueRewrite() {
 		s.take()
 		return
 	}
-	// A new snapshot needs a higher applied index, so add a log entry. Use a no-op membership update, which leaders on
-	// older releases also accept.
+	// A new snapshot needs a higher applied index, so add a log entry. Use a no-op membership update.
 	if self, ok := s.view.Membership.Member(s.cfg.Self.NodeID); ok && s.ticks%s.cfg.timeouts(1) == 0 {
 		s.changes.updateOwnEntry(wire.Change{
 			Request: fmt.Sprintf("repair-%s-%d-%d", self.ID, s.cfg.Epoch, s.ticks),
@@ -99,22 +97,4 @@ func (s *Snapshots) Acquire(index uint64) (_ *snapshot.Snapshot, release func())
 		s.take()
 	}
 	return nil, nil
-}
-
-// transferTimeouts is how many election timeouts SenderDamaged waits before it requests another leadership transfer.
-const transferTimeouts = 10
-
-// SenderDamaged handles a damaged snapshot from a member of an earlier release. Such a leader does
-// not notice its damage, and would send the same files for ever. So it is asked to transfer
-// leadership.
-func (s *Snapshots) SenderDamaged(from cluster.NodeID) {
-	if from != s.view.Status.Leader || s.ticks < s.nextTransfer {
-		return
-	}
-	s.nextTransfer = s.ticks + s.cfg.timeouts(transferTimeouts)
-	s.changes.request(wire.Change{
-		Request: fmt.Sprintf("damaged-%s-%d-%d", s.cfg.Self.NodeID, s.cfg.Epoch, s.ticks),
-		Steps:   []wire.Step{{Op: wire.OpTransfer}},
-		Why:     "the leader's snapshot is damaged",
-	}, func(wire.ChangeReply) {})
 }

@@ -78,7 +78,7 @@ func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
 }
 
 // divergedText returns the reason for refusing a peer when the members have different committed entries. It names the
-// log to keep, because a member of an earlier release shows the operator only this text.
+// log to keep.
 func (v *View) divergedText() string {
 	if !v.halted() {
 		return "its log has other committed entries than that of " + v.cfg.Self.Name + "; keep all data directories"

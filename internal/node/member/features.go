@@ -26,17 +26,25 @@ func (s *State) isMember() bool { return s.Stage == wire.InCluster && s.Restored
 // existing cluster is switching to a token, and some members may not have it yet.
 func (s *State) TokenOnly() bool { return !s.isMember() || s.Features.Has(wire.FeatureToken) }
 
-// Format returns the format version of the state file. It is 2 if State.Features or State.Restored is set, so that
-// releases that would ignore these fields refuse the file. It is 3 if Restored.Safeguards is set, because an earlier
-// release would drop them, and begin with another membership than the other founders.
+// Format returns the format version of the state file. It is 3 if Restored.Safeguards is set, because release 0.6.0
+// would drop them, and begin with another membership than the other founders.
 func (s State) Format() int {
-	switch {
-	case s.Restored != nil && s.Restored.Safeguards:
+	if s.Restored != nil && s.Restored.Safeguards {
 		return 3
-	case len(s.Features) > 0 || s.Restored != nil:
-		return 2
 	}
-	return 1
+	return 2
+}
+
+// addBaseline sets the fields of s that only older programs read, if they are started on this data directory.
+//
+// The feature makes releases before 0.5.0 refuse the directory. They would misread it, because the features of the
+// baseline are used without being recorded. Release 0.5.0 has all of them.
+func (s *State) addBaseline() {
+	s.ApprovalByDefault, s.Features = true, wire.WithFeatures(s.Features, wire.FeatureRecoveryCommand)
+}
+
+func (s *State) hasBaseline() bool {
+	return s.ApprovalByDefault && s.Features.Has(wire.FeatureRecoveryCommand)
 }
 
 // CheckFeatures returns [ErrUnsupported] if a required feature is not supported. It must be

@@ -27,7 +27,8 @@ func TestJudgeIdentity(t *testing.T) {
 		{"only an earlier version", view(), true, func(h *wire.Hello) {
 			h.Protocol, h.MaxProtocol = wire.MinProtocol-1, 0
 		}, wire.RefusedProtocol},
-		{"a release that speaks only version 1", view(), true, func(h *wire.Hello) { h.Protocol, h.MaxProtocol = 1, 0 }, ""},
+		{"release 0.5.0", view(), true, func(h *wire.Hello) { h.Version = "0.5.0" }, wire.RefusedProtocol},
+		{"release 0.5.0 that is dialled", view(), false, func(h *wire.Hello) { h.Version = "0.5.0" }, wire.RefusedProtocol},
 		{"a release that speaks a later version as well", view(), true, func(h *wire.Hello) { h.MaxProtocol = 99 }, ""},
 		{"another name", view(), true, func(h *wire.Hello) { h.Cluster = "d" }, wire.RefusedCluster},
 		{"for somebody else", view(), true, func(h *wire.Hello) { h.To = someone("n3", 0).Self.NodeID }, wire.RefusedNotMe},

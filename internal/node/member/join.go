@@ -19,9 +19,6 @@ type joins struct {
 	announced *announcements
 	approvals *approvals
 	changes   *changes
-
-	requiringRoles bool  // this leader is making the cluster require the feature for a new node's role
-	rolesErr       error // why the last attempt to require that feature failed
 }
 
 // handle responds to a node's request to be added. Only the leader decides; other members
@@ -107,9 +104,6 @@ func (js *joins) handleAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 func (js *joins) admit(j wire.Join, reply func(wire.JoinReply)) {
 	wait := js.approvals.check(j)
 	if wait == nil {
-		wait = js.awaitNodeRoles(j.Self)
-	}
-	if wait == nil {
 		js.addLearner(j, reply)
 		return
 	}
@@ -176,22 +170,4 @@ func (js *joins) checkSameRole(node wire.Identity) *wire.JoinReply {
 	reason := wording.Errorf("the member %s has the role %s, and this node has the role %s; set {--role} to %[2]s, or remove that member first",
 		old.Name, old.NodeRole, node.NodeRole)
 	return &wire.JoinReply{Status: wire.JoinRefused, Code: "node_role", Reason: reason.Error(), Leader: js.cfg.Self.NodeID}
-}
-
-// awaitNodeRoles returns nil if all members are known to support a joining node's role. Otherwise it starts enabling
-// the role's feature for the cluster, and returns a response that tells the node to wait.
-func (js *joins) awaitNodeRoles(node wire.Identity) *wire.JoinReply {
-	feature := node.NodeRole.Feature()
-	if feature == "" || js.view.Membership.Features.Has(feature) {
-		return nil
-	}
-	if !js.requiringRoles {
-		js.requiringRoles = true
-		js.cfg.Require(feature, func(err error) { js.requiringRoles, js.rolesErr = false, err })
-	}
-	reason := fmt.Sprintf("all members must first confirm that they support a %s", node.NodeRole)
-	if js.rolesErr != nil {
-		reason += ", so each must run, with a release that does: " + js.rolesErr.Error()
-	}
-	return &wire.JoinReply{Status: wire.JoinPending, Code: string(wire.RefusedFeature), Reason: reason, Leader: js.cfg.Self.NodeID}
 }

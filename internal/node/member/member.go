@@ -66,9 +66,6 @@ type Config struct {
 	// IsWrong reports whether a member's data is known to differ from that of a majority. It may be nil.
 	IsWrong func(cluster.NodeID) bool
 
-	// Require makes the cluster require a feature, and calls done on the event loop. It must not block.
-	Require func(f cluster.Feature, done func(error))
-
 	Disk   Disk
 	Logger replica.Logger
 }
@@ -148,7 +145,8 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	if err := m.loadBackup(); err != nil {
 		return nil, err
 	}
-	if m.state.isMember() && m.state.NodeRole != cfg.Self.NodeRole { // a read replica has become a data node
+	// Save the state if a read replica has become a data node, or if an older release has written it.
+	if m.state.isMember() && (m.state.NodeRole != cfg.Self.NodeRole || !m.state.hasBaseline()) {
 		if err := m.store(m.state); err != nil {
 			return nil, err
 		}
@@ -318,7 +316,6 @@ func (m *Member) Drive() {
 	if m.rep == nil {
 		return
 	}
-	m.approvals.updateDefault()
 	if !m.reform.newlyReformed() { // a re-formed member first asks its seeds; see Tick
 		m.rep.CampaignIfSoleVoter()
 	}

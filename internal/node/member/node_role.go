@@ -40,17 +40,3 @@ func (s *State) CheckWitnessToken(id string) error {
 	}
 	return fmt.Errorf("%w: it was not created with this witness token; start with an empty data directory", ErrOtherRole)
 }
-
-// withRole returns s with this node's role filled in. It also adds the features required by that role and by the
-// founders' roles, so that an earlier release refuses the data directory. wasFounded is the value of s.Founded on disk.
-func (s State) withRole(self wire.Identity, wasFounded bool) State {
-	s.NodeRole, s.WitnessToken = self.NodeRole, self.WitnessToken
-	if s.Stage != "" && s.Stage != wire.Blank {
-		s.Features = wire.WithFeatures(s.Features, s.NodeRole.Feature())
-	}
-	if s.Founded && !wasFounded {
-		g, _ := wire.DecodeGenesis(s.Genesis) // package formation has checked it
-		s.Features = wire.WithFeatures(s.Features, g.Features()...)
-	}
-	return s
-}

@@ -78,33 +78,13 @@ func (c *otherClusters) record(self wire.Identity, id cluster.ClusterID) {
 // cluster lists this node's name and address under a different ID. The caller must have checked the peer's credentials
 // and cluster name.
 //
-// If the peer sends no name, only the address is compared; see [View.MustAskForName].
+// If the peer sends no name, only the address is compared.
 func (v *View) expectedBy(peer wire.Hello) bool {
 	self := v.cfg.Self
 	otherCredentials := len(peer.Token) > 0 && len(v.cfg.Tokens) == 0 && peer.Issuer == ""
 	// The name must match too. A node that has only inherited a member's address must not join that member's cluster.
 	return peer.To != 0 && peer.To != self.NodeID && cmp.Or(peer.ToName, self.Name) == self.Name && !otherCredentials &&
 		peer.Stage == wire.InCluster && peer.ClusterID != v.Status.ClusterID
-}
-
-// MustAskForName reports whether this node must send a [View.InvitationRequest] to learn whether the peer expects a
-// member with this node's name. That applies only to peers running release 0.3.0: later releases put the expected name
-// in the handshake, and earlier ones don't support the request. r is the result of CheckPeer.
-func (v *View) MustAskForName(peer wire.Hello, r *wire.Refusal) bool {
-	return peer.ToName == "" && peer.Features.Has(wire.FeatureJoinPolicy) &&
-		r != nil && (r.Code == wire.RefusedNotMe || r.Code == wire.RefusedClusterID) && v.expectedBy(peer)
-}
-
-// InvitationRequest returns a Hello that asks a peer whether its cluster has a member with this node's name and
-// address. The Hello deliberately names the wrong cluster, so the peer always refuses it. The answer comes back in
-// [wire.Refusal.Invites].
-func (v *View) InvitationRequest() wire.Hello {
-	h := v.Hello()
-	h.Cluster, h.ClusterID = "(none: the node only asks whether it is expected)", cluster.ClusterID{}
-	if len(v.cfg.Tokens) > 0 {
-		h.Token = h.Proof(v.cfg.Tokens[0])
-	}
-	return h
 }
 
 // handleExpected handles a peer whose cluster differs from this node's, yet lists a member with this node's name and

@@ -37,8 +37,8 @@ func (s *Snapshots) Received(peer wire.Hello, snap *snapshot.Snapshot, release f
 	}
 }
 
-// sentMembership encodes snap's membership for the Data field of the raft snapshot message. It omits newer fields,
-// which earlier releases would reject; those are sent only in the snapshot itself.
+// sentMembership encodes snap's membership for the Data field of the raft snapshot message. It omits two fields, as
+// release 0.6.0 does, because the receiver compares the bytes. They are sent only in the snapshot itself.
 func sentMembership(snap *snapshot.Snapshot) []byte {
 	all := snap.Membership
 	all.Size, all.Rejoin = 0, replicated.Rejoin{}

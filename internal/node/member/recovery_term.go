@@ -50,7 +50,7 @@ func (s *State) restoredTerm(now time.Time) uint64 {
 // node derives a term from its own clock.
 func (s *State) foundingTerm(proposed uint64, now time.Time) uint64 {
 	if own := s.restoredTerm(now); proposed <= s.Restored.Term || proposed+termSkew < own {
-		return own // the proposer runs an earlier release, or its clock is behind
+		return own // the proposer's clock is behind
 	}
 	return proposed
 }

@@ -144,7 +144,7 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 	next.Reform.Policy = opt.Policy
 	if len(opt.Command) > 0 {
 		next.Reform.Command, next.Reform.Index = opt.Command, r.Last+2
-		next.Features = wire.WithFeatures(next.Features, wire.FeatureRecoveryCommand)
+		next.addBaseline()
 	}
 	kept := replicated.KeptLog{Committed: r.Commit, Revision: opt.Revision, ReformedBy: m.ReformedBy}
 	kept.Generation = max(m.Generation, r.State.Generation)

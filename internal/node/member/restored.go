@@ -24,9 +24,9 @@ import (
 type Restored struct {
 	Genesis []byte   `json:"genesis"`         // of the provisional cluster
 	Seeds   []string `json:"seeds,omitempty"` // used if the node is started without seeds or discovery
-	Term    uint64   `json:"term,omitempty"`  // of the backup's last entry; 0 if unknown. Earlier releases ignore it.
+	Term    uint64   `json:"term,omitempty"`  // of the backup's last entry; 0 if unknown.
 
-	Origin cluster.Origin `json:"origin,omitzero"` // earlier releases ignore it
+	Origin cluster.Origin `json:"origin,omitzero"`
 
 	Safeguards bool `json:"safeguards,omitempty"` // the snapshot's membership has the old cluster's policy and size
 	Keyring    bool `json:"keyring,omitempty"`    // the old cluster had a token, and the keyring file has its authority
@@ -157,7 +157,6 @@ func (m *Member) finishRestore() error {
 	next.Restored, next.Begun = nil, next.Founded
 	if next.Founded {
 		next.RestoredKeyring = m.state.Restored.Keyring && m.cfg.Features.Has(wire.FeatureToken)
-		next.ApprovalByDefault = next.ApprovalByDefault || m.cfg.Confidential != nil // the cluster is new
 	}
 	return m.store(next)
 }

@@ -84,7 +84,8 @@ func (s *shared) store(next State) error {
 	if next.isMember() && !s.state.isMember() { // at later starts, New must check the ports first
 		next.Closed = s.cfg.Open.Closed
 	}
-	next = next.withRole(s.cfg.Self, s.state.Founded)
+	next.NodeRole, next.WitnessToken = s.cfg.Self.NodeRole, s.cfg.Self.WitnessToken
+	next.addBaseline()
 	if err := s.disk.State.SaveState(next); err != nil {
 		return err
 	}

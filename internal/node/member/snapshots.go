@@ -40,8 +40,7 @@ type Snapshots struct {
 	pauseEnd uint64 // no automatic attempt before this tick
 	warnAt   uint64 // a repeated failure is not logged before this tick
 
-	rewrite      rewrite
-	nextTransfer uint64 // SenderDamaged does nothing before this tick
+	rewrite rewrite
 
 	checkingSize bool
 	nextCheck    uint64 // tick of the next check of the state machine's size

@@ -46,8 +46,7 @@ type State struct {
 	// see [State.ClusterName].
 	Cluster string `json:"cluster_name,omitempty"`
 	// StartedNew records the founding mode, such as Single, if the node was first started with startup.StateNew. The
-	// node can then finish founding the cluster even if it is restarted with startup.StateExisting. Earlier releases
-	// ignore this field.
+	// node can then finish founding the cluster even if it is restarted with startup.StateExisting.
 	StartedNew string `json:"started_new,omitempty"`
 	// Begun is set once the node has a log and a snapshot. From then on it refuses to start
 	// without them.
@@ -55,9 +54,9 @@ type State struct {
 	// Restored is set by a restore, and cleared when the node first starts as a member.
 	Restored *Restored `json:"restored,omitempty"`
 	// RestoreSeeds are the addresses of the nodes that were expected when a cluster was founded from a backup. Nodes at
-	// these addresses that were not restored may join later. Earlier releases ignore the field.
+	// these addresses that were not restored may join later.
 	RestoreSeeds []string `json:"restore_seeds,omitempty"`
-	// RestoredKeyring is set on a founder that has a cluster token, if its backup had a keyring. Earlier releases ignore it.
+	// RestoredKeyring is set on a founder that has a cluster token, if its backup had a keyring.
 	RestoredKeyring bool `json:"restored_keyring,omitempty"`
 	// Hint is the cluster's membership at the time when the node was added to its cluster. It is used until the node
 	// has applied its own addition.
@@ -78,7 +77,7 @@ type State struct {
 	// ever been set.
 	Newer uint64 `json:"newer,omitempty"`
 	// Rejoins tells package repair to add this outdated node back to the cluster as a new member. It is set along with
-	// Outdated, unless the node's log is ahead of the log used for the recovery. Earlier releases ignore it.
+	// Outdated, unless the node's log is ahead of the log used for the recovery.
 	Rejoins bool `json:"rejoins,omitempty"`
 	// Stays is set, in addition to Rejoins, if the member keeps its ID and data in the recovered cluster; see
 	// successor.go.
@@ -90,16 +89,15 @@ type State struct {
 	// the recovered cluster unless Outdated is set.
 	Successor wire.Successor `json:"successor,omitzero"`
 	// Diverged is set once the members are known to have different committed entries. The member
-	// then takes no part in Raft until the cluster is re-formed. Earlier releases ignore it.
+	// then takes no part in Raft until the cluster is re-formed.
 	Diverged wire.Divergence `json:"diverged,omitempty"`
 	// Duplicate is set once the member knows that its cluster was founded by mistake, beside an existing cluster. The
-	// member then takes no part in Raft until a forced recovery. Earlier releases ignore the field.
+	// member then takes no part in Raft until a forced recovery.
 	Duplicate *wire.Duplicate `json:"duplicate,omitempty"`
 	// Features lists the features that the cluster requires, or is about to require.
 	Features cluster.Features `json:"features,omitempty"`
-	// ApprovalByDefault means that new nodes need approval to join once client access is restricted. It stays false in
-	// a cluster that restricted access under an earlier release, which admitted every node. Once set, it is never
-	// cleared. It spreads through handshakes rather than the log, so that members can still be downgraded.
+	// ApprovalByDefault is always set, here and in each Hello. Without it, release 0.6.0 admits new nodes without
+	// approval to a cluster that restricts access to its data.
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
 	// Closed says which ports were closed at the member's last start; see open_ports.go.
 	Closed ClosedPorts `json:"closed_ports,omitzero"`
@@ -110,7 +108,7 @@ type State struct {
 	// WitnessToken is the ID of the witness token with which the node has joined, or "".
 	WitnessToken string `json:"witness_token,omitempty"`
 	// PeerMode says whether the member uses TLS with its peers. It is saved only if the member may switch from plain
-	// text to TLS. Earlier releases ignore it.
+	// text to TLS.
 	PeerMode PeerMode `json:"peer_mode,omitempty"`
 }
 
@@ -144,5 +142,5 @@ func (s *State) generation(all *replicated.Membership) (uint64, cluster.NodeID, 
 // preserves the terms of committed entries, which log compaction would otherwise discard.
 type peersDoc struct {
 	Met map[cluster.NodeID]wire.Run `json:"met"`
-	Log wire.LogSummary             `json:"log,omitzero"` // earlier releases ignore it
+	Log wire.LogSummary             `json:"log,omitzero"`
 }

@@ -43,7 +43,7 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	}
 	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
 	peers := m.addrs.peers()
-	if !next.Features.Has(wire.FeatureVoterZones) || len(peers) == 0 {
+	if len(m.view.Membership.Policy.Or(m.cfg.Policy).VoterZones) == 0 || len(peers) == 0 {
 		m.saveAndEnd(next)
 		return
 	}

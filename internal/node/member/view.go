@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reach"
@@ -42,12 +43,11 @@ type View struct {
 	known      runsByID
 	log        wire.LogSummary
 	diverged   wire.Divergence    // see State
-	required   cluster.Features   // see State.Features
+	required   cluster.Features   // State.Features without those that every peer supports
 	reformedBy cluster.NodeID     // the member around which the cluster was last re-formed
 	kept       replicated.KeptLog // see [replicated.Rejoin]
 
-	approvalByDefault bool          // see State
-	invited           announcedNode // see announcements.prepareInvitation
+	invited announcedNode // see announcements.prepareInvitation
 }
 
 func (v *View) run() wire.Run { return wire.Run{Epoch: v.cfg.Epoch, Boot: v.cfg.Boots[0]} }
@@ -111,13 +111,8 @@ func (m *Member) newView() *View {
 	v.Status.Cluster, v.Status.ClusterID, v.Status.Stage = m.cfg.Cluster, m.state.ClusterID, string(v.Stage)
 	v.Status.Generation, v.reformedBy, v.kept = m.state.generation(&v.Membership)
 	v.Status.Features = v.Membership.Features
-	// If this node has a special role, such as witness, require its peers to support that role even before a cluster
-	// exists. An earlier release would ignore the role, so it must not found a cluster with this node.
-	v.required = wire.WithFeatures(m.state.Features, m.cfg.Self.NodeRole.Feature())
-	if recorded := v.required.Without(v.Status.Features); len(recorded) > 0 {
-		v.Status.RecordedFeatures = recorded
-	}
-	v.approvalByDefault, v.invited = m.state.ApprovalByDefault, m.announced.invited
+	v.required, v.invited = m.state.Features.Without(wire.LibraryFeatures), m.announced.invited
+	v.Status.OldestRelease = max(clusterversion.Of(v.required), clusterversion.Of(v.Status.Features)).Release()
 	v.backup, v.origin, v.TokenOnly = m.state.Backup, m.state.origin(), m.state.TokenOnly()
 	if m.disk.Log != nil {
 		v.Status.LogBytes = m.disk.Log.Size()

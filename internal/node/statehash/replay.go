@@ -48,8 +48,7 @@ type hashFile struct {
 	Unsavable bool `json:"unsavable,omitzero"` // see Hashes.SetUnsavable
 
 	Hashes []savedHash `json:"summaries"` // sorted by index
-	// OldHashes holds the hashes that release 0.4.0 saved. New hashes are computed differently and never stored here,
-	// because after a downgrade 0.4.0 would compare them with its own and find a false mismatch.
+	// OldHashes holds the hashes of format 1, which is only read.
 	OldHashes []savedHash `json:"hashes,omitzero"`
 }
 

@@ -98,10 +98,7 @@ func (d *Disk) replaceIdentity(id datadir.Identity, joined *wire.JoinReply) erro
 	// If the state machine has old data, make the new member wait for a snapshot that replaces it. The cluster's
 	// initial, empty snapshot would leave the old data in place, and the log would be applied on top of it.
 	d.Stale = d.Stale || d.Opened > 0
-	// Preserve ApprovalByDefault, which isn't replicated. Without it, this member could admit unapproved nodes.
-	approval := d.state.ApprovalByDefault
 	d.Identity, d.Log, d.Opened, d.state = id, nil, 0, member.JoinedState(joined.Membership, id.Name)
-	d.state.ApprovalByDefault = approval
 	update := func(change func(*datadir.Repair)) func() error {
 		return func() error { return d.Repairs.Update(func(r *datadir.DamageRecord) { change(&r.Repair) }) }
 	}

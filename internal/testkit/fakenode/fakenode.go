@@ -136,9 +136,6 @@ func (n *Node) Peers() (peers []transport.PeerStatus) {
 	return peers
 }
 
-// Disconnect adds "disconnect NAME", with the peer's name, to the actions that [Node.Steps] returns.
-func (n *Node) Disconnect(id cluster.NodeID) { n.Note("disconnect " + n.Live.View().Name(id)) }
-
 // CloseOutdated does nothing, because the node has no connections.
 func (n *Node) CloseOutdated() {}
 

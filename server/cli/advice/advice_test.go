@@ -256,7 +256,6 @@ var followedElsewhere = map[string]string{
 	"server TestAuditLogRecovers":                                      "AuditFailing",
 	"server TestManyLoginsAllSucceed":                                  "PasswordsWaiting",
 	"test/process TestJoinNeedsApproval":                               "NotApprovedSelf",
-	"test/process TestUpgradeKeepsJoiningOpen":                         "JoinOpen",
 	"test/process TestMigrationKeepsCredentialsSecret":                 "MigrationKeyMissing",
 	"test/scenario TestMajorityWithDamagedSnapshots":                   "DamageNeedsSnapshot",
 	"test/scenario TestDamagedLogIsKeptUntilAQuorumAgrees":             "PeerDamaged",

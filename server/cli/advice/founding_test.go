@@ -32,7 +32,7 @@ var foundingAdvice = []adviceCase{
 		"start that node with an empty data directory": starts("n3"),
 	}},
 	{"VersionDiffers", "n1", mockFounder(func(h *wire.Hello) { h.Protocol = 99 }), steps{
-		"a protocol version in common": starts("n3"),
+		"one release at a time": starts("n3"),
 	}},
 	{"SeedsDiffer", "n1", oddFounder(seeds("n1 n3 n4")), steps{"the same seeds": starts("n3", seeds("n3 n2 n1"))}},
 	{"SeedsDifferExpect", "n1", oddFounder("--expect=3"), steps{"the same --expect": starts(three, "--expect=3")}},

@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -23,7 +22,8 @@ func TestStolenWitnessCannotKeepNodesFromJoining(t *testing.T) {
 		hello := x.genuine
 		hello.Epoch++
 		hello.Boots = append([]string{strings.Repeat("x", wire.MaxControl-1000)}, hello.Boots...)
-		_, _, err := x.Call(transport.WithHello(t.Context(), hello), s.Leader().PeerAddr(), 0, wire.Request{Probe: &wire.Probe{}})
+		x.hello.Store(&hello)
+		_, _, err := x.Call(t.Context(), s.Leader().PeerAddr(), 0, wire.Request{Probe: &wire.Probe{}})
 		check(t, err)
 		check(t, x.Close())
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/server/internal/backup/archive"
@@ -78,7 +79,7 @@ func readStore(ctx context.Context, member *muster.Inspection, read func(*kv.Sto
 		return err
 	}
 	defer remains.Close()
-	if !remains.Features.Has(backups.Feature) {
+	if !remains.Features.Has(clusterversion.Backups) {
 		return nil
 	}
 	if member.LogInDoubt { // force-new gives up the entries after the intact end

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/snapshotv1"
 	"github.com/musterhq/muster/internal/kv/storefs"
@@ -24,7 +25,6 @@ import (
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/service/backups"
-	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // Source is the data that [Run] restores.
@@ -164,7 +164,7 @@ func (j *job) prepare(files string) (index uint64, err error) {
 	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
 	opt.BackupRecord, j.required = backups.Restored{HadBackups: r.HadBackups, KeyRequired: r.KeyRequired, Parent: j.parent}.Record()
 	if r.Jump {
-		opt.JumpAbove, j.required = max(j.newest, 1), append(j.required, kv.FeatureJump)
+		opt.JumpAbove, j.required = max(j.newest, 1), append(j.required, clusterversion.RevisionJump.Feature())
 	}
 	image, err := snapshotv1.Open(fs, files, snapshotv1.Header{})
 	if err != nil {
@@ -183,9 +183,6 @@ func (j *job) prepare(files string) (index uint64, err error) {
 		if r.Jump {
 			r.StartRevision = max(r.Revision, j.newest) + kv.MinJump
 			r.BumpRevision = r.StartRevision - r.Revision
-		}
-		if len(s.Quotas()) > 0 {
-			j.required = append(j.required, space.QuotaFeature)
 		}
 		for _, a := range s.Alarms() {
 			if kind := a.GetAlarm().String(); !slices.Contains(r.Alarms, kind) {

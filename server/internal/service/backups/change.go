@@ -79,7 +79,6 @@ type Change struct {
 	// encryption, that means off. If Only is nil, all settings change, but empty retention and encryption settings keep
 	// their current values.
 	//
-	// Members without [Feature2] ignore Only, so Settings should include the unchanged values too.
 	Only []string `json:"only,omitzero"`
 }
 

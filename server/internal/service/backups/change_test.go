@@ -29,10 +29,6 @@ func TestChangesOfDifferentSettingsAddUp(t *testing.T) {
 			cfg.Backup, cfg.Node.Logger = server.Backup{To: c.dir, Grace: 24 * time.Hour}, slog.New(slog.NewTextHandler(logFile, nil))
 		})
 		c.awaitOK()
-		requiresFeature2 := func() bool { return c.running().Node().Status().Features.Has(backups.Feature2) }
-		if requiresFeature2() {
-			t.Error("the default settings prevent a rollback")
-		}
 		_, key, _ := archive.NewKey()
 		var group sync.WaitGroup
 		for name, s := range map[string]backups.Settings{
@@ -49,8 +45,8 @@ func TestChangesOfDifferentSettingsAddUp(t *testing.T) {
 		c.configs[0].Backup.Every = 30 * time.Minute
 		c.start(0)
 		s := c.await("the added flag", func(st backups.Status) bool { return st.Settings.Every == "30m" }).Settings
-		if s.Keep != "90d" || s.Grace != "2d" || len(s.Recipients) != 1 || !requiresFeature2() {
-			t.Errorf("%+v; %s is required: %t", s, backups.Feature2, requiresFeature2())
+		if s.Keep != "90d" || s.Grace != "2d" || len(s.Recipients) != 1 {
+			t.Errorf("%+v", s)
 		}
 
 		s.Recipients = nil

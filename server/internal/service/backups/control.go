@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/adminapi"
+	"github.com/musterhq/muster/internal/clusterversion"
 )
 
 // refusal is an error with the code "refused" of the operator API.
@@ -98,7 +99,7 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	chooses := !sameTarget || slices.Contains(change.Only, "to") || old.Settings.Separate && !p.Separate
 	responding, _ := s.responding(ctx, members.Members)
 	if !sameTarget || chooses && !p.Separate {
-		// Test the backup target first, because enabling a cluster feature is irreversible. The test doesn't create the
+		// Test the backup target first, because raising the cluster version is irreversible. The test doesn't create the
 		// backup folder, which would be left behind if the request then failed.
 		probes := s.probeBeforeUse(ctx, &next, responding)
 		if err := refuseTarget(probes, p.Separate); err != nil {
@@ -153,14 +154,14 @@ func (r *backupRecord) seriesFor(members *cluster.Status) string {
 	return r.Series
 }
 
-// require enables the cluster features that the backup settings p depend on.
+// require records that the cluster has backups, and raises the cluster version if the settings p need that.
 func (s *backups) require(ctx context.Context, p policy) error {
-	for _, feature := range p.features() {
-		if err := s.Node.Require(ctx, feature); err != nil {
+	if v := p.clusterVersion(); v > clusterversion.Baseline {
+		if err := s.Node.Require(ctx, v.Feature()); err != nil {
 			return err
 		}
 	}
-	return nil
+	return s.Node.Require(ctx, clusterversion.Backups)
 }
 
 // refuseTarget returns an error unless all members have written to the backup target, and see the same files there. With
@@ -216,8 +217,7 @@ func (r *backupRecord) set(settings Settings, keysChosen bool, series string, me
 	r.On, r.NotResumed = true, false
 }
 
-// updateWhileOn changes the replicated backup state like update, but fails if backups are off. Backups can be on only
-// if all members support [Feature], so it never proposes a command that an older member doesn't understand.
+// updateWhileOn changes the replicated backup state like update, but fails if backups are off.
 func (s *backups) updateWhileOn(ctx context.Context, change func(*edit)) error {
 	if _, err := s.Node.ReadIndex(ctx); err != nil {
 		return err

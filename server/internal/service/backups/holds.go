@@ -57,9 +57,6 @@ func (s *backups) serveHold(ctx context.Context, r *http.Request) (any, error) {
 	case h.Position == 0:
 		h.Position, h.Revision, h.Time = st.Verified.Position.Seq, st.Verified.Revision, st.Verified.Time
 	}
-	if err := s.Node.Require(ctx, Feature2); err != nil { // an older uploader would delete the files
-		return nil, err
-	}
 	return ask[Held](ctx, s, s.current().Uploader, request{Hold: &h})
 }
 

@@ -121,9 +121,9 @@ func TestEarlierReleasesGetNoSettingsWithWhichTheyDeleteTooMuch(t *testing.T) {
 		features            cluster.Features
 		mayShorten, mayMove bool
 	}{
-		{"runs 0.3.0", cluster.Features{Feature}, false, false},
-		{"runs 0.4.0", cluster.Features{Feature, Feature2, "muster/node-roles"}, true, false},
-		{"runs 0.5.0", cluster.Features{Feature, Feature2, "muster/node-roles", "muster/voter-zones"}, true, true},
+		{"runs 0.3.0", cluster.Features{}, false, false},
+		{"runs 0.4.0", cluster.Features{"muster/node-roles"}, true, false},
+		{"runs 0.5.0", cluster.Features{"muster/node-roles", "muster/voter-zones"}, true, true},
 		{"is down", nil, true, true},
 	} {
 		s := &backups{Member: &service.Member{Node: withPeer{features: c.features}}}

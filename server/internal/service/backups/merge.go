@@ -17,7 +17,7 @@ func (m *maintainer) merge(ctx context.Context) error {
 	// be too old, unless these backups already include a merged file.
 	begun := slices.ContainsFunc(m.files.Changes, func(f archive.File) bool { return f.Merged })
 	st := m.Node.Status()
-	known := begun || st.Features.Has(Feature2) || service.AllSupport(st, service.Release04, st.Members...)
+	known := begun || service.AllSupport(st, service.Release04, st.Members...)
 	if len(groups) == 0 || !known || service.AnyLacks(st, service.Release04, st.Members...) {
 		return nil
 	}

@@ -1,14 +1,14 @@
 package backups
 
 import (
-	"slices"
 	"testing"
 
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
 
 // A member of release 0.6.0 would drop the setting, and go back to the path style.
-func TestBucketInTheHostNameNeedsAFeature(t *testing.T) {
+func TestBucketInTheHostNameRaisesTheClusterVersion(t *testing.T) {
 	for c, want := range map[target.Config]bool{
 		{Location: "s3://bucket"}:                                 false,
 		{Location: "s3://bucket", PathStyle: target.BucketInPath}: false,
@@ -16,8 +16,8 @@ func TestBucketInTheHostNameNeedsAFeature(t *testing.T) {
 		{Location: t.TempDir(), PathStyle: target.BucketInHost}:   false,
 	} {
 		p, err := Change{Settings: Settings{Config: c}}.apply(Settings{})
-		if err != nil || p.Config != c || slices.Contains(p.features(), Feature3) != want {
-			t.Errorf("%+v: got %+v with the features %v, %v", c, p.Config, p.features(), err)
+		if err != nil || p.Config != c || (p.clusterVersion() == clusterversion.BackupAddressing) != want {
+			t.Errorf("%+v: got %+v with the cluster version %d, %v", c, p.Config, p.clusterVersion(), err)
 		}
 	}
 }

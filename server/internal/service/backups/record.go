@@ -15,20 +15,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Feature is the cluster feature that all members must support before backups are first configured. It covers the
-// store's list of changes that await backup, and the replicated backup state.
-const Feature cluster.Feature = "backup"
-
-// Feature2 is the cluster feature that guards the newer fields of the replicated backup state. A member that supports
-// only [Feature] would drop those fields, so the cluster requires Feature2 before storing anything essential in them.
-// The default settings don't need it.
-const Feature2 cluster.Feature = "backup-2"
-
-// Feature3 is like [Feature2] for Settings.Separate and for s3_path_style=false.
-const Feature3 cluster.Feature = "backup-3"
-
-// backupRecord is the replicated state of the service. It is stored as JSON in [journal.State]. A member of an older
-// release drops unknown fields when it updates the record, so a new field that must be kept needs a new feature.
+// backupRecord is the replicated state of the service. It is stored as JSON in [journal.State]. A member of the previous
+// release drops unknown fields when it updates the record, so a new field that must be kept needs a cluster version.
 type backupRecord struct {
 	On       bool      `json:"on"`
 	Settings Settings  `json:"settings"`
@@ -101,7 +89,7 @@ type progress struct {
 	// the cluster switches back to such a target, the folder must still exist; see mayCreate.
 	Used []string `json:"used,omitempty"`
 
-	Holds     []archive.Hold `json:"holds,omitempty"`      // they need Feature2
+	Holds     []archive.Hold `json:"holds,omitempty"`
 	LostHolds []string       `json:"lost_holds,omitempty"` // names of the holds that the target can't restore
 	// Uptime is the total time for which backups have run. Its copy in archive.Catalog is updated less often.
 	Uptime time.Duration `json:"uptime_ns,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clusterversion"
 )
 
 // Restored is what a restored cluster knows about the backups of the original cluster. It inherits no settings, or a
@@ -38,5 +39,5 @@ func (r Restored) Record() (string, cluster.Features) {
 		first.Settings.Recipients = []string{keyRequired}
 	}
 	encoded, _ := json.Marshal(first) // can't fail for these types
-	return string(encoded), cluster.Features{Feature, Feature2}
+	return string(encoded), cluster.Features{clusterversion.Backups}
 }

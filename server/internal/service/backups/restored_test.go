@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/internal/backup/restore"
@@ -18,7 +19,7 @@ func TestFirstRecordNeverChanges(t *testing.T) {
 		{KeyRequired: true}:                  `{"settings":{"encrypt_to":["required"]}}`,
 		{HadBackups: true, Parent: "series"}: `{"settings":{},"not_resumed":true,"parent":"series"}`,
 	} {
-		if got, features := r.Record(); got != want || features.Has(backups.Feature) != (want != "") {
+		if got, features := r.Record(); got != want || features.Has(clusterversion.Backups) != (want != "") {
 			t.Errorf("%+v: got %s and %v, want %s", r, got, features, want)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 )
@@ -137,21 +137,18 @@ func (s Settings) parse() (p policy, err error) {
 		return p, err
 	}
 	if units.FormatDuration(p.grace) == DefaultGrace {
-		p.Grace = "" // the default is not stored, so that it needs no feature
+		p.Grace = "" // the default is not stored
 	}
 	p.keep, err = archive.ParseKeep(s.Keep)
 	return p, err
 }
 
-// features returns the cluster features that all members must support before the backup settings p are stored.
-func (p policy) features() cluster.Features {
+// clusterVersion returns the version that the cluster needs before it stores the backup settings p.
+func (p policy) clusterVersion() clusterversion.Version {
 	if p.Separate || p.IsVirtualHosted() {
-		return cluster.Features{Feature3, Feature2, Feature}
+		return clusterversion.BackupAddressing
 	}
-	if p.Grace != "" || p.SSE != "" {
-		return cluster.Features{Feature2, Feature} // if a member lacks the newer one, neither is required
-	}
-	return cluster.Features{Feature}
+	return clusterversion.Baseline
 }
 
 func parseAtLeast(what, text string, least time.Duration) (time.Duration, error) {

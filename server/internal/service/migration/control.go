@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
 )
 
@@ -78,13 +79,11 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 				"Or set the same quotas here, and run this command again:%s", errQuotas, commandsToSet(m.quotas(), theirs))
 		}
 	}
-	// The next two steps enable cluster features, after which the cluster can never be downgraded. So they come only
-	// after all checks have passed.
 	if next.Source, err = m.protect(ctx, r, remote.cluster); err != nil {
 		return err
 	}
 	if !r.ReadOnly() {
-		if err := m.require(ctx, Feature); err != nil {
+		if err := m.Node.Require(ctx, clusterversion.Migration); err != nil {
 			return err
 		}
 	}
@@ -113,9 +112,6 @@ func (m *Migrator) Finish(ctx context.Context, options FinishOptions) error {
 		return errNotStarted
 	case !r.Copied:
 		return refusedf("the cluster is still copying the snapshot of etcd; `muster migrate status` shows the progress")
-	}
-	if err := m.require(ctx, Feature); err != nil { // a leader of an earlier release would ignore the deadline
-		return err
 	}
 	source, err := m.decryptSource(ctx, r)
 	if err != nil {
@@ -174,9 +170,6 @@ func (m *Migrator) NoteReturn(ctx context.Context, back Return) error {
 	}
 	if back.Revision < 1 || back.Revision > m.revision() {
 		return fmt.Errorf("%w: this cluster has no revision %d", muster.ErrConfig, back.Revision)
-	}
-	if err := m.require(ctx, Feature); err != nil {
-		return err
 	}
 	next := migrationstate.Control{Phase: r.Phase, Source: r.Source, Returned: back.Revision}
 	return m.propose(ctx, r, migrationstate.Step{Control: &next})

@@ -20,10 +20,6 @@ import (
 // form. The key travels outside the log, and each member keeps it in a file for as long as the
 // record refers to it. Deleting the key makes all copies of the credentials useless.
 
-// EncryptionFeature is the feature that a cluster requires before it stores encrypted credentials for etcd. An earlier
-// release would drop them from the migration record.
-const EncryptionFeature cluster.Feature = "migration-encrypted-credentials"
-
 // keyInterval is how often a member checks its keys for decrypting the etcd credentials.
 const keyInterval = 500 * time.Millisecond
 
@@ -100,9 +96,6 @@ func (m *Migrator) askUntil(ctx context.Context, members []cluster.MemberStatus,
 func (m *Migrator) protect(ctx context.Context, r *migrationstate.Record, source migrationstate.Cluster) (migrationstate.Cluster, error) {
 	if !source.HasSecrets() {
 		return source, nil
-	}
-	if err := m.require(ctx, EncryptionFeature); err != nil {
-		return migrationstate.Cluster{}, err
 	}
 	k := newSecretKey(m.Node.Status().ClusterID, r.Seq+1)
 	voters := slices.DeleteFunc(slices.Clone(m.Node.Status().Members), func(s cluster.MemberStatus) bool { return s.Role != cluster.Voter })

@@ -11,16 +11,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/service"
 )
-
-// Feature is the feature that a cluster requires of its members before a migration starts.
-const Feature cluster.Feature = "migration"
 
 // Migrator migrates data from etcd into this member's cluster. Its methods may be called
 // concurrently.
@@ -52,12 +48,13 @@ func (m *Migrator) lead(ctx context.Context, _ uint64) {
 	var upgrade sync.WaitGroup
 	defer upgrade.Wait()
 	upgrade.Go(func() {
-		// Upgrade a migration that an earlier release has started: require the feature, and encrypt the credentials.
-		// Both calls fail until all members are upgraded.
-		for m.awaitRecord(ctx, (*migrationstate.Record).ReadOnly) && wait.Sleep(ctx, time.Second) == nil {
-			r := m.Store.Migration()
-			if r.ReadOnly() && m.require(ctx, Feature) == nil && r.Phase == migrationstate.Following && r.Source.HasSecrets() {
-				_ = m.encryptStored(ctx, r)
+		// Encrypt the credentials that release 0.2.0 has stored in plain text.
+		isPlain := func(r *migrationstate.Record) bool {
+			return r.Phase == migrationstate.Following && r.Source.HasSecrets()
+		}
+		for m.awaitRecord(ctx, isPlain) && wait.Sleep(ctx, time.Second) == nil {
+			if r := m.Store.Migration(); isPlain(r) {
+				_ = m.encryptStored(ctx, r) // the loop retries after an error
 			}
 		}
 	})
@@ -72,13 +69,6 @@ func (m *Migrator) lead(ctx context.Context, _ uint64) {
 // awaitRecord waits until ok returns true for the migration's replicated state. It returns false if ctx has ended.
 func (m *Migrator) awaitRecord(ctx context.Context, ok func(*migrationstate.Record) bool) bool {
 	return m.Changes.Await(ctx, wait.NoTimeout, func() bool { return ok(m.Store.Migration()) })
-}
-
-// require makes the feature f mandatory for all members, unless it already is.
-func (m *Migrator) require(ctx context.Context, f cluster.Feature) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	return m.Node.Require(ctx, f)
 }
 
 // needsSource reports whether c.Phase requires the leader to connect to etcd: to copy data, to resume etcd's writes
@@ -135,8 +125,7 @@ func (m *Migrator) recordDifference(ctx context.Context, found *migrationstate.R
 		finished := r.Phase == migrationstate.Finished
 		// Ignore an outdated result: a former leader that missed the switchover sees muster's new writes as a
 		// difference.
-		if r.Difference() != "" || r.Returned != 0 || finished != (found.Phase == migrationstate.Finished) ||
-			finished && !m.Node.Status().Features.Has(Feature) {
+		if r.Difference() != "" || r.Returned != 0 || finished != (found.Phase == migrationstate.Finished) {
 			return
 		}
 		next := migrationstate.Control{Phase: r.Phase, Source: r.Source, Stopped: r.Stopped, Final: r.Final, Failure: difference.Error()}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/keyrange"
@@ -22,9 +21,6 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
-
-// QuotaFeature is the cluster feature that all members must support before a prefix quota is set or restored.
-const QuotaFeature cluster.Feature = "prefix-quota"
 
 const (
 	// countWait is how long a request that sets a quota waits for its keys to be counted.
@@ -176,7 +172,7 @@ func (h handler) deleteQuota(ctx context.Context, r *http.Request) (any, error) 
 		return nil, err
 	}
 	prefix := query.Get("prefix")
-	if _, found := h.find(prefix); !found { // the store would refuse too, but only after the feature is required
+	if _, found := h.find(prefix); !found {
 		return nil, fmt.Errorf("%w: the prefix %q has no quota; `muster quota list` shows all quotas", muster.ErrRefused, prefix)
 	}
 	if err := h.propose(ctx, prefix, 0, 0); err != nil {
@@ -192,9 +188,6 @@ func (h handler) propose(ctx context.Context, prefix string, maxKeys, maxBytes i
 	if err != nil {
 		return fmt.Errorf("%w: %w", muster.ErrConfig, err)
 	}
-	if err := h.Node.Require(ctx, QuotaFeature); err != nil {
-		return err
-	}
 	err = service.Propose(ctx, h.Node, h.RequestTimeout, command)
 	if refusal, ok := status.FromError(err); ok && err != nil {
 		return fmt.Errorf("%w: %s", muster.ErrRefused, strings.TrimPrefix(refusal.Message(), "muster: "))
@@ -206,10 +199,8 @@ func (h handler) propose(ctx context.Context, prefix string, maxKeys, maxBytes i
 func (h handler) countQuotas(ctx context.Context, _ uint64) {
 	var command []byte // kept after a failed proposal, because the scan is expensive
 	for h.Changes.Await(ctx, wait.NoTimeout, h.Store.NeedsQuotaCount) {
-		// Make sure that the cluster has enabled the feature for prefix quotas. It may not have, if a program that
-		// embeds the server has restored a store that already had quotas.
-		err := h.Node.Require(ctx, QuotaFeature)
-		if err == nil && command == nil {
+		var err error
+		if command == nil {
 			command, err = h.Store.CountQuota(ctx)
 		}
 		if err == nil && command != nil {

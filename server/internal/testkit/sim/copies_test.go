@@ -75,7 +75,6 @@ func TestBlockedWriteNeedsItsCopies(t *testing.T) {
 					} else {
 						s = newScene(t, seed, 3).formed()
 						p := s.leader()
-						p.require(wire.FeatureNodeRoles, func(error) {})
 						s.until("the feature is required", func() bool { return p.view.Status.Features.Has(wire.FeatureNodeRoles) })
 					}
 					leader := s.leader().node

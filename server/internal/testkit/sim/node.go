@@ -232,7 +232,7 @@ func (p *process) boot() error {
 	m, err := member.New(member.Config{
 		Self: p.self, Epoch: id.Epoch, Boots: id.Boots, Cluster: clusterName, Mode: n.mode, Seeds: n.seeds, Expect: n.w.plan.expect, Nonce: nonce[:16], Version: "sim",
 		Heartbeat: heartbeat, ElectionTicks: electionTicks, ListenFor: listenFor, Tokens: n.tokens,
-		Policy: w.plan.policy, Features: wire.LibraryFeatures, Require: p.require,
+		Policy: w.plan.policy, Features: wire.LibraryFeatures,
 		SnapshotLogBytes: w.plan.snapshotBytes, MaxPendingBytes: 1 << 20,
 		Disk: member.Disk{Log: p.log, Snapshots: p.store, State: dir, Machine: p.machine, Opened: opened},
 	}, p)
@@ -267,7 +267,6 @@ func (p *process) tick() {
 			p.m.AfterTick()
 			p.checkHealthy()
 			p.checkHalted()
-			p.requireVoterZones()
 			p.stopSecondFounding()
 		}
 		p.tick()

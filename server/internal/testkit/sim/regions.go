@@ -9,7 +9,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/replicated"
 )
 
@@ -113,15 +112,6 @@ func (w *World) linkDelay(a, b *node) instant {
 		return 0
 	}
 	return w.plan.linkDelay
-}
-
-// requireVoterZones makes a leader enable the feature wire.FeatureVoterZones for its cluster, as package node does on a
-// real member. It runs after each tick.
-func (p *process) requireVoterZones() {
-	due := p.node.w.plan.hasRegions() && p.leads() && p.ticks%electionTicks == 0
-	if due && !p.view.Membership.Features.Has(wire.FeatureVoterZones) {
-		p.require(wire.FeatureVoterZones, func(error) {})
-	}
 }
 
 // regionKinds lists further faults and commands for runs with two regions.

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -74,27 +73,6 @@ func (w *World) allowFewerCopies() {
 }
 
 func (n *node) isWitness() bool { return n.role == cluster.Witness }
-
-// require implements member.Config.Require: it makes the feature f mandatory for all members. Unlike a real node, it
-// doesn't first ask whether they support f, because all simulated nodes do.
-func (p *process) require(f cluster.Feature, done func(error)) {
-	p.input("require", millisecond, func() {
-		r := wire.Requirement{Feature: f}
-		for _, m := range p.view.Membership.Members {
-			r.RecordedBy = append(r.RecordedBy, m.ID)
-		}
-		c := wire.Change{Request: fmt.Sprintf("require-%s-%d", p, p.node.w.now), Require: &r, Why: whyAsked}
-		ended := false
-		end := func(err error) {
-			if !ended {
-				ended = true
-				done(err)
-			}
-		}
-		p.m.Change(c, func(wire.ChangeReply) { end(nil) })
-		p.input("require's timeout", 3*second, func() { end(errors.New("no answer in time")) })
-	})
-}
 
 // witnessMachine is the state machine of a witness.
 type witnessMachine struct{ member.WitnessMachine }
