@@ -10,9 +10,12 @@
 package wording
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"sync/atomic"
+
+	"github.com/dustin/go-humanize/english"
 )
 
 // Program identifies the kind of program that hosts a node, so that messages can be worded for its users.
@@ -103,13 +106,4 @@ func (n names) in(p Program) string {
 }
 
 // List returns words as an enumeration, such as "a, b and c".
-func List(words []string) string {
-	switch n := len(words); n {
-	case 0:
-		return "none"
-	case 1:
-		return words[0]
-	default:
-		return strings.Join(words[:n-1], ", ") + " and " + words[n-1]
-	}
-}
+func List(words []string) string { return cmp.Or(english.WordSeries(words, "and"), "none") }
