@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/history"
@@ -74,8 +73,6 @@ func TestBlockedWriteNeedsItsCopies(t *testing.T) {
 						s = newWitnessScene(t, seed, 3)
 					} else {
 						s = newScene(t, seed, 3).formed()
-						p := s.leader()
-						s.until("the feature is required", func() bool { return p.view.Status.Features.Has(wire.FeatureNodeRoles) })
 					}
 					leader := s.leader().node
 					lost := s.others(leader)[0]
