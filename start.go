@@ -28,7 +28,6 @@ import (
 	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/wording"
@@ -183,11 +182,7 @@ func (s *starting) start() (*Node, error) {
 		}
 	}
 	nc := s.nodeConfig()
-	if program := s.disk.Program(); program.IsForeign() {
-		nc.Program = wire.OtherProgram
-	} else if program == filekind.ServerProgram {
-		nc.Program = wire.ServerProgram
-	}
+	nc.Program = s.disk.Program().Announced()
 	nc.Started = s.Clock.Now()
 	if s.state.Restored != nil {
 		nc.Started = recovery.Time(s.Clock)

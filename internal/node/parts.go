@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/scrub"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/statemachine"
@@ -36,7 +37,7 @@ func (n *Node) connectParts() {
 	n.tracer = tracer{cfg.Timeline}
 
 	baseline := wire.LibraryFeatures
-	if cfg.Program == wire.ServerProgram { // another program may use these names for features of its own
+	if cfg.Program == filekind.ServerProgram.Announced() { // another program may use these names for features of its own
 		baseline = slices.Concat(baseline, clusterversion.ServerBaseline)
 	}
 	n.Features = &features.Gate{

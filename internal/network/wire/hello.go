@@ -114,7 +114,7 @@ type Hello struct {
 	Origin cluster.Origin `json:"origin,omitzero"`
 
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
-	Program  Program          `json:"program,omitempty"`
+	Program  string           `json:"program,omitempty"`  // see filekind.Program.Announced
 
 	Log      LogSummary `json:"log,omitzero"`       // of a member
 	Diverged Divergence `json:"diverged,omitempty"` // set if the sender has halted, because the members' logs differ
@@ -136,16 +136,6 @@ type Hello struct {
 	// is not sent over the wire.
 	Younger bool `json:"-"`
 }
-
-// Program says whether a node is muster's etcd server, or a program with its own state machine. The two must not be in
-// one cluster. Program is empty for a node that may join either, such as a witness.
-type Program string
-
-// The kinds of programs.
-const (
-	ServerProgram Program = "server"
-	OtherProgram  Program = "other" // its state machine is no kv.Store
-)
 
 // Run returns the identifier of the sender's current process, which changes with each restart. Members compare these
 // identifiers to detect a disk that was copied or restored from a backup.

@@ -22,10 +22,10 @@ type Config struct {
 	Cluster string   // name of the cluster; may change, so other goroutines read View.Status.Cluster
 	Mode    formation.Mode
 	Seeds   []string
-	Expect  int    // number of founders, for formation.Dynamic
-	Nonce   []byte // 16 random bytes
-	Version string // version of the program, shown to peers
-	Program wire.Program
+	Expect  int      // number of founders, for formation.Dynamic
+	Nonce   []byte   // 16 random bytes
+	Version string   // version of the program, shown to peers
+	Program string   // see filekind.Program.Announced
 	Tokens  [][]byte // peers must prove that they have one of them, and this node proves the first; may be empty
 
 	Existing, HasHostName bool     // see formation.Config

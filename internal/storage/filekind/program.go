@@ -31,6 +31,18 @@ func (p Program) IsLibrary() bool { return p != UnknownProgram && p != ServerPro
 // IsForeign reports whether the state machine of p is known not to be a kv.Store.
 func (p Program) IsForeign() bool { return p.IsLibrary() && p != StoreProgram }
 
+// Announced returns the text by which a node names its program to peers. Nodes with different texts must not be in one
+// cluster. The text is empty for a node that may join any cluster: a witness, or a program with a kv.Store.
+func (p Program) Announced() string {
+	switch {
+	case p.IsForeign():
+		return "other"
+	case p == ServerProgram:
+		return "server"
+	}
+	return ""
+}
+
 // ProgramFile is the name of the file in which a data directory records its [Program].
 const ProgramFile = "program"
 
