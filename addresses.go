@@ -178,18 +178,3 @@ func addrs(list string) (out []string) {
 	}
 	return out
 }
-
-// inOtherIPVersion returns the machine's IPv6 addresses if the listen address is IPv4, and vice versa. The returned
-// addresses use the listen port.
-func inOtherIPVersion(listen net.Addr, local []net.Addr) (others []string) {
-	own, ok := listen.(*net.TCPAddr)
-	if !ok {
-		return nil
-	}
-	for _, a := range local {
-		if n, ok := a.(*net.IPNet); ok && (n.IP.To4() == nil) != (own.IP.To4() == nil) && !n.IP.IsLinkLocalUnicast() {
-			others = append(others, (&net.TCPAddr{IP: n.IP, Port: own.Port}).String())
-		}
-	}
-	return others
-}

@@ -18,7 +18,7 @@ type Authority struct{ node *Node }
 
 // Authority returns the authority of the node's cluster, or nil if [Config.Token] is not set.
 func (n *Node) Authority() *Authority {
-	if n.run.keyring == nil {
+	if n.run.Keyring == nil {
 		return nil
 	}
 	return &Authority{n}

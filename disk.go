@@ -2,11 +2,8 @@ package muster
 
 import (
 	"context"
-	"math"
-	"path/filepath"
 
 	"github.com/musterhq/muster/internal/node"
-	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // TakeSnapshot takes a snapshot now, unless the newest snapshot already has all applied entries. It then deletes the
@@ -31,25 +28,3 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 // Deleting data helps only if the next snapshot is smaller. If the state is in a file that never shrinks, such as bbolt's,
 // let Checkpoint write only the live data, as examples/bbolt does.
 func WithReserve(ctx context.Context) context.Context { return node.WithReserve(ctx) }
-
-// maxSegmentBytes is the size of a segment of the log on a large disk.
-const maxSegmentBytes = 64 << 20
-
-// logLimit returns a limit in bytes for both a log segment and the entries between two snapshots. The limit is 1/32 of
-// the disk, so that the whole log, which can reach three times the limit, takes about a tenth of the disk.
-func logLimit(cfg Config, fs fsys.FS) int64 {
-	var total int64
-	if cfg.DiskSpace != nil {
-		_, total, _ = cfg.DiskSpace()
-	}
-	for dir := cfg.DataDir; cfg.DiskSpace == nil; dir = filepath.Dir(dir) { // the directory may not exist yet
-		if u, err := fs.Usage(dir); err == nil || dir == filepath.Dir(dir) {
-			total = int64(min(u.Total, math.MaxInt64))
-			break
-		}
-	}
-	if total <= 0 {
-		return math.MaxInt64
-	}
-	return max(total/32, 256<<10)
-}

@@ -1,22 +1,14 @@
 package muster
 
 import (
-	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/compare"
-	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/node/statehash"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
 // Errors of this package. Compare them with errors.Is. Their texts contain details and may
@@ -75,10 +67,6 @@ var (
 	// ErrConfig means that the configuration is invalid, and that nothing was started. A node also stops with ErrConfig
 	// instead of founding a cluster that anyone could join; see [Config.AllowUnauthenticated].
 	ErrConfig = member.ErrConfig
-
-	// ErrNoWay means that the configuration doesn't say how to found or join a cluster, and the
-	// data directory doesn't belong to a member. Such an error is also an ErrConfig.
-	ErrNoWay = errNoWay
 
 	// ErrData means that the data directory can't be used, and was left unchanged. It may be in use, damaged or
 	// incomplete, belong to another node, program, role or user, or require a feature that this program lacks. The
@@ -142,42 +130,3 @@ func (e *RefusedError) Unwrap() error { return ErrRefused }
 // RefusalCode returns Code. Callers that can't import this type can ask for an interface with
 // this method.
 func (e *RefusedError) RefusalCode() string { return e.Code }
-
-// whyStopped converts err, the error that stopped this node, into a Reason for [Node.Why].
-func whyStopped(err error, name string) event.Reason {
-	withFix := func(why func(string, diagnose.Advice) event.Reason, refusal wire.RefusalCode) event.Reason {
-		fix := diagnose.Fix(refusal, name)
-		// Strip the advice from the end of the error text, so that the Reason doesn't show it twice.
-		return why(strings.TrimSuffix(err.Error(), "; "+string(fix)), fix)
-	}
-	switch {
-	case errors.Is(err, ErrRemoved):
-		return diagnose.Removed(err.Error())
-	case errors.Is(err, ErrRolledBack):
-		return withFix(diagnose.RolledBackStopped, wire.RefusedRolledBack)
-	case errors.Is(err, ErrOldGeneration):
-		return withFix(diagnose.OldGeneration, wire.RefusedOldGeneration)
-	case errors.Is(err, ErrDisk) && (fsys.IsFull(err) || errors.Is(err, snapshot.ErrNoSpace)):
-		return diagnose.DiskFullStopped(err.Error())
-	case errors.Is(err, ErrDisk):
-		return diagnose.DiskFailed(err.Error())
-	case errors.Is(err, ErrNeedsRepair):
-		return diagnose.DataDamagedRepairable(err.Error())
-	case errors.Is(err, statehash.ErrReplayDiffers):
-		return diagnose.ReplayDiffersStopped(err.Error())
-	case errors.Is(err, ErrData):
-		return diagnose.DataDamaged(err.Error())
-	}
-	return diagnose.Stopped(err.Error())
-}
-
-// whyMemberStopped is like whyStopped, but knows that a witness with a witness token needs a new token to join again.
-func whyMemberStopped(err error, self cluster.Member) event.Reason {
-	r := whyStopped(err, self.Name)
-	excluded := errors.Is(err, ErrRemoved) || errors.Is(err, ErrRolledBack) || errors.Is(err, ErrOldGeneration)
-	if excluded && self.WitnessToken != "" {
-		r.WayOut = string(diagnose.Fix(wire.RefusedWitness, self.Name))
-		r.Text = strings.TrimSuffix(r.Text, "; "+r.WayOut)
-	}
-	return r
-}

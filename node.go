@@ -9,8 +9,9 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/recovery"
+	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/setting"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -38,10 +39,10 @@ import (
 //   - Monitoring: [Node.Glance], [Node.PeerAddr], [Node.Alive], [Node.LastContact], [Node.Survey], [Node.Traffic],
 //     [Node.DiskSpace], [Node.Repairs], [Node.CheckState], [Node.Explain].
 //   - Maintenance and recovery: [Node.TakeSnapshot], [Node.AbandonGenesis].
-type Node struct {
-	run  *running
-	addr string
-}
+type Node struct{ run *startup.Node }
+
+// node returns the internal node to which the methods of [Node] currently delegate.
+func (n *Node) node() *node.Node { return n.run.Current() }
 
 // Ready waits until this node is a cluster member, knows the leader, and has applied everything committed up to that
 // point. If a witness has been standing in for this node, Ready also waits for that to end. If ctx ends first, the
@@ -143,12 +144,7 @@ func (n *Node) Glance() cluster.Glance { return n.node().Glance() }
 
 // Why returns the reasons this node or its cluster is waiting, or none if all is well. If the node has stopped with an
 // error, the result explains that error. Why doesn't contact other members.
-func (n *Node) Why() []event.Reason {
-	if err := n.Err(); err != nil {
-		return []event.Reason{whyMemberStopped(err, n.node().Status().Self)}
-	}
-	return n.node().Why()
-}
+func (n *Node) Why() []event.Reason { return n.run.Why() }
 
 // Alive returns nil as soon as this node's event loop has responded, and an error
 // if ctx ends first or the node has stopped. It is for watchdogs: a node that waits
@@ -275,37 +271,26 @@ func (n *Node) Stop(ctx context.Context) error {
 //
 // In a callback, such as Config.OnEvent or a method of the state machine, Close returns nil
 // without waiting. [Node.Done] is then closed after the callback has returned.
-func (n *Node) Close() error {
-	// Closing waits for all callbacks, so a callback that waited here would wait for itself.
-	if current := n.node(); current.InCallback() || n.run.first.InCallback() {
-		current.BeginClose()
-		go n.Close() //nolint:errcheck // Node.Err returns the error
-		return nil
-	}
-	// During a disk repair, n.run.first is a placeholder that starts the real node, n.run.second, when it is done.
-	// Close the placeholder first, so that no node can be started after the check below.
-	err := n.run.first.Close()
-	if second := n.run.second.Load(); second != nil {
-		err = second.Close()
-	}
-	<-n.run.done
-	if errors.Is(err, ErrStalled) {
-		return fmt.Errorf("%w: %w", ErrDisk, err)
-	}
-	return err
-}
+func (n *Node) Close() error { return n.run.Close() }
 
 // Done returns a channel that is closed when the node has stopped.
-func (n *Node) Done() <-chan struct{} { return n.run.done }
+func (n *Node) Done() <-chan struct{} { return n.run.Done() }
 
 // Err returns the error that stopped the node: ErrRemoved, ErrDisk, ErrData, ErrNeedsRepair, ErrRolledBack, ErrConfig,
 // or an error from its state machine. It returns nil while the node runs and after Close.
-func (n *Node) Err() error { return recovery.Classify(n.node().Err()) }
+func (n *Node) Err() error { return n.run.Err() }
 
 // PeerAddr returns the address at which peers reach this node. If PeerListen had port 0, it
 // contains the port that was chosen.
-func (n *Node) PeerAddr() string { return n.addr }
+func (n *Node) PeerAddr() string { return n.run.Addr }
 
 // DiskSpace measures the free and the total space for the data directory, in bytes; see
 // [Config.DiskSpace]. It may block while the disk is stalled.
 func (n *Node) DiskSpace() (free, total int64, err error) { return n.node().DiskSpace() }
+
+// Repairs returns how often damage was found in this node's data directory, and how often it was
+// repaired. Both numbers are kept across restarts. Repairs never blocks.
+func (n *Node) Repairs() (found, repaired uint64) {
+	r := n.run.Repairs.Record()
+	return r.Found, r.Repaired
+}

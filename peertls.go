@@ -2,14 +2,9 @@ package muster
 
 import (
 	"crypto/x509"
-	"fmt"
 	"strings"
 
-	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/network/certs"
-	"github.com/musterhq/muster/internal/network/transport"
-	"github.com/musterhq/muster/internal/node"
-	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -121,44 +116,4 @@ func (p PeerTLS) faults(fault func(string, ...any)) {
 	if !p.files() && (p.CRLFile != "" || len(p.AllowedCNs) > 0 || len(p.AllowedHostnames) > 0) {
 		fault("{--peer-crl-file}, {--peer-cert-allowed-cn} and {--peer-cert-allowed-hostname} require " + peerFiles)
 	}
-}
-
-// load returns the credentials that p configures, or nil without TLS.
-func (p PeerTLS) load(wall clock.Clock) (*certs.Port, error) {
-	if !p.on() {
-		return nil, nil
-	}
-	port := p.port()
-	port.Clock, port.Last = wall, new(certs.LastPairs)
-	if p.Auto {
-		cert, err := certs.SelfSigned(nil, wall.Now(), wall.Now().AddDate(10, 0, 0))
-		if err != nil {
-			return nil, fmt.Errorf("make a certificate for peers: %w", err)
-		}
-		port.Source = func(x509.ExtKeyUsage) (pki.Credentials, error) { return pki.Credentials{Certificate: cert}, nil }
-		port.Name = "which is self-signed"
-	}
-	if err := port.Check(); err != nil {
-		return nil, configError([]error{fmt.Errorf("TLS between members: %w", err)})
-	}
-	return &port, nil
-}
-
-// secure adds the configured TLS to the network of the node. It warns if a cluster token is about to replace these
-// settings.
-func (s *starting) secure(nc *node.Config) {
-	s.warnOfMoveToToken()
-	p, mode := s.cfg.PeerTLS, s.state.PeerMode
-	nc.RecordsPeerMode = p.Rolling || mode != ""
-	if s.peerPort == nil {
-		return
-	}
-	var move *transport.Move
-	// The TLS mode stored in the data directory overrides the configuration. Otherwise a setting left over from the
-	// move to TLS would allow plain text again.
-	if p.Rolling && (mode == member.PlainPeers || mode == "" && p.PlainPeers) {
-		move, nc.MovesToTLS = new(transport.Move), true
-	}
-	s.cfg.Network = transport.SecureAfter(s.cfg.Network, *s.peerPort, move)
-	nc.Network = s.cfg.Network
 }

@@ -1,11 +1,7 @@
 package muster
 
 import (
-	"context"
-	"fmt"
-
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/recovery"
 )
 
@@ -29,26 +25,6 @@ type Reformation struct {
 func Inspect(dir string) (Inspection, error) {
 	r, err := recovery.Inspect(dir, recovery.Options{})
 	return r, recovery.Classify(err)
-}
-
-// inspect is like the function [Inspect], but for a node that is running or awaiting repair. Members and Committed
-// reflect the last applied entry, except that Members includes nodes added by later entries. Errors: ErrData,
-// ErrStopped.
-func (n *Node) inspect(ctx context.Context) (Inspection, error) {
-	if n.run.inspectDamaged != nil && n.run.second.Load() == nil {
-		r, err := n.run.inspectDamaged()
-		if err != nil {
-			return Inspection{}, fmt.Errorf("%w: %w", ErrData, err)
-		}
-		return r, nil
-	}
-	held, err := n.node().Recovered(ctx)
-	if err != nil {
-		return Inspection{}, recovery.Classify(err)
-	}
-	self := n.Status().Self // a repair may have replaced the identity with which the directory was opened
-	id := wire.Identity{Incarnation: self.Incarnation, NodeID: self.ID, Name: self.Name}
-	return recovery.InspectRunning(n.run.dir, id, held), nil
 }
 
 // ForceNewOptions are the options of ForceNew. The zero value is valid.

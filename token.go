@@ -2,15 +2,11 @@ package muster
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/trust"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/setting"
-	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 )
@@ -98,76 +94,4 @@ func (c Config) checkToken(fault func(string, ...any)) {
 			fault("{--join-token-file} has a token that is meant for {--token-file}; as a join token it would encrypt nothing")
 		}
 	}
-}
-
-// openKeyring returns the node's keyring, which stores the cluster's certificate authorities and tokens. It returns
-// nil if the node has no cluster token.
-func (s *starting) openKeyring() (*trust.Keyring, error) {
-	if s.cfg.Token == "" {
-		if restored := s.state.Restored; restored != nil && restored.Keyring {
-			s.cfg.Logger.Warn("the restored cluster doesn't keep the old authority, because this node has no cluster token")
-		}
-		return nil, nil
-	}
-	token, err := parseToken(s.cfg.Token)
-	if err != nil {
-		return nil, err
-	}
-	keyring := trust.NewKeyring(token, s.cfg.CertificateTTL)
-	keyring.Clock = s.Clock
-	var stored trust.Stored
-	found, err := s.disk.Dir.LoadKeyring(&stored)
-	if s.state.Stage == wire.Removed && stored.Key != nil {
-		// Clear the keyring of a removed member that crashed before doing so. Start returns ErrRemoved even if this
-		// fails.
-		_ = s.disk.Dir.ClearKeyring()
-	}
-	// Load the stored keyring only if it belongs to this cluster. One left from another cluster would make this node
-	// trust that cluster's certificate authority.
-	if found && s.state.Stage == wire.InCluster && stored.Cluster == s.state.ClusterID {
-		err = keyring.Load(stored)
-	}
-	switch restored := s.state.Restored; {
-	case restored != nil && restored.Keyring && stored.Restored == nil && (err == nil || errors.Is(err, datadir.ErrDamaged)):
-		return nil, fmt.Errorf("%w: the restored keyring is missing or damaged; delete the directory and restore it again", ErrData)
-	case errors.Is(err, datadir.ErrDamaged):
-		s.cfg.Logger.Warn("the keyring is damaged; the member gets it from the cluster again, with its token", "err", err)
-	case err != nil:
-		return nil, fmt.Errorf("read the keyring: %w", err)
-	}
-	// Whether peers must have a cluster token is read from the node's state, not from the keyring file. Otherwise a
-	// node that has lost that file would admit peers without a token.
-	if s.state.TokenOnly() {
-		keyring.SetExclusive()
-	}
-	// Refuse an expired token only if the node still has to join. A member already has the certificate authority in its
-	// keyring or its log.
-	if err := token.CheckExpiry(s.Clock.Now()); err != nil && keyring.Version() == 0 && !s.state.Features.Has(wire.FeatureToken) {
-		return nil, configError([]error{wording.Errorf("{--token-file}: %w", err)})
-	}
-	if s.state.Restored != nil || s.state.RestoredKeyring && stored.Restored != nil {
-		return keyring, s.restoreAuthority(keyring, stored.Restored)
-	}
-	return keyring, nil
-}
-
-// restoreAuthority gives a restored node the old cluster's authority if its token permits that, and logs the outcome.
-// It refuses a revoked token, which would otherwise become the root credential of the new authority.
-func (s *starting) restoreAuthority(keyring *trust.Keyring, exports []string) error {
-	err := errors.New("the backup has no authority")
-	if len(exports) > 0 {
-		err = keyring.Restore(exports, s.disk.Identity.Incarnation.NodeID())
-	}
-	if errors.Is(err, trust.ErrWasRevoked) {
-		return configError([]error{wording.Errorf("{--token-file}: %w in the old cluster; use a token that is valid there, "+
-			"or one from `muster token new` for a new authority", err)})
-	}
-	if err != nil {
-		s.cfg.Logger.Warn("the restored cluster gets a new authority, and trusts no earlier certificate or token; "+
-			"its clients need new certificates", "reason", err)
-		return nil
-	}
-	s.cfg.Logger.Info("the restored cluster keeps the authority and the tokens of the old cluster",
-		"authority", keyring.Trust().Authorities[0].Subject.CommonName)
-	return nil
 }

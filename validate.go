@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/setting"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -27,7 +28,7 @@ import (
 func (c Config) Validate() error {
 	faults := c.faults(fsys.OS)
 	if c.withPlainAddresses().noStartMode() {
-		faults = append(faults, errNoWay)
+		faults = append(faults, startup.ErrNoWay)
 	}
 	return configError(faults)
 }
@@ -36,13 +37,6 @@ func (c Config) Validate() error {
 func (c Config) noStartMode() bool {
 	return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 && c.witnessToken().ID == ""
 }
-
-var errNoWay error = wording.Error(`the configuration doesn't say how to found or join a cluster; choose one of
-  {--seeds}, such as a:2380,b:2380,c:2380: found a cluster together with these nodes, or join the one they are in
-  {--expect} 3 and {--seeds}: found a cluster of any three nodes that meet through the seeds, or join theirs
-  {--expect} 3 and {--discover}: the same, with nodes that DNS, a file or multicast finds
-  {--single}: found a cluster of one, at once; others can join it
-  {--join-only} and {--seeds}: join the cluster that these nodes are in, never found one`)
 
 func configError(faults []error) error {
 	if len(faults) == 0 {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
@@ -89,7 +90,7 @@ func TestRefusedStartWithAuthorityCreatesNoDirectory(t *testing.T) {
 		TLS:    TLS{CertFile: own.Cert, KeyFile: own.Key, CAFile: ca.File},
 		Node:   muster.Config{Name: "n1", DataDir: dir, PeerListen: "127.0.0.1:0"},
 	})
-	if _, statErr := os.Stat(dir); !errors.Is(err, muster.ErrNoWay) || !errors.Is(statErr, os.ErrNotExist) {
+	if _, statErr := os.Stat(dir); !errors.Is(err, startup.ErrNoWay) || !errors.Is(statErr, os.ErrNotExist) {
 		t.Errorf("start: %v; the directory: %v", err, statErr)
 	}
 }

@@ -36,7 +36,7 @@ func AuthorityOf(a *muster.Authority) *Authority {
 		return nil
 	}
 	n := NodeOf(startup.Hooks.AuthorityNode(a).(*muster.Node))
-	return &Authority{Authority: a, node: n, keyring: startup.Hooks.Keyring(n.Node)}
+	return &Authority{Authority: a, node: n, keyring: startup.Hooks.Node(n.Node).Keyring}
 }
 
 // Caller describes who requests a certificate or adds a cluster token. If several fields are set, only the first of

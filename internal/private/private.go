@@ -25,7 +25,7 @@ type Node struct{ *muster.Node }
 func NodeOf(n *muster.Node) Node { return Node{n} }
 
 // node returns the internal node to which n currently delegates.
-func (n Node) node() *node.Node { return startup.Hooks.Node(n.Node) }
+func (n Node) node() *node.Node { return startup.Hooks.Node(n.Node).Current() }
 
 // ReadAhead is like [muster.Node.ReadIndex], but doesn't wait for a busy state machine. It returns a committed index that is
 // at least the commit index at the time of the call. Every command up to that index has been applied or passed to the
@@ -99,6 +99,5 @@ func (n Node) MovingToTLS() bool { return n.node().TLSMove.Active() }
 
 // Inspect is like [muster.Inspect], but for a node that is running or awaiting repair.
 func (n Node) Inspect(ctx context.Context) (muster.Inspection, error) {
-	r, err := startup.Hooks.Inspect(ctx, n.Node)
-	return r.(muster.Inspection), err
+	return startup.Hooks.Node(n.Node).Inspect(ctx)
 }

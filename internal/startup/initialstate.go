@@ -1,5 +1,13 @@
 package startup
 
+import (
+	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wording"
+)
+
 // InitialState says whether a node is started for a new cluster or for one that exists. It has no effect once the node
 // is a member, or if its data directory was restored.
 type InitialState string
@@ -12,3 +20,55 @@ const (
 	// Config.Seeds still helps found a cluster if a majority of the seeds were started without StateExisting.
 	StateExisting InitialState = "existing"
 )
+
+// ErrNoWay means that the configuration doesn't say how to found or join a cluster, and the data directory doesn't
+// belong to a member. It is returned as an ErrConfig.
+var ErrNoWay error = wording.Error(`the configuration doesn't say how to found or join a cluster; choose one of
+  {--seeds}, such as a:2380,b:2380,c:2380: found a cluster together with these nodes, or join the one they are in
+  {--expect} 3 and {--seeds}: found a cluster of any three nodes that meet through the seeds, or join theirs
+  {--expect} 3 and {--discover}: the same, with nodes that DNS, a file or multicast finds
+  {--single}: found a cluster of one, at once; others can join it
+  {--join-only} and {--seeds}: join the cluster that these nodes are in, never found one`)
+
+// hasNoWay reports whether a node with the configuration nc can neither found nor join a cluster.
+func hasNoWay(nc *node.Config) bool {
+	return nc.Mode != formation.Single && len(nc.Seeds) == 0 && len(nc.Discovery) == 0 && nc.Self.WitnessToken == ""
+}
+
+// resolved returns s.Node with the settings for founding or joining that follow from InitialState and the node's stored
+// state. For example, StateExisting turns Expect into JoinOnly. The result has Existing set only with a fixed seed
+// list, where the seeds' responses decide whether this node is a founder.
+func (s *starting) resolved(state *member.State) *node.Config {
+	nc := s.Node
+	switch {
+	case s.InitialState != StateExisting, nc.Mode == formation.JoinOnly, state.Restored != nil:
+	case state.StartedNew != "" && state.Stage != wire.InCluster:
+		if hasNoWay(&nc) && state.StartedNew == formation.Single.String() {
+			nc.Mode = formation.Single
+		}
+	case nc.Mode != formation.Static || len(nc.Discovery) > 0:
+		nc.Mode, nc.Expect = formation.Static, 0
+		if len(nc.Seeds)+len(nc.Discovery) > 0 {
+			nc.Mode = formation.JoinOnly
+		}
+	default:
+		nc.Existing = true
+	}
+	return &nc
+}
+
+// recordNew records on disk that the node was started with StateNew, unless it already belongs to a cluster.
+func (s *starting) recordNew() error {
+	if s.InitialState != StateNew || s.Node.Mode == formation.JoinOnly || s.disk.NeedsPeers() {
+		return nil
+	}
+	var state member.State
+	if _, err := s.disk.State.LoadState(&state); err != nil { // s.state is from before any repair
+		return err
+	}
+	if state.StartedNew != "" || state.Restored != nil || !state.ClusterID.IsZero() {
+		return nil
+	}
+	state.StartedNew = s.Node.Mode.String()
+	return s.disk.State.SaveState(state)
+}

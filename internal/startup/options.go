@@ -1,7 +1,6 @@
 package startup
 
 import (
-	"context"
 	"io"
 
 	"github.com/musterhq/muster/cluster"
@@ -10,8 +9,6 @@ import (
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/fair"
-	"github.com/musterhq/muster/internal/network/trust"
-	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -78,9 +75,7 @@ type Options struct {
 // Hooks gives package private access to the unexported fields of package muster, which sets it. The parameters have
 // the type any because this package can't import muster.
 var Hooks struct {
-	Options       func(config any) *Options // config is a *muster.Config
-	Node          func(node any) *node.Node // node is a *muster.Node
-	Keyring       func(node any) *trust.Keyring
-	Inspect       func(ctx context.Context, node any) (any, error)
+	Options       func(config any) *Options      // config is a *muster.Config
+	Node          func(node any) *Node           // node is a *muster.Node
 	AuthorityNode func(authority any) (node any) // returns the *muster.Node of a *muster.Authority
 }

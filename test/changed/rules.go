@@ -85,7 +85,7 @@ var rules = []rule{
 	},
 	{ // the data of all releases, and the last release's program and examples
 		code: "*.go admin cluster discovery event hashicorp kv metrics mustertest pki server sharedport statemachine " +
-			"typed internal/core internal/kv internal/network internal/node internal/recovery internal/storage",
+			"typed internal/core internal/kv internal/network internal/node internal/private internal/recovery internal/startup internal/storage",
 		files: "go.* test/process/testdata internal/testkit/testproc",
 		tests: "test/process test/released",
 	},
@@ -94,7 +94,7 @@ var rules = []rule{
 		run:  []check{testsOf("server/internal/clientport/route", "IsGenerated"), testsOf("server", "EveryRequest")},
 	},
 	{ // repair and replacement
-		code:   "repair.go internal/recovery internal/node/scrub internal/core/membership",
+		code:   "internal/startup/repair.go internal/recovery internal/node/scrub internal/core/membership",
 		tests:  "test/etcd/drill",
 		remind: "if you changed repair or replacement, run `make drill DRILL='-for 10m'`",
 	},
@@ -125,7 +125,7 @@ var rules = []rule{
 		run:  []check{testsOf("test/etcd/ctl", "Swapped")},
 	},
 	{ // certificates
-		code: "authority.go certificates.go peertls.go *token.go pki internal/network/certs internal/network/trust " +
+		code: "authority.go peertls.go token.go internal/private internal/startup pki internal/network/certs internal/network/trust " +
 			"internal/node/keyring server/*tls.go",
 		run: []check{command("TEST_DEEP=1 go test -count=1 -timeout=15m -run=OneTokenUnderLoad ./test/process")},
 	},

@@ -11,7 +11,7 @@ import (
 )
 
 // fsysFolders lists the folders whose packages reach files only through package fsys.
-const fsysFolders = ". admin kv server internal/core internal/kv internal/node internal/recovery internal/storage"
+const fsysFolders = ". admin kv server internal/core internal/kv internal/node internal/recovery internal/startup internal/storage"
 
 // fileCall matches the names through which a package would bypass package fsys.
 var fileCall = regexp.MustCompile(`^(os\.(Ch(dir|mod|own|times)|CopyFS|Create.*|DirFS|Link|Lstat|Mkdir.*|Open.*|` +

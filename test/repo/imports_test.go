@@ -69,7 +69,7 @@ var allowed = map[string]string{
 	"kv":                "statemachine internal/kv internal/storehooks",
 	"internal/kv":       files + "statemachine internal/descriptors internal/fair internal/wait internal/warnings internal/storehooks",
 	"server":            small + public + files + "internal/recovery internal/adminapi internal/kv internal/compare internal/node/member internal/private internal/startup internal/diagnose internal/network/certs internal/setting internal/replicated",
-	"server/cli":        small + public + files + "internal/clusterversion internal/recovery server internal/adminapi internal/private internal/kv internal/network/certs internal/testkit/loopback internal/replicated",
+	"server/cli":        small + public + files + "internal/clusterversion internal/startup internal/recovery server internal/adminapi internal/private internal/kv internal/network/certs internal/testkit/loopback internal/replicated",
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
 	"cmd/muster":        "server/cli",
 

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -73,7 +74,7 @@ func parseServe(args []string, env map[string]string, etcd *containerSettings) (
 func isNewWithoutCluster(flags *serveflags.Flags) bool {
 	cfg, err := flags.ServerConfig(nil) // serve reports the error
 	_, statErr := os.Stat(cfg.Node.DataDir)
-	return err == nil && errors.Is(statErr, os.ErrNotExist) && errors.Is(cfg.Node.Validate(), muster.ErrNoWay)
+	return err == nil && errors.Is(statErr, os.ErrNotExist) && errors.Is(cfg.Node.Validate(), startup.ErrNoWay)
 }
 
 // ServeEtcd returns the command `muster serve --etcd-flags`.
@@ -111,7 +112,7 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 			if len(result.Ignored) > 0 {
 				warnings = append(warnings, "these flags of etcd have no effect: "+strings.Join(result.Ignored, " "))
 			}
-			if err = serve(cmd.Context(), p, flags, warnings); result.NoCluster != nil && errors.Is(err, muster.ErrNoWay) {
+			if err = serve(cmd.Context(), p, flags, warnings); result.NoCluster != nil && errors.Is(err, startup.ErrNoWay) {
 				return cmdline.Usagef("%w", result.NoCluster)
 			}
 			return explainVolume(p, err)

@@ -1,4 +1,4 @@
-package muster
+package startup
 
 import (
 	"github.com/musterhq/muster/internal/address"
@@ -9,26 +9,24 @@ import (
 // openPorts returns the addresses outside loopback at which the node accepts callers without credentials. nc must have
 // its listeners, and its settings for TLS.
 func (s *starting) openPorts(nc *node.Config) member.OpenPorts {
-	cfg := s.cfg
 	open, peerWanted := member.OpenPorts{Client: s.OpenClientAddrs}, false
 	// A member that is moving to a token or to TLS still accepts plain text.
-	authenticated := cfg.JoinToken != "" || cfg.Token != "" && s.state.TokenOnly() || cfg.PeerTLS.mutual() && !nc.MovesToTLS
-	written := address.List(s.written.PeerListen) // with their schemes; empty for the default
+	authenticated := len(nc.Tokens) > 0 || s.Token != "" && s.state.TokenOnly() || s.PeerTLS.mutual() && !nc.MovesToTLS
 	for i, l := range nc.Listeners {
 		switch {
 		case authenticated:
-		case !address.IsTCP(s.written.Network):
+		case !address.IsTCP(s.plainNetwork):
 			peerWanted = true
 		case address.IsLocal(l.Addr()):
-		case address.IsHTTP(written[i]):
+		case s.Listen[i].HTTP:
 			peerWanted = true
 		default:
-			open.Peer = append(open.Peer, withPortOf(cfg.plain(written[i]), l))
+			open.Peer = append(open.Peer, withPortOf(s.Listen[i].Addr, l))
 		}
 	}
 	open.Wanted = peerWanted || s.OpenClientsWanted
 	open.Closed = member.ClosedPorts{Peer: !peerWanted && len(open.Peer) == 0, Client: !s.OpenClientsWanted && len(open.Client) == 0}
-	if cfg.AllowUnauthenticated {
+	if s.AllowUnauthenticated {
 		return member.OpenPorts{Wanted: !open.Closed.Peer || !open.Closed.Client, Closed: open.Closed}
 	}
 	return open

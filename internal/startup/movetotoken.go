@@ -1,4 +1,4 @@
-package muster
+package startup
 
 import (
 	"cmp"
@@ -10,10 +10,10 @@ import (
 // may be an accident, such as an environment variable meant for the command-line client. It can't be undone once all
 // members have the token.
 func (s *starting) warnOfMoveToToken() {
-	if s.cfg.Token == "" || s.state.TokenOnly() {
+	if s.Token == "" || s.state.TokenOnly() {
 		return
 	}
-	source := cmp.Or(s.cfg.private.TokenSource, "its configuration")
+	source := cmp.Or(s.TokenSource, "its configuration")
 	text := "this member has run without a cluster token, and now has one from " + source + ": "
 	if len(member.LastMembership(&s.state, s.disk.Disk).Members) == 1 {
 		text += "as the only member, it moves its cluster to the token now, for good. It will not start without a token again, " +
@@ -23,5 +23,5 @@ func (s *starting) warnOfMoveToToken() {
 			"and nodes without one are refused. If you didn't intend that, restart this member without the token " +
 			"before the last member gets it"
 	}
-	s.cfg.Logger.Warn(text)
+	s.Node.Logger.Warn(text)
 }

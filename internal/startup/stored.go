@@ -1,4 +1,4 @@
-package muster
+package startup
 
 import (
 	"cmp"
@@ -8,19 +8,19 @@ import (
 	"github.com/musterhq/muster/internal/setting"
 )
 
-// useStored overrides nc with values from the data directory: the cluster name if Config.KeepClusterName is set, and
-// the peer address that Config.Readvertise chooses.
+// useStored overrides nc with values from the data directory: the cluster name if KeepClusterName is set, and
+// the peer address that Readvertise chooses.
 func (s *starting) useStored(nc *node.Config) {
-	if s.cfg.private.KeepClusterName {
+	if s.KeepClusterName {
 		var pin member.Pin
 		if s.disk.Pin != nil {
 			_, _ = s.disk.Pin.LoadPin(&pin) // the member reports a pin that can't be read
 		}
 		stored := cmp.Or(s.state.ClusterName(), pin.Cluster)
 		nc.ConfiguredCluster = nc.Cluster
-		nc.Cluster = new(setting.Overrides).Resolve(s.cfg.Logger, "cluster", nc.Cluster, stored)
+		nc.Cluster = new(setting.Overrides).Resolve(s.Node.Logger, "cluster", nc.Cluster, stored)
 	}
-	if s.cfg.private.Readvertise == nil || s.state.Restored != nil {
+	if s.Readvertise == nil || s.state.Restored != nil {
 		return
 	}
 	all := member.LastMembership(&s.state, s.disk.Disk)
@@ -28,8 +28,8 @@ func (s *starting) useStored(nc *node.Config) {
 	if self.PeerAddr == "" {
 		return
 	}
-	if addr := s.cfg.private.Readvertise(self, all); addr != "" && addr != nc.Self.PeerAddr {
-		s.cfg.Logger.Info("this member advertises the address under which its cluster knows it",
+	if addr := s.Readvertise(self, all); addr != "" && addr != nc.Self.PeerAddr {
+		s.Node.Logger.Info("this member advertises the address under which its cluster knows it",
 			"addr", addr, "configured", nc.Self.PeerAddr)
 		nc.Self.PeerAddr = addr
 	}

@@ -1,4 +1,4 @@
-package muster
+package startup
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/reasoncode"
 )
 
@@ -15,7 +16,7 @@ import (
 // advice only once.
 func TestAdviceOfAStoppedNode(t *testing.T) {
 	stored := "a copy is running; " + string(diagnose.Fix(wire.RefusedRolledBack, "n1"))
-	err := fmt.Errorf("%w: %s", ErrRolledBack, stored)
+	err := fmt.Errorf("%w: %s", member.ErrRolledBack, stored)
 	if text := err.Error(); strings.Contains(text, "--") || !strings.Contains(text, "Config.JoinOnly") {
 		t.Errorf("the error is: %s", text)
 	}
@@ -27,7 +28,7 @@ func TestAdviceOfAStoppedNode(t *testing.T) {
 
 func TestStoppedWitnessIsToldToGetANewToken(t *testing.T) {
 	fix := string(diagnose.Fix(wire.RefusedWitness, "w"))
-	for _, cause := range []error{ErrRemoved, ErrRolledBack, ErrOldGeneration} {
+	for _, cause := range []error{member.ErrRemoved, member.ErrRolledBack, member.ErrOldGeneration} {
 		r := whyMemberStopped(fmt.Errorf("%w: refused; %s", cause, fix), cluster.Member{Name: "w", WitnessToken: "id"})
 		if r.WayOut != fix || !strings.HasSuffix(r.Text, "refused") {
 			t.Errorf("the reason is: %+v", r)

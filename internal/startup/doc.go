@@ -1,2 +1,0 @@
-// Package startup holds the settings of a node that are not public.
-package startup
