@@ -48,6 +48,7 @@
 //   - A lost majority: [Inspect], then [Recover] or its short form [ForceNew]. [Rejoin] brings back
 //     a member that the recovery has left behind.
 //   - A directory that is too damaged to start: [OpenRemains].
+//   - A new cluster from a state that is not in a snapshot file: [RestoreOptions.Import], [ImportedState].
 //   - Another transport than TCP: [Network].
 //   - Commands that free a full disk: [WithReserve].
 //   - The reason for a refusal: [RefusedError].
