@@ -39,8 +39,7 @@ func (a *Authority) Sync(ctx context.Context) (pki.Trust, error) {
 // AddToken makes a token from [NewToken] or [NewWitnessToken] valid for this cluster. At most 64 tokens are valid at a
 // time. It returns ErrConfig if the token can't be parsed.
 //
-// A witness token replaces any unused witness tokens for the same name or address. All members must be running when the
-// cluster's first witness token is added.
+// A witness token replaces any unused witness tokens for the same name or address.
 func (a *Authority) AddToken(ctx context.Context, token string) error {
 	t, err := parseToken(token)
 	if err != nil {

@@ -153,7 +153,7 @@ func (f *Findings) Update(members []cluster.MemberStatus, v Verdict) {
 		return
 	}
 	// Check that the members with matching hashes really are a majority before marking the others as wrong. v may come
-	// from a member of release 0.3.0, which counts learners towards the majority.
+	// from another member, which saw other voters.
 	if missingVotes(members, v.Agreeing()...) == 0 {
 		f.Wrong = append(without(f.Wrong, v.Compared), v.Wrong...)
 	} else if len(v.Wrong) > 0 {

@@ -111,8 +111,8 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-// Release 0.3.0 lets one voter and two learners outvote two voters.
-func TestVerdictOfReleaseIsCountedAgain(t *testing.T) {
+// One voter and two learners must not outvote two voters, even if the sender of the verdict took them for voters.
+func TestReceivedVerdictIsCountedAgain(t *testing.T) {
 	st, _ := parse("baa+bb")
 	sent, _ := json.Marshal(map[string]ids{"compared": {1, 2, 3, 4, 5}, "differ": {2, 3}})
 	var v Verdict

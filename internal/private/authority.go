@@ -105,8 +105,7 @@ func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey
 }
 
 // IssueWith is like [Authority.Issue], but can set a final expiry that no renewal extends, or issue the certificate for
-// a proxy. The first use of either option makes the cluster require a feature that release 0.4.0 lacks, so it is
-// refused while a member runs that release.
+// a proxy.
 func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Terms) ([]byte, error) {
 	refused := func(format string, args ...any) error {
 		return &muster.RefusedError{Code: reasoncode.Invalid, Reason: fmt.Sprintf(format, args...)}
@@ -171,9 +170,6 @@ func (a *Authority) Newest(cert *x509.Certificate) (pki.CertificateInfo, bool) {
 // Revoke permanently revokes a client certificate and every certificate related to it by renewal, older or newer.
 // It also revokes the certificates and cluster tokens that were obtained with these, directly or through others.
 // Servers enforce revocation with [Authority.CheckRevoked].
-//
-// Revocation requires a cluster feature that release 0.3.0 lacks. The first revocation is therefore refused while a
-// member is running 0.3.0. A 0.3.0 member that is down at the time must be upgraded before it can return.
 func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (pki.Revocation, error) {
 	return a.revoke(ctx, cert.SerialNumber, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
 		return r.Revoke(cert, a.keyring.Clock.Now())

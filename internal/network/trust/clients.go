@@ -19,7 +19,7 @@ import (
 const tokenDomain = ".token.muster.invalid"
 
 // ServerCredentials returns the credentials for one connection to the client port; see
-// muster.Authority.ServerCredentials.
+// private.Authority.ServerCredentials.
 func (k *Keyring) ServerCredentials(serverName string, hosts []string) (pki.Credentials, error) {
 	c := k.current.Load()
 	if id, ok := strings.CutSuffix(serverName, tokenDomain); ok {

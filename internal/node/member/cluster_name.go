@@ -7,7 +7,7 @@ import (
 )
 
 // This file lets a node run under a cluster name that differs from the configured one. See
-// muster.Config.KeepClusterName and muster.Config.AdoptClusterName.
+// KeepClusterName and AdoptClusterName of startup.Options.
 
 // ClusterName returns the name of the cluster that the node belongs to or has agreed to found. It
 // returns "" if the configured name applies.

@@ -154,26 +154,19 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	if r.disk.need == needSnapshot {
-		unable := 0
 		for _, addr := range members {
 			err := r.fetch(ctx, addr)
-			switch {
-			case err == nil:
+			if err == nil {
 				return true, r.disk.replaceSnapshots(event.RepairFetched)
-			case errors.Is(err, snapshot.ErrStorage):
-				return false, err
-			case refusalCode(err) == wire.RefusedMalformed:
-				unable++
-			default:
-				notes = append(notes, fmt.Sprintf("%s: %v", addr, err))
 			}
+			if errors.Is(err, snapshot.ErrStorage) {
+				return false, err
+			}
+			notes = append(notes, fmt.Sprintf("%s: %v", addr, err))
 		}
-		// Earlier releases don't send a snapshot on request. If all responding members run such a release, rejoin under
-		// a new ID. After any other failure, wait and retry, because rejoining discards an intact log.
-		if unable == 0 || unable < len(members) {
-			r.cfg.Report(diagnose.DamageNeedsSnapshot(r.damage(), progress(notes)))
-			return false, nil
-		}
+		// Wait and retry. Rejoining under a new ID would discard an intact log.
+		r.cfg.Report(diagnose.DamageNeedsSnapshot(r.damage(), progress(notes)))
+		return false, nil
 	}
 	for _, addr := range members {
 		joined, err := r.join(ctx, addr)

@@ -33,5 +33,5 @@
 //
 //	{"format":1,"crc32c":"d5a6e95a","body":{…}}
 //
-// Format 2 has the same form. It marks a state that earlier releases must not open.
+// Format 2 has the same form. It marks a state that a reader of format 1 must not open.
 package datadir

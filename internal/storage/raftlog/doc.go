@@ -81,8 +81,7 @@
 //
 // The file .summary holds the facts that must survive damage to the end of the newest segment: the term, the vote,
 // the Doubt, and the sequence number of a synced record. It is written after each sync of a segment. But a new
-// sequence number alone is not synced, so after a power failure that number may be old. Earlier releases ignore the
-// file.
+// sequence number alone is not synced, so after a power failure that number may be old.
 //
 // It has two copies of 64 bytes, at the offsets 0 and 4096. The valid copy with the higher count is the newer one. A
 // write never goes to the copy that was synced last, so a crash can't destroy both.

@@ -136,7 +136,7 @@ func (s *Survey) Rejoins(a *Asked) bool {
 		self, _ := (&replicated.Membership{Members: a.Members}).Member(a.ID)
 		return a.Outdated == "" && self.WitnessToken == ""
 	}
-	apart := a.ReformedBy != best.ReformedBy && a.ReformedBy != 0 && best.ReformedBy != 0 // earlier releases report 0
+	apart := a.ReformedBy != best.ReformedBy && a.ReformedBy != 0 && best.ReformedBy != 0 // older data has 0
 	return a.Generation == best.Generation && !apart && best.CompareLog(&a.Inspection) >= 0 && a.Outdated == "" &&
 		!a.BestCopy && a.Role() != 0
 }
