@@ -66,8 +66,6 @@ func TestLinks(t *testing.T) {
 			b, err := os.ReadFile(target)
 			if info, statErr := os.Stat(target); statErr != nil || err != nil && !info.IsDir() {
 				t.Errorf("%s links to %s, which does not exist", name, m[1])
-			} else if moved.Match(b) {
-				t.Errorf("%s links to %s, which has moved", name, m[1])
 			} else if m[2] != "" && !slices.Contains(anchors(string(b)), m[2]) {
 				t.Errorf("%s links to %s#%s, and the page has no such heading", name, m[1], m[2])
 			}

@@ -9,7 +9,6 @@ import (
 	"testing"
 )
 
-// The index may leave out a page that only points to the new place of its topic.
 func TestIndexListsEveryPage(t *testing.T) {
 	t.Chdir(root)
 	all := pages(t)
@@ -18,8 +17,8 @@ func TestIndexListsEveryPage(t *testing.T) {
 	for _, m := range link.FindAllStringSubmatch(all[index], -1) {
 		listed[filepath.Join("docs", m[1])] = true
 	}
-	for name, text := range all {
-		if within(filepath.ToSlash(name), "docs") && !listed[name] && !moved.MatchString(text) {
+	for name := range all {
+		if within(filepath.ToSlash(name), "docs") && !listed[name] {
 			t.Errorf("%s does not list %s", index, name)
 		}
 	}

@@ -10,9 +10,6 @@ import (
 	"testing"
 )
 
-// moved matches the whole text of a page that only links to its new place.
-var moved = regexp.MustCompile(`^This page has moved to \[\S+\]\((\S+)\)\.\n$`)
-
 // follow returns the page to which a reference such as docs/reference/why.md#joining leads, and reports whether both
 // the page and the heading exist.
 func follow(pages map[string]string, reference string) (string, bool) {
@@ -29,11 +26,6 @@ func TestLinksOfReleasesLeadToTheirTopics(t *testing.T) {
 	}
 	t.Chdir(root)
 	all := pages(t)
-	for name, text := range all {
-		if m := moved.FindStringSubmatch(text); m != nil {
-			all[name] = all[filepath.Join(filepath.Dir(name), m[1])]
-		}
-	}
 	normal := func(s string) string { return strings.ToLower(strings.Join(strings.Fields(s), " ")) }
 	for line := range strings.Lines(string(list)) {
 		if strings.HasPrefix(line, "#") {
@@ -45,20 +37,6 @@ func TestLinksOfReleasesLeadToTheirTopics(t *testing.T) {
 			t.Errorf("a release names %s, which does not exist", reference)
 		} else if !strings.Contains(normal(page), normal(topic)) {
 			t.Errorf("a release names %s for %q: keep these words there, with a link", reference, normal(topic))
-		}
-	}
-}
-
-// Pages that only say "moved" clutter docs. Keep such a page only if a released program prints its path.
-func TestMovedPagesAreNamedByReleases(t *testing.T) {
-	list, err := os.ReadFile("testdata/released-links.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Chdir(root)
-	for name, text := range pages(t) {
-		if moved.MatchString(text) && !strings.Contains(string(list), "\n"+filepath.ToSlash(name)+" ") {
-			t.Errorf("no release names %s: delete it", name)
 		}
 	}
 }
@@ -83,10 +61,8 @@ func TestPagesThatTheSourceNamesExist(t *testing.T) {
 			return err
 		}
 		for _, r := range reference.FindAllString(string(text), -1) {
-			if page, ok := follow(all, r); !ok {
+			if _, ok := follow(all, r); !ok {
 				t.Errorf("%s names %s, which does not exist", path, r)
-			} else if moved.MatchString(page) && !strings.Contains(path, "released") {
-				t.Errorf("%s names %s, which has moved", path, r)
 			}
 		}
 		return nil
