@@ -96,11 +96,7 @@ func (c *Client) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Term
 	}
 	req := certificateRequest{User: t.User, TTL: t.TTL, MaxTTL: t.MaxTTL, Proxy: t.Proxy}
 	req.PublicKey = string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}))
-	path := "/v1/trust/certificates"
-	if t.MaxTTL != 0 || t.Proxy {
-		path += "/limited" // release 0.4.0 would ignore the limits at the other path
-	}
-	return Post[Certificate](ctx, c, path, req)
+	return Post[Certificate](ctx, c, "/v1/trust/certificates", req)
 }
 
 func (h *Handler) issue(ctx context.Context, r *http.Request, a *private.Authority) (any, error) {

@@ -34,7 +34,7 @@ func (h *Handler) disk(ctx context.Context, r *http.Request) (any, error) {
 		return h.ownDisk(), nil
 	}
 	st := h.node.Status()
-	all, errs := askAll(ctx, h, st, "/v1/disk", h.ownDisk, func(d DiskUsage) cluster.NodeID { return d.ID })
+	all, errs := askAll(ctx, h, st, "/v1/disk", h.ownDisk)
 	for i, err := range errs {
 		if err != nil {
 			all[i] = DiskUsage{ID: st.Members[i].ID, Err: err.Error()}

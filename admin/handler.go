@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/wait"
 )
@@ -37,9 +36,6 @@ type Config struct {
 	// PeerTimeout is how long the handler waits for another member. It is doubled if only one of the two members is in
 	// the policy's voter zones. Default: 1 s.
 	PeerTimeout time.Duration
-	// Fallback returns an HTTP client for a member whose release is too old to report its status over the peer
-	// connections. Default: that member's figures are missing from responses.
-	Fallback func(cluster.Member) (*Client, error)
 
 	events *adminapi.Recorder // for /v1/events; only Attach sets it
 }

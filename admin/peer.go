@@ -60,17 +60,6 @@ func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	b, err := h.node.Ask(ctx, m.ID, append([]byte{h.cfg.RequestType}, path...))
-	if errors.Is(err, muster.ErrRefused) && h.cfg.Fallback != nil {
-		c, err := h.cfg.Fallback(m)
-		if err != nil {
-			return body, err
-		}
-		body, err = Get[T](ctx, c, path)
-		if _, unanswered := errors.AsType[*url.Error](err); unanswered {
-			err = noAnswer(m.ClientAddr, timeout, err)
-		}
-		return body, err
-	}
 	if errors.Is(err, muster.ErrRefused) {
 		return body, fmt.Errorf("%w at %s: the member is starting, or its program has no admin handler", errNoAnswer, m.PeerAddr)
 	}
@@ -92,17 +81,13 @@ func noAnswer(addr string, timeout time.Duration, err error) error {
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		err = op.Err
-	} else if u, ok := errors.AsType[*url.Error](err); ok {
-		err = u.Err
 	}
 	return fmt.Errorf("%w at %s: %s", errNoAnswer, addr, strings.TrimPrefix(err.Error(), muster.ErrUnreachable.Error()+": "+addr+": "))
 }
 
 // askAll fetches path from all members concurrently, and returns the results in the order of st.Members. The local
-// result comes from own(). The id callback extracts a response's sender, to check that the right member responded.
-func askAll[T any](
-	ctx context.Context, h *Handler, st *cluster.Status, path string, own func() T, id func(T) cluster.NodeID,
-) ([]T, []error) {
+// result comes from own().
+func askAll[T any](ctx context.Context, h *Handler, st *cluster.Status, path string, own func() T) ([]T, []error) {
 	bodies, errs := make([]T, len(st.Members)), make([]error, len(st.Members))
 	var group sync.WaitGroup
 	for i, m := range st.Members {
@@ -112,9 +97,6 @@ func askAll[T any](
 				return
 			}
 			bodies[i], errs[i] = ask[T](ctx, h, m.Member, path)
-			if errs[i] == nil && id(bodies[i]) != m.ID { // a client port doesn't check whom a request is for
-				errs[i] = fmt.Errorf("another node responds at %s: %s", m.ClientAddr, id(bodies[i]))
-			}
 		})
 	}
 	group.Wait()

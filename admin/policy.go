@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/elements"
-	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/units"
 )
 
@@ -49,7 +48,6 @@ func (h *Handler) policy(context.Context, *http.Request) (any, error) {
 
 // SetPolicy changes settings of the policy. See [muster.Node.SetPolicy].
 func (c *Client) SetPolicy(ctx context.Context, edit PolicyEdit) (Done, error) {
-	edit.Settings = setting.Portable(edit.Settings) // the member may run an earlier release
 	return c.Post(ctx, "/v1/policy", edit)
 }
 

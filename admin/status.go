@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -122,8 +121,7 @@ func leads(st *cluster.Status) bool { return st.Leader != 0 && st.Leader == st.S
 // ClusterStatus asks all other members for their status, which takes up to Config.PeerTimeout.
 func (h *Handler) ClusterStatus(ctx context.Context) ClusterStatus {
 	began, st := time.Now(), h.node.Status()
-	views, errs := askAll(ctx, h, st, "/v1/status",
-		func() memberStatus { return h.ownStatus(st) }, func(v memberStatus) cluster.NodeID { return v.Self.ID })
+	views, errs := askAll(ctx, h, st, "/v1/status", func() memberStatus { return h.ownStatus(st) })
 	out := merge(st, views, errs, time.Since(began))
 	out.addAppVersions(h.node.Status()) // the requests may have opened connections
 	for i, v := range views {           // this member may lag behind the others
@@ -181,7 +179,7 @@ func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.D
 			line.Term, line.Committed, line.Applied, line.First, line.LogBytes = v.Term, v.Committed, v.Applied, v.First, v.LogBytes
 			line.Protection = v.Protection
 			own, _ := v.Member(m.ID)
-			line.Release = cmp.Or(own.Release, m.Release) // up to 0.4.0, a member tells its release only when it connects
+			line.Release = own.Release
 			line.DiskStalled, line.ApplyStalled = max(line.DiskStalled, own.DiskStalled), max(line.ApplyStalled, own.ApplyStalled)
 			if own.Lag.Less(line.Lag) {
 				line.Lag = own.Lag

@@ -2,18 +2,13 @@ package server
 
 import (
 	"context"
-	"fmt"
-	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/adminapi"
-	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -33,7 +28,6 @@ func (s *Server) newAdmin() *admin.Handler {
 		Protection:   s.protection,
 		RequestType:  service.AdminRequest,
 		PeerTimeout:  peerTimeout,
-		Fallback:     s.clientOf,
 	})
 }
 
@@ -45,26 +39,6 @@ func (s *Server) diskUsage() admin.DiskUsage {
 		d.Free, d.Total = free, total
 	}
 	return d
-}
-
-// clientOf returns a client for another member's client port. Releases up to 0.2.0 serve their status only there.
-func (s *Server) clientOf(m cluster.Member) (*admin.Client, error) {
-	if m.ClientAddr == "" || m.ClientAddr == s.advertise && m.ID != s.Status().Self.ID {
-		return nil, fmt.Errorf("%s has no client address of its own", m.Name)
-	}
-	cfg, err := s.cfg.TLS.forClient()
-	if err != nil {
-		return nil, err
-	}
-	dial := address.Dialer(private.Options(&s.cfg.Node).ClientNetwork)
-	addr, transport := m.ClientAddr, &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg, DialContext: dial}
-	if scheme, file, _ := strings.Cut(addr, "://"); scheme == "unix" || scheme == "unixs" {
-		addr = strings.Replace(scheme, "unix", "http", 1) + "://localhost"
-		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", file)
-		}
-	}
-	return &admin.Client{Addr: addr, Do: (&http.Client{Transport: transport}).Do}, nil
 }
 
 // ClusterStatus asks all other members for their status, which takes up to about a second.

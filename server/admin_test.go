@@ -71,25 +71,6 @@ func TestPlanEndpoint(t *testing.T) {
 	})
 }
 
-// TestPlanIsAskedOfTheLeader: another member passes the question on, and the answer back.
-func TestPlanIsAskedOfTheLeader(t *testing.T) {
-	bubble.Loopback(t, func(t testing.TB) {
-		leader, r := newRig(t), newRig(t)
-		r.node.set(func(st *cluster.Status) {
-			st.Self, st.Leader = st.Members[1].Member, st.Members[0].ID
-			st.Members[0].ClientAddr = leader.addr
-		})
-		r.node.opErr = muster.ErrNotLeader
-		if code, body := r.do(t, "GET", "/v1/plan?if=remove+b"); code != 200 || !strings.Contains(body, `"if":"remove b"`) {
-			t.Errorf("%d %s", code, body)
-		}
-		leader.node.opErr = fmt.Errorf("%w: explode is not understood", muster.ErrConfig)
-		if code, body := r.do(t, "GET", "/v1/plan?if=explode"); code != 502 || !strings.Contains(body, "explode is not understood") || !strings.Contains(body, `"code":"invalid"`) {
-			t.Errorf("%d %s", code, body)
-		}
-	})
-}
-
 // Members that are behind NAT or a firewall advertise client addresses that the others can't reach.
 func TestStatusNeedsNoClientPorts(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {

@@ -42,10 +42,9 @@ type Config struct {
 	// NoClientPort runs the server without Listen and Advertise. Only clients in this process
 	// reach it; see [Server.DialOptions].
 	NoClientPort bool
-	// Advertise is the address that clients, and members of earlier releases, use to reach this
-	// server. Several addresses are separated by commas; members use the first. If the port speaks
-	// TLS, https:// is put before the address. Default: the first address of Listen, with the
-	// actual port if Listen has port 0.
+	// Advertise is the address that clients use to reach this server. Several addresses are
+	// separated by commas. If the port speaks TLS, https:// is put before the address.
+	// Default: the first address of Listen, with the actual port if Listen has port 0.
 	Advertise string
 	// TLS configures TLS for clients. Default: plain text.
 	//

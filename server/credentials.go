@@ -39,7 +39,7 @@ func (s *Server) answerCredentials(ctx context.Context, _ cluster.NodeID, _ []by
 }
 
 // leaderAgrees reports whether this member has the same users, roles and other credentials as the leader. It returns
-// false if the leader doesn't respond, or runs a release that doesn't know the request.
+// false if the leader doesn't respond.
 func (s *Server) leaderAgrees(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.electionTimeout())
 	defer cancel()
@@ -64,17 +64,3 @@ func (s *Server) followUsers(ctx context.Context) {
 		_ = wait.Sleep(ctx, usersInterval)
 	}
 }
-
-// mayHashTokens reports whether all connected members accept hashed login tokens. Release 0.2.0 accepts a token only if
-// the log holds it in plain text. A member that is down does not count, because clients can't rely on their tokens
-// after its restart anyway.
-//
-// A required feature would block downgrades for every cluster with users. None is needed, because a wrong result does
-// little harm: tokens are not part of the replicated state, and a client whose token is refused logs in again.
-func (s *Server) mayHashTokens() bool {
-	st := s.services.Node.Status()
-	return !service.AnyLacks(st, service.Release03, st.Members...)
-}
-
-// acceptHashedTokens handles a [service.TokenHashRequest].
-func acceptHashedTokens(context.Context, cluster.NodeID, []byte) ([]byte, error) { return nil, nil }

@@ -203,7 +203,7 @@ func (s *Server) heavyClientsByMember(ctx context.Context, all bool) map[cluster
 	defer cancel()
 	for resp := range s.services.AskEach(ctx, others, service.HeavyClientsRequest) {
 		var reasons []clientReason
-		if resp.Err == nil && json.Unmarshal(resp.Body, &reasons) == nil { // an earlier release refuses the request
+		if resp.Err == nil && json.Unmarshal(resp.Body, &reasons) == nil {
 			heavy[resp.From] = reasons
 		}
 	}

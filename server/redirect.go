@@ -177,34 +177,13 @@ func (r *redirect) watchCommits(st *cluster.Status) {
 
 // askServing reports whether one of the members can serve clients, and returns the applied index of that member.
 func askServing(ctx context.Context, m *service.Member, members []cluster.NodeID) (applied uint64, ok bool) {
-	st := m.Node.Status()
 	for a := range m.AskEach(ctx, members, service.ServingRequest) {
 		var resp servingResponse
-		if peer, _ := st.Member(a.From); a.Err != nil && service.AnyLacks(st, service.Release04, peer) {
-			resp = askEarlierRelease(ctx, m, a.From)
-		} else if a.Err != nil || json.Unmarshal(a.Body, &resp) != nil {
-			continue
-		}
-		if resp.Serves {
+		if a.Err == nil && json.Unmarshal(a.Body, &resp) == nil && resp.Serves {
 			return resp.Applied, true
 		}
 	}
 	return 0, false
-}
-
-// askEarlierRelease derives the response to a [service.ServingRequest] from the status of a member that runs 0.3.0.
-func askEarlierRelease(ctx context.Context, m *service.Member, id cluster.NodeID) servingResponse {
-	ctx, cancel := context.WithTimeout(ctx, m.ElectionTimeout)
-	defer cancel()
-	var resp struct {
-		Status cluster.Status `json:"body"`
-	}
-	body, err := m.Node.Ask(ctx, id, append([]byte{service.AdminRequest}, "/v1/status"...))
-	if err != nil || json.Unmarshal(body, &resp) != nil {
-		return servingResponse{}
-	}
-	self, _ := resp.Status.Member(id)
-	return servingResponse{Serves: resp.Status.Leader != 0 && self.DiskStalled == 0, Applied: resp.Status.Applied}
 }
 
 // decideOutsideCluster decides whether to redirect clients while this node is founding, joining or being repaired. It

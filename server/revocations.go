@@ -31,7 +31,7 @@ func (r revocations) CheckRevoked(ctx context.Context, cert *x509.Certificate) (
 }
 
 // reviewCredentials calls [private.Authority.Review] after each change of users or credentials, until ctx ends. That
-// makes up for revocations that were missed in a crash, in a migration, or by a member of an earlier release.
+// makes up for revocations that were missed in a crash or in a migration.
 func (s *Server) reviewCredentials(ctx context.Context) {
 	type state struct {
 		users *kv.Auth

@@ -46,7 +46,7 @@ func (c *virtualCluster) expectAdmitted(want bool, host string, holders ...*tls.
 	}
 }
 
-// proposeAuth changes users without the etcd API, as a member of 0.4.0 or a member that crashes afterwards does.
+// proposeAuth changes users without the etcd API, as a member that crashes afterwards does.
 func (c *virtualCluster) proposeAuth(requests ...proto.Message) {
 	c.t.Helper()
 	for _, r := range requests {

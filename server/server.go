@@ -255,7 +255,6 @@ func newServer(
 	if auth.JWT != nil {
 		auth.JWT.Clock = s.services.Clock
 	}
-	auth.MayHashTokens = s.mayHashTokens
 	s.intake = budget.NewIntake(cfg.waitingBytes(), debug.SetMemoryLimit(-1)/2)
 	api := etcdapi.Config{
 		Node: s.node, Store: reads, Size: store.Size, Compress: kv.Compress,

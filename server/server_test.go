@@ -29,7 +29,6 @@ import (
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/gateway"
@@ -439,46 +438,6 @@ func TestWhyAndStatusBeforeMembership(t *testing.T) {
 			t.Errorf("cluster status: %d %s", code, body)
 		}
 	})
-}
-
-// The fake node refuses requests between members, as earlier releases do.
-func TestClusterStatusFallsBackToClientPorts(t *testing.T) {
-	leader, follower := newRig(t), newRig(t)
-	gone := loopback.Addrs(t, 1)[0] // nobody listens there
-	members := []cluster.MemberStatus{
-		{Member: cluster.Member{ID: 1, Name: "a", PeerAddr: "h1:2380", ClientAddr: leader.addr, Role: cluster.Voter}},
-		{Member: cluster.Member{ID: 2, Name: "b", PeerAddr: "h2:2380", ClientAddr: follower.addr, Role: cluster.Voter}},
-		{Member: cluster.Member{ID: 3, Name: "c", PeerAddr: "h3:2380", ClientAddr: gone, Role: cluster.Voter}},
-		{Member: cluster.Member{ID: 4, Name: "d", PeerAddr: "h4:2380", ClientAddr: leader.addr, Role: cluster.Voter}},
-		{Member: cluster.Member{ID: 5, Name: "e", PeerAddr: "h5:2380", Role: cluster.Learner}},
-	}
-	follower.node.set(func(st *cluster.Status) {
-		st.Self, st.State, st.Applied, st.Members = members[1].Member, "follower", 9, members
-	})
-	leader.node.set(func(st *cluster.Status) {
-		st.Members = slices.Clone(members)
-		st.Members[0].Match, st.Members[1].Match, st.Members[2].Match = 12, 10, 4
-	})
-	got := follower.ClusterStatus(t.Context())
-	if got.Leader != 1 || got.LeaderName != "a" || got.Term != 3 || len(got.Members) != 5 {
-		t.Fatalf("%+v", got)
-	}
-	a, b, c, d, e := got.Members[0], got.Members[1], got.Members[2], got.Members[3], got.Members[4]
-	if !a.Leader || a.Match != 12 || a.Applied != 11 || a.Err != "" {
-		t.Errorf("the leader, asked: %+v", a)
-	}
-	if b.Leader || b.Match != 10 || b.Applied != 9 {
-		t.Errorf("the one who was asked: %+v", b)
-	}
-	if c.Match != 4 || c.Applied != 0 || c.Err != "no answer at "+gone+": connect: connection refused" {
-		t.Errorf("the one that doesn't answer: %+v", c)
-	}
-	if !strings.Contains(d.Err, "another node responds") {
-		t.Errorf("somebody else at its address: %+v", d)
-	}
-	if !strings.Contains(e.Err, "no client address") {
-		t.Errorf("the one without an address: %+v", e)
-	}
 }
 
 func TestAdmin(t *testing.T) {

@@ -45,7 +45,6 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 		s.audit.Service(),
 		{Requests: map[byte]muster.RequestHandler{service.AdminRequest: s.admin.Answer}},
 		{Requests: map[byte]muster.RequestHandler{service.CredentialsRequest: s.answerCredentials}},
-		{Requests: map[byte]muster.RequestHandler{service.TokenHashRequest: acceptHashedTokens}},
 		{Run: s.awaitReady},
 		{Run: s.gate.Run},
 		{Run: s.followUsers},

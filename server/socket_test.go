@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -59,10 +60,11 @@ func TestClientsThroughSockets(t *testing.T) {
 			if err != nil || len(all.Members) != 1 || len(all.Members[0].ClientURLs) != 1 || all.Members[0].ClientURLs[0] != scheme+"://"+file {
 				t.Errorf("%v, %v", all, err)
 			}
-			web, err := s.clientOf(s.Status().Self)
-			if err != nil {
-				t.Fatal(err)
+			transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg.TLS}
+			transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return new(net.Dialer).DialContext(ctx, "unix", file)
 			}
+			web := &admin.Client{Addr: strings.Replace(scheme, "unix", "http", 1) + "://localhost", Do: (&http.Client{Transport: transport}).Do}
 			if _, err := admin.Get[health](ctx, web, "/health"); err != nil {
 				t.Errorf("over HTTP: %v", err)
 			}

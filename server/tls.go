@@ -24,8 +24,8 @@ import (
 // renewed certificate needs no restart. Open connections stay open.
 type TLS struct {
 	CertFile, KeyFile string // the server's certificate
-	// ClientCertFile and ClientKeyFile are the certificate that this member presents on other members' client ports. It
-	// is used only with members running release 0.2.0 or earlier. Default: CertFile and KeyFile.
+	// ClientCertFile and ClientKeyFile are the certificate that `muster healthcheck` presents on this member's client
+	// port. Default: CertFile and KeyFile.
 	ClientCertFile, ClientKeyFile string
 	// Auto creates a self-signed certificate in the data directory. Connections are
 	// encrypted, but clients can't verify the server.
@@ -37,8 +37,8 @@ type TLS struct {
 	// the server certificate if Auto generates it or the cluster issues it.
 	Names []string
 
-	// CAFile holds the CA certificates used to verify clients and the client ports of other members. With it, or with a
-	// Source that has Roots when the server starts, clients must present a certificate that one of these CAs has signed.
+	// CAFile holds the CA certificates used to verify clients. With it, or with a Source that has Roots when the server
+	// starts, clients must present a certificate that one of these CAs has signed.
 	CAFile string
 	// ClientAuth confirms that clients need a certificate. NoClientAuth admits clients without one, such as those with
 	// a password. Set at most one of them. A member that has CAs, and has so far served without requiring certificates
@@ -251,18 +251,4 @@ func (f TLS) withProtocols(c *tls.Config) *tls.Config {
 	c.CipherSuites, _ = cipherSuites(f.CipherSuites)
 	c.NextProtos = []string{"h2", "http/1.1"} // HTTP/2 if the client offers both
 	return c
-}
-
-// forClient returns the TLS configuration for requests to another member's client port. The server certificate is
-// verified only if this member has CAs configured. That is acceptable because the responses are used only for display.
-func (f TLS) forClient() (*tls.Config, error) {
-	if !f.on() {
-		return &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true}, nil //nolint:gosec // there is no authority
-	}
-	own, err := f.port().Load(x509.ExtKeyUsageClientAuth)
-	if err != nil {
-		return nil, fmt.Errorf("this member can't load its certificates: %w", err)
-	}
-	own.Revoked, own.Hostnames, own.CommonNames = nil, nil, nil // these restrict clients, not members
-	return own.ClientConfig(tls.VersionTLS12, ""), nil
 }

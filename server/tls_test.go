@@ -298,46 +298,6 @@ func TestAutoTLSKeepsItsCertificate(t *testing.T) {
 	})
 }
 
-// Members of earlier releases tell their status only on the client port.
-func TestMembersAskEachOtherOverTLS(t *testing.T) {
-	bubble.Loopback(t, func(t testing.TB) {
-		ca := testcert.New(t, "ca")
-		use := func(name string, usages ...x509.ExtKeyUsage) func(*Config) {
-			p := ca.Issue(name, -time.Hour, time.Hour, usages...)
-			return func(c *Config) {
-				c.TLS = TLS{CertFile: p.Cert, KeyFile: p.Key, CAFile: ca.File, ClientAuth: true}
-				if len(usages) > 0 {
-					mine := ca.Issue(name, -time.Hour, time.Hour, x509.ExtKeyUsageClientAuth)
-					c.TLS.ClientCertFile, c.TLS.ClientKeyFile = mine.Cert, mine.Key
-				}
-			}
-		}
-		first, _ := single(t, use("n1"))
-		second, _ := single(t, func(c *Config) {
-			use("n2", x509.ExtKeyUsageServerAuth)(c) // and another certificate for the other way
-			c.Node.Name, c.Node.Single, c.Node.JoinOnly = "n2", false, true
-			c.Node.Seeds = []string{first.PeerAddr()}
-		})
-		self := first.Status().Self
-		c, err := second.clientOf(self)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if st, err := c.Status(t.Context()); err != nil || st.Self.ID != self.ID {
-			t.Errorf("the status from the client port: %+v, %v", st, err)
-		}
-		st := second.ClusterStatus(t.Context())
-		if len(st.Members) != 2 {
-			t.Fatalf("%+v", st)
-		}
-		for _, m := range st.Members {
-			if m.Err != "" || m.Term == 0 {
-				t.Errorf("%s: %s", m.Name, m.Err)
-			}
-		}
-	})
-}
-
 func TestListenOnSeveralAddresses(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		ca := testcert.New(t, "ca")

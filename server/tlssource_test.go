@@ -53,27 +53,6 @@ func TestTLSSourceChangesWithoutRestart(t *testing.T) {
 	})
 }
 
-// A member verifies the client port of another member, but not against the rules for clients.
-func TestTLSSourceForRequestsToMembers(t *testing.T) {
-	bubble.Loopback(t, func(t testing.TB) {
-		ca, other := testcert.New(t, "ca"), testcert.New(t, "other")
-		a, b := ca.Issue("a", -time.Hour, time.Hour), ca.Issue("b", -time.Hour, time.Hour)
-		var asked, asking testcert.Source
-		asked.Set(ca.Credentials(a), nil)
-		s, _ := single(t, func(c *Config) { c.TLS = TLS{Source: asked.Load, ClientAuth: true} })
-		for authority, accepted := range map[*testcert.Authority]bool{ca: true, other: false} {
-			asking.Set(authority.Credentials(b, a), nil)
-			client, err := TLS{Source: asking.Load, ClientAuth: true, AllowedHostnames: []string{"b"}}.forClient()
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, _, err := getOver(t, s.ClientAddr()+"/health", client, false); (err == nil) != accepted {
-				t.Errorf("error %v, want accepted = %t", err, accepted)
-			}
-		}
-	})
-}
-
 func TestUnusableTLSSourceIsAConfigError(t *testing.T) {
 	var empty, failing testcert.Source
 	failing.Set(pki.Credentials{}, errors.New("the vault is sealed"))

@@ -183,12 +183,12 @@ func TestBackupSetKeepsTheSettingsThatAreNotGiven(t *testing.T) {
 			var s backups.Settings
 			json.NewDecoder(r.Body).Decode(&s)
 			stored.Store(&s)
-			return backups.Changed{Done: "set", Warnings: []string{"b\x1b can't write"}}
+			return backups.Changed{Done: "set", Settings: s, Warnings: []string{"b\x1b can't write"}}
 		})}
 		o.try(cmdline.ExitUsage, "backup set --every 1h", "--to is missing")
 		want := backups.Settings{
 			Config: target.Config{Location: "s3://bucket/p", Region: "north", PathStyle: target.BucketInPath},
-			Every:  "1h", Keep: "2d", MaxLoss: "10s", MaxPending: 1 << 20, Recipients: []string{public},
+			Every:  "1h", Keep: "2d", Grace: backups.DefaultGrace, MaxLoss: "10s", MaxPending: 1 << 20, Recipients: []string{public},
 		}
 		set := func(flags string, says ...string) {
 			t.Helper()

@@ -214,7 +214,7 @@ func TestCertClientReplacesOnlyItsOwnFiles(t *testing.T) {
 // Nobody has a certificate whose response was lost, so the outcome is never unknown.
 func TestCertClientWithoutAResponseChangesNothing(t *testing.T) {
 	t.Parallel()
-	member := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	member := httptest.NewServer(http.HandlerFunc(breakOff))
 	defer member.Close()
 	connect, dir := []string{"--endpoint", member.URL, "--timeout=30s"}, t.TempDir()
 	code, _, stderr := runMuster(nil, append([]string{"cert", "client", "alice", "--dir", dir}, connect...)...)

@@ -8,16 +8,13 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 )
 
-const noDowngrade = "prevents a downgrade below "
+const noDowngrade = "prevents a downgrade to 0.6.0"
 
 func TestHelpSaysWhatPreventsADowngrade(t *testing.T) {
-	for command, release := range map[string]string{
-		"serve": "0.3.0", "token": "0.3.0", "migrate": "0.3.0", "policy set": "0.3.0", "backup set": "0.3.0",
-		"backup hold": "0.4.0", "cert revoke": "0.4.0",
-	} {
+	for _, command := range []string{"restore", "backup set"} {
 		_, help, _ := runMuster(nil, strings.Fields(command+" --help")...)
-		if !strings.Contains(strings.Join(strings.Fields(help), " "), noDowngrade+release) {
-			t.Errorf("the help of %s does not name release %s:\n%s", command, release, help)
+		if !strings.Contains(strings.Join(strings.Fields(help), " "), noDowngrade) {
+			t.Errorf("the help of %s does not say what %s:\n%s", command, noDowngrade, help)
 		}
 	}
 }
@@ -27,13 +24,15 @@ func TestBackupSetSaysWhenItPreventsADowngrade(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		endpoint, _ := alone(t, "a", t.TempDir())
 		o, set := backupUser{t, endpoint}, "backup set --to "+t.TempDir()
-		o.try(cmdline.ExitOK, set+" --dry-run", noDowngrade+"0.3.0")
-		o.try(cmdline.ExitOK, set, noDowngrade+"0.3.0")
-		for _, flags := range []string{" --every 2h", " --grace 1440m --dry-run", " --grace 1440m"} {
+		harmless := func(flags string) {
 			if out := o.try(cmdline.ExitOK, set+flags); strings.Contains(out, noDowngrade) {
-				t.Errorf("%s requires nothing new:\n%s", flags, out)
+				t.Errorf("%q requires nothing new:\n%s", flags, out)
 			}
 		}
-		o.try(cmdline.ExitOK, set+" --grace 1h", noDowngrade+"0.4.0")
+		harmless("")
+		harmless(" --grace 1h")
+		o.try(cmdline.ExitOK, set+" --separate-directories --dry-run", noDowngrade)
+		o.try(cmdline.ExitOK, set+" --separate-directories", noDowngrade)
+		harmless(" --every 2h")
 	})
 }

@@ -199,24 +199,17 @@ func TestUnknownOutcomeExits4(t *testing.T) {
 		t.Errorf("told so: exit %d, %q", code, stderr)
 	}
 	// A connection that breaks after the request was sent.
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if c, err := l.Accept(); err == nil {
-			c.Read(make([]byte, 1))
-			c.Close()
-		}
-	}()
-	code, _, stderr := runMuster(nil, "transfer", "--endpoint", l.Addr().String())
+	code, _, stderr := runMuster(nil, "transfer", "--endpoint", serveHTTP(t, breakOff))
 	if code != cmdline.ExitUnknown || !strings.Contains(stderr, "it is unknown whether") {
 		t.Errorf("broken off: exit %d, %q", code, stderr)
 	}
-	l.Close()
-	<-done
+}
+
+// breakOff closes the connection without a response, except for the request of the member's release.
+func breakOff(_ http.ResponseWriter, r *http.Request) {
+	if r.URL.Path != "/version" {
+		panic(http.ErrAbortHandler)
+	}
 }
 
 func TestPlainTextAtAPortThatSpeaksTLS(t *testing.T) {

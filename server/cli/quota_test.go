@@ -72,7 +72,7 @@ func TestRestoredClusterHasTheQuotasOfThatMoment(t *testing.T) {
 	})
 }
 
-// expectBothVersions checks that the oldest backup file has version 1, which earlier releases read, and that the
+// expectBothVersions checks that the oldest backup file has version 1, and that the
 // newest has version 2. Otherwise they would take its quotas for damage.
 func expectBothVersions(t testing.TB, pattern string) {
 	const versionOffset = 9
@@ -124,7 +124,7 @@ func TestPrefixesWorkAsTheyArePrinted(t *testing.T) {
 			o.try(cmdline.ExitOK, "quota set --keys 1 "+printed, `"`+printed+`"`, "100% is used")
 			o.try(cmdline.ExitOK, `quota delete "`+printed+`"`)
 		}
-		// These prefixes have no keys. Scripts for release 0.4.0 pass backslashes literally.
+		// These prefixes have no keys. A script may pass backslashes literally.
 		for arg, printed := range map[string]string{
 			`CORP\tom`: `CORP\\tom`, `a\x2db`: `a\\x2db`, `"CORP\tim"`: `CORP\tim`, `"-a\x20"`: `\x2da\x20`, `\xfe`: `\xfe`,
 		} {

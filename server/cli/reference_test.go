@@ -174,12 +174,9 @@ func flagSyntax(f *pflag.Flag) string {
 	return generated.Code(short, "--"+f.Name) + " " + value
 }
 
-// downgradeLimit matches the release and the page that a help text names after "prevents a downgrade".
-var downgradeLimit = regexp.MustCompile(`prevents a downgrade (below|to) [0-9.]*[0-9]( \(docs/operate/upgrading.md\))?`)
-
 func flagMeaning(f *pflag.Flag) string {
 	text := strings.NewReplacer("*", `\*`, "<", `\<`, "\n", "<br>").Replace(f.Usage)
-	text = downgradeLimit.ReplaceAllString(text, "[limits downgrades](../operate/upgrading.md#what-prevents-a-downgrade)")
+	text = strings.ReplaceAll(text, cmdline.PreventsDowngrade, "[prevents a downgrade to 0.6.0](../operate/upgrading.md#what-prevents-a-downgrade)")
 	if def := strings.Trim(f.DefValue, "[]"); def != "" && def != "0" && def != "false" {
 		text += " (default " + generated.Code(def) + ")"
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 const statusJSON = `{"cluster":"c","cluster_id":"00000000000000090000000000000000","leader":"0000000000000001","leader_name":"a","term":3,"joint":true,"from":"0000000000000002","stage":"member","members":[
-{"id":"0000000000000001","name":"a","role":"voter","leader":true,"peer_addr":"h1:2380","client_addr":"h1:2379","zone":"","term":3,"match":12,"committed":12,"applied":12,"first":1,"log_bytes":10},
+{"id":"0000000000000001","name":"a","role":"voter","leader":true,"peer_addr":"h1:2380","client_addr":"h1:2379","zone":"","term":3,"release":"0.7.0","match":12,"committed":12,"applied":12,"first":1,"log_bytes":10},
 {"id":"0000000000000002","name":"bb","role":"voter","leader":false,"peer_addr":"h2:2380","client_addr":"h2:2379","zone":"z","term":0,"match":4,"committed":0,"applied":0,"first":0,"log_bytes":0,"err":"dial tcp: refused"},
 {"id":"0000000000000003","name":"c","role":"learner","leader":false,"peer_addr":"h3:2380","client_addr":"","zone":"","term":3,"match":0,"committed":0,"applied":0,"first":0,"log_bytes":0,"snapshot_sent":2048,"snapshot_total":3145728}]}`
 
@@ -20,10 +20,10 @@ leader   a (0000000000000001)
 term     3
 the voters are being changed
 
-ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED
-0000000000000001  a     leader   h1:2379  h1:2380  12     12         12
-0000000000000002  bb    voter    h2:2379  h2:2380  4      -          -        dial tcp: refused
-0000000000000003  c     learner  -        h3:2380  -      -          -        receives a snapshot: 2.0 KiB of 3.0 MiB
+ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED  RELEASE
+0000000000000001  a     leader   h1:2379  h1:2380  12     12         12       0.7.0
+0000000000000002  bb    voter    h2:2379  h2:2380  4      -          -        unknown  dial tcp: refused
+0000000000000003  c     learner  -        h3:2380  -      -          -        unknown  receives a snapshot: 2.0 KiB of 3.0 MiB
 `
 	if code != cmdline.ExitOK || out != want || stderr != "" {
 		t.Errorf("exit %d\n%s%s\nwant\n%s", code, out, stderr, want)
@@ -44,10 +44,10 @@ term     3
 rollback to release 0.3.0 or later
 automatic changes of the members are paused: ask Ann
 
-ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED
-0000000000000009  a     leader   -        h1:2380  -      -          -
-0000000000000002  b     voter    -        h2:2380  -      -          -        lost its disk; 0000000000000001 replaces it; no answer
-0000000000000001  b     learner  -        h2:2380  -      -          -        new disk; replaces 0000000000000002
+ID                NAME  ROLE     CLIENTS  PEERS    MATCH  COMMITTED  APPLIED  RELEASE
+0000000000000009  a     leader   -        h1:2380  -      -          -        unknown
+0000000000000002  b     voter    -        h2:2380  -      -          -        unknown  lost its disk; 0000000000000001 replaces it; no answer
+0000000000000001  b     learner  -        h2:2380  -      -          -        unknown  new disk; replaces 0000000000000002
 `
 	if code != cmdline.ExitOK || out != want || stderr != "" {
 		t.Errorf("exit %d\n%s%s\nwant\n%s", code, out, stderr, want)

@@ -372,8 +372,8 @@ func TestRecoveryBesideMemberWithoutLog(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		w.checkRefused("n1", "recover quorum --yes", "could not be asked")
 		w.stop("n2")
-		if out := w.run("n1", "recover quorum --yes"); !strings.Contains(out, "needs release 0.5.0 or later.\n") {
-			w.t.Errorf("the output doesn't name the oldest release that can run:\n%s", out)
+		if out := w.run("n1", "recover quorum --yes"); !strings.Contains(out, "The revision is raised") {
+			w.t.Errorf("the output doesn't say that the revision is raised:\n%s", out)
 		}
 	})
 }

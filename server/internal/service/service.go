@@ -48,10 +48,13 @@ const (
 	RoomRequest             = 'r' // whether the disk has room; see package space
 	ServingRequest          = 's' // whether the member can serve clients
 	SurvivorRequest         = 'S' // the end of the member's log, for `muster recover quorum`; see package outage
-	TokenHashRequest        = '#' // releases 0.3.0 to 0.5.0 ask whether the member accepts hashed login tokens
 	TopRequest              = 'T' // the accounts of clients; see package top
 	TraceRequest            = 't'
 )
+
+// OldCommand ends the refusal of a request that a command before release 0.6.0 may have sent. Commands don't name
+// their release, so those of their requests that still mean the same are served.
+const OldCommand = "if you use a muster command before release 0.6.0, replace it with that of release " + muster.Version
 
 // Service is one feature of the server. All fields are optional.
 type Service struct {

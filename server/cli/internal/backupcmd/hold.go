@@ -22,9 +22,7 @@ func holdCommand(p *cmdline.Process) *cobra.Command {
 --at-hold NAME, and ` + "`muster backup list`" + ` shows it.
 
 By default, the command takes a full backup and holds that. With --at or --at-revision, it
-holds an earlier moment, which it first restores in a scratch directory.
-
-A hold ` + cmdline.NoDowngrade("0.4.0") + `.`,
+holds an earlier moment, which it first restores in a scratch directory.`,
 		Args: cmdline.Args(1, 1),
 	}
 	source := (&Source{Process: p, Flags: cmd.Flags()}).WithKeys().WithMoment().WithScratch()

@@ -64,7 +64,7 @@ The settings for backups are not restored.
 Clients may have seen newer revisions than the source has. So when the new cluster starts,
 its revision jumps above them, to a number from the clock, and its history counts as
 compacted. Clients that watch, as Kubernetes does, then read everything again.
-The jump ` + cmdline.NoDowngrade("0.7.0") + `.
+The jump ` + cmdline.PreventsDowngrade + `.
 --bump-revision 0 keeps the revisions and their history, and so does the import of a stopped etcd.
 
 DIR must have no files of muster. If a member with etcd's flags has used DIR, it is enough

@@ -45,10 +45,8 @@ S3 from its own environment or files, such as AWS_ACCESS_KEY_ID and AWS_SECRET_A
 The members refuse a target that their --backup-allow or --backup-to doesn't cover. Without
 these flags, they refuse any S3 server but that of their environment.
 
-The first use ` + cmdline.NoDowngrade("0.3.0") + `,
-even if you switch backups off again. Using --s3-sse or another --grace than the default
-` + cmdline.NoDowngrade("0.4.0") + `. Using --separate-directories
-` + cmdline.NoDowngrade("0.7.0") + `.`,
+Using --separate-directories or --s3-path-style=false
+` + cmdline.PreventsDowngrade + `.`,
 		Args: cmdline.NoArgs,
 	}
 	f := newSettingsFlags(cmd.Flags())
@@ -77,10 +75,6 @@ even if you switch backups off again. Using --s3-sse or another --grace than the
 		if err != nil { // the settings can be changed while the target is down
 			cmdline.Printf(p.Err, "warning: can't show which backups expire: %v\n", err)
 		}
-		if e := result.Expires; e != nil && e.Expiry != (backups.Expiry{}) && st.Settings.Grace == "" {
-			return fmt.Errorf("nothing was changed: the member's release has no grace period, and would at once delete %s; "+
-				"upgrade all members", describeExpiry(e.Expiry))
-		}
 		timeout := s.RequestTimeout()
 		if !cmd.Flags().Changed("timeout") {
 			timeout = max(timeout, setTimeout)
@@ -94,11 +88,8 @@ even if you switch backups off again. Using --s3-sse or another --grace than the
 		for _, warning := range changed.Warnings {
 			cmdline.Printf(p.Err, "warning: %s\n", warning)
 		}
-		if changed.Settings.Location == "" { // a member of an earlier release
-			changed.Settings = change.Settings
-		}
 		if change.Separate && !changed.Settings.Separate {
-			return errors.New("backups are set, but the member's release has no --separate-directories; " +
+			return errors.New("backups are set, but the member runs release 0.6.0, which has no --separate-directories; " +
 				"upgrade all members, and repeat the command")
 		}
 		result.Changed = changed
@@ -185,12 +176,6 @@ func (f *settingsFlags) change(current backups.Settings) (c backups.Change, err 
 	}
 	if c.Settings, err = c.Apply(current); err != nil {
 		return c, cmdline.Usagef("%w", err)
-	}
-	if current.Grace == "" { // a member of an earlier release, which ignores the settings that it doesn't know
-		if f.given.Grace != "" || c.SSE != "" {
-			return c, errors.New("nothing was changed: the member's release has no --grace or --s3-sse; upgrade all members")
-		}
-		c.Grace = ""
 	}
 	return c, c.CheckKeys()
 }

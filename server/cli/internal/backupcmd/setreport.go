@@ -1,7 +1,6 @@
 package backupcmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -29,7 +28,7 @@ func previewExpiry(
 	ctx context.Context, s *client.Session, st backups.Status, next backups.Settings,
 ) (*backups.Preview, error) {
 	old := st.Settings
-	same := old.Keep == next.Keep && cmp.Or(old.Grace, backups.DefaultGrace) == cmp.Or(next.Grace, backups.DefaultGrace)
+	same := old.Keep == next.Keep && old.Grace == next.Grace
 	if same || st.LastFull == nil || !next.HasAddressOf(old) {
 		return nil, nil
 	}
@@ -43,19 +42,8 @@ func previewExpiry(
 	return &p, err
 }
 
-// firstRelease returns the oldest muster release that members may run once the cluster has these backup settings, or
-// "" if backups were never configured.
-func firstRelease(s backups.Settings) string {
-	switch {
-	case s.Location == "":
-		return ""
-	case s.Separate || s.IsVirtualHosted():
-		return "0.7.0" // for backups.Feature3
-	case s.SSE != "" || cmp.Or(s.Grace, backups.DefaultGrace) != backups.DefaultGrace:
-		return "0.4.0" // for backups.Feature2
-	}
-	return "0.3.0"
-}
+// preventsDowngrade reports whether release 0.6.0 lacks one of the backup settings.
+func preventsDowngrade(s backups.Settings) bool { return s.Separate || s.IsVirtualHosted() }
 
 // maxPreviewRows is the maximum number of expiring full backups listed in the text output.
 const maxPreviewRows = 20
@@ -67,8 +55,8 @@ var monthsAsMinutes = regexp.MustCompile(`(^|,)\s*(1?[0-9]|2[0-4])m$`)
 func (r setResult) print(w io.Writer) {
 	cmdline.Printf(w, "%s\n\n", r.Done)
 	printSettings(w, r.Settings, r.Series)
-	if release := firstRelease(r.Settings); release > firstRelease(r.previous) {
-		cmdline.Printf(w, "\nUsing these settings %s.\n", cmdline.NoDowngrade(release))
+	if preventsDowngrade(r.Settings) && !preventsDowngrade(r.previous) {
+		cmdline.Printf(w, "\nUsing these settings %s.\n", cmdline.PreventsDowngrade)
 	}
 	if keep := r.Settings.Keep; keep != r.previous.Keep && monthsAsMinutes.MatchString(keep) {
 		cmdline.Printf(w, "\nIn --keep, m means minutes. For months, write %so.\n", keep)

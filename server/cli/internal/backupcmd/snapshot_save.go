@@ -167,7 +167,7 @@ func saveRunning(
 				responded()
 				report(step, percent)
 			}
-			if r.Bytes, err = receive(ctx); err == nil && d.Revision == 0 { // etcd, or muster up to 0.4.0
+			if r.Bytes, err = receive(ctx); err == nil && d.Revision == 0 { // etcd doesn't announce the revision
 				ctx, cancel := s.Timeout(ctx)
 				defer cancel()
 				after, _ = pb.NewMaintenanceClient(member).Status(ctx, &pb.StatusRequest{})

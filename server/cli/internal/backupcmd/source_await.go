@@ -74,7 +74,7 @@ func (b *Source) AwaitMoment(ctx context.Context, s *client.Session) error {
 	if err != nil || !st.On || st.Series != b.Name {
 		return err
 	}
-	if !at.IsZero() && !st.Time.IsZero() {
+	if !at.IsZero() {
 		b.compareClock(st.Time, asked, time.Now())
 	}
 	maxLoss, err := units.ParseDuration(st.Settings.MaxLoss)
@@ -113,7 +113,7 @@ func (b *Source) AwaitLatest(ctx context.Context, s *client.Session) error {
 func (b *Source) requestShipment(ctx context.Context, s *client.Session) error {
 	shipping, cancel := s.Timeout(ctx)
 	defer cancel()
-	_ = s.Backups().Ship(shipping) // only root may ask, and release 0.3.0 lacks the route
+	_ = s.Backups().Ship(shipping) // only root may ask
 	return b.followIdleCluster(ctx, s)
 }
 
@@ -122,11 +122,6 @@ func (b *Source) requestShipment(ctx context.Context, s *client.Session) error {
 // to that upload, which holds the same state.
 func (b *Source) followIdleCluster(ctx context.Context, s *client.Session) error {
 	st, statusErr := s.BackupStatus(ctx)
-	if statusErr == nil && st.Time.IsZero() && b.Direct() {
-		// A cluster of release 0.3.0 doesn't report how long it has been idle. Ask it to list its backups instead: as a
-		// side effect, it uploads a new backup file.
-		_, _ = s.Backups().Target(s.RequestTimeout()).ReadDir(ctx, "full", "", 1)
-	}
 	if err := b.Relist(ctx); err != nil || statusErr != nil || st.Series != b.Name || st.Shipped == nil || b.shipped() {
 		return err
 	}

@@ -92,7 +92,9 @@ func (c *Client) choose(ctx context.Context, endpoints []string) (string, error)
 // probe checks whether the member at endpoint has a quorum. It calls responded once the member is known to be
 // reachable, before the quorum check, which may wait for an election.
 func (c *Client) probe(ctx context.Context, endpoint string, responded func()) (fitness, error) {
-	st, err := c.Only(endpoint).Status(ctx)
+	one := c.Only(endpoint) // of any release, because the request may be for etcd's API
+	one.Do = func(req *http.Request) (*http.Response, error) { return c.sendUnchecked(endpoint, req) }
+	st, err := one.Status(ctx)
 	if errors.As(err, new(*unreachableError)) {
 		return unreachable, err
 	}

@@ -16,6 +16,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -53,12 +54,13 @@ type Client struct {
 	token        clusterToken
 	tls          *tls.Config
 	transport    *http.Transport // nil: each request opens a connection
+	checked      *sync.Map       // has the endpoints that have passed checkRelease
 	tlsVariables []string        // the environment variables that have set a flag for TLS
 }
 
 // New returns a Client and registers its command-line flags in flags. network may be nil.
 func New(flags *pflag.FlagSet, network address.Host) *Client {
-	c := &Client{Network: network}
+	c := &Client{Network: network, checked: new(sync.Map)}
 	c.Do = c.do
 	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"},
 		"client address of a member; of several, the first that has a quorum is used (also --endpoints; env MUSTER_ENDPOINT)")
@@ -163,8 +165,18 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// send sends a copy of req to endpoint, with --route-prefix prepended to its path.
-func (c *Client) send(endpoint string, req *http.Request) (_ *http.Response, err error) {
+// send sends req to endpoint. A request under /v1/ is sent only to a member of a supported release.
+func (c *Client) send(endpoint string, req *http.Request) (*http.Response, error) {
+	if strings.HasPrefix(req.URL.Path, "/v1/") {
+		if err := c.checkRelease(req.Context(), endpoint); err != nil {
+			return nil, err
+		}
+	}
+	return c.sendUnchecked(endpoint, req)
+}
+
+// sendUnchecked sends a copy of req to endpoint, with --route-prefix prepended to its path.
+func (c *Client) sendUnchecked(endpoint string, req *http.Request) (_ *http.Response, err error) {
 	out := req.Clone(req.Context())
 	out.Host = ""
 	if out.URL, err = url.Parse(cluster.URL(endpoint) + c.routePrefix + req.URL.RequestURI()); err != nil {
@@ -235,7 +247,7 @@ var errNoResponse = errors.New("no response")
 // harmless.
 func changesNothing(req *http.Request) bool {
 	return req.Method == http.MethodGet || strings.HasSuffix(req.URL.Path, "/v1/trust/certificates") ||
-		strings.HasSuffix(req.URL.Path, "/v1/trust/certificates/limited") || strings.HasSuffix(req.URL.Path, "/v1/trust/renew")
+		strings.HasSuffix(req.URL.Path, "/v1/trust/renew")
 }
 
 // requestError converts the error of an HTTP request that got no response into an error for

@@ -33,7 +33,7 @@ func (c *Client) ExplainLibrary(ctx context.Context, err error) error {
 
 // embedsLibrary reports whether the endpoint is a program that embeds muster's Raft library, rather than the muster
 // server. Such a program serves the routes of package admin, but neither /version nor the route for migrations. Both
-// are tried, because a proxy may hide /version, and an earlier server may have no migrations.
+// are tried, because a proxy may hide /version.
 func (c *Client) embedsLibrary(ctx context.Context) bool {
 	if v, _ := admin.Get[etcdapi.Versions](ctx, &c.Client, "/version"); v.Muster != "" {
 		return false

@@ -45,7 +45,7 @@ func (c *Client) ReadMember(
 	defer timer.Stop()
 	f := c.freshness(ctx, conn.member)
 	if f.Revision > 0 {
-		timer.Stop() // the member serves, and an earlier release may need long for its first response
+		timer.Stop() // the member serves, and etcd sends no progress before its first response
 	}
 	err := conn.whileAlive(ctx, func(ctx context.Context) error { return read(ctx, conn.member, f, func() { timer.Stop() }) })
 	switch _, isStatus := status.FromError(err); {
@@ -106,7 +106,7 @@ func (c *Client) ReadLibrary(ctx context.Context, readErr error, force bool, rea
 }
 
 // freshness checks how up to date a member's store is, which takes up to three quarters of --timeout. It uses only
-// requests that etcd and all muster releases support.
+// requests that etcd supports too.
 func (c *Client) freshness(ctx context.Context, member grpc.ClientConnInterface) Freshness {
 	half, cancel := context.WithTimeout(ctx, c.timeout/2) // enough for an election
 	defer cancel()

@@ -95,8 +95,7 @@ Only the certificate of root, or of a user with the role root, changes the clust
 its credentials. Any other certificate only renews itself.
 
 --ttl doesn't limit renewals; --max-ttl does. With --proxy the certificate stands for no user,
-as ` + "`etcd grpc-proxy`" + ` demands, and NAME only names the files.
-Either flag ` + cmdline.NoDowngrade("0.5.0") + `.`,
+as ` + "`etcd grpc-proxy`" + ` demands, and NAME only names the files.`,
 		Args: cmdline.Args(1, 1),
 	}
 	ttl := config.Duration(cmd.Flags(), "ttl", 24*time.Hour, "how long the certificate is valid, such as 12h or 7d")

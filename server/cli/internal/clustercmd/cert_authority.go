@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
@@ -56,10 +55,6 @@ const afterRotation = "Let every client with a certificate run `muster cert rene
 	"(`muster cert ca`). Then run `muster cert retire`, which checks that it locks no client out.\n" +
 	"A stolen certificate can be renewed too: to end it, run `muster cert revoke`."
 
-const unfinishedRotation = "`muster cert retire` finishes it, but does not end the certificates that were issued or renewed since\n" +
-	"it began. To end a stolen certificate, run `muster cert revoke`. To replace both authorities, retire the\n" +
-	"old one, and then rotate and retire again."
-
 func certRotateCommand(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
 		Use:   "rotate",
@@ -67,17 +62,7 @@ func certRotateCommand(p *cmdline.Process) *cobra.Command {
 		Long:  "Create a new authority, which signs from now on. Clients keep working with their files.\n\n" + afterRotation,
 		Args:  cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
-		// Refuse to rotate the CA while an earlier rotation is unfinished. The command checks this itself, because a
-		// member of release 0.3.0 would report success in that case.
-		trust, err := s.Trust(ctx)
-		if err != nil {
-			return err
-		}
-		if len(trust.Authorities) > 1 {
-			return cmdline.WithHint(errors.New("nothing was changed, because an earlier rotation is unfinished"),
-				unfinishedRotation)
-		}
-		err = s.PrintDone(s.Rotate(ctx))
+		err := s.PrintDone(s.Rotate(ctx))
 		if err == nil && !s.JSON() {
 			fmt.Fprintln(s, afterRotation)
 		}

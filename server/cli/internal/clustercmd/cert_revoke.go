@@ -76,9 +76,7 @@ func certRevokeCommand(p *cmdline.Process) *cobra.Command {
 			"as `muster cert list` shows it, or its file. Each member closes the certificate's connections within\n" +
 			"a second after it has applied the revocation. A member that is cut off does so when it returns.\n\n" +
 			"The certificates and cluster tokens that were obtained with it end too, and so does all that those\n" +
-			"have obtained. Only the cluster token that this command uses is kept, with all that it has obtained.\n\n" +
-			"The command is refused while a member runs release 0.3.0.\n" +
-			"A revocation " + cmdline.NoDowngrade("0.4.0") + ".",
+			"have obtained. Only the cluster token that this command uses is kept, with all that it has obtained.",
 		Args: cmdline.Args(0, 1),
 	}
 	all := cmd.Flags().Bool("all", false, "revoke all client certificates, even those that are not listed")

@@ -53,7 +53,7 @@ PREFIX may be a name as this command prints it, with escapes such as \xff.`,
 func clientOf(s *client.Session) space.QuotaClient { return space.QuotaClient{Admin: &s.Client.Client} }
 
 // prefixOf returns the key prefix in the optional argument. An argument such as `CORP\tom` is ambiguous: \t may be an
-// escaped tab, or two literal characters as in release 0.4.0. prefixOf picks the reading for which the cluster has a
+// escaped tab, or two literal characters. prefixOf picks the reading for which the cluster has a
 // quota or keys.
 func prefixOf(ctx context.Context, s *client.Session, args []string) (string, error) {
 	if len(args) == 0 {

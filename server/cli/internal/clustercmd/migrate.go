@@ -41,8 +41,6 @@ credentials for etcd in encrypted form. Repeat the command to replace them.
 If etcd uses TLS, let its clients keep their certificates: besides the cluster token, give each
 member --tls-cert and --tls-key from etcd's authority, and etcd's --trusted-ca-file as --tls-ca.
 
-A migration ` + cmdline.NoDowngrade("0.3.0") + `.
-
 ` + cmdline.WhichCommand,
 		Args: cmdline.NoArgs,
 	}

@@ -85,9 +85,6 @@ func policySetCommand(p *cmdline.Process) *cobra.Command {
 value restores the default. ` + "`muster plan --if 'set KEY=VALUE'`" + ` shows the effect
 without changing anything.
 
-The setting join ` + cmdline.NoDowngrade("0.3.0") + `,
-min-copies to those before 0.4.0, and voter-zones to those before 0.5.0.
-
 ` + settingsHelp(),
 		Example: "  muster policy set target-voters=3\n  muster policy set dead-after=2m remove-after=never\n  muster policy set floor=",
 		Args:    cobra.ArbitraryArgs,

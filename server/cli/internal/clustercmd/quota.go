@@ -42,10 +42,7 @@ func setQuota(p *cmdline.Process) *cobra.Command {
 beyond a limit. Deletes always work. A limit that you leave out stays as it is.
 
 The history doesn't count, so a client that rewrites its keys can still fill the store. Only a
-compaction removes history: see --auto-compaction-retention of "muster serve".
-
-All members must be running when the first quota is set. Releases before 0.4.0 can't run this
-cluster afterwards.`,
+compaction removes history: see --auto-compaction-retention of "muster serve".`,
 		Example: "  muster quota set /registry/events/ --bytes 1GiB --keys 1000000",
 		Args:    cmdline.Args(1, 1),
 	}

@@ -32,7 +32,6 @@ func Status(p *cmdline.Process) *cobra.Command {
 		if st.ClusterID.IsZero() && !s.JSON() {
 			return explainNode(ctx, s)
 		}
-		addReleases(ctx, s, &st)
 		return s.Print(st, func(w io.Writer) { printStatus(w, st) })
 	})
 }
@@ -101,10 +100,7 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	for _, m := range st.Members {
 		row := []string{
 			m.ID.String(), m.Name, cmdline.Role(m.Role, m.NodeRole, m.Leader), cmdline.Dash(m.ClientAddr), m.PeerAddr,
-			known(m.Match), known(m.Committed), known(m.Applied),
-		}
-		if hasReleases(&st) {
-			row = append(row, cmp.Or(m.Release, "unknown"))
+			known(m.Match), known(m.Committed), known(m.Applied), cmp.Or(m.Release, "unknown"),
 		}
 		if m.AppVersion != nil {
 			row = append(row, fmt.Sprint(*m.AppVersion))
@@ -118,10 +114,7 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 		}
 		rows = append(rows, append(row, memberNotes(m, replacementNote(m.ID, byID))))
 	}
-	header := []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "MATCH", "COMMITTED", "APPLIED"}
-	if hasReleases(&st) {
-		header = append(header, "RELEASE")
-	}
+	header := []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "MATCH", "COMMITTED", "APPLIED", "RELEASE"}
 	if st.RequiredVersion != nil {
 		header = append(header, "APP-VERSION")
 	}

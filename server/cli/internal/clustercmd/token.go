@@ -29,9 +29,7 @@ func Token(p *cmdline.Process) *cobra.Command {
   muster serve --token-file token ...
 
 Whoever has a valid cluster token can add a node, which receives all data, and acts as root with
-the flag --token-file of the other commands. Keep it as secret as root's password.
-
-Starting with a cluster token ` + cmdline.NoDowngrade("0.3.0") + `.`,
+the flag --token-file of the other commands. Keep it as secret as root's password.`,
 	}
 	cmd.AddCommand(tokenNewCommand(p), tokenCreateCommand(p), tokenAddCommand(p), tokenListCommand(p),
 		tokenRevokeCommand(p), tokenWitnessCommand(p))
@@ -100,8 +98,7 @@ secret of the cluster, and can change nothing. The token ends when the witness i
 If you run this command again with the same name or address, it revokes the earlier token, unless
 a witness has already joined with that token.
 
-The command waits until the cluster is founded and has a leader, for at most --timeout.
-The first witness token needs all members running, and ` + cmdline.NoDowngrade("0.5.0") + `.`,
+The command waits until the cluster is founded and has a leader, for at most --timeout.`,
 		Args: cmdline.Args(2, 2),
 	}
 	zone := cmd.Flags().String("zone", "", "failure domain of the witness, such as its rack or data center")

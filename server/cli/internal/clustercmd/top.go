@@ -151,9 +151,6 @@ func formatTop(r top.Report, q top.Query, width int) string {
 	if q.Host != "" && len(r.Hosts) == 0 {
 		cmdline.Printf(&b, "The host %s has no such load; give its address as the list HOSTS shows it\n", q.Host)
 	}
-	if r.Time.IsZero() {
-		b.WriteString("This member runs an earlier release, which shows only reads, writes and events\n")
-	}
 	for _, m := range r.Members {
 		if m.Err != "" {
 			cmdline.Printf(&b, "Not counted: %s %s\n", cmp.Or(m.Name, m.ID.String()), m.Err)

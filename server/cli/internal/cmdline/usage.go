@@ -46,8 +46,5 @@ const WhichCommand = "docs/operate/failures/which-command.md tells backup, snaps
 const BumpUsage = "number to add to the revision, which is then marked as compacted; 0 keeps the revisions " +
 	"(default: jump above all that clients may have seen, if writes may be lost)"
 
-// NoDowngrade returns help text saying that a command or flag prevents a downgrade below the given release. The caller
-// prepends the subject of the sentence.
-func NoDowngrade(release string) string {
-	return "prevents a downgrade below " + release + " (docs/operate/upgrading.md)"
-}
+// PreventsDowngrade ends a sentence of the help about a command or flag that raises the cluster version.
+const PreventsDowngrade = "prevents a downgrade to 0.6.0 (docs/operate/upgrading.md)"

@@ -51,6 +51,5 @@ func describeBump(bump int64, program filekind.Program) string {
 	if bump == 0 {
 		return "The revisions of lost writes are used again: restart clients that watch or cache keys.\n"
 	}
-	return fmt.Sprintf("The revision is raised by %d and marked as compacted: clients that watch read everything again.\n"+
-		"From then on, each member needs release 0.5.0 or later.\n", bump)
+	return fmt.Sprintf("The revision is raised by %d and marked as compacted: clients that watch read everything again.\n", bump)
 }

@@ -34,7 +34,6 @@ compares the survivors first, and leaves less to do afterwards.
 Unless the member was the only one and its log is intact, writes may be lost. The revision
 then jumps above all that clients may have seen, and the history counts as compacted, so
 that clients that watch read everything again.
-That ` + cmdline.NoDowngrade("0.5.0") + `.
 
 Make sure that no other member runs before this one is started: they could still
 be a majority of the old cluster and accept writes. When they later meet the new

@@ -57,7 +57,6 @@ watch read everything again. If voter-zones is set, the surviving region gets th
 
 The command refuses while a quorum responds. It needs the role root, or access to the
 directory of the best survivor. Without --cluster or --yes it only shows what it would do.
-Raising the revision ` + cmdline.NoDowngrade("0.5.0") + `.
 
 For a program that embeds the library, --endpoint doesn't work: stop its members, and give
 their data directories. The command adds nothing to the log that the program's state machine
@@ -161,7 +160,7 @@ func (c *quorumCall) checkBest() error {
 			return cmdline.WithHint(fmt.Errorf("nothing was changed: %s runs and may have more data, but could not be asked", u.Name),
 				"Add its client address to --endpoint, with the credentials that it needs, or run this command on its machine.\n"+
 					"If it has less data, or its data is damaged or lost, stop it, keep its directory, and repeat this command.\n"+
-					earlierRelease+"\nIf another cluster has taken its peer address, use `muster recover force-new`.")
+					"If another cluster has taken its peer address, use `muster recover force-new`.")
 		}
 	}
 	if c.dialler != "" {
@@ -267,10 +266,6 @@ func (c *quorumCall) printSurvey(w io.Writer) {
 	cmdline.Table(w, []string{"SURVIVOR", "ROLE", "AT", "GENERATION", "LAST TERM", "LAST INDEX", "NOTES"}, rows)
 	for _, u := range c.Unasked {
 		cmdline.Printf(w, "Could not ask %s: %s.\n", u.Name, u.Error)
-	}
-	if best := c.Best(); best.Endpoint != "" && best.Connected == nil && len(c.Unasked) > 0 {
-		cmdline.Printf(w, "warning: %s runs an earlier release, which doesn't report members that have moved, or joined while it was down.\n"+
-			"If such a member may run, first restart %[1]s with this release.\n", best.Name)
 	}
 	fmt.Fprintln(w)
 }

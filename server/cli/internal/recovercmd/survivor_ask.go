@@ -21,9 +21,6 @@ import (
 	"github.com/musterhq/muster/server/internal/service/outage"
 )
 
-// earlierRelease is the hint shown when a running member's release is too old to report its state for a recovery.
-const earlierRelease = "If a member runs an earlier release, restart it with this one, or stop it and add its --data-dir."
-
 // stopProgram is the hint shown when a running member is a program that embeds the library.
 const stopProgram = "Stop all members, and run `muster recover quorum --data-dir DIR` on the directory of each one that has data."
 
@@ -56,7 +53,7 @@ func askSurvivors(ctx context.Context, c *client.Client, endpoints, dirs []strin
 			errs = append(errs, q.errs[e])
 		}
 		return nil, cmdline.WithHint(errors.Join(errs...),
-			"Run this command on a member that still has its data, or name that member with --endpoint.\n"+earlierRelease)
+			"Run this command on a member that still has its data, or name that member with --endpoint.")
 	}
 	best := *s.Best()
 	if i := slices.IndexFunc(s.Survivors, func(a Asked) bool { return a.ClusterID != best.ClusterID }); i >= 0 {
@@ -203,9 +200,6 @@ func (q *survey) forward(ctx context.Context, via Asked, id cluster.NodeID) (Ask
 	to := Asked{Endpoint: via.Endpoint, Via: via.Name}
 	to.ID = id
 	a, err := askSurvivor(requestCtx, q.client, to)
-	if err == nil && a.ID != id {
-		return a, errors.New("its release can't forward the request")
-	}
 	// A connection stays open for a few seconds after the network has failed, so check it again. The request may fail
 	// a moment before the survivor lists the connection as closed.
 	for _, pause := range []time.Duration{0, 300 * time.Millisecond} {

@@ -19,11 +19,10 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 	c := &f.server.Backup
 	set.StringVar(&c.To, "backup-to", "",
 		"where the cluster keeps its backups: the absolute path of a directory, or s3://BUCKET/PREFIX; "+
-			"give all members the same --backup flags; removing them doesn't switch backups off; "+
-			cmdline.NoDowngrade("0.3.0"))
+			"give all members the same --backup flags; removing them doesn't switch backups off")
 	set.BoolVar(&c.SeparateDirectories, "backup-separate-directories", false,
 		"accept that the members don't share the directory of --backup-to; each backup is then lost with the member that took it; "+
-			cmdline.NoDowngrade("0.7.0"))
+			cmdline.PreventsDowngrade)
 	set.StringSliceVar(&c.Allow, "backup-allow", nil,
 		"the only targets that this member uses, whatever muster backup set says: directories, s3://BUCKET/PREFIX or "+
 			"https://HOST:PORT/BUCKET/PREFIX, separated by commas; or none "+
@@ -33,8 +32,7 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 	config.Text("periods", archive.ParseKeep).Var(set, &c.Keep, "backup-keep",
 		"how long restore points are kept, as in muster backup set --keep (default "+backups.DefaultKeep+")")
 	period(units.ParseDuration, true).Var(set, &c.Grace, "backup-grace",
-		"running time for which an expired file stays on the target; may be 0s (default "+backups.DefaultGrace+"); "+
-			"another value "+cmdline.NoDowngrade("0.4.0"))
+		"running time for which an expired file stays on the target; may be 0s (default "+backups.DefaultGrace+")")
 	period(backups.ParseMaxLoss, true).Var(set, &c.MaxLoss, "backup-max-loss",
 		"longest time until a change is on the target; off takes only full backups (default "+backups.DefaultMaxLoss+")")
 	size := config.Kind[int64]{Name: "size", Parse: backups.ParseMaxPending, Format: units.FormatSize}
@@ -51,11 +49,10 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 	set.StringVar(&c.S3Endpoint, "backup-s3-endpoint", "", "URL of the S3 server (default: from the environment, or AWS)")
 	set.StringVar(&c.S3Region, "backup-s3-region", "", "region of the bucket (default: from the environment or the S3 server)")
 	set.BoolVar(&c.S3PathStyle, "backup-s3-path-style", false, "true puts the bucket in the path of requests, false in the "+
-		"host name (default: the host name for AWS, Google and Alibaba, otherwise the path); false "+cmdline.NoDowngrade("0.7.0"))
+		"host name (default: the host name for AWS, Google and Alibaba, otherwise the path); false "+cmdline.PreventsDowngrade)
 	set.StringVar(&c.S3CAFile, "backup-s3-ca-file", "",
 		"file with the certificate (PEM) of a private authority that signs the certificate of the S3 server")
-	set.StringVar(&c.S3SSE, "backup-s3-sse", "", "server-side encryption: AES256 or aws:kms; only none ends it; "+
-		"using it "+cmdline.NoDowngrade("0.4.0"))
+	set.StringVar(&c.S3SSE, "backup-s3-sse", "", "server-side encryption: AES256 or aws:kms; only none ends it")
 	set.StringVar(&c.S3SSEKeyID, "backup-s3-sse-key-id", "", "KMS key for aws:kms, or none (default: the server's own key)")
 }
 

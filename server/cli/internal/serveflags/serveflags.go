@@ -90,7 +90,7 @@ func (f *Flags) registerIdentity(set *pflag.FlagSet) {
 	set.StringVar(&n.Cluster, "cluster", "muster", "name of the cluster; nodes of a cluster with another name are refused")
 	set.StringVar(&n.Zone, "zone", "", "failure domain of this node, such as its rack or data center")
 	set.StringVar(&f.role, "role", "data",
-		describeRoles()+" (docs/operate/members/witness.md); any role but data "+cmdline.NoDowngrade("0.4.0"))
+		describeRoles()+" (docs/operate/members/witness.md)")
 	set.BoolVar(&f.witness, "witness", false, "the same as --role witness: be the third vote for two members, and store no keys")
 	set.StringVar(&n.PinFile, "pin-file", "",
 		"file outside --data-dir that stores the ID of the cluster, "+
@@ -179,7 +179,7 @@ func (f *Flags) registerTLS(set *pflag.FlagSet) {
 		"accept only clients with a certificate that --tls-ca has signed; =false admits clients without one, such as those with a password "+
 			"(default: true with --tls-ca)")
 	set.StringVar(&c.ClientCertFile, "tls-client-cert", "",
-		"file with the certificate (PEM) for requests to members of earlier releases (default: --tls-cert)")
+		"file with the certificate (PEM) that muster healthcheck presents to this member (default: --tls-cert)")
 	set.StringVar(&c.ClientKeyFile, "tls-client-key", "", "file with the private key (PEM) of --tls-client-cert")
 	set.BoolVar(&c.Auto, "auto-tls", false,
 		"use TLS for clients with a self-signed certificate, which is kept in --data-dir; clients can't verify it")

@@ -10,20 +10,18 @@ import (
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
 func (f *Flags) registerToken(set *pflag.FlagSet) {
 	set.StringVar(&f.tokenFile, "token-file", "",
 		"file with the cluster token from muster token new, the same on all nodes; the recommended way to TLS: "+
-			"the cluster issues its own certificates for both ports; on a witness, the output of muster token witness; "+cmdline.NoDowngrade("0.3.0"))
+			"the cluster issues its own certificates for both ports; on a witness, the output of muster token witness")
 	set.StringVar(&f.token, "token", "",
-		"the cluster token itself; other users of this machine can see a command line, so set it as MUSTER_TOKEN; "+
-			cmdline.NoDowngrade("0.3.0"))
+		"the cluster token itself; other users of this machine can see a command line, so set it as MUSTER_TOKEN")
 	set.BoolVar(&f.podToken, "statefulset-token", false,
 		"with --statefulset, take the cluster token from the Secret NAME-cluster, where the first pod creates it, "+
-			"and copy it to --token-file; "+cmdline.NoDowngrade("0.3.0"))
+			"and copy it to --token-file")
 	set.BoolVar(&f.server.Node.AllowUnauthenticated, "allow-unauthenticated", false,
 		"run without a cluster token or certificates outside loopback, so that anyone who reaches a port can join, read and write; "+
 			"http:// in --listen or --peer-listen allows that for one address")

@@ -14,8 +14,7 @@ import (
 // formatVersion is the version of the layout and of the files; see docs/internals/backup-format.md.
 const formatVersion = 1
 
-// quotaVersion is the format version of a backup file that contains prefix quotas. Other files keep formatVersion, so
-// that earlier releases can read them.
+// quotaVersion is the format version of a backup file that contains prefix quotas. Other files have formatVersion.
 const quotaVersion = 2
 
 // ErrDamaged is wrapped by errors about the content of a backup file, as opposed to a failure to read it.

@@ -126,8 +126,8 @@ func (d *Download) Stream(ctx context.Context, w io.Writer) (size int64, err err
 	return size, err
 }
 
-var errOnlyEtcd = errors.New("this member can't save a native snapshot, because it runs etcd, or muster 0.4.0 " +
-	"or earlier; leave out --format, and then run `muster snapshot convert FILE NEW-FILE --format native`")
+var errOnlyEtcd = errors.New("this member can't save a native snapshot, because it runs etcd, or muster " +
+	"before 0.6.0; leave out --format, and then run `muster snapshot convert FILE NEW-FILE --format native`")
 
 // receive requests the snapshot, and passes the stream to the callback once the server has announced its size.
 func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error) error {

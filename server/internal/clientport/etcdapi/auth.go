@@ -124,10 +124,7 @@ func (s *authService) grantToken(ctx context.Context, auth *kv.Auth, user string
 		return &pb.AuthenticateResponse{Header: s.header(), Token: token}, nil
 	}
 	secret := rand.Text()
-	r := &pb.InternalAuthenticateRequest{Name: c.Name, SimpleToken: secret}
-	if may := s.cfg.Auth.MayHashTokens; may == nil || may() {
-		r.SimpleToken = hashSecret(secret)
-	}
+	r := &pb.InternalAuthenticateRequest{Name: c.Name, SimpleToken: hashSecret(secret)}
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	command, err := kv.EncodeAuth(r)

@@ -19,9 +19,6 @@ import (
 type Authentication struct {
 	Tokens *Tokens // simple tokens; nil if JWT is set
 	JWT    *JWT    // signed tokens
-	// MayHashTokens reports whether all members support storing only the hash of a simple login token in the log. A nil
-	// function counts as true.
-	MayHashTokens func() bool
 	// BcryptCost is the bcrypt cost of new passwords, from 4 to 31. The default
 	// is 10, as in etcd.
 	BcryptCost int
@@ -61,7 +58,7 @@ func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 
 // confirmLogin makes a request with a login token wait until this member has applied all committed changes of users.
 // Call it before proposing a command that needs the role root. The state machine doesn't check when root logged in, and
-// must apply commands as earlier releases do, so only the proposing member can refuse the token of an old password.
+// must apply commands as release 0.6.0 does, so only the proposing member can refuse the token of an old password.
 func (s *Server) confirmLogin(ctx context.Context) error {
 	if !HasToken(ctx) {
 		return nil

@@ -157,8 +157,7 @@ func setKeyPair[Private, Public any](j *JWT, private, public []byte,
 // loginClaims is the content of a signed login token.
 type loginClaims struct {
 	kv.Caller
-	// passwordID is the result of [passwordID] at the login. It is empty in the tokens of etcd, of other programs, and of
-	// releases up to 0.5.0, which also ignore it.
+	// passwordID is the result of [passwordID] at the login. It is empty in the tokens of etcd and of other programs.
 	passwordID string
 }
 

@@ -22,9 +22,8 @@ var _ kv.Tokens = (*Tokens)(nil)
 // the log, so all members know them. Each member expires a token by itself if no request to this member uses it. After
 // a restart, a member knows no tokens, and clients authenticate again. All methods may be called concurrently.
 //
-// A client's token is a random secret, a dot and a log index. In the log, and in
-// Grant, the secret is replaced by its hash, unless a member of an earlier release
-// must accept the token.
+// A client's token is a random secret, a dot and a log index. In the log, and in Grant, the secret is replaced by its
+// hash. Old logs may still have the secret itself.
 type Tokens struct {
 	ttl time.Duration
 

@@ -229,7 +229,7 @@ func recordedTotal(t *testing.T, s *Server) recorded {
 		Total  [6]float64
 		Usages []struct{ Key []byte }
 	}
-	text, err := top.Service(nil, s.recorder).Requests[service.TopRequest](t.Context(), 0, nil)
+	text, err := top.Service(nil, s.recorder).Requests[service.TopRequest](t.Context(), 0, []byte("{}"))
 	if err != nil || json.Unmarshal(text, &activity) != nil || len(activity.Usages) == 0 {
 		t.Fatalf("got %s, %v", text, err)
 	}

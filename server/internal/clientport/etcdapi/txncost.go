@@ -19,7 +19,7 @@ import (
 
 // Each range of a transaction may cover all keys, so its response and its work can grow with the square of its size.
 // This file limits both before the transaction is proposed. The state machine can't refuse it any more: members of
-// earlier releases would apply it.
+// release 0.6.0 would apply it.
 
 // responseLimit returns the most memory that the response to req may need. A transaction with several ranges always
 // has a limit, because it can return each key thousands of times. By default that is half of the member's memory.

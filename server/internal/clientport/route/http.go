@@ -101,10 +101,11 @@ var Sections = []Section{
 		{Pattern: "GET /v1/trust/authorities", Rule: overview, Command: "`cert ca`",
 			Doc: "only the authorities"},
 		{Pattern: "POST /v1/trust/certificates", Command: "`cert client`",
-			Doc: "`user`, `public_key` in PEM, and `ttl_ns` in nanoseconds. The response is a `Certificate`."},
-		// This request has its own path, because release 0.4.0 ignores its fields at the path above.
+			Doc: "`user`, `public_key` in PEM, and `ttl_ns` in nanoseconds; optionally `max_ttl_ns`, or `proxy` in place of `user`. " +
+				"The response is a `Certificate`."},
+		// The command of release 0.6.0 sends requests with max_ttl_ns or proxy to this path.
 		{Pattern: "POST /v1/trust/certificates/limited", Command: "`cert client`",
-			Doc: "the same with `max_ttl_ns`, or with `proxy` in place of `user`."},
+			Doc: "the same"},
 		{Pattern: "POST /v1/trust/renew", Rule: Rule{Certificate, Latest, Change, Keep}, Command: "`cert renew`",
 			Doc: "none; renews the certificate of the connection. The response is a `Certificate`."},
 		{Pattern: "GET /v1/trust/certificates", Rule: Rule{Root, Latest, Read, Keep}, Command: "`cert list`",

@@ -38,7 +38,7 @@ var mappedFlags = []struct{ etcd, muster, note string }{
 	{"cert-file", "tls-cert", ""},
 	{"key-file", "tls-key", ""},
 	{"client-cert-auth", "tls-client-auth", ""},
-	{"client-cert-file", "tls-client-cert", "for requests to members of earlier releases"},
+	{"client-cert-file", "tls-client-cert", "for `muster healthcheck`"},
 	{"client-key-file", "tls-client-key", ""},
 	{"trusted-ca-file", "tls-ca", "implies `--tls-client-auth`, as in etcd"},
 	{"auto-tls", "auto-tls", "ignored if there is a `--cert-file`, as in etcd"},

@@ -113,8 +113,7 @@ func writeStub(dir string) error {
 	if err := createStub(dir, stubText); err != nil {
 		return err
 	}
-	// Update recordFile. Release 0.3.0 mistakes the stub file for etcd's database, and starts only if recordFile
-	// describes that file.
+	// Update recordFile, so that it describes the stub file.
 	if r.Member, err = inspectMember(dir); err != nil {
 		return err
 	}

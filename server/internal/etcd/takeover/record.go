@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/server/internal/etcd/etcddir"
 )
 
-// These files are in the data directory. Releases before 0.3.0 ignore them.
+// These files are in the data directory.
 const (
 	recordFile    = "etcd-member.json"
 	retiredPrefix = "muster-before-"
@@ -64,7 +64,7 @@ type memberRecord struct {
 	// directory has been copied, and Member.Created is meaningless.
 	Created time.Time `json:"created"`
 	// Marks lists the IDs that markFile may contain. Any other ID means that the "member" subdirectory was replaced.
-	// Release 0.3.0 drops this list when it saves recordFile, which disables the check.
+	// An empty list, as in old files, disables the check.
 	Marks []string `json:"marks,omitempty"`
 
 	// Importing is set while etcd's data is being imported, until the node's files are complete.
@@ -87,7 +87,7 @@ type memberRecord struct {
 	JoinOnly bool `json:"join_only,omitempty"`
 
 	// PeerURL is the node's peer URL at its last start. WALDir is the last value of --wal-dir that muster was given.
-	// [Export] needs both. Releases before 0.5.0 drop them.
+	// [Export] needs both.
 	PeerURL string `json:"peer_url,omitempty"`
 	WALDir  string `json:"wal_dir,omitempty"`
 

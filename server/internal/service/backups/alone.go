@@ -257,7 +257,7 @@ func lastKnownCurrent(ctx context.Context, v journal.View, r *backupRecord, now 
 	if f := r.newest(); f != nil && f.Position == j.End {
 		times = append(times, f.Time)
 	} else if j.Start == j.End && r.Dropped.IsZero() && (r.Shipped == nil || r.Shipped.Position != j.End) {
-		return now, nil // an earlier release has dropped the journal, and any earlier time may precede v's last write
+		return now, nil // an old record doesn't say when the journal was dropped, and any earlier time may precede v's last write
 	}
 	var stamp int64
 	err := v.Entries(ctx, j.Start.Seq, j.End.Seq, func(e *journal.Entry) error {

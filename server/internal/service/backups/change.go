@@ -78,7 +78,6 @@ type Change struct {
 	// Only lists the settings to change, by JSON name. An empty value resets a listed setting to its default; for
 	// encryption, that means off. If Only is nil, all settings change, but empty retention and encryption settings keep
 	// their current values.
-	//
 	Only []string `json:"only,omitzero"`
 }
 
@@ -116,14 +115,12 @@ func (c Change) apply(current Settings) (policy, error) {
 	return s.parse()
 }
 
-// omitsKeys reports whether c replaces all backup settings, and in doing so drops all encryption keys. Earlier releases
-// treated this as a request to turn encryption off.
+// omitsKeys reports whether c replaces all backup settings, and in doing so drops all encryption keys.
 func (c Change) omitsKeys(current Settings) bool {
 	return c.Only == nil && len(c.Recipients) == 0 && len(current.Recipients) > 0
 }
 
-// hasAllLimits reports whether c sets Every, Keep, MaxLoss and MaxPending. Every release of `muster backup set` sends
-// all four, so a request that lacks one can't come from that command.
+// hasAllLimits reports whether c sets Every, Keep, MaxLoss and MaxPending. `muster backup set` always sends all four.
 func (c Change) hasAllLimits() bool {
 	return c.Every != "" && c.Keep != "" && c.MaxLoss != "" && c.MaxPending != 0
 }

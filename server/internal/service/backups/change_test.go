@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/backup/archive"
+	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
@@ -50,7 +51,8 @@ func TestChangesOfDifferentSettingsAddUp(t *testing.T) {
 		}
 
 		s.Recipients = nil
-		if _, err := c.client().Set(c.context(), s); err == nil || !strings.Contains(err.Error(), "--encrypt-to none") {
+		if _, err := c.client().Set(c.context(), s); err == nil || !strings.Contains(err.Error(), "--encrypt-to none") ||
+			!strings.Contains(err.Error(), service.OldCommand) {
 			t.Errorf("the request of an older program: %v", err)
 		}
 		changed, err := c.client().Set(c.context(), c.settings())

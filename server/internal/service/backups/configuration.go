@@ -56,9 +56,6 @@ func (s *backups) tryConfiguration(ctx context.Context, given Settings) error {
 		before = *e.backupRecord
 		self, _ := members.Known(s.Node.Glance().Self)
 		p, err := e.configure(self.Name, given, members, s.Clock.Now())
-		if err == nil {
-			err = s.checkRetention(&before, p)
-		}
 		if err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/clusterversion"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // refusal is an error with the code "refused" of the operator API.
@@ -28,8 +29,7 @@ const errOff = refusal("backups are off: run `muster backup set --to TARGET`")
 // errSettingsChanged means that another request has changed the backup settings on which a change was based.
 var errSettingsChanged = errors.New("the settings have changed meanwhile")
 
-const howToEndEncryption = "to end encryption, run `muster backup set --encrypt-to none` with the program of " +
-	`the members' release, or send "encrypt_to": ["none"]`
+const howToEndEncryption = "to end encryption, run `muster backup set --encrypt-to none`, " + `or send "encrypt_to": ["none"]`
 
 // readChange decodes a [Change] from the request body. max_pending may be a number, or a string with a unit.
 func readChange(r *http.Request) (Change, error) {
@@ -72,9 +72,6 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	if err := s.checkNewTarget(old.backupRecord, p.Config); err != nil {
 		return nil, refusal("nothing was changed: " + err.Error())
 	}
-	if err := s.checkRetention(old.backupRecord, p); err != nil {
-		return nil, err
-	}
 	series := old.seriesFor(members)
 	keysChosen := slices.Contains(change.Only, "encrypt_to") || change.Only == nil && len(change.Recipients) > 0
 	next := *old.backupRecord
@@ -85,8 +82,9 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	}
 	changed := Changed{Done: "backups are set", Series: series, Settings: p.withDefaults()}
 	if change.omitsKeys(old.Settings) {
-		if change.hasAllLimits() { // an older program sends this for --encrypt-to none, and would report success
-			return nil, refusal("nothing was changed, because the request lacks the public keys; " + howToEndEncryption)
+		if change.hasAllLimits() { // the command of release 0.3.0 sends this for --encrypt-to none, and would report success
+			return nil, refusal("nothing was changed, because the request lacks the public keys; " +
+				howToEndEncryption + "; " + service.OldCommand)
 		}
 		changed.Warnings = append(changed.Warnings, "the backups stay encrypted; "+howToEndEncryption)
 	}
@@ -235,7 +233,7 @@ func (s *backups) serveOff(ctx context.Context, _ *http.Request) (any, error) {
 	s.askForFlush(ctx) // backups can be switched off even if the target is broken
 	limited, cancel := context.WithTimeout(ctx, flushTimeout/2)
 	defer cancel()
-	_, _ = ask[any](limited, s, s.current().Uploader, request{Catalog: true}) // release 0.4.0 refuses it
+	_, _ = ask[any](limited, s, s.current().Uploader, request{Catalog: true}) // backups are switched off even if this fails
 	err := s.updateWhileOn(ctx, func(e *edit) {
 		e.On, e.Configured, e.Uploader, e.Failures = false, false, 0, nil
 		e.Epoch++

@@ -20,7 +20,7 @@ import (
 //
 //   - Its data directories are copies in another place. Such a clone never touches the original's folder.
 //   - An unknown process has written a backup catalog. This detects clones of whole disks, even idle ones.
-//   - A backup file has a state that this cluster never had. This detects clones that run a release without catalogs.
+//   - A backup file has a state that this cluster never had. This detects clones that have written no catalog.
 
 // diskID identifies the data directory of a member.
 type diskID struct {
@@ -179,7 +179,7 @@ func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archi
 	}
 	// Check that one of this cluster's processes wrote the newest catalog (list of backup files). Accept the writer IDs
 	// recorded for any backup folder, because an operator may have copied the catalog from another one. If no writers
-	// are recorded for this folder, skip the check: a member of release 0.3.0 may have dropped r.Writers.
+	// are recorded for this folder, skip the check: old records lack r.Writers.
 	known := slices.Concat(slices.Collect(maps.Values(r.Writers))...)
 	for _, id := range s.Catalogs {
 		if id.Generation == s.Catalogs[0].Generation && len(r.Writers[marker]) > 0 && !slices.Contains(known, id.Writer) {

@@ -84,7 +84,7 @@ func lastReached(s *archive.Series, seq uint64) uint64 {
 // replicated backup state from before the files were listed.
 func (m *maintainer) findMissing(st *state) (found []damage) {
 	if len(m.files.Missing) > 0 {
-		// Ignore missing files that have expired. A lifecycle rule or an older release may have deleted them.
+		// Ignore missing files that have expired. A lifecycle rule may have deleted them.
 		unwanted := namesOf(m.unwanted(st))
 		m.files.Missing = slices.DeleteFunc(m.files.Missing, func(f archive.File) bool { return unwanted[f.Name] })
 	}

@@ -44,7 +44,7 @@ func (m *maintainer) dueDeletions(mayExpire bool) (due []deletion) {
 		case f.Empty():
 			due = append(due, deletion{name: f.Name})
 		// Delete a small backup file some time after it was copied into a merged file. But keep the files that follow
-		// the newest full backup: older releases can't read merged files, and need these to restore the newest state.
+		// the newest full backup: the newest state then doesn't depend on one merged file.
 		case copied && mayExpire && !st.restoresNewest(*f) && f.To.Seq <= st.Inventory.Seq &&
 			reached(merged.Added+min(m.policy.grace, m.policy.every, maxCopyDelay)):
 			due = append(due, deletion{name: f.Name, into: &merged})

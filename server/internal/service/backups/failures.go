@@ -28,8 +28,7 @@ func (t task) String() string {
 type taskNames struct {
 	code task
 	text string // for messages
-	// legacyKey is the key under which release 0.3.0 stores a failure of this backup task, or "" if that release lacks
-	// the task. It is part of the replicated format, so unlike the field text, it must never change.
+	// legacyKey is the key of this task in storedBackupRecord.Legacy, or "" if it has none.
 	legacyKey string
 }
 
@@ -76,11 +75,8 @@ func (r *backupRecord) setFailure(t task, f failure) {
 	r.Failures[t] = f
 }
 
-// storedBackupRecord is the form in which a [backupRecord], the state of the backup service, is replicated.
-//
-// Each failure of a backup task is stored twice: in backupRecord.Failures, and in Legacy, the form that release 0.3.0
-// understands. A member of that release can thus report and clear failures, and replace a failing uploader. Either form
-// may be missing after an older member has updated the state: 0.3.0 keeps only Legacy, and 0.4.0 only one of the two.
+// storedBackupRecord is the form in which a [backupRecord], the state of the backup service, is read. The records of
+// releases 0.3.0 and 0.4.0 may have their failures only in Legacy.
 type storedBackupRecord struct {
 	backupRecord
 	Legacy map[string]failure `json:"failures,omitempty"`
@@ -94,15 +90,4 @@ func (s *storedBackupRecord) withCodes() *backupRecord {
 		}
 	}
 	return &s.backupRecord
-}
-
-// stored returns r as it is replicated.
-func (r *backupRecord) stored() storedBackupRecord {
-	s := storedBackupRecord{backupRecord: *r, Legacy: map[string]failure{}}
-	for _, t := range tasks {
-		if f, ok := r.Failures[t.code]; ok && t.legacyKey != "" {
-			s.Legacy[t.legacyKey] = f
-		}
-	}
-	return s
 }

@@ -10,12 +10,10 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/target"
-	"github.com/musterhq/muster/server/internal/service"
 )
 
 // keyRequired is a placeholder for the public keys when earlier backups were encrypted but their keys are unknown. It
-// prevents unencrypted backups: it is not a valid key, so no release can write a backup until an operator replaces it.
-// Members running release 0.4.0 also preserve it.
+// prevents unencrypted backups: it is not a valid key, so no member can write a backup until an operator replaces it.
 const keyRequired = "required"
 
 // CheckKeys returns an error if the backups are waiting for an operator to set a public key or disable encryption.
@@ -138,21 +136,4 @@ func (r *backupRecord) leavePrevious(needsKey bool) {
 	}
 	r.Previous, r.Used = "", nil
 	r.Epoch++
-}
-
-// checkRetention rejects the new settings p if they could make a member on an older release delete too many backups. If
-// the target changes, release 0.4.0 drops the named restore points missing from the new target. If the retention is
-// shortened, 0.3.0 deletes expired files without a grace period.
-func (s *backups) checkRetention(r *backupRecord, p policy) error {
-	old, st := r.Settings, s.Node.Status()
-	if len(r.Holds) > 0 && !p.HasAddressOf(old) && !service.AllSupport(st, service.Release05, reachableOthers(st)...) {
-		return refusal("nothing was changed: a member doesn't respond, or runs a release that forgets holds when the " +
-			"target changes; upgrade all members, or release the holds")
-	}
-	before, err := old.parse()
-	if err == nil && !p.keep.Covers(before.keep) && p.HasAddressOf(old) && service.AnyLacks(st, service.Release04, st.Members...) {
-		return refusal("nothing was changed: a member runs a release that deletes expired backups without a grace period; " +
-			"upgrade all members before you shorten the retention")
-	}
-	return nil
 }

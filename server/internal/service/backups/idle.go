@@ -42,15 +42,9 @@ func (s *shipper) shipUnlessIdle(ctx context.Context) error {
 	if !s.isIdle() {
 		return s.ship(ctx)
 	}
-	previous := s.idleUntil
-	s.idleUntil = until
 	return s.update(ctx, func(e *edit) {
 		if e.Shipped != nil && e.Shipped.Position == s.last.To && until.After(e.Shipped.Time) {
-			switch {
-			case !e.LastFile.IsZero():
-			case e.Shipped.Time.Equal(previous): // an older member has dropped the field
-				e.LastFile = s.last.Time
-			default:
+			if e.LastFile.IsZero() {
 				e.LastFile = e.Shipped.Time
 			}
 			e.Shipped.Time = until

@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/kv"
-	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
@@ -91,51 +90,5 @@ func TestCandidatesTakeTurnsAndTheLeaderComesLast(t *testing.T) {
 	}
 	if want := []cluster.NodeID{3, 6, 1, 4}; !slices.Equal(got, want) {
 		t.Errorf("candidates %v, want %v", got, want)
-	}
-}
-
-// withPeer is the node of member 1, whose peer has announced the given features. It has no Ask.
-type withPeer struct {
-	service.Node
-	features cluster.Features // nil: the peer is down
-}
-
-func (n withPeer) Status() *cluster.Status {
-	peer := cluster.MemberStatus{Member: cluster.Member{ID: 2}, Connected: n.features != nil}
-	if !peer.Connected {
-		peer.Err = "connection refused"
-	}
-	return &cluster.Status{
-		Self: cluster.Member{ID: 1}, Leader: 1, Members: []cluster.MemberStatus{peer},
-		Supported: map[cluster.NodeID]cluster.Features{2: n.features},
-	}
-}
-
-func TestEarlierReleasesGetNoSettingsWithWhichTheyDeleteTooMuch(t *testing.T) {
-	r := &backupRecord{progress: progress{Holds: []archive.Hold{{Name: "kept"}}}}
-	r.Settings.Location, r.Settings.Keep = "s3://old", "7d"
-	shorter, moved := r.Settings, r.Settings
-	shorter.Keep, moved.Location = "1d", "s3://new"
-	for _, c := range []struct {
-		peer                string
-		features            cluster.Features
-		mayShorten, mayMove bool
-	}{
-		{"runs 0.3.0", cluster.Features{}, false, false},
-		{"runs 0.4.0", cluster.Features{"muster/node-roles"}, true, false},
-		{"runs 0.5.0", cluster.Features{"muster/node-roles", "muster/voter-zones"}, true, true},
-		{"is down", nil, true, true},
-	} {
-		s := &backups{Member: &service.Member{Node: withPeer{features: c.features}}}
-		allows := func(next Settings) bool {
-			p, err := next.parse()
-			if err != nil {
-				t.Fatal(err)
-			}
-			return s.checkRetention(r, p) == nil
-		}
-		if shorten, move := allows(shorter), allows(moved); shorten != c.mayShorten || move != c.mayMove {
-			t.Errorf("the peer %s: a shorter retention is allowed: %t; another target: %t", c.peer, shorten, move)
-		}
 	}
 }

@@ -2,25 +2,15 @@ package backups
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/server/internal/backup/archive"
-	"github.com/musterhq/muster/server/internal/service"
 )
 
 // merge combines small incremental backups into larger files. deleteDue removes the small files only after the merged
 // ones have been read back and verified.
 func (m *maintainer) merge(ctx context.Context) error {
 	groups := m.files.Mergeable(func(f archive.File) bool { return f.Health == archive.Intact && f.Expired == 0 })
-	// Merge only if all members run a release that can read merged files. A member that doesn't respond is assumed to
-	// be too old, unless these backups already include a merged file.
-	begun := slices.ContainsFunc(m.files.Changes, func(f archive.File) bool { return f.Merged })
-	st := m.Node.Status()
-	known := begun || service.AllSupport(st, service.Release04, st.Members...)
-	if len(groups) == 0 || !known || service.AnyLacks(st, service.Release04, st.Members...) {
-		return nil
-	}
 	began := time.Now()
 	for _, group := range groups {
 		if time.Since(began) > stepTime {

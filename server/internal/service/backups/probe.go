@@ -26,9 +26,9 @@ type probeRequest struct {
 	// Exercise is the timeout for a test of every operation that backups need. 0 skips the test.
 	Exercise time.Duration `json:"exercise,omitempty"`
 	// PlainSeries, if set, is the series that the cluster would write in plain text. The member then also looks for
-	// encrypted backups on the target. Releases up to 0.5.0 ignore it.
+	// encrypted backups on the target.
 	PlainSeries string `json:"plain_series,omitempty"`
-	// Seek, if set, is a file that another member has written to the target. Releases up to 0.6.0 ignore it.
+	// Seek, if set, is a file that another member has written to the target. Release 0.6.0 ignores it.
 	Seek string `json:"seek,omitempty"`
 }
 
@@ -68,7 +68,7 @@ const probeTimeout = 5 * time.Second
 
 // readiness is the response of a member that has caught up with the log, and has intact data.
 type readiness struct {
-	Run string `json:"run"` // changes when the member restarts; empty in releases up to 0.6.0
+	Run string `json:"run"` // changes when the member restarts; empty in release 0.6.0
 }
 
 // responding returns those of the members that are ready for a probe, and the ID of each one's run. It omits witnesses,

@@ -24,11 +24,11 @@ type backupRecord struct {
 	// Configuration is the checksum of the backup settings that a member has last applied from its configuration.
 	Configuration string `json:"configuration,omitempty"`
 	Configured    bool   `json:"configured,omitempty"` // the settings are still those from that configuration
-	// Configurations holds the backup settings that each member was started with. If a member running an older release
-	// drops this field, it is rebuilt using the checksum in the Configuration field.
+	// Configurations holds the backup settings that each member was started with. In old records, it is missing
+	// and is rebuilt using the checksum in the Configuration field.
 	Configurations *configurations `json:"configurations,omitempty"`
 	// Plain is set if the operator has chosen plain text for the current target, or if the cluster wrote plain text there
-	// before a recovery; see checkPlain. If a member of an older release drops this field, the operator may have to choose.
+	// before a recovery; see checkPlain.
 	Plain bool `json:"plain,omitempty"`
 	// Movable is set if requests may choose another target; see mayMove. It is false once a member's configuration has
 	// had a say in the target, and in a record that release 0.6.0 or earlier has written.
@@ -66,13 +66,12 @@ type progress struct {
 	Shipped *point `json:"shipped,omitempty"` // the end of the last file of changes
 	Gap     *gap   `json:"gap,omitempty"`     // the last gap between two files of changes
 	// LastFile is the time of the last incremental backup that was actually uploaded. It is set only while the cluster
-	// is idle, when the uploader advances Shipped.Time without writing files. If a member running an older release
-	// drops this field, the uploader sets it again.
+	// is idle, when the uploader advances Shipped.Time without writing files.
 	LastFile time.Time `json:"last_file,omitzero"`
-	// Dropped is when the cluster last discarded its backlog of changes without backing them up. Members running an
-	// older release may leave it unset; see lastKnownCurrent.
+	// Dropped is when the cluster last discarded its backlog of changes without backing them up. Old records
+	// may lack it; see lastKnownCurrent.
 	Dropped time.Time `json:"dropped,omitzero"`
-	// Jumps lists the jumps of the clock, which the uploader copies to the catalog. An older release may drop this field.
+	// Jumps lists the jumps of the clock, which the uploader copies to the catalog.
 	Jumps archive.Jumps `json:"jumps,omitzero"`
 	// ChainStart is a sequence number in the store's journal of changes. From there to the last upload, the incremental
 	// backups have no gap. A restore can apply them only to a full backup that was taken at or after ChainStart.
@@ -99,8 +98,8 @@ type progress struct {
 	Writers map[string][]string       `json:"writers,omitempty"` // of the last catalogs, by the marker of their folder
 	Left    string                    `json:"left,omitempty"`    // why the cluster stopped using its previous series
 
-	// Safeguards is the [cluster.Safeguards.Index] from which on the policy may still have to be uploaded. During a
-	// rolling upgrade, an older release may reset it to 0.
+	// Safeguards is the [cluster.Safeguards.Index] from which on the policy may still have to be uploaded. Release 0.6.0
+	// resets it to 0.
 	Safeguards uint64 `json:"safeguards,omitempty"`
 
 	Inventory inventory        `json:"inventory"`
@@ -257,7 +256,7 @@ func (s *backups) update(ctx context.Context, change func(*edit) error) error {
 		if err := change(e); err != nil {
 			return err
 		}
-		encoded, err := json.Marshal(r.stored())
+		encoded, err := json.Marshal(r)
 		if err != nil || slices.Equal(encoded, j.Record) && e.trim <= j.Start.Seq {
 			return err
 		}

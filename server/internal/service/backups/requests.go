@@ -25,18 +25,15 @@ import (
 type request struct {
 	Probe *probeRequest `json:"probe,omitempty"` // probeResponse
 	Work  bool          `json:"work,omitempty"`  // *Work
-	Ready bool          `json:"ready,omitempty"` // readiness; set Work too, to which releases up to 0.6.0 respond
+	Ready bool          `json:"ready,omitempty"` // readiness; set Work too, to which release 0.6.0 responds
 	Flush bool          `json:"flush,omitempty"` // null
-	Clock bool          `json:"clock,omitempty"` // time.Time; only releases up to 0.4.0 send it
 	Disk  bool          `json:"disk,omitempty"`  // diskID
 	Hold  *archive.Hold `json:"hold,omitempty"`  // Held
 	List  bool          `json:"list,omitempty"`  // Listing
 	Files *filesRequest `json:"files,omitempty"` // target.Page
 	File  *fileRequest  `json:"file,omitempty"`  // chunk
 
-	TaskCodes  bool `json:"task_codes,omitempty"`  // null; release 0.4.0 asks whether all members know the codes
-	KeepsHolds bool `json:"keeps_holds,omitempty"` // null; release 0.5.0 asks whether all members keep holds
-	Catalog    bool `json:"catalog,omitempty"`     // null; see storeLastCatalog
+	Catalog bool `json:"catalog,omitempty"` // null; see storeLastCatalog
 
 	// Outage may be set with List, Files and File. It asks for an [outage] response if the target is unavailable.
 	Outage bool `json:"outage,omitempty"`
@@ -97,7 +94,6 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		if u := s.uploader.Load(); u != nil {
 			resp = u.currentWork()
 		}
-	case req.TaskCodes, req.KeepsHolds:
 	case req.Flush:
 		ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 		defer cancel()
@@ -106,8 +102,6 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		}
 	case req.Catalog:
 		s.storeLastCatalog(ctx)
-	case req.Clock:
-		resp = s.Member.Clock.Now()
 	case req.Disk:
 		resp = s.ownDisk()
 	case req.Hold != nil:
@@ -144,9 +138,6 @@ func (s *backups) readTarget(ctx context.Context, req request) (_ any, err error
 	case req.File != nil:
 		return readChunk(ctx, t, path.Join(st.Series, req.File.Name), req.File.Offset)
 	case req.Files != nil:
-		if req.Files.Limit == 0 { // a command of release 0.3.0 polls this list until the files cover the time that it wants
-			s.shipIfIdle()
-		}
 		return readPage(ctx, t, st.Series, req.Files)
 	}
 	series, err := archive.ReadSeriesWith(ctx, t, st.Series, latest)

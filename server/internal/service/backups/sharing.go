@@ -258,8 +258,7 @@ const notShared = "the members don't share the target: each backup is only on th
 // missing folder usually means an unmounted disk, so it must not be recreated.
 //
 // A member that has already seen the folder may never create it. Other members may if backups have not begun, or if
-// each member uses its own directory. Whether backups have begun is inferred rather than stored, because release 0.4.0
-// would drop a new field.
+// each member uses its own directory.
 func (r *backupRecord) mayCreate(id cluster.NodeID) bool {
 	begun := len(r.Markers) > 1 || r.Verified != nil || slices.Contains(r.Used, r.Settings.address())
 	separate := !isShared(r.Markers) || r.Settings.Separate && len(r.Markers) > 0

@@ -25,7 +25,7 @@ type shipper struct {
 	backlog bool         // more changes were pending than fit in the last file
 
 	wrote, checked time.Time // when last was written, and when the target was last used
-	idleUntil      time.Time // the last time that was recorded without a file
+
 }
 
 // shipContinuously uploads the pending changes at intervals of half of Settings.MaxLoss. That leaves the other half for

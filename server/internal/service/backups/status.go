@@ -30,7 +30,7 @@ func (s *backups) status(ctx context.Context) (Status, error) {
 		PendingBytes: s.journal.State().Bytes, NowJob: st.NowJob, VerifyJob: st.VerifyJob, Holds: st.Holds,
 		Shipped: st.restorable(), HistoryBytes: s.Store.JournalSpace().Held(),
 	}
-	out.Settings.Grace = st.Settings.withDefaults().Grace
+	out.Settings.Grace = st.Settings.withDefaults().Grace // the commands rely on it, even while backups are off
 	for _, r := range s.reasons(st, now) {
 		out.Problems = append(out.Problems, Problem{Code: r.Code, Text: r.Text, Next: r.WayOut})
 	}

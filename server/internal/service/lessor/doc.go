@@ -24,8 +24,7 @@
 // Asking a quorum for each renewal would be slow. So every leader gives the leases that
 // it takes over extra time: the grace, which begins with its election. In return, a
 // leader may renew leases without asking if a quorum confirmed it in this term, in a
-// round that began less than [DefaultMaxAge] ago. That is a small part of the grace;
-// release 0.2.0 uses three quarters of it.
+// round that began less than [DefaultMaxAge] ago. That is a small part of the grace.
 //
 // This is why no lease expires early: say that the round began at c, that the leader
 // renewed at r < c + grace, and that a new leader was elected at e. Then e > c, because

@@ -165,8 +165,8 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 // command. This matters in a cluster with a witness (a voter without data): a member that has just stopped would miss
 // the command, and so could no longer win the witness's vote.
 //
-// The takeover command guards against late revocations from a former leader. Deferring it is safe because, in every
-// release that supports witnesses, a former leader drops its revocations instead of forwarding them.
+// The takeover command guards against late revocations from a former leader. Deferring it is safe because a former
+// leader drops its revocations instead of forwarding them.
 func (k *Keeper) defersTakeOver() bool {
 	st := k.cfg.Node.Status()
 	refused := st.Degraded != nil && st.Degraded.Refused // no lease could be revoked, so none should expire

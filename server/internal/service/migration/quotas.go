@@ -39,7 +39,7 @@ func (r *remote) quotas(ctx context.Context) ([]etcdsnap.Quota, error) {
 		return nil, nil
 	}
 	quotas, err := r.listQuotas(ctx)
-	if errors.Is(err, errNoRoute) { // a release without quotas, or etcd's gRPC proxy
+	if errors.Is(err, errNoRoute) { // etcd's gRPC proxy has no such route
 		return *saved, nil
 	} else if err != nil {
 		return nil, fmt.Errorf("can't read the prefix quotas of %s over HTTP: %w", r.addr, err)

@@ -81,9 +81,6 @@ func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	}
 	var leaders Status
 	err = json.Unmarshal(response, &leaders)
-	// Leaders running older releases don't set Verified, so fall back to Agrees. That is valid only until the
-	// switchover to muster, after which they no longer compare the two clusters.
-	leaders.Verified = leaders.Verified || leaders.Agrees && leaders.Phase == migrationstate.Following
 	return m.statusWith(r, leaders.Progress), err
 }
 

@@ -28,7 +28,7 @@ const (
 	checkInterval = 200 * time.Millisecond
 	connectTime   = 5 * time.Second // allowed for the first connection to a member
 	minPause      = 2 * time.Second // a longer gap between two checks is recorded
-	maxAttempts   = 3               // of an exchange with one member; release 0.4.0 refuses each
+	maxAttempts   = 3               // of an exchange with one member
 	shareRounds   = 60              // seconds with a leader, after which share gives up on members without a connection
 )
 

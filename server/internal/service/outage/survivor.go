@@ -58,7 +58,6 @@ type Survivor struct {
 	// is awaiting repair and may have an outdated user list, so it can't authorize a [RecoveryRequest].
 	MustStop bool `json:"must_stop,omitempty"`
 	// Connected lists the members that have a connection to or from this member, even if they joined after its log ends.
-	// It is nil if the member runs an earlier release.
 	Connected []cluster.NodeID `json:"connected,omitzero"`
 }
 
@@ -306,13 +305,12 @@ func (s *Survivor) refusal(req *RecoveryRequest) string {
 	case s.MustStop:
 		return "it can't check permissions until it is repaired"
 	}
-	// A member may have connected since the survivors were compared. The command of an earlier release may also have
-	// overlooked one. That command identifies the survivors only by name.
+	// A member may have connected since the survivors were compared. A request may give only their names.
 	for _, id := range s.Connected {
 		m, _ := (&replicated.Membership{Members: s.Members}).Member(id)
 		compared := func(c cluster.Member) bool { return c.ID == id || c.ID == 0 && c.Name == m.Name }
 		if m.NodeRole.StoresData() && !slices.ContainsFunc(req.Survivors, compared) {
-			return cmp.Or(m.Name, "member "+id.String()) + " runs, but was not compared with it; try again, with muster 0.6.0 or later"
+			return cmp.Or(m.Name, "member "+id.String()) + " runs, but was not compared with it; try again; " + service.OldCommand
 		}
 	}
 	return s.Unfit

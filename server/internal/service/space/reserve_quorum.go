@@ -2,10 +2,8 @@ package space
 
 import (
 	"context"
-	"errors"
 	"time"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -57,7 +55,7 @@ func (r *Reserve) othersHaveRoom(ctx context.Context) (ok bool, roomy cluster.No
 		case a.Err == nil && string(a.Body) != hasRoom:
 			delete(r.silent, a.From)
 			continue
-		case a.Err == nil, errors.Is(a.Err, muster.ErrRefused): // earlier releases keep no reserve
+		case a.Err == nil:
 			delete(r.silent, a.From)
 			roomy = a.From
 		case r.silent[a.From].IsZero():

@@ -106,7 +106,7 @@ type period struct {
 
 // activity is the client load that one member has recorded. Members send it to each other as JSON.
 type activity struct {
-	AllCalls bool // false from release 0.4.0, which counts only some calls, and ignores the period
+	AllCalls bool // always true; release 0.6.0 reports a member without it as outdated
 	// Seconds is the length of the period that Total and Usages cover. Dividing any amount by Seconds gives its
 	// average. To allow that, gauges such as the number of open watches are stored multiplied by Seconds.
 	Seconds float64
@@ -119,10 +119,8 @@ type activity struct {
 
 // gap explains why the member's statistics are incomplete for the period p, or returns "" if they are complete.
 func (a *activity) gap(p period) string {
-	switch has := time.Duration(len(a.History)) * stepLength; {
-	case !a.AllCalls:
-		return "runs an earlier release, which reports only its current reads, writes and events"
-	case len(a.History) < historySteps && has < p.Age+time.Duration(p.Steps-2)*stepLength:
+	has := time.Duration(len(a.History)) * stepLength
+	if len(a.History) < historySteps && has < p.Age+time.Duration(p.Steps-2)*stepLength {
 		return fmt.Sprintf("before its start %v ago", has)
 	}
 	return ""
@@ -134,13 +132,7 @@ type usage struct {
 	Method, Cause   string `json:",omitempty"`
 	Range           bool   `json:",omitempty"`
 	Amounts         Amounts
-	// Samples is the number of sampled requests for each [Measure]. It is only for release 0.4.0, which uses sampling.
-	Samples []float64 `json:",omitempty"`
 }
-
-// minSamples is the number of samples needed to list a key reported by a member running release 0.4.0. That release
-// estimates load by sampling requests, and fewer samples are unreliable.
-const minSamples = 5
 
 // activity returns a copy of the usage statistics for period p.
 func (r *Recorder) activity(p period) activity {
@@ -169,7 +161,7 @@ func (r *Recorder) activity(p period) activity {
 	}
 	a.Total = sum.total
 	for _, e := range sum.entries() {
-		a.Usages = append(a.Usages, usage{[]byte(e.User), []byte(e.Host), []byte(e.Key), e.Method, e.Cause, e.Range, e.Amounts, nil})
+		a.Usages = append(a.Usages, usage{[]byte(e.User), []byte(e.Host), []byte(e.Key), e.Method, e.Cause, e.Range, e.Amounts})
 	}
 	return a
 }

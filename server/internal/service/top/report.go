@@ -81,7 +81,7 @@ func newReport(activities []activity, q Query) Report {
 			if u.Cause != "" {
 				causes.add(u.Cause, &u)
 			}
-			if len(u.Key) > 0 && !u.Range && (len(u.Samples) == 0 || slices.Max(u.Samples) >= minSamples) {
+			if len(u.Key) > 0 && !u.Range {
 				keys.add(string(u.Key), &u)
 			}
 			if len(u.Key) > 0 || u.Range {

@@ -51,18 +51,10 @@ func Service(m *service.Member, r *Recorder) service.Service {
 // respond handles another member's request for this member's load statistics.
 func (r *Recorder) respond(_ context.Context, _ cluster.NodeID, request []byte) ([]byte, error) {
 	var p period
-	if len(request) > 0 {
-		if err := json.Unmarshal(request, &p); err != nil {
-			return nil, err
-		}
+	if err := json.Unmarshal(request, &p); err != nil {
+		return nil, err
 	}
-	a := r.activity(p)
-	if len(request) == 0 { // release 0.4.0 lists only keys with enough samples
-		for i := range a.Usages {
-			a.Usages[i].Samples = slices.Repeat([]float64{minSamples}, int(Waited)+1)
-		}
-	}
-	return json.Marshal(a)
+	return json.Marshal(r.activity(p))
 }
 
 // askOthers returns the load statistics of the other members that respond, and a list of all members.
@@ -82,15 +74,13 @@ func askOthers(ctx context.Context, m *service.Member, p period, ownGap string) 
 		var a activity
 		switch _, failed := errors.AsType[*muster.AnswerError](resp.Err); {
 		case failed, errors.Is(resp.Err, muster.ErrRefused):
-			member.Err = "runs an earlier release, or is starting"
+			member.Err = "is starting"
 		case resp.Err != nil:
 			member.Err = "did not respond"
 		case json.Unmarshal(resp.Body, &a) != nil, a.Seconds <= 0:
 			member.Err = "sent an invalid response"
 		default:
-			if member.Err = a.gap(p); !a.AllCalls && p.Steps > 0 {
-				a = activity{Seconds: a.Seconds, History: a.History}
-			}
+			member.Err = a.gap(p)
 			activities = append(activities, a)
 		}
 		members = append(members, member)
@@ -171,9 +161,5 @@ func Get(ctx context.Context, c *admin.Client, q Query) (Report, error) {
 	if q.History {
 		v.Set("history", "1")
 	}
-	r, err := admin.Get[Report](ctx, c, "/v1/top?"+v.Encode())
-	if err == nil && r.Time.IsZero() && (q.Host+q.User != "" || q.period() != period{}) {
-		return Report{}, errors.New("this member runs an earlier release, which can't select a host or a time: ask another member")
-	}
-	return r, err
+	return admin.Get[Report](ctx, c, "/v1/top?"+v.Encode())
 }

@@ -136,7 +136,7 @@ export const get = (key, revision = "0") => call("get", { key: btoa(key), revisi
  * @param {Bytes} key
  * @param {string} against
  * @param {string} revision
- * @returns {Promise<{diff?: string}>}
+ * @returns {Promise<{diff: string}>}
  */
 export const diff = (key, against, revision) => call("get", { key: btoa(key), against, revision });
 

@@ -12,7 +12,6 @@ import { diffViewer, printable, valueViewer } from "./value.js";
 /** @import { Bytes } from "./bytes.js" */
 
 const pane = byId("key-pane");
-const cannotCompare = "The member that responded runs an earlier release, which can't compare versions.";
 const leaseIntervalMs = 2000;
 
 /** Counts the calls of showKey, so that a late response does not replace a newer one. */
@@ -126,7 +125,7 @@ function changesCard(key, shown) {
     if (!other) return;
     const [to, from] = [shown, other].sort(newestFirst);
     const content = await withSignIn(() => api.diff(key, from, to)).then(
-      ({ diff }) => (diff ? diffViewer(diff) : [diff === "" ? "The values are the same." : cannotCompare]),
+      ({ diff }) => (diff ? diffViewer(diff) : ["The values are the same."]),
       (error) => [notice("warn", sentence(error))],
     );
     if (select.value === other) fill(body, el("p", "muted", `From revision ${from} to revision ${to}`), ...content);

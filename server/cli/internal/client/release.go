@@ -1,0 +1,41 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	"github.com/coreos/go-semver/semver"
+
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
+)
+
+// oldestServer is the oldest release of muster's server to which the commands send requests under /v1/. An older
+// server would ignore the fields that it doesn't know, and report success.
+var oldestServer = semver.Version{Minor: 6}
+
+// checkRelease returns an error if the endpoint is a server of a release before [oldestServer], or doesn't respond.
+// An endpoint that names no release, such as a program that embeds the library, passes.
+func (c *Client) checkRelease(ctx context.Context, endpoint string) error {
+	if _, ok := c.checked.Load(endpoint); ok {
+		return nil
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "/version", nil)
+	if err != nil {
+		return err
+	}
+	resp, err := c.sendUnchecked(endpoint, req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	var v etcdapi.Versions
+	_ = json.NewDecoder(resp.Body).Decode(&v) // any other response names no release
+	if release, err := semver.NewVersion(v.Muster); err == nil && release.LessThan(oldestServer) {
+		return fmt.Errorf("the member at %s runs muster %s, and this command needs %s or later; use the command of release %[2]s "+
+			"until you have upgraded the members (docs/operate/upgrading.md)", endpoint, release, oldestServer)
+	}
+	c.checked.Store(endpoint, true)
+	return nil
+}
