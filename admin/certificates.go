@@ -206,13 +206,13 @@ func (h *Handler) revokeCertificate(ctx context.Context, r *http.Request, a *pri
 		return nil, fmt.Errorf("%w: want a serial number in hexadecimal", muster.ErrConfig)
 	}
 	a = a.For(senderOf(ctx))
-	revoke := func() (pki.Revocation, error) { return a.RevokeSerial(ctx, serial, req.Unlisted) }
+	revoke := func() (private.Revocation, error) { return a.RevokeSerial(ctx, serial, req.Unlisted) }
 	if req.Certificate != "" {
 		cert, err := parseLeaf([]byte(req.Certificate))
 		if err != nil || cert.SerialNumber.Cmp(serial) != 0 {
 			return nil, fmt.Errorf("%w: certificate must be in PEM, and have the serial number of the path", muster.ErrConfig)
 		}
-		revoke = func() (pki.Revocation, error) { return a.Revoke(ctx, cert) }
+		revoke = func() (private.Revocation, error) { return a.Revoke(ctx, cert) }
 	}
 	info, err := revoke()
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 )
 
 // Client sends requests to a member. If the member responds that a request has failed, the error
@@ -48,7 +48,7 @@ func (c *Client) Post(ctx context.Context, path string, body any) (done Done, er
 // send sends a request, and decodes the JSON response. If response is a func(io.Reader) error, it gets a snapshot.
 func (c *Client) send(ctx context.Context, method, path string, body []byte, response any) error {
 	const maxResponseBytes = 64 << 20
-	req, err := http.NewRequestWithContext(ctx, method, cluster.URL(c.Addr)+path, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, address.URL(c.Addr)+path, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Done is the response to a request that changed the cluster.
@@ -39,8 +41,8 @@ func (h *Handler) find(nameOrID string) (cluster.MemberStatus, error) {
 		if m, ok := st.Known(id); ok {
 			return m, nil
 		}
-		if a, ok := st.Announcement(id); ok {
-			return cluster.MemberStatus{Member: cluster.Member{ID: a.ID, Name: "the announced member"}}, nil
+		if slices.ContainsFunc(st.Announced, func(a cluster.Announced) bool { return a.ID == id }) {
+			return cluster.MemberStatus{Member: cluster.Member{ID: id, Name: "the announced member"}}, nil
 		}
 	}
 	return cluster.MemberStatus{}, fmt.Errorf("%w %q; `muster members` lists them", errNoSuchMember, nameOrID)
@@ -195,7 +197,7 @@ func (h *Handler) approve(ctx context.Context, r *http.Request) (any, error) {
 	}
 	done := fmt.Sprintf("the node at %s may join", addr)
 	for _, a := range st.Announced {
-		if a.Expects(addr) {
+		if replicated.Expects(a, addr) {
 			return Done{Done: done, ID: a.ID}, nil
 		}
 	}

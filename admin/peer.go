@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // peerResponse is the response to a request between members. The request is the path and query of
@@ -49,7 +50,7 @@ func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) 
 // ask sends a request for path to another member. An error response is returned as an [*Error].
 func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) (body T, err error) {
 	timeout := h.cfg.PeerTimeout
-	if st := h.node.Status(); st.InOtherRegion(m.Zone) {
+	if st := h.node.Status(); replicated.InOtherRegion(st, m.Zone) {
 		// The member is in another region, and a connection between regions may be down for days. If it is known to be
 		// down, fail at once. Otherwise double the timeout to allow for the longer round trips.
 		if link, _ := st.Member(m.ID); !link.Connected && link.Err != "" {

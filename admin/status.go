@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // ClusterStatus is the response to GET /v1/status?cluster=1, which `muster status`
@@ -181,7 +182,7 @@ func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.D
 			own, _ := v.Member(m.ID)
 			line.Release = own.Release
 			line.DiskStalled, line.ApplyStalled = max(line.DiskStalled, own.DiskStalled), max(line.ApplyStalled, own.ApplyStalled)
-			if own.Lag.Less(line.Lag) {
+			if replicated.LessLag(own.Lag, line.Lag) {
 				line.Lag = own.Lag
 			}
 		} else {
@@ -199,7 +200,7 @@ func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.D
 		lags = append(lags, cluster.MemberStatus{Member: m.Member, Lag: line.Lag})
 		out.Members = append(out.Members, line)
 	}
-	out.Zones = cluster.Zones(lags)
+	out.Zones = replicated.Zones(lags)
 	withData := slices.DeleteFunc(slices.Clone(out.Members), func(m MemberLine) bool { return !m.NodeRole.StoresData() })
 	out.Protection.Clients = summarize(withData, func(p Protection) PortProtection { return p.Clients })
 	out.Protection.Peers = summarize(out.Members, func(p Protection) PortProtection { return p.Peers })

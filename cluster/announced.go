@@ -1,9 +1,6 @@
 package cluster
 
-import (
-	"slices"
-	"strings"
-)
+import "strings"
 
 // Announced is a new member that was announced with etcd's `member add`, or approved,
 // and has not joined yet. It is not part of the Raft configuration and doesn't count
@@ -46,10 +43,4 @@ func (a Announced) Addrs() []string {
 		out = append(out, addr)
 	}
 	return out
-}
-
-// Expects reports whether addr is one of the peer addresses given to `member add` for this member. Host names
-// are case-insensitive (RFC 4343).
-func (a Announced) Expects(addr string) bool {
-	return slices.ContainsFunc(a.Addrs(), func(own string) bool { return strings.EqualFold(own, addr) })
 }

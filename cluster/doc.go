@@ -2,7 +2,7 @@
 // identities, addresses and status.
 //
 // All types are plain values. The package does no I/O, starts no goroutine and
-// reads no clock. It imports no other package of muster.
+// reads no clock.
 //
 // Identity and address are separate. A [NodeID] is derived from an
 // [Incarnation], which belongs to one data directory and is never reused. Names

@@ -1,11 +1,6 @@
 package cluster
 
-import (
-	"maps"
-	"slices"
-
-	"github.com/musterhq/muster/internal/units"
-)
+import "github.com/musterhq/muster/internal/units"
 
 // Lag says how old the data of a member may be. It is measured only while Policy.VoterZones is set, and doesn't depend
 // on synchronized clocks.
@@ -16,18 +11,6 @@ type Lag struct {
 	// Unknown is set if the member's lag can't be bounded, as after a restart or a change of leader. Seconds is then
 	// how long the lag has been unknown, and the data may be much older.
 	Unknown bool `json:"unknown,omitempty"`
-}
-
-// Less reports whether l is a smaller lag than o. Any lag is less than nil, and a known lag is less than an unknown
-// one.
-func (l *Lag) Less(o *Lag) bool {
-	switch {
-	case l == nil || o == nil:
-		return l != nil
-	case l.Unknown != o.Unknown:
-		return o.Unknown
-	}
-	return l.Seconds < o.Seconds
 }
 
 // String returns a text such as "0.4s" or "unknown for 12s".
@@ -47,21 +30,4 @@ type ZoneStatus struct {
 	Zone    string `json:"zone"`    // "" for the members without a zone
 	Standby bool   `json:"standby"` // none of these members votes
 	Lag     Lag    `json:"lag"`     // of the most current member, because a recovery would use that member's data
-}
-
-// Zones returns the zones of the members that have a Lag, sorted by name.
-func Zones(members []MemberStatus) (zones []ZoneStatus) {
-	least := map[string]*Lag{}
-	for _, m := range members {
-		if m.Lag.Less(least[m.Zone]) {
-			least[m.Zone] = m.Lag
-		}
-	}
-	for _, zone := range slices.Sorted(maps.Keys(least)) {
-		votes := slices.ContainsFunc(members, func(m MemberStatus) bool {
-			return m.Zone == zone && m.Role == Voter && m.NodeRole.StoresData()
-		})
-		zones = append(zones, ZoneStatus{Zone: zone, Standby: !votes, Lag: *least[zone]})
-	}
-	return zones
 }

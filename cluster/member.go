@@ -92,10 +92,6 @@ func (m Member) KnownAs() NodeID {
 	return cmp.Or(m.Alias, m.ID)
 }
 
-// Awaits reports whether m is a learner that is waiting for an operator to request its promotion, or for the
-// policy to need it.
-func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
-
 // ClientAddrs returns all client addresses. The first is the one that other
 // members use.
 func (m Member) ClientAddrs() []string {
@@ -107,12 +103,4 @@ func (m Member) ClientAddrs() []string {
 		all = append(all, strings.Split(m.ClientMore, ",")...)
 	}
 	return all
-}
-
-// URL returns addr as a URL, with the scheme http if addr has none.
-func URL(addr string) string {
-	if strings.Contains(addr, "://") {
-		return addr
-	}
-	return "http://" + addr
 }

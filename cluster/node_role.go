@@ -67,12 +67,6 @@ func (r NodeRole) MayVote() bool { return r.row().mayVote }
 // MayLead reports whether a node with this role may become the leader, which takes both the data and a vote.
 func (r NodeRole) MayLead() bool { return r.StoresData() && r.MayVote() }
 
-// MayBecome reports whether a member with this role may restart with the role next, and keep its data directory.
-// The only change allowed is that a member with data becomes a [DataNode].
-func (r NodeRole) MayBecome(next NodeRole) bool {
-	return r == next || next == DataNode && r.Known() && r.StoresData()
-}
-
 // NodeRoles returns all roles that this release knows, beginning with the default.
 func NodeRoles() (all []NodeRole) {
 	for _, row := range nodeRoles {
@@ -121,24 +115,3 @@ type Degraded struct {
 
 // Lacks reports whether the member with the given ID is listed in d.Lacking. d may be nil.
 func (d *Degraded) Lacks(id NodeID) bool { return d != nil && slices.Contains(d.Lacking, id) }
-
-// IsRemote reports whether m is a learner outside p.VoterZones. Such a member stores all data and serves its own
-// clients, but requests to the voters don't wait for it.
-func (p Policy) IsRemote(m Member) bool { return m.Role == Learner && !p.VotesIn(m.Zone) }
-
-// InOtherRegion reports whether the zone is outside this node's region. The zones in [Policy.VoterZones] form one
-// region, and the remaining zones form the other. Without VoterZones there is only one region.
-func (s *Status) InOtherRegion(zone string) bool {
-	return s.Policy.VotesIn(zone) != s.Policy.VotesIn(s.Self.Zone)
-}
-
-// WithoutWitnesses returns the status with only the members that store data. It doesn't modify s.
-func (s *Status) WithoutWitnesses() *Status {
-	noData := func(m MemberStatus) bool { return !m.NodeRole.StoresData() }
-	if !slices.ContainsFunc(s.Members, noData) {
-		return s
-	}
-	out := *s
-	out.Members = slices.DeleteFunc(slices.Clone(s.Members), noData)
-	return &out
-}

@@ -27,18 +27,6 @@ func TestCapabilitiesOfReleasedAndUnknownRoles(t *testing.T) {
 	}
 }
 
-func TestOnlyAReadReplicaMayChangeItsRole(t *testing.T) {
-	roles := []cluster.NodeRole{cluster.DataNode, cluster.ReadReplica, cluster.Witness, "unknown"}
-	for _, from := range roles {
-		for _, to := range roles {
-			want := from == to || from == cluster.ReadReplica && to == cluster.DataNode
-			if got := from.MayBecome(to); got != want {
-				t.Errorf("%s may become %s: %v, want %v", from, to, got, want)
-			}
-		}
-	}
-}
-
 func TestEachRoleIsParsedFromItsName(t *testing.T) {
 	for _, want := range cluster.NodeRoles() {
 		for _, name := range []string{want.String(), string(want)} {

@@ -1,9 +1,6 @@
 package cluster
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // Status is the state of one member at one moment. The slices in it must not be
 // modified.
@@ -138,14 +135,6 @@ func (s *Status) Known(id NodeID) (MemberStatus, bool) {
 		}
 	}
 	return MemberStatus{}, false
-}
-
-// Announcement returns the announced member with the given ID.
-func (s *Status) Announcement(id NodeID) (Announced, bool) {
-	if i := slices.IndexFunc(s.Announced, func(a Announced) bool { return a.ID == id }); i >= 0 {
-		return s.Announced[i], true
-	}
-	return Announced{}, false
 }
 
 // Member returns the member with the given ID.

@@ -7,14 +7,11 @@ import "github.com/musterhq/muster/cluster"
 type Forecast struct {
 	If      string         `json:"if,omitempty"`      // the assumed change, as requested
 	Refused *Reason        `json:"refused,omitempty"` // set if the assumed change would be refused; Changes is then empty
-	Changes []ForecastStep `json:"changes"`           // in order; at most MaxForecast
+	Changes []ForecastStep `json:"changes"`           // in order; at most 64
 	Waiting []Reason       `json:"waiting"`           // what the leader would wait for after the changes, sorted by member and code
 	Before  Strength       `json:"before"`            // before the changes
 	After   Strength       `json:"after"`             // after the changes
 }
-
-// MaxForecast is the maximum number of changes in a [Forecast].
-const MaxForecast = 64
 
 // ForecastStep is one change of a [Forecast].
 type ForecastStep struct {

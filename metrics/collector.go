@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -165,7 +166,7 @@ func (s scrape) addTraffic(traffic []cluster.Traffic) {
 	local := memberLabel(s.st, s.st.Self.ID)
 	for _, m := range s.st.Members { // as in etcd, this member counts too
 		s.add(knownPeers, 1, local, memberLabel(s.st, m.ID))
-		s.add(otherRegion, flag(s.st.InOtherRegion(m.Zone)), memberLabel(s.st, m.ID))
+		s.add(otherRegion, flag(replicated.InOtherRegion(s.st, m.Zone)), memberLabel(s.st, m.ID))
 	}
 	for _, t := range traffic {
 		id := memberLabel(s.st, t.ID)

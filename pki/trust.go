@@ -2,8 +2,6 @@ package pki
 
 import (
 	"crypto/x509"
-	"net/url"
-	"strings"
 	"time"
 )
 
@@ -85,14 +83,6 @@ func (c CertificateInfo) Includes(serial string) bool {
 	return shared > 0 && len(serial) == len(c.Serial) && serial[:shared] == c.Serial[:shared]
 }
 
-// Revocation says which credentials the revocation of a client certificate has ended.
-type Revocation struct {
-	CertificateInfo
-	// Certificates (serial numbers) and Tokens (IDs) list the credentials that were obtained with the certificate,
-	// directly or through others.
-	Certificates, Tokens []string
-}
-
 // Origin says who has obtained a certificate or added a cluster token.
 type Origin struct {
 	// By is "token ID", "certificate SERIAL", "user NAME" or "anonymous". It is empty if the caller is unknown.
@@ -108,25 +98,6 @@ type Origin struct {
 	Via string `json:"via,omitempty"`
 }
 
-// Users returns the names in o.Via.
-func (o Origin) Users() (names []string) {
-	for escaped := range strings.FieldsFuncSeq(o.Via, func(r rune) bool { return r == ',' }) {
-		name, _ := url.PathUnescape(escaped) // the cluster has escaped it
-		names = append(names, name)
-	}
-	return names
-}
-
 // Anonymous reports whether a certificate or cluster token can be traced back to an unauthenticated caller. Such a
 // credential is revoked once o.Address starts to require authentication.
 func (o Origin) Anonymous() bool { return o.Address != "" }
-
-// Users is a point-in-time view of the users that client certificates authenticate. *kv.Auth implements it.
-type Users interface {
-	// Enabled reports whether authentication is enabled. Otherwise every certificate has access to all keys.
-	Enabled() bool
-	// Users returns the names of all users, sorted.
-	Users() []string
-	// HasRole reports whether the user exists and has the role. Users with the "root" role may obtain credentials.
-	HasRole(user, role string) bool
-}

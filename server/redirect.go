@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -136,7 +137,7 @@ func (r *redirect) decide(ctx context.Context) error {
 	for _, m := range st.Members {
 		// Don't redirect clients from inside the voter zones to a member outside them, because those clients don't know
 		// its address.
-		usable := m.Connected && (!st.Policy.IsRemote(m.Member) || st.Policy.IsRemote(st.Self))
+		usable := m.Connected && (!replicated.IsRemote(st.Policy, m.Member) || replicated.IsRemote(st.Policy, st.Self))
 		if m.ID != st.Self.ID && usable && (askAll || m.ID == st.Leader) {
 			members = append(members, m.ID)
 		}

@@ -6,9 +6,9 @@ import (
 	"math"
 
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/pki"
 )
 
 // revocations decides which certificates and tokens are revoked, taking the store's users and roles into account.
@@ -19,7 +19,7 @@ type revocations struct {
 
 // Review implements etcdapi.Credentials.
 func (r revocations) Review(ctx context.Context) error {
-	return r.Authority.Review(ctx, func() pki.Users { return r.store.Auth() })
+	return r.Authority.Review(ctx, func() trust.Users { return r.store.Auth() })
 }
 
 // CheckRevoked implements access.Revocations. It treats a certificate as revoked as soon as its requester loses

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/private"
@@ -69,7 +70,7 @@ func (n *fakeNode) Safeguards() cluster.Safeguards { return cluster.Safeguards{}
 
 func (n *fakeNode) Repairs() (found, repaired uint64) { return 0, 0 }
 
-func (n *fakeNode) ClusterTime(context.Context) cluster.Time { return cluster.Time{} }
+func (n *fakeNode) ClusterTime(context.Context) clock.ClusterTime { return clock.ClusterTime{} }
 
 func (n *fakeNode) Inspect(context.Context) (muster.Inspection, error) {
 	return muster.Inspection{}, nil

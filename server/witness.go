@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/adminapi"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 	"github.com/musterhq/muster/server/internal/service"
@@ -50,7 +51,7 @@ func (s *Server) logSize() (total, used int64) {
 type dataNode struct{ member }
 
 // Status implements service.Node.
-func (n dataNode) Status() *cluster.Status { return n.member.Status().WithoutWitnesses() }
+func (n dataNode) Status() *cluster.Status { return replicated.WithoutWitnesses(n.member.Status()) }
 
 // checkRequester keeps keys away from members that store no data, by allowing them only a few administrative queries.
 func (s *Server) checkRequester(from cluster.NodeID, request []byte) error {

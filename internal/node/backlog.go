@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // A command that is in the log must be applied, even if its caller has given up, and nothing can overtake it. So a
@@ -365,7 +366,7 @@ func (b *backlog) noteRoundTrip(to cluster.NodeID, took time.Duration) {
 func (b *backlog) distance() (d time.Duration) {
 	st := &b.live.View().Status
 	for _, m := range st.Members {
-		if m.Role == cluster.Voter && st.InOtherRegion(m.Zone) {
+		if m.Role == cluster.Voter && replicated.InOtherRegion(st, m.Zone) {
 			d = max(d, b.roundTrips[m.ID])
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/statehash"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // hashedNode implements [statehash.Node].
@@ -29,7 +30,7 @@ func newHashes(n *Node, serverCompares bool) *statehash.Hashes {
 }
 
 func (h hashedNode) Status() cluster.Status {
-	st := *h.n.live.View().Status.WithoutWitnesses()
+	st := *replicated.WithoutWitnesses(&h.n.live.View().Status)
 	st.Committed = h.n.live.Committed.Load()
 	return st
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -44,7 +45,7 @@ func (l *lag) addTo(s *cluster.Status) {
 			m.Lag = &cluster.Lag{Seconds: float64((time.Since(l.start) - c.AsOf).Milliseconds()) / 1000, Unknown: c.Index == 0}
 		}
 	}
-	s.Zones = cluster.Zones(s.Members)
+	s.Zones = replicated.Zones(s.Members)
 }
 
 // lagRecord converts c, which says how current this node's log is, to a LagRecord with a wall-clock time.

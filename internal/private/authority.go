@@ -167,10 +167,18 @@ func (a *Authority) Newest(cert *x509.Certificate) (pki.CertificateInfo, bool) {
 	return a.keyring.Newest(cert)
 }
 
+// Revocation says which credentials the revocation of a client certificate has ended.
+type Revocation struct {
+	pki.CertificateInfo
+	// Certificates (serial numbers) and Tokens (IDs) list the credentials that were obtained with the certificate,
+	// directly or through others.
+	Certificates, Tokens []string
+}
+
 // Revoke permanently revokes a client certificate and every certificate related to it by renewal, older or newer.
 // It also revokes the certificates and cluster tokens that were obtained with these, directly or through others.
 // Servers enforce revocation with [Authority.CheckRevoked].
-func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (pki.Revocation, error) {
+func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (Revocation, error) {
 	return a.revoke(ctx, cert.SerialNumber, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
 		return r.Revoke(cert, a.keyring.Clock.Now())
 	})
@@ -178,7 +186,7 @@ func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (pki.Rev
 
 // RevokeSerial is like [Authority.Revoke], but takes a serial number. To catch typos, it refuses a number that is not
 // in the cluster's certificate list. Set unlisted to skip that check.
-func (a *Authority) RevokeSerial(ctx context.Context, serial *big.Int, unlisted bool) (pki.Revocation, error) {
+func (a *Authority) RevokeSerial(ctx context.Context, serial *big.Int, unlisted bool) (Revocation, error) {
 	return a.revoke(ctx, serial, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
 		return r.RevokeSerial(serial, unlisted, a.keyring.Clock.Now())
 	})
@@ -186,7 +194,7 @@ func (a *Authority) RevokeSerial(ctx context.Context, serial *big.Int, unlisted 
 
 func (a *Authority) revoke(
 	ctx context.Context, serial *big.Int, revoke func(*trust.Record) (pki.CertificateInfo, bool, error),
-) (out pki.Revocation, err error) {
+) (out Revocation, err error) {
 	why := fmt.Sprintf("the client certificate %X was revoked", serial)
 	err = a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (changed bool, err error) {
 		if out.CertificateInfo, changed, err = revoke(r); err != nil {
@@ -196,7 +204,7 @@ func (a *Authority) revoke(
 		return changed || len(out.Certificates)+len(out.Tokens) > 0, nil
 	})
 	if err != nil {
-		return pki.Revocation{}, a.node.Explain(err)
+		return Revocation{}, a.node.Explain(err)
 	}
 	return out, nil
 }
@@ -270,14 +278,14 @@ func (a *Authority) RevokeAnonymous(ctx context.Context, open func(address strin
 //
 // users must return the users that this node has applied. A server calls Review on each member, whenever the users or
 // [pki.Trust.Version] have changed. It returns at once if there is nothing to do.
-func (a *Authority) Review(ctx context.Context, users func() pki.Users) error {
+func (a *Authority) Review(ctx context.Context, users func() trust.Users) error {
 	return a.node.Explain(a.node.node().Keyring.Review(ctx, users))
 }
 
 // Unauthorized reports whether [Authority.Review] would revoke a verified client certificate, or its signing cluster
 // token, because it was obtained without the root role. A server refuses such a certificate without waiting for the
 // revocation.
-func (a *Authority) Unauthorized(cert *x509.Certificate, users pki.Users) bool {
+func (a *Authority) Unauthorized(cert *x509.Certificate, users trust.Users) bool {
 	return slices.ContainsFunc(a.node.node().Keyrings(), func(k *trust.Keyring) bool { return k.Unauthorized(cert, users) })
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/startup"
 )
@@ -91,7 +92,9 @@ func (n Node) Safeguards() cluster.Safeguards { return n.node().Safeguards() }
 //
 // ClusterTime normally uses the comparisons that the node makes in the background. After a start or a jump of the
 // clock, it waits for a new comparison for up to half a second, or until ctx ends.
-func (n Node) ClusterTime(ctx context.Context) cluster.Time { return n.node().Clocks.ClusterTime(ctx) }
+func (n Node) ClusterTime(ctx context.Context) clock.ClusterTime {
+	return n.node().Clocks.ClusterTime(ctx)
+}
 
 // MovingToTLS reports whether the node has TLS for its peers, but still accepts plain text because other
 // members may need it; see [muster.PeerTLS.Rolling]. It never blocks.

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -37,8 +38,8 @@ type Founder struct {
 	// seeds nor discovery. It then won't found a cluster alone.
 	Seeds []string
 
-	Term   uint64          // see [member.Restored]
-	Origin *cluster.Origin // read after the callback has returned; may be nil
+	Term   uint64             // see [member.Restored]
+	Origin *replicated.Origin // read after the callback has returned; may be nil
 	// Safeguards is read like Origin, and may be nil. [RestoreFrom] takes them from the file instead.
 	Safeguards *cluster.Safeguards
 }
@@ -135,7 +136,7 @@ func assemble(dir string, opt Founder, write func(dir string) (uint64, cluster.F
 		if out.Backup, err = member.BackupID(snap, opt.Source, *kept); err != nil {
 			return err
 		}
-		origin := *cmp.Or(opt.Origin, &cluster.Origin{})
+		origin := *cmp.Or(opt.Origin, &replicated.Origin{})
 		return d.SaveState(member.State{
 			Durable: formation.Durable{
 				Stage: wire.InCluster, Genesis: raw, ClusterID: out.ClusterID, Founded: true, Backup: out.Backup,

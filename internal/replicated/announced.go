@@ -8,6 +8,11 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
+// Expects reports whether addr is one of the peer addresses of the announced member.
+func Expects(a cluster.Announced, addr string) bool {
+	return slices.ContainsFunc(a.Addrs(), func(own string) bool { return sameAddr(own, addr) })
+}
+
 // Announcement returns the announced member with the given ID.
 func (m *Membership) Announcement(id cluster.NodeID) (cluster.Announced, bool) {
 	return find(m.Announced, id, compareAnnounced)
@@ -45,7 +50,7 @@ func (m *Membership) At(addr string, besides cluster.NodeID) (cluster.NodeID, bo
 		}
 	}
 	for _, a := range m.Announced {
-		if a.ID != besides && a.Expects(addr) {
+		if a.ID != besides && Expects(a, addr) {
 			return a.ID, true
 		}
 	}
@@ -64,7 +69,7 @@ func (m *Membership) Admit(mem cluster.Member) cluster.Member {
 			mem.Alias, mem.Wanted = o.Alias, o.Wanted
 		}
 	}
-	i := slices.IndexFunc(m.Announced, func(a cluster.Announced) bool { return a.Expects(mem.PeerAddr) })
+	i := slices.IndexFunc(m.Announced, func(a cluster.Announced) bool { return Expects(a, mem.PeerAddr) })
 	if i >= 0 {
 		a := m.Announced[i]
 		mem.Alias, mem.Wanted = a.ID, cluster.Voter

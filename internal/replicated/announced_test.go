@@ -45,7 +45,7 @@ func TestAdmit(t *testing.T) {
 		len(m.Announced) != 1 {
 		t.Errorf("admitted as %+v, %+v left", got, m.Announced)
 	}
-	if known, _ := m.Known(9); known != got || got.KnownAs() != 9 || !got.Awaits() {
+	if known, _ := m.Known(9); known != got || got.KnownAs() != 9 || !AwaitsPromotion(got) {
 		t.Errorf("by its alias it is %+v", known)
 	}
 	again := m.Admit(cluster.Member{ID: 2, Name: "b", PeerAddr: "b.example:2"})
@@ -53,7 +53,7 @@ func TestAdmit(t *testing.T) {
 		t.Errorf("in place of it, one is %+v", again)
 	}
 	stranger := m.Admit(cluster.Member{ID: 3, Name: "d", PeerAddr: "d:1"})
-	if stranger.Alias != 0 || stranger.Wanted != 0 || stranger.KnownAs() != 3 || !stranger.Awaits() {
+	if stranger.Alias != 0 || stranger.Wanted != 0 || stranger.KnownAs() != 3 || !AwaitsPromotion(stranger) {
 		t.Errorf("one that nobody announced is %+v", stranger)
 	}
 }

@@ -1,4 +1,5 @@
-// Package replicated defines the membership, which the library replicates besides the state machine.
+// Package replicated defines the membership, which the library replicates besides the state machine. It also has the
+// rules about members that only muster's own packages need.
 package replicated
 
 import (
@@ -144,7 +145,7 @@ func Renewed(m, reported cluster.Member) cluster.Member {
 	if sameAddr(m.MovesTo, m.PeerAddr) {
 		m.MovesTo = ""
 	}
-	if m.NodeRole.MayBecome(reported.NodeRole) {
+	if MayBecome(m.NodeRole, reported.NodeRole) {
 		m.NodeRole = reported.NodeRole
 	}
 	return m

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/recovery/repair"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -209,7 +210,7 @@ func (s *starting) openDisk() (err error) {
 // accept checks that the node's saved state is compatible with its configuration, and stores the state in s.
 func (s *starting) accept(state *member.State) error {
 	self := &s.Node.Self
-	if state.Reform != nil && self.NodeRole != state.NodeRole && self.NodeRole.MayBecome(state.NodeRole) {
+	if state.Reform != nil && self.NodeRole != state.NodeRole && replicated.MayBecome(self.NodeRole, state.NodeRole) {
 		self.NodeRole = state.NodeRole
 		s.Node.Logger.Warn(wording.Expand("{--role} is ignored: this member votes, because the cluster was re-formed from it"))
 	}

@@ -11,7 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/server"
@@ -81,7 +81,7 @@ func newCluster(t kit.TB, log *log, n int, options []Option) *Cluster {
 	}
 	for _, m := range c.Members {
 		m.await("all members vote", func(ctx context.Context, s *server.Server) error {
-			m.Endpoint = cluster.URL(s.ClientAddr())
+			m.Endpoint = address.URL(s.ClientAddr())
 			return s.WaitForVoters(ctx, n)
 		})
 		m.Client = c.newClient(m.Endpoint)

@@ -54,9 +54,9 @@ var allowed = map[string]string{
 	"internal/node":            small + "internal/clusterversion pki cluster event statemachine discovery internal/replicated internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting internal/reach internal/storehooks",
 	"internal/recovery/repair": small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/recovery internal/storage internal/replicated",
 	".":                        small + public + "internal/clusterversion internal/core internal/compare internal/startup internal/diagnose internal/network internal/node internal/recovery internal/storage internal/setting internal/replicated",
-	"admin":                    small + public + "internal/adminapi internal/private internal/diagnose internal/setting",
+	"admin":                    small + public + "internal/adminapi internal/private internal/diagnose internal/setting internal/replicated",
 	"typed":                    small + public,
-	"metrics":                  small + public,
+	"metrics":                  small + public + "internal/replicated",
 	"sharedport":               small + public,
 	"mustertest":               small + public + "internal/compare internal/network internal/node/member internal/node/statehash internal/storage internal/replicated internal/storehooks",
 	"examples":                 public,
@@ -68,9 +68,9 @@ var allowed = map[string]string{
 	// The store and the server import neither the core nor the runtime.
 	"kv":                "statemachine internal/kv internal/storehooks",
 	"internal/kv":       files + "statemachine internal/descriptors internal/fair internal/wait internal/warnings internal/storehooks",
-	"server":            small + public + files + "internal/recovery internal/adminapi internal/kv internal/compare internal/node/member internal/private internal/startup internal/diagnose internal/network/certs internal/setting internal/replicated",
+	"server":            small + public + files + "internal/recovery internal/adminapi internal/kv internal/compare internal/node/member internal/private internal/startup internal/diagnose internal/network/certs internal/setting internal/replicated internal/network/trust",
 	"server/cli":        small + public + files + "internal/clusterversion internal/startup internal/recovery server internal/adminapi internal/private internal/kv internal/network/certs internal/testkit/loopback internal/replicated",
-	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
+	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback internal/address",
 	"cmd/muster":        "server/cli",
 
 	// Services import nothing of the client port.

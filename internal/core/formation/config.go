@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Mode is how a node finds its cluster.
@@ -74,7 +75,7 @@ type Config struct {
 	// ListedByRestore is set if restoring a backup has stored seed addresses. Configured seeds override them.
 	ListedByRestore bool
 	// Origin says how recent the backup of a restored node is. It is used in messages only.
-	Origin cluster.Origin
+	Origin replicated.Origin
 	// ListenTicks is how long a node in Single mode waits before it founds a cluster. It may
 	// have lost its disk, and the other members need that time to dial it again. Founders in
 	// other modes wait half as long. See listen.go.

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -150,7 +150,7 @@ func TestAcceptedGenesisBlocksRestore(t *testing.T) {
 
 // All nodes must name the same data to keep, and never data that may lack an acknowledged write.
 func TestDifferentBackupsAreRanked(t *testing.T) {
-	type origins = [3]cluster.Origin
+	type origins = [3]replicated.Origin
 	for want, all := range map[string]origins{
 		"keep the data of c, which is the newest: stop a and b": {{Revision: 5}, {Revision: 7}, {Revision: 9}},
 		"keep the data of b and c, which is the newest: stop a": {{Revision: 5}, {Revision: 7}, {Revision: 7}},

@@ -8,6 +8,9 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
+// maxForecast is the maximum number of changes in a forecast.
+const maxForecast = 64
+
 // Forecast returns the changes that [Plan] would make one after the other until
 // nothing is left to do, without making any. suppose is "", or a list of
 // assumptions separated by commas. Members are given by name or ID:
@@ -68,7 +71,7 @@ type simulation struct {
 
 func (x *simulation) run() {
 	idle := false // no change since the time last advanced
-	for len(x.steps) < event.MaxForecast {
+	for len(x.steps) < maxForecast {
 		c, why := x.plan()
 		if !c.Empty() {
 			x.apply(c, why)

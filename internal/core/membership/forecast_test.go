@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -34,7 +33,7 @@ func TestForeseeEnds(t *testing.T) {
 			t.Fatalf("seed %d: if %s: %v", seed, suppose, err)
 		case !reflect.DeepEqual(f, again):
 			t.Fatalf("seed %d: two answers to one question", seed)
-		case len(f.Changes) >= event.MaxForecast || f.Refused != nil && len(f.Changes) > 0:
+		case len(f.Changes) >= maxForecast || f.Refused != nil && len(f.Changes) > 0:
 			t.Fatalf("seed %d: if %s: %d changes", seed, suppose, len(f.Changes))
 		}
 		longest = max(longest, len(f.Changes))

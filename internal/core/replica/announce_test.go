@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 const alias cluster.NodeID = 0xa11a5
@@ -99,7 +100,7 @@ func TestAnnouncedIsTakenUp(t *testing.T) {
 	if !hasReason(w.leader().rep.Why(), "announced_learner", "9 stays a learner") {
 		t.Errorf("it doesn't say why it stays a learner: %v", w.leader().rep.Why())
 	}
-	if s := n9.rep.Status().Self; s.Alias != alias || !s.Awaits() {
+	if s := n9.rep.Status().Self; s.Alias != alias || !replicated.AwaitsPromotion(s) {
 		t.Errorf("it knows itself as %+v", s)
 	}
 
@@ -133,7 +134,7 @@ func TestPromotedToStandby(t *testing.T) {
 	w.ticks(20)
 	w.done(single("p2", wire.OpVote, n9.self.ID))
 	w.refusedAs("not_learner", single("p3", wire.OpVote, alias)) // a script that asks again
-	if n := w.memberAt(w.leader(), n9.self.ID); n.Role != cluster.Learner || n.Wanted != cluster.Voter || n.Awaits() {
+	if n := w.memberAt(w.leader(), n9.self.ID); n.Role != cluster.Learner || n.Wanted != cluster.Voter || replicated.AwaitsPromotion(n) {
 		t.Fatalf("it is %+v", n)
 	}
 	w.nodes[3].crash()
@@ -151,7 +152,7 @@ func TestAnnouncedVoter(t *testing.T) {
 	n9 := w.join(9)
 	w.until("two vote", func() bool { return w.leader() != nil && w.voters() == 2 })
 	w.refusedAs("not_learner", single("p1", wire.OpVote, alias))
-	if m := w.memberAt(w.leader(), alias); m.ID != n9.self.ID || m.Wanted != cluster.Voter || m.Awaits() {
+	if m := w.memberAt(w.leader(), alias); m.ID != n9.self.ID || m.Wanted != cluster.Voter || replicated.AwaitsPromotion(m) {
 		t.Errorf("it came as %+v", m)
 	}
 	w.join(8)

@@ -76,7 +76,8 @@ func (q *changes) holdApproval(c wire.Change) bool {
 // heldApproval returns the position in q.earlyJoins of the announcement of one of the peer addresses, or -1.
 func (q *changes) heldApproval(addrs ...string) int {
 	return slices.IndexFunc(q.earlyJoins, func(c wire.Change) bool {
-		return c.Steps[0].Op == wire.OpAnnounce && slices.ContainsFunc(addrs, c.Steps[0].Announced.Expects)
+		expects := func(addr string) bool { return replicated.Expects(*c.Steps[0].Announced, addr) }
+		return c.Steps[0].Op == wire.OpAnnounce && slices.ContainsFunc(addrs, expects)
 	})
 }
 

@@ -171,7 +171,7 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			c.Steps = q.namesakes.addSteps(s)
 			// Withdraw an approval before adding its node. Otherwise the node would be recorded as a requested voter.
 			for _, a := range q.membership.Announced {
-				if a.IsApproval() && a.Expects(s.Member.PeerAddr) {
+				if a.IsApproval() && replicated.Expects(a, s.Member.PeerAddr) {
 					c.Steps = slices.Insert(c.Steps, 0, wire.Step{Op: wire.OpWithdraw, Member: cluster.Member{ID: a.ID}})
 				}
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/units"
 )
 
@@ -68,9 +69,9 @@ func (j *joinQueue) enqueue(m cluster.Member, queued []change) *wire.ChangeReply
 		j.waiting = append(j.waiting, joinRequest{member: m, first: j.tick, last: j.tick})
 	}
 	// Let a node in a voter zone skip ahead of queued nodes in remote zones, which may take hours to catch up.
-	remote := j.membership.Policy.IsRemote(m)
+	remote := replicated.IsRemote(j.membership.Policy, m)
 	for _, q := range j.waiting[:ahead] {
-		if !remote && j.membership.Policy.IsRemote(q.member) {
+		if !remote && replicated.IsRemote(j.membership.Policy, q.member) {
 			ahead--
 		}
 	}

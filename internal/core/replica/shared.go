@@ -83,7 +83,7 @@ func (s *shared) isVoter(id cluster.NodeID) bool {
 // the member still votes in one half of a joint configuration.
 func (s *shared) isRemote(id cluster.NodeID) bool {
 	m, _ := s.membership.Member(id)
-	return s.membership.Policy.IsRemote(m) && !s.isVoter(id)
+	return replicated.IsRemote(s.membership.Policy, m) && !s.isVoter(id)
 }
 
 // isQuorum reports whether the voters for which ok returns true are a quorum.

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // transfers hands the leadership to another voter: on request, or because this leader is slow or has stalled.
@@ -77,7 +78,7 @@ func (r *Replica) IsStandby(id cluster.NodeID) bool { return r.isStandby(id) }
 
 func (s *shared) isStandby(id cluster.NodeID) bool {
 	m, _ := s.membership.Member(id)
-	return m.Role == cluster.Learner && !m.Awaits()
+	return m.Role == cluster.Learner && !replicated.AwaitsPromotion(m)
 }
 
 // repeat resends MsgTimeoutNow to the target of a leadership transfer. Raft sends it only once, and the target ignores

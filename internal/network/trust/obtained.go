@@ -86,7 +86,7 @@ func (r *Record) RevokeObtained(n *big.Int, own string, now time.Time) (certific
 		}
 		// Release 0.6.0 drops the entries of expired credentials, so the link may be missing. Only the users through
 		// whom the credential was obtained are known then.
-		return user != "" && user != root && (o.Via == nobody || slices.Contains(o.Users(), user))
+		return user != "" && user != root && (o.Via == nobody || slices.Contains(usersVia(o), user))
 	})
 }
 

@@ -15,8 +15,15 @@ import (
 // Certificates and cluster tokens obtained while authentication was disabled are checked once it is enabled: they are
 // revoked unless every user in [pki.Origin.Via] has the root role.
 
-// Users is an alias of [pki.Users], for packages that are not allowed to import pki.
-type Users = pki.Users
+// Users is a point-in-time view of the users that client certificates authenticate. The store's Auth implements it.
+type Users interface {
+	// Enabled reports whether authentication is enabled. Otherwise every certificate has access to all keys.
+	Enabled() bool
+	// Users returns the names of all users, sorted.
+	Users() []string
+	// HasRole reports whether the user exists and has the role. Users with the "root" role may obtain credentials.
+	HasRole(user, role string) bool
+}
 
 // root is the name of the administrator, and of the role that may obtain credentials.
 const root = "root"
@@ -27,7 +34,7 @@ const nobody = "*"
 // through returns o with a user added to o.Via. The user is "" for a certificate without a common name.
 func through(o pki.Origin, user string) pki.Origin {
 	const maxVia = 1024 // a chain of certificates must not fill the trust record
-	if user == root || slices.Contains(o.Users(), user) {
+	if user == root || slices.Contains(usersVia(o), user) {
 		return o
 	}
 	if o.Via = strings.TrimPrefix(o.Via+","+url.PathEscape(user), ","); user == "" || len(o.Via) > maxVia {
@@ -38,14 +45,14 @@ func through(o pki.Origin, user string) pki.Origin {
 
 // unauthorized reports whether a credential with origin o was obtained anonymously or by a user without the root role.
 // It returns false if authentication is disabled.
-func unauthorized(o pki.Origin, users pki.Users) bool {
+func unauthorized(o pki.Origin, users Users) bool {
 	lacksRoot := func(user string) bool { return !users.HasRole(user, root) }
-	return users.Enabled() && (o.Anonymous() || slices.ContainsFunc(o.Users(), lacksRoot))
+	return users.Enabled() && (o.Anonymous() || slices.ContainsFunc(usersVia(o), lacksRoot))
 }
 
 // Unauthorized reports whether [Record.Review] would revoke a verified certificate, or the cluster token that signed
 // it, because it was obtained anonymously or through a user without the root role.
-func (k *Keyring) Unauthorized(leaf *x509.Certificate, users pki.Users) bool {
+func (k *Keyring) Unauthorized(leaf *x509.Certificate, users Users) bool {
 	c := k.current.Load()
 	if id, ok := tokenOfCertificate(leaf); ok {
 		t := c.record.token(id)
@@ -59,7 +66,7 @@ func (k *Keyring) Unauthorized(leaf *x509.Certificate, users pki.Users) bool {
 // cluster tokens obtained without the root role. It returns their serial numbers and IDs. Review remembers which
 // certificates belong to existing users, so that a later call can detect a deletion. The user list must be at least as
 // recent as r.
-func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, changed bool) {
+func (r *Record) Review(users Users, now time.Time) (revoked []string, changed bool) {
 	if !r.Traced {
 		r.trace(users)
 		r.Traced, changed = true, true
@@ -104,7 +111,7 @@ func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, chang
 // Review revokes a credential if a user in Via lacks the root role. If authentication is already enabled, that could
 // lock out clients set up by a former administrator. In that case trace handles only credentials with root access, and
 // ignores "user NAME" links, which usually mean a password login.
-func (r *Record) trace(users pki.Users) {
+func (r *Record) trace(users Users) {
 	follow := func(o pki.Origin) pki.Origin {
 		by := o.By
 		for range len(r.Certificates) + len(r.Tokens) { // a token that was added again may close a cycle
@@ -143,7 +150,7 @@ func (r *Record) RevokeUser(name string, now time.Time) (revoked []string, chang
 	if name == root || name == "" {
 		return nil, false
 	}
-	certificates, tokens := r.revokeDescendants("", now, func(o pki.Origin) bool { return slices.Contains(o.Users(), name) })
+	certificates, tokens := r.revokeDescendants("", now, func(o pki.Origin) bool { return slices.Contains(usersVia(o), name) })
 	revoked = append(certificates, tokens...)
 	for i, c := range r.Certificates {
 		if c.Revoked == 0 && c.User == name {
@@ -159,4 +166,13 @@ func (r *Record) RevokeUser(name string, now time.Time) (revoked []string, chang
 // revokesUnlisted reports whether the user's unlisted certificates count as revoked.
 func (r *Record) revokesUnlisted(user string) bool {
 	return r.OnlyListed || slices.Contains(r.Deleted, user)
+}
+
+// usersVia returns the names in o.Via.
+func usersVia(o pki.Origin) (names []string) {
+	for escaped := range strings.FieldsFuncSeq(o.Via, func(r rune) bool { return r == ',' }) {
+		name, _ := url.PathUnescape(escaped) // the cluster has escaped it
+		names = append(names, name)
+	}
+	return names
 }

@@ -107,7 +107,7 @@ func TestLongChainStaysShortAndUnauthorized(t *testing.T) {
 	for _, c := range "abcdefgh" {
 		leaf = obtain(r, leaf, strings.Repeat(string(c), 255))
 	}
-	if o := r.Certificates[len(r.Certificates)-1].Origin; len(o.Via) > 1024 || !slices.Contains(o.Users(), nobody) {
+	if o := r.Certificates[len(r.Certificates)-1].Origin; len(o.Via) > 1024 || !slices.Contains(usersVia(o), nobody) {
 		t.Errorf("via %s", o.Via)
 	}
 }

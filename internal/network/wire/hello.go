@@ -111,7 +111,7 @@ type Hello struct {
 	// its cluster was founded from.
 	Backup string `json:"backup,omitempty"`
 	// Origin says how recent that backup is, until the sender is a member.
-	Origin cluster.Origin `json:"origin,omitzero"`
+	Origin replicated.Origin `json:"origin,omitzero"`
 
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
 	Program  string           `json:"program,omitempty"`  // see filekind.Program.Announced

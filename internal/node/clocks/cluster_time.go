@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // pollWait is how long ClusterTime waits for a poll of the members' clocks, counted from the start of the poll. It is
@@ -18,7 +19,7 @@ const pollWait = 500 * time.Millisecond
 func agree(a, b time.Time) bool { return a.Sub(b).Abs() <= time.Second }
 
 // ClusterTime returns the time on which most clocks agree; see private.Node.ClusterTime.
-func (c *Monitor) ClusterTime(ctx context.Context) cluster.Time {
+func (c *Monitor) ClusterTime(ctx context.Context) clock.ClusterTime {
 	t := c.vote()
 	incomplete := !t.Confirmed && slices.ContainsFunc(c.Transport.Peers(), c.isUnread)
 	p := c.currentPoll(func(p *clockPoll) bool { return incomplete && p.isDone() && time.Since(p.began) > pollWait })
@@ -44,12 +45,12 @@ func (c *Monitor) isUnread(p transport.PeerStatus) bool {
 func (c *Monitor) ignores(id cluster.NodeID) bool {
 	all := &c.Live.View().Membership
 	m, _ := all.Member(id)
-	return id != c.Live.Self && all.Policy.IsRemote(m)
+	return id != c.Live.Self && replicated.IsRemote(all.Policy, m)
 }
 
 // vote derives the cluster's time from the latest readings of the members' clocks. It extrapolates the readings with
 // the monotonic clock, so a jump in this node's wall clock doesn't affect them.
-func (c *Monitor) vote() cluster.Time {
+func (c *Monitor) vote() clock.ClusterTime {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	own := c.watchClockLocked()
@@ -71,7 +72,7 @@ func (c *Monitor) vote() cluster.Time {
 			agreeing++
 		}
 	}
-	t := cluster.Time{Now: own, Confirmed: agreeing > max(len(clocks)/2, 1)}
+	t := clock.ClusterTime{Now: own, Confirmed: agreeing > max(len(clocks)/2, 1)}
 	if t.Confirmed && len(clocks) > 2 && median.Sub(own).Abs() > clockSkew {
 		t.Now = median
 	}

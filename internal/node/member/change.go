@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // changes handles requests to change the membership. It proposes them if this member leads, and forwards them otherwise.
@@ -95,7 +96,7 @@ func (ch *changes) probeBeforeRemoval(id cluster.NodeID, done func()) {
 func (ch *changes) probeMembers(selected func(cluster.MemberStatus) bool, done func(allRespond bool)) {
 	pending, allRespond := 0, true
 	for _, o := range ch.rep.Status().Members {
-		if o.ID == ch.cfg.Self.NodeID || ch.view.Membership.Policy.IsRemote(o.Member) || !selected(o) {
+		if o.ID == ch.cfg.Self.NodeID || replicated.IsRemote(ch.view.Membership.Policy, o.Member) || !selected(o) {
 			continue
 		}
 		pending++

@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -19,7 +20,7 @@ var ErrOtherRole = errors.New("the data directory belongs to a node with another
 // started on a data node's directory would discard a copy of the data that the cluster relies on.
 func (s *State) CheckRole(role cluster.NodeRole) error {
 	blank := (s.Stage == "" || s.Stage == wire.Blank) && s.Restored == nil
-	if blank || s.NodeRole.MayBecome(role) {
+	if blank || replicated.MayBecome(s.NodeRole, role) {
 		return nil
 	}
 	if s.Restored != nil {

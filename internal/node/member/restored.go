@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
@@ -26,14 +27,14 @@ type Restored struct {
 	Seeds   []string `json:"seeds,omitempty"` // used if the node is started without seeds or discovery
 	Term    uint64   `json:"term,omitempty"`  // of the backup's last entry; 0 if unknown.
 
-	Origin cluster.Origin `json:"origin,omitzero"`
+	Origin replicated.Origin `json:"origin,omitzero"`
 
 	Safeguards bool `json:"safeguards,omitempty"` // the snapshot's membership has the old cluster's policy and size
 	Keyring    bool `json:"keyring,omitempty"`    // the old cluster had a token, and the keyring file has its authority
 }
 
 // origin returns how recent the backup of a restored node is, or the zero value.
-func (s *State) origin() cluster.Origin { return cmp.Or(s.Restored, &Restored{}).Origin }
+func (s *State) origin() replicated.Origin { return cmp.Or(s.Restored, &Restored{}).Origin }
 
 // BackupID returns a fingerprint of a restored snapshot, for use as [formation.Durable.Backup]. The source string
 // identifies the snapshot's content; if it is empty, BackupID hashes the snapshot's files instead. kept is zero if the

@@ -38,7 +38,7 @@ type View struct {
 	cfg        *Config
 	pinned     cluster.ClusterID // see [formation.Formation.Pinned]
 	backup     string            // see [wire.Hello.Backup]
-	origin     cluster.Origin    // of that backup
+	origin     replicated.Origin // of that backup
 	peerAddrs  map[cluster.NodeID]string
 	known      runsByID
 	log        wire.LogSummary

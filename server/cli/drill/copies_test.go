@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // requireCopies sets on how many disks a write must be before any client sees it. A higher number applies only to later
@@ -72,7 +73,7 @@ func loseACopy(e *episode, d dice) bool {
 	}
 	e.sleep(time.Second)
 	for _, a := range e.leader().status().Announced {
-		if a.Expects("spare:2380") {
+		if replicated.Expects(a, "spare:2380") {
 			e.try("remove spare", func(ctx context.Context) error {
 				return errorOf(e.root.admin(e.leader()).Remove(ctx, a.ID.String(), false))
 			})

@@ -96,7 +96,7 @@ type Node interface {
 	Status() *cluster.Status
 	Glance() cluster.Glance
 	Safeguards() cluster.Safeguards
-	ClusterTime(ctx context.Context) cluster.Time
+	ClusterTime(ctx context.Context) clock.ClusterTime
 	Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
 	Require(ctx context.Context, feature cluster.Feature) error

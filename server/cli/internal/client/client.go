@@ -22,7 +22,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/clientport/listener"
@@ -179,7 +178,7 @@ func (c *Client) send(endpoint string, req *http.Request) (*http.Response, error
 func (c *Client) sendUnchecked(endpoint string, req *http.Request) (_ *http.Response, err error) {
 	out := req.Clone(req.Context())
 	out.Host = ""
-	if out.URL, err = url.Parse(cluster.URL(endpoint) + c.routePrefix + req.URL.RequestURI()); err != nil {
+	if out.URL, err = url.Parse(address.URL(endpoint) + c.routePrefix + req.URL.RequestURI()); err != nil {
 		return nil, cmdline.Usagef("endpoint %q: %v", endpoint, err)
 	}
 	if req.GetBody != nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
@@ -41,7 +41,7 @@ func (c *Client) embedsLibrary(ctx context.Context) bool {
 	if st, err := c.Status(ctx); err != nil || st.Stage == "" {
 		return false
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, cluster.URL(c.Addr)+"/v1/migration", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address.URL(c.Addr)+"/v1/migration", nil)
 	if err != nil {
 		return false
 	}

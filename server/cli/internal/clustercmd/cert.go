@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/cli/internal/client"
@@ -187,7 +187,7 @@ func (f ClientFiles) describe() string {
 
 // printUsage prints how clients use the certificate files. endpoint is the member that issued the certificate.
 func (f ClientFiles) printUsage(w io.Writer, endpoint string) {
-	url := cluster.URL(endpoint)
+	url := address.URL(endpoint)
 	if !strings.HasPrefix(url, "https://") {
 		url = "https://HOST:PORT"
 	}

@@ -23,7 +23,8 @@ import (
 func (c *quorumCall) printReturnSteps(w io.Writer, lost []string) {
 	var old, promoted []string
 	for _, m := range c.Best().Members {
-		if !slices.Contains(lost, m.Name) && m.NodeRole.StoresData() && c.Best().Policy.IsRemote(m) && slices.Contains(c.VoterZones, m.Zone) {
+		if !slices.Contains(lost, m.Name) && m.NodeRole.StoresData() && replicated.IsRemote(c.Best().Policy, m) &&
+			slices.Contains(c.VoterZones, m.Zone) {
 			promoted = append(promoted, m.Name)
 		}
 		if slices.Contains(lost, m.Name) && m.NodeRole.StoresData() &&

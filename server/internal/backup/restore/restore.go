@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/kv/snapshotv1"
 	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/recovery"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
@@ -111,10 +112,10 @@ type job struct {
 	fs     fsys.FS
 	result Result
 
-	newest   int64            // the highest revision that the source knows of, if it may be later than the restored one
-	required cluster.Features // by the restored store; set by prepare
-	origin   cluster.Origin   // prepare sets the revision
-	parent   string           // the series of [Backups]
+	newest   int64             // the highest revision that the source knows of, if it may be later than the restored one
+	required cluster.Features  // by the restored store; set by prepare
+	origin   replicated.Origin // prepare sets the revision
+	parent   string            // the series of [Backups]
 
 	safeguards cluster.Safeguards // see keep
 }

@@ -54,7 +54,7 @@ func (n *fakeNode) RemoveBelowFloor(_ context.Context, id cluster.NodeID) error 
 	if n.onOp != nil {
 		return n.onOp
 	}
-	_, announced := n.status.Announcement(id)
+	announced := slices.ContainsFunc(n.status.Announced, func(a cluster.Announced) bool { return a.ID == id })
 	m, ok := n.status.Known(id)
 	if !ok && !announced {
 		return refusal("unknown_member")

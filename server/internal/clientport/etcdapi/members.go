@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/elements"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -219,7 +220,7 @@ func isLearner(m cluster.Member) bool { return m.Role == cluster.Learner || !m.N
 
 // isMeantToVote reports whether m votes, or was added or promoted as a voter and can become one.
 func isMeantToVote(st *cluster.Status, m cluster.Member) bool {
-	return !m.Awaits() && m.NodeRole.MayVote() && !outsideVotingRegion(st, m)
+	return !replicated.AwaitsPromotion(m) && m.NodeRole.MayVote() && !outsideVotingRegion(st, m)
 }
 
 // outsideVotingRegion reports whether m is a learner outside the policy's voter zones. If those zones have no data
@@ -229,7 +230,7 @@ func outsideVotingRegion(st *cluster.Status, m cluster.Member) bool {
 	votesInside := func(o cluster.MemberStatus) bool {
 		return o.Role == cluster.Voter && o.NodeRole.StoresData() && st.Policy.VotesIn(o.Zone)
 	}
-	return st.Policy.IsRemote(m) ||
+	return replicated.IsRemote(st.Policy, m) ||
 		m.Role == cluster.Learner && len(st.Policy.VoterZones) > 0 && !slices.ContainsFunc(st.Members, votesInside)
 }
 

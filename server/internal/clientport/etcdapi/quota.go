@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/replicated"
 )
 
 // Quota limits the size of a member's store.
@@ -77,7 +78,7 @@ func (s *Server) checkQuota(ctx context.Context, cost int64) error {
 	if s.cfg.Quota == nil || s.cfg.Quota.Admit(cost) {
 		return nil
 	}
-	if st := s.cfg.Node.Status(); st.Policy.IsRemote(st.Self) {
+	if st := s.cfg.Node.Status(); replicated.IsRemote(st.Policy, st.Self) {
 		return rpctypes.ErrGRPCNoSpace
 	}
 	self := uint64(s.cfg.Node.Glance().KnownAs())

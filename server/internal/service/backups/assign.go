@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -62,7 +63,7 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 	failing := st.uploaderFails()
 	local := a.backups.uploader.Load()
 	idleLeader := st.Uploader == members.Self.ID && !members.AvoidWrites && (local == nil || local.currentWork() == nil)
-	if !gone && !failing && !idleLeader && !members.Policy.IsRemote(current.Member) {
+	if !gone && !failing && !idleLeader && !replicated.IsRemote(members.Policy, current.Member) {
 		if st.Uploader != members.Self.ID && st.Verified != nil && len(st.Failures) == 0 && a.search.over() {
 			a.search = backoff{}
 		}
@@ -113,7 +114,7 @@ func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster
 		case m.ID == current || !isUsable(m, members):
 		case m.ID == members.Self.ID:
 			leader = append(leader, m)
-		case members.Policy.IsRemote(m.Member):
+		case replicated.IsRemote(members.Policy, m.Member):
 			remote = append(remote, m)
 		case m.ID < current:
 			before = append(before, m)
@@ -126,7 +127,7 @@ func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster
 
 // withoutRemote returns a copy of members without those in the standby region.
 func withoutRemote(members []cluster.MemberStatus, p cluster.Policy) []cluster.MemberStatus {
-	return slices.DeleteFunc(slices.Clone(members), func(m cluster.MemberStatus) bool { return p.IsRemote(m.Member) })
+	return slices.DeleteFunc(slices.Clone(members), func(m cluster.MemberStatus) bool { return replicated.IsRemote(p, m.Member) })
 }
 
 // firstThatWrites probes the candidates in turn, and returns the one that should upload, or 0; see bestOf.

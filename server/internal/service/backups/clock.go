@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/wait"
@@ -35,7 +34,7 @@ func (s *backups) noteDissent(d time.Duration) {
 }
 
 // readClock returns the cluster's time, from which commands and backup files get their timestamps.
-func (s *backups) readClock(ctx context.Context) cluster.Time {
+func (s *backups) readClock(ctx context.Context) clock.ClusterTime {
 	t := s.Node.ClusterTime(ctx)
 	if t.Dissent != 0 {
 		s.noteDissent(t.Dissent)
@@ -114,7 +113,7 @@ func afterRestart(jumps []archive.Jump, restart archive.Jump) []archive.Jump {
 }
 
 // peekClock returns the cluster's time without waiting for other members.
-func (s *backups) peekClock() cluster.Time {
+func (s *backups) peekClock() clock.ClusterTime {
 	ctx, cancel := context.WithCancel(s.Context)
 	cancel()
 	return s.Node.ClusterTime(ctx)

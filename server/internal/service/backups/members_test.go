@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/service"
@@ -19,10 +20,10 @@ import (
 type otherMembers struct {
 	service.Node
 	responses [2]any
-	time      cluster.Time
+	time      clock.ClusterTime
 }
 
-func (n otherMembers) ClusterTime(context.Context) cluster.Time { return n.time }
+func (n otherMembers) ClusterTime(context.Context) clock.ClusterTime { return n.time }
 
 func (otherMembers) Status() *cluster.Status {
 	st := &cluster.Status{Self: cluster.Member{ID: 1}, Leader: 2}
@@ -44,7 +45,7 @@ func (n otherMembers) Ask(_ context.Context, to cluster.NodeID, _ []byte) ([]byt
 func TestNothingExpiresByAClockThatIsAhead(t *testing.T) {
 	taken := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	earlier := taken.AddDate(-1, 0, 0)
-	for now, want := range map[cluster.Time]bool{
+	for now, want := range map[clock.ClusterTime]bool{
 		{Now: taken, Confirmed: true}:      true,
 		{Now: taken, Dissent: time.Minute}: true,
 		{Now: taken}:                       false,

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -67,7 +68,7 @@ func checkForAlarm(ctx context.Context, m *service.Member, x *HashMonitor, monit
 	for _, id := range verdict.Wrong {
 		m.Log.Error("a member's data differs from that of the other members", "member", id.String())
 		st := m.Node.Status()
-		if wrong, _ := st.Member(id); !monitored || !st.Policy.IsRemote(wrong.Member) {
+		if wrong, _ := st.Member(id); !monitored || !replicated.IsRemote(st.Policy, wrong.Member) {
 			RaiseAlarm(ctx, m, pb.AlarmType_CORRUPT, cmp.Or(wrong.Alias, id))
 		}
 	}

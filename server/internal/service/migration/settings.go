@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -70,7 +70,7 @@ func (r *remote) readSettings(ctx context.Context) (s sourceSettings) {
 func (r *remote) get(ctx context.Context, path string) []byte {
 	const maxBody = 16 << 20
 	client := r.httpClient()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, cluster.URL(client.Addr)+path, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address.URL(client.Addr)+path, nil)
 	if err != nil {
 		return nil
 	}

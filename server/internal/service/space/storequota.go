@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/time/rate"
 
+	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
@@ -103,7 +104,7 @@ func (q *StoreQuota) Service(m *service.Member) service.Service {
 			if !q.isExceeded(ctx) {
 				continue
 			}
-			if st := m.Node.Status(); st.Policy.IsRemote(st.Self) {
+			if st := m.Node.Status(); replicated.IsRemote(st.Policy, st.Self) {
 				warning.Do(func() { m.Log.Warn("the store exceeds this member's quota; raise the quota before the member votes") })
 			} else {
 				maintenance.RaiseAlarm(ctx, m, pb.AlarmType_NOSPACE, m.Node.Glance().KnownAs())

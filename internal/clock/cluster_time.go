@@ -1,9 +1,9 @@
-package cluster
+package clock
 
 import "time"
 
-// Time is the current time, with the result of comparing the members' clocks.
-type Time struct {
+// ClusterTime is the current time, with the result of comparing the members' clocks.
+type ClusterTime struct {
 	Now time.Time
 	// Confirmed is true if a majority of the clocks that were read, and at least two, are within a second of Now.
 	Confirmed bool

@@ -1,4 +1,4 @@
-package cluster
+package replicated
 
 // Origin says how recent the data is from which a node was restored. If restored nodes have different data, they
 // compare their origins to tell the operator which data is the newest. A field is 0 if it is unknown.
