@@ -28,7 +28,7 @@ var allowed = map[string]string{
 	"internal/address":         "internal/textfile",
 	"internal/adminapi":        ". cluster event internal/elements",
 	"internal/clock":           "",
-	"internal/private":         ". cluster event pki internal/network/trust internal/node internal/reasoncode internal/startup",
+	"internal/private":         ". cluster event pki internal/network/trust internal/node internal/reasoncode internal/startup internal/clock",
 	"internal/startup":         small + "cluster event pki statemachine internal/compare internal/core/formation internal/diagnose internal/network internal/node internal/recovery internal/replicated internal/setting internal/storage",
 	"internal/descriptors":     "internal/wait",
 	"internal/elements":        "",
@@ -78,7 +78,7 @@ var allowed = map[string]string{
 		"internal/replicated internal/setting server/internal/backup/archive server/internal/backup/snapshot server/internal/backup/target",
 
 	// The commands for snapshots read the library's own files.
-	"server/internal/backup":          small + public + files + "internal/clusterversion internal/recovery server internal/kv internal/storage/snapshot",
+	"server/internal/backup":          small + public + files + "internal/clusterversion internal/recovery server internal/kv internal/storage/snapshot internal/replicated",
 	"server/internal/backup/founding": small + public + files + "server internal/adminapi internal/diagnose internal/storage/datadir",
 	"server/cli/internal/backupcmd":   small + public + files + "internal/recovery server internal/kv internal/storage/snapshot",
 

@@ -16,6 +16,7 @@ var comparesRoles = map[string]string{
 	"cluster/node_role.go":                         "it has the table of roles",
 	"internal/core/membership/assumptions.go":      "`muster plan` has a verb that adds a witness",
 	"internal/network/wire/features.go":            "it takes the name of a feature from the table of roles",
+	"internal/replicated/roles.go":                 "a member with data may become a data node",
 	"metrics/collector.go":                         "the metric muster_witness is about that role",
 	"server/cli/internal/serveflags/serveflags.go": "--witness contradicts any other --role",
 	"server/cli/internal/serveflags/token.go":      "a witness token contradicts any other --role",
