@@ -64,9 +64,3 @@ func (s Features) AppVersion() int {
 func (s Features) Without(other Features) Features {
 	return slices.DeleteFunc(slices.Clone(s), other.Has)
 }
-
-// Guarantees reports whether the cluster refuses every program without f, so that even the members that are down
-// support it. That is so if the cluster requires f, or a feature that implies f.
-func (s *Status) Guarantees(f Feature) bool {
-	return s.Features.Has(f)
-}

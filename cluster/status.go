@@ -38,7 +38,7 @@ type Status struct {
 	OldestRelease string `json:"oldest_release,omitempty"`
 
 	// Supported has the features of Self's program, and those that each connected member announced when it connected.
-	// A member may restart with fewer features, so only [Status.Guarantees] makes a feature safe to use in the log.
+	// A member may restart with fewer features, so a feature is safe to use in the log only if it is in Features.
 	Supported map[NodeID]Features `json:"-"`
 
 	// AvoidWrites advises the program to postpone non-urgent periodic commands, so that an absent voter stays up to

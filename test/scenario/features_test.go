@@ -124,7 +124,7 @@ func TestStatusHasTheFeaturesOfConnectedMembers(t *testing.T) {
 			c.Restart("n3")
 			c.Until(ctx, "the features of n3 are known", func() bool { return n1.Status().Supported[id] != nil })
 			st := n1.Status()
-			if st.Supported[id].Has(feature) == old["n3"] || !st.Supported[st.Self.ID].Has(feature) || st.Guarantees(feature) {
+			if st.Supported[id].Has(feature) == old["n3"] || !st.Supported[st.Self.ID].Has(feature) || st.Features.Has(feature) {
 				t.Fatalf("n3 is old: %t; the members support %v, and the cluster requires %v", old["n3"], st.Supported, st.Features)
 			}
 		}
