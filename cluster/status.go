@@ -94,7 +94,7 @@ type MemberStatus struct {
 	Sent      int64  `json:"snapshot_sent,omitempty"`  // bytes sent of the current snapshot
 	Total     int64  `json:"snapshot_total,omitempty"` // size of that snapshot in bytes
 
-	// Release is the release of muster that the member runs, such as "0.5.0". It is empty unless Connected is set.
+	// Release is the release of muster that the member runs, such as "0.6.0". It is empty unless Connected is set.
 	Release string `json:"release,omitempty"`
 
 	// DiskStalled and ApplyStalled are how long an operation of the member's disk or state

@@ -41,9 +41,8 @@ type Witness struct {
 // Certificates lists the client certificates of a cluster that have not expired.
 type Certificates struct {
 	Certificates []CertificateInfo `json:"certificates"` // oldest first
-	// Incomplete is set if the list may be missing certificates because release 0.3.0 created a CA or changed the
-	// cluster tokens. That release doesn't record the certificates it issues, so they are listed only after their first
-	// use. The same holds for the certificates that are newer than the backup from which the cluster was restored.
+	// Incomplete is set if the list may be missing certificates: those that are newer than the backup from which the
+	// cluster was restored, and those that release 0.3.0 issued. They are listed only after their first use.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 

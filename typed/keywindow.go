@@ -45,8 +45,8 @@ const noEviction = 1 << 30
 
 // setKeyWindow sets the window of the command's own key, and the longest window in the table.
 //
-// muster 0.6.0 and earlier put Options.MaxKeys into maxKeys, and every member evicts the keys above that number. Now
-// maxKeys is at least noEviction. If the key's own window is the shorter one, it is added to maxKeys, in seconds.
+// muster 0.6.0 and earlier put Options.MaxKeys into maxKeys, and every member evicts the keys above that number. This
+// release sets maxKeys to at least noEviction. If the key's own window is the shorter one, it is added, in seconds.
 func (e *envelope) setKeyWindow(own, longest time.Duration) {
 	e.window, e.maxKeys = longest, noEviction
 	if own < longest {
