@@ -23,7 +23,10 @@ type typedCluster struct {
 	count             int // how often the word "a" was counted
 }
 
-const typedFounders, typedReplica = 3, 3
+const (
+	typedFounders, typedReplica = 3, 3
+	typedFeature                = "muster/typed-format-2"
+)
 
 func newTypedCluster(t *testing.T) *typedCluster {
 	return &typedCluster{
@@ -91,6 +94,10 @@ func TestTypedRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	c := newTypedCluster(t)
 	c.run(c.released, 0, 1, 2)
+	c.get(0, "/first", "<nil>") // 0.6.0 requires format 2 at the first command
+	for i := range typedFounders {
+		c.get(i, "/features", typedFeature)
+	}
 	c.use(2, 0, 1, 2)
 	c.run(c.current, 0)
 	c.use(2, 0, 1, 2)
@@ -111,7 +118,6 @@ func TestTypedRollingUpgrade(t *testing.T) {
 func TestTypedClusterWithJSONIsUpgradedAndDowngraded(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
-	const feature = "muster/typed-format-2"
 	c := newTypedCluster(t)
 	c.run(c.released, 0, 1, 2, typedReplica)
 	c.get(0, "/json", "<nil>")
@@ -131,7 +137,7 @@ func TestTypedClusterWithJSONIsUpgradedAndDowngraded(t *testing.T) {
 	c.run(c.current, typedReplica)
 	c.get(typedReplica, "/raw?raw", "[1]")
 	c.use(2, 0, 1, 2, typedReplica)
-	if got := c.get(0, "/features", "["); strings.Contains(got, feature) {
+	if got := c.get(0, "/features", "["); strings.Contains(got, typedFeature) {
 		t.Fatalf("the cluster requires %s already", got)
 	}
 
