@@ -7,6 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 )
 
 // Export is a reader of a snapshot file in etcd's format. It lacks the SHA-256 of its content: append that to the file
@@ -27,7 +28,7 @@ func (e *Export) Close() error { return e.reader.Close() }
 // Export copies everything that was applied before the call, without blocking writes. From time to time it calls
 // progress, which may be nil, with a percentage. The caller must close the result, and ctx must stay valid until then.
 func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export, error) {
-	e, err := s.store.Export(ctx, progress)
+	e, err := s.store.Export(ctx, etcdsnap.Note{}, progress)
 	if err != nil {
 		return nil, err
 	}

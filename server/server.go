@@ -21,7 +21,6 @@ import (
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/kv"
-	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -279,7 +278,7 @@ func newServer(
 	}
 	var storeQuota *space.StoreQuota
 	if cfg.Limits.QuotaBytes > 0 {
-		storeQuota = space.NewStoreQuota(cfg.Limits.QuotaBytes, store, store.JournalSpace().(journal.BoundedSpace))
+		storeQuota = space.NewStoreQuota(cfg.Limits.QuotaBytes, store, store.Journal())
 		api.Quota = storeQuota
 	}
 	if s.reserve != nil {

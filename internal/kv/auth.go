@@ -9,27 +9,10 @@ import (
 	"github.com/musterhq/muster/internal/kv/engine"
 )
 
-// Auth holds all users, roles and permissions at one point of the log; see [Store.Auth]. It is
-// immutable, and any goroutine may use it. It has these methods:
-//
-//	Enabled() bool    // if false, everything is permitted
-//	Revision() uint64 // rises with each change of users and roles
-//	Users() []string  // sorted, like Roles
-//	Roles() []string
-//	User(name string) (*authpb.User, bool)
-//	Role(name string) (*authpb.Role, bool)
-//	HasRole(user, role string) bool
-//	Predates(c Caller) bool // c may have used an earlier password, or be an earlier user of the same name
-//	MayRead(c Caller, key, end []byte) error // nil, ErrUserEmpty, ErrAuthOldRevision or ErrPermissionDenied
-//	MayWrite(c Caller, key, end []byte) error
-//	MayReadTxn(c Caller, t *pb.TxnRequest) error
-//	MayAdminister(c Caller) error // nil if the caller has the role root
-//
-// Its methods Apply and Check are for the store itself.
+// Auth holds all users, roles and permissions at one point of the log; see [Store.Auth].
 type Auth = auth.State
 
-// Caller identifies the user who sent a request. Its fields are the user's Name, a string, and the
-// Revision of [Auth] at which the user was authenticated, a uint64. The zero Caller is anonymous.
+// Caller identifies the user who sent a request. The zero Caller is anonymous.
 type Caller = auth.Caller
 
 // Tokens stores the login tokens that identify users. Its methods are called in the order of the log, by the goroutine

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/statemachine"
@@ -97,23 +98,23 @@ func TestAuthRules(t *testing.T) {
 		want error
 		rev  uint64
 	}{
-		{&pb.AuthEnableRequest{}, ErrRootUserNotExist, 1},
+		{&pb.AuthEnableRequest{}, rpctypes.ErrGRPCRootUserNotExist, 1},
 		{&pb.AuthDisableRequest{}, nil, 1},
 		{&pb.InternalAuthenticateRequest{Name: "root"}, ErrAuthNotEnabled, 1},
 		{&pb.AuthUserAddRequest{}, ErrUserEmpty, 1},
 		{&pb.AuthUserAddRequest{Name: "x", HashedPassword: "%"}, ErrNoPasswordUser, 1},
 		{root, nil, 2},
 		{root, ErrUserAlreadyExist, 2},
-		{&pb.AuthEnableRequest{}, ErrRootRoleNotExist, 2},
+		{&pb.AuthEnableRequest{}, rpctypes.ErrGRPCRootRoleNotExist, 2},
 		{&pb.AuthUserGrantRoleRequest{User: "x", Role: "root"}, ErrUserNotFound, 2},
 		{&pb.AuthUserGrantRoleRequest{User: "root", Role: "x"}, ErrRoleNotFound, 2},
 		{&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}, nil, 3},
 		{&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}, nil, 3},
 		{&pb.AuthRoleDeleteRequest{Role: "root"}, ErrRoleNotFound, 3},
-		{&pb.AuthRoleAddRequest{}, ErrRoleEmpty, 3},
+		{&pb.AuthRoleAddRequest{}, rpctypes.ErrGRPCRoleEmpty, 3},
 		{&pb.AuthRoleAddRequest{Name: "r"}, nil, 4},
-		{&pb.AuthRoleAddRequest{Name: "r"}, ErrRoleAlreadyExist, 4},
-		{&pb.AuthRoleGrantPermissionRequest{Name: "r"}, ErrPermissionNotGiven, 4},
+		{&pb.AuthRoleAddRequest{Name: "r"}, rpctypes.ErrGRPCRoleAlreadyExist, 4},
+		{&pb.AuthRoleGrantPermissionRequest{Name: "r"}, rpctypes.ErrGRPCPermissionNotGiven, 4},
 		{grant("r", "", "", authpb.READ), ErrInvalidAuthMgmt, 4},
 		{grant("r", "b", "a", authpb.READ), ErrInvalidAuthMgmt, 4},
 		{grant("x", "a", "b", authpb.READ), ErrRoleNotFound, 4},
@@ -122,11 +123,11 @@ func TestAuthRules(t *testing.T) {
 		{grant("r", "a", "b", authpb.WRITE), nil, 7}, // replaces the previous permission
 		{grant("r", "a", "\x00", authpb.READWRITE), nil, 8},
 		{&pb.AuthRoleRevokePermissionRequest{Role: "x", Key: []byte("a")}, ErrRoleNotFound, 8},
-		{&pb.AuthRoleRevokePermissionRequest{Role: "r", Key: []byte("b")}, ErrPermissionNotGranted, 8},
+		{&pb.AuthRoleRevokePermissionRequest{Role: "r", Key: []byte("b")}, rpctypes.ErrGRPCPermissionNotGranted, 8},
 		{&pb.AuthRoleRevokePermissionRequest{Role: "r", Key: []byte("a")}, nil, 9},
 		{&pb.AuthUserAddRequest{Name: "n", Options: &authpb.UserAddOptions{NoPassword: true}}, nil, 10},
 		{&pb.AuthUserGrantRoleRequest{User: "n", Role: "r"}, nil, 11},
-		{&pb.AuthUserRevokeRoleRequest{Name: "n", Role: "root"}, ErrRoleNotGranted, 11},
+		{&pb.AuthUserRevokeRoleRequest{Name: "n", Role: "root"}, rpctypes.ErrGRPCRoleNotGranted, 11},
 		{&pb.AuthUserRevokeRoleRequest{Name: "x", Role: "r"}, ErrUserNotFound, 11},
 		{&pb.AuthUserChangePasswordRequest{Name: "x"}, ErrUserNotFound, 11},
 		{&pb.AuthUserChangePasswordRequest{Name: "n", HashedPassword: "%"}, nil, 12},

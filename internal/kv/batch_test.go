@@ -115,9 +115,9 @@ func describe(t *testing.T, s *Store) string {
 	must(t, err)
 	resp, err := s.Range(ctx, all())
 	must(t, err)
-	on7, err := s.LeaseKeys(7)
+	on7, err := s.leaseKeys(7)
 	must(t, err)
-	on8, err := s.LeaseKeys(8)
+	on8, err := s.leaseKeys(8)
 	must(t, err)
 	streamed := int64(0)
 	must(t, s.RangeStream(ctx, all(), 100, func(part *pb.RangeResponse) error {
@@ -537,7 +537,7 @@ func TestManyRevokesInPartialBatches(t *testing.T) {
 	}
 	d.same(other)
 	for id := range int64(leases) {
-		mine, err := d.LeaseKeys(id + 1)
+		mine, err := d.leaseKeys(id + 1)
 		must(t, err)
 		want := 0
 		if id == 40 {

@@ -40,7 +40,7 @@ func benchPuts(b *testing.B, valueLen int, wanted bool, key func(buf []byte, i i
 		index++
 		for j := range entries[:n] {
 			keyBuf = key(keyBuf[:0], i+j)
-			cmd, err := AppendPut(entries[j].Command[:0], &pb.PutRequest{Key: keyBuf, Value: value})
+			cmd, err := appendCommand(entries[j].Command[:0], &pb.PutRequest{Key: keyBuf, Value: value}, opPut)
 			if err != nil {
 				b.Fatal(err)
 			}

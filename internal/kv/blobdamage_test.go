@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -120,7 +121,7 @@ func blobReaders() map[string]func(*testing.T, *Store) error {
 			return err
 		},
 		"measure": func(t *testing.T, s *Store) error {
-			_, err := s.JournalSpace().MeasureContent(t.Context())
+			_, err := s.Journal().MeasureContent(t.Context())
 			return err
 		},
 	})
@@ -182,7 +183,7 @@ func TestEveryReaderReportsADamagedBlobFile(t *testing.T) {
 
 // salvageNumbered salvages the damaged store in dir, which has the numbered keys below n. It checks that the report
 // names exactly the missing keys, and returns their number.
-func salvageNumbered(t *testing.T, dir string, n, size int) (lost int, _ Loss) {
+func salvageNumbered(t *testing.T, dir string, n, size int) (lost int, _ engine.Loss) {
 	t.Helper()
 	stopped, err := InspectStopped(t.Context(), vfs.Default, dir)
 	if must(t, err); len(stopped.Damage) == 0 {

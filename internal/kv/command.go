@@ -85,18 +85,22 @@ type Reply struct {
 }
 
 // EncodePut encodes a put as a command. The request must have passed [Check].
-func EncodePut(r *pb.PutRequest) ([]byte, error) { return AppendPut(nil, r) }
+func EncodePut(r *pb.PutRequest) ([]byte, error) { return appendCommand(nil, r, opPut) }
 
 // EncodeDeleteRange encodes a delete as a command. The request must have passed
 // [Check].
-func EncodeDeleteRange(r *pb.DeleteRangeRequest) ([]byte, error) { return AppendDeleteRange(nil, r) }
+func EncodeDeleteRange(r *pb.DeleteRangeRequest) ([]byte, error) {
+	return appendCommand(nil, r, opDeleteRange)
+}
 
 // EncodeTxn encodes a transaction as a command. The request must have passed
 // [Check].
-func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return AppendTxn(nil, r) }
+func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return appendCommand(nil, r, opTxn) }
 
 // EncodeCompaction encodes a compaction as a command.
-func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) { return AppendCompaction(nil, r) }
+func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) {
+	return appendCommand(nil, r, opCompaction)
+}
 
 // EncodeBump encodes a command that raises the revision by the given amount and marks all history as compacted, like
 // the option in [FoundingOptions]. The command bypasses permissions and alarms, so use it only for
@@ -152,24 +156,6 @@ func EncodeAuth(r proto.Message) ([]byte, error) {
 		return nil, fmt.Errorf("kv: %T is not a request that changes users or roles", r)
 	}
 	return appendCommand([]byte{opAuth}, r, byte(kind))
-}
-
-// AppendPut appends the result of [EncodePut] to dst, which may be nil.
-func AppendPut(dst []byte, r *pb.PutRequest) ([]byte, error) { return appendCommand(dst, r, opPut) }
-
-// AppendDeleteRange appends the result of [EncodeDeleteRange] to dst, which may be
-// nil.
-func AppendDeleteRange(dst []byte, r *pb.DeleteRangeRequest) ([]byte, error) {
-	return appendCommand(dst, r, opDeleteRange)
-}
-
-// AppendTxn appends the result of [EncodeTxn] to dst, which may be nil.
-func AppendTxn(dst []byte, r *pb.TxnRequest) ([]byte, error) { return appendCommand(dst, r, opTxn) }
-
-// AppendCompaction appends the result of [EncodeCompaction] to dst, which may be
-// nil.
-func AppendCompaction(dst []byte, r *pb.CompactionRequest) ([]byte, error) {
-	return appendCommand(dst, r, opCompaction)
 }
 
 func appendCommand(dst []byte, r proto.Message, op byte, header ...uint64) ([]byte, error) {

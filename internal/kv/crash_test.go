@@ -177,9 +177,7 @@ func collectCrashes(t *testing.T, log *script, seed uint64) (found []crashState)
 			}
 			note(s)
 		case 7:
-			b, err := s.Backup()
-			must(t, err)
-			must(t, b.Close())
+			saveBackup(t, s)
 		case 9:
 			must(t, s.Close())
 			s = start("kv")

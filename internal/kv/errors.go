@@ -33,22 +33,15 @@ var (
 // These errors are returned by authentication and by requests that change users and
 // roles. They are etcd's own gRPC errors.
 var (
-	ErrUserEmpty            = rpctypes.ErrGRPCUserEmpty            // the caller is anonymous; a user has no name
-	ErrPermissionDenied     = rpctypes.ErrGRPCPermissionDenied     // the caller lacks the permission
-	ErrAuthOldRevision      = rpctypes.ErrGRPCAuthOldRevision      // users or roles changed since the caller was authenticated
-	ErrAuthNotEnabled       = rpctypes.ErrGRPCAuthNotEnabled       // authentication is disabled, so no tokens are issued
-	ErrAuthFailed           = rpctypes.ErrGRPCAuthFailed           // wrong user name or password
-	ErrInvalidAuthMgmt      = rpctypes.ErrGRPCInvalidAuthMgmt      // root would lose its rights; a permission has an invalid range
-	ErrRootUserNotExist     = rpctypes.ErrGRPCRootUserNotExist     // authentication can't be enabled without the user root
-	ErrRootRoleNotExist     = rpctypes.ErrGRPCRootRoleNotExist     // authentication needs the user root to have the role root
-	ErrUserAlreadyExist     = rpctypes.ErrGRPCUserAlreadyExist     // a user with this name exists
-	ErrUserNotFound         = rpctypes.ErrGRPCUserNotFound         // the user does not exist
-	ErrRoleEmpty            = rpctypes.ErrGRPCRoleEmpty            // the role has no name
-	ErrRoleAlreadyExist     = rpctypes.ErrGRPCRoleAlreadyExist     // a role with this name exists
-	ErrRoleNotFound         = rpctypes.ErrGRPCRoleNotFound         // the role does not exist
-	ErrRoleNotGranted       = rpctypes.ErrGRPCRoleNotGranted       // the user does not have the role to revoke
-	ErrPermissionNotGiven   = rpctypes.ErrGRPCPermissionNotGiven   // the request to grant a permission contains none
-	ErrPermissionNotGranted = rpctypes.ErrGRPCPermissionNotGranted // the role does not have the permission to revoke
+	ErrUserEmpty        = rpctypes.ErrGRPCUserEmpty        // the caller is anonymous; a user has no name
+	ErrPermissionDenied = rpctypes.ErrGRPCPermissionDenied // the caller lacks the permission
+	ErrAuthOldRevision  = rpctypes.ErrGRPCAuthOldRevision  // users or roles changed since the caller was authenticated
+	ErrAuthNotEnabled   = rpctypes.ErrGRPCAuthNotEnabled   // authentication is disabled, so no tokens are issued
+	ErrAuthFailed       = rpctypes.ErrGRPCAuthFailed       // wrong user name or password
+	ErrInvalidAuthMgmt  = rpctypes.ErrGRPCInvalidAuthMgmt  // root would lose its rights; a permission has an invalid range
+	ErrUserAlreadyExist = rpctypes.ErrGRPCUserAlreadyExist // a user with this name exists
+	ErrUserNotFound     = rpctypes.ErrGRPCUserNotFound     // the user does not exist
+	ErrRoleNotFound     = rpctypes.ErrGRPCRoleNotFound     // the role does not exist
 
 	// ErrNoPasswordUser is returned when a user without a password tries to
 	// authenticate with one, and when the hash of a new password is not valid

@@ -48,8 +48,6 @@ func (e *Export) Close() error {
 
 // MkdirTemp creates a directory for temporary files in Options.TempDir. The caller must
 // remove it.
-//
-// Deprecated: Only muster itself can use it: it serves the server's migration. Use [os.MkdirTemp].
 func (s *Store) MkdirTemp() (string, error) {
 	parent := s.opt.TempDir
 	fs, holdsStore := storefs.Files(s.opt.FS)
@@ -66,13 +64,10 @@ func (s *Store) MkdirTemp() (string, error) {
 // If Options.TempDir has room for three times the size of all keys and values, Export sorts them in a file there.
 // Otherwise it sorts only the keys, and fetches each value from the store when the caller reads the result. That is
 // slower, and ctx must then stay valid until the caller has closed the result.
-func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export, error) {
-	return s.ExportWithNote(ctx, etcdsnap.Note{}, progress)
-}
-
-// ExportWithNote is like [Store.Export], and stores a note for the restore in the copy. It adds to the note whether the
-// store has backups, and whether they are encrypted. Only muster itself can use it.
-func (s *Store) ExportWithNote(ctx context.Context, note etcdsnap.Note, progress func(percent int)) (*Export, error) {
+//
+// The copy contains the note, for the restore. Export adds to it whether the store has backups, and whether they are
+// encrypted.
+func (s *Store) Export(ctx context.Context, note etcdsnap.Note, progress func(percent int)) (*Export, error) {
 	select {
 	case s.exporting <- struct{}{}:
 		defer func() { <-s.exporting }()

@@ -24,7 +24,7 @@ import (
 // exportFile exports a store and returns the path of the file.
 func exportFile(t *testing.T, s *Store) string {
 	t.Helper()
-	e, err := s.Export(t.Context(), func(int) {})
+	e, err := s.Export(t.Context(), etcdsnap.Note{}, func(int) {})
 	must(t, err)
 	b, err := io.ReadAll(e)
 	must(t, err)
@@ -159,7 +159,7 @@ func TestUnreadExportDoesNotKeepTheStoreOpen(t *testing.T) {
 	d := newDriver(t)
 	d.put("a", "1")
 	ctx, cancel := context.WithCancel(t.Context())
-	copied, err := d.Export(ctx, nil)
+	copied, err := d.Export(ctx, etcdsnap.Note{}, nil)
 	must(t, err)
 	streamed, err := startExport(ctx, d.Store, &bulk.Versions{MemoryBytes: 1 << 20}, etcdsnap.Note{})
 	must(t, err)

@@ -4,20 +4,16 @@ import "github.com/musterhq/muster/internal/kv/engine"
 
 // initialRetentionCommand is the result of [EncodeInitialRetention]: a compaction whose request is no valid protobuf.
 //
-// Releases before 0.7.0 refuse it with [ErrBadCommand]. No other command depends on the fact that it records, so their
-// keys stay the same. That is why it needs no required feature, and doesn't prevent a downgrade.
+// A member of release 0.6.0 refuses it with [ErrBadCommand]. No other command depends on the fact that it records, so
+// that member's keys stay the same, and the command may be used during a rolling upgrade.
 const initialRetentionCommand = string(rune(opCompaction)) + "\x00"
 
 // EncodeInitialRetention encodes the command that makes [Store.HasInitialRetention] true. It bypasses permissions and
 // alarms.
-//
-// Deprecated: Only muster itself needs it, for the server's setting initial-auto-compaction-retention.
 func EncodeInitialRetention() []byte { return []byte(initialRetentionCommand) }
 
 // HasInitialRetention reports whether this cluster has recorded that it was created with an initial retention. A
 // cluster that is restored from it doesn't inherit that.
-//
-// Deprecated: Only muster itself needs it, for the server's setting initial-auto-compaction-retention.
 func (s *Store) HasInitialRetention() bool { return engineOf(s).State().Founding.InitialRetention }
 
 // recordInitialRetention applies the command of [EncodeInitialRetention].

@@ -3,8 +3,8 @@ package kv
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"fmt"
+	"io"
 	"math"
 	"strings"
 	"testing"
@@ -16,16 +16,14 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// saveBackup returns a backup file of the store.
+// saveBackup returns a native snapshot file of the store.
 func saveBackup(t testing.TB, s *Store) ([]byte, snapshotv1.Header) {
 	t.Helper()
-	b, err := s.Backup()
+	file, err := readExport(s.ExportNative(t.Context(), NativeOptions{KeepCompacted: true}))
 	must(t, err)
-	var out bytes.Buffer
-	must(t, b.Write(context.Background(), &out))
-	must(t, b.Close())
-	sum := sha256.Sum256(out.Bytes())
-	return append(out.Bytes(), sum[:]...), b.Header
+	h, err := snapshotv1.Verify(bytes.NewReader(file))
+	must(t, err)
+	return file, h
 }
 
 // restoreBackup extracts a backup, prepares it for a new cluster, and opens a new
@@ -183,7 +181,10 @@ func TestOpenDeletesLeftoverBackup(t *testing.T) {
 	s := New(smallOptions(disk))
 	_, err := s.Open("kv")
 	must(t, err)
-	_, err = s.Backup() // not closed
+	e, err := s.ExportNative(t.Context(), NativeOptions{})
+	must(t, err)
+	defer e.Close() // too late to delete its files
+	_, err = io.Copy(io.Discard, e)
 	must(t, err)
 	must(t, s.Close())
 	s = New(smallOptions(disk))

@@ -92,8 +92,6 @@ func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err err
 // HashState returns a checksum of the store's revisions (current and compacted), leases, quotas, users and roles. It
 // reads no keys. It also returns the applied index, or 0 while a large write is being applied. Members at the same
 // index return the same checksum, regardless of their release.
-//
-// Deprecated: Only muster itself needs it, to compare servers of different releases. Use [Store.Hash].
 func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err error) {
 	err = readSnapshot(s, func(sn pebble.Reader, st *engine.State) error {
 		if st.Unfinished {

@@ -15,28 +15,22 @@ import (
 	"github.com/musterhq/muster/internal/kv/journal"
 )
 
-// Journal returns the interface through which muster's server backs up the store.
-//
-// Deprecated: Only muster itself can use it: it returns an internal type. Use [Store.Export].
-func (s *Store) Journal() journal.Store { return storeJournal{s} }
+// Journal is the part of a [Store] that backups use. It implements [journal.Store], and measures the store's data
+// separately from its compacted history, which may be kept for backups, or not be freed yet.
+type Journal struct{ s *Store }
 
-// JournalSpace returns the interface through which muster's server measures the history that the store keeps for
-// backups.
-//
-// Deprecated: Only muster itself can use it: it returns an internal type. Use [Store.Size].
-func (s *Store) JournalSpace() journal.Space { return storeJournal{s} }
-
-// storeJournal keeps the methods of [journal.Store] and [journal.Space] out of the API of [Store].
-type storeJournal struct{ s *Store }
+// Journal returns the store's journal.
+func (s *Store) Journal() Journal { return Journal{s} }
 
 // State implements [journal.Store].
-func (j storeJournal) State() *journal.State { return &engineOf(j.s).State().Journal }
+func (j Journal) State() *journal.State { return &engineOf(j.s).State().Journal }
 
-// WasEverOn implements [journal.Space].
-func (j storeJournal) WasEverOn() bool { return j.State().Version > 0 }
+// WasEverOn reports whether backups were ever configured. If so, the store's files may contain history kept for them.
+func (j Journal) WasEverOn() bool { return j.State().Version > 0 }
 
-// MeasureContent implements [journal.Space].
-func (j storeJournal) MeasureContent(ctx context.Context) (bytes int64, err error) {
+// MeasureContent returns the store's size in bytes without compacted history and the journal. Afterwards, [Store.Size]
+// excludes the history that was compacted before the call. MeasureContent may read the whole store.
+func (j Journal) MeasureContent(ctx context.Context) (bytes int64, err error) {
 	err = engineOf(j.s).Use(func(d *engine.Database) (err error) {
 		bytes, err = engineOf(j.s).MeasureContent(ctx, d)
 		return err
@@ -44,22 +38,20 @@ func (j storeJournal) MeasureContent(ctx context.Context) (bytes int64, err erro
 	return bytes, err
 }
 
-var _ journal.BoundedSpace = storeJournal{}
-
-// MinContent implements [journal.BoundedSpace].
-func (j storeJournal) MinContent() (bytes int64) {
+// MinContent estimates a lower bound on the store's size without compacted history. It reads no files.
+func (j Journal) MinContent() (bytes int64) {
 	measure(j.s, func(d *engine.Database, m *pebble.Metrics) { bytes = minContent(d, m) })
 	return bytes
 }
 
-// Held implements [journal.Space].
-func (j storeJournal) Held() int64 {
+// Held estimates the bytes of compacted history that stay on disk only for backups, as of the last MeasureContent.
+func (j Journal) Held() int64 {
 	_, _, held := j.s.sizes()
 	return held
 }
 
 // Encode implements [journal.Store].
-func (storeJournal) Encode(c journal.Command) ([]byte, error) {
+func (Journal) Encode(c journal.Command) ([]byte, error) {
 	encoded, err := json.Marshal(c)
 	if err != nil {
 		return nil, fmt.Errorf("encode a command for the journal: %w", err)
@@ -72,7 +64,7 @@ const stampLen = 1 + 8
 
 // Stamp implements [journal.Store]. It puts the timestamp at the very start of the command, even before the user name
 // that [EncodeAs] has prepended.
-func (j storeJournal) Stamp(command []byte, now int64) []byte {
+func (j Journal) Stamp(command []byte, now int64) []byte {
 	if !j.State().On {
 		return command
 	}

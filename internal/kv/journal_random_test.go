@@ -123,7 +123,7 @@ func describeRestored(t testing.TB, s *Store) string {
 	must(t, err)
 	fmt.Fprintf(&out, "hashes %+v %08x\nkeys %q\nauth %v\n", hash, state, show(keys.Kvs), s.MigratedAuth())
 	for _, l := range s.Leases() {
-		attached, err := s.LeaseKeys(l.ID)
+		attached, err := s.leaseKeys(l.ID)
 		must(t, err)
 		fmt.Fprintf(&out, "lease %+v %q\n", l, attached)
 	}

@@ -15,14 +15,14 @@ import (
 )
 
 // View implements [journal.Store].
-func (j storeJournal) View(ctx context.Context, read func(context.Context, journal.View) error) error {
+func (j Journal) View(ctx context.Context, read func(context.Context, journal.View) error) error {
 	return withSnapshot(j.s, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		return (&journalView{database: d, snapshot: sn, state: st}).use(ctx, read)
 	})
 }
 
 // ViewForScan implements [journal.Store].
-func (j storeJournal) ViewForScan(ctx context.Context, read func(context.Context, journal.View) error) error {
+func (j Journal) ViewForScan(ctx context.Context, read func(context.Context, journal.View) error) error {
 	return withCheckpoint(j.s, func(d *engine.Database, db pebble.Reader, st *engine.State) error {
 		return (&journalView{database: d, snapshot: db, state: st}).use(ctx, read)
 	})

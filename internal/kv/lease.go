@@ -107,15 +107,6 @@ func (s *Store) FollowLeases(f LeaseFollower) {
 	}
 }
 
-// LeaseKeys returns the keys that are attached to a lease, sorted.
-func (s *Store) LeaseKeys(id int64) (keys [][]byte, err error) {
-	err = s.EachLeaseKey(context.Background(), id, func(key []byte) error {
-		keys = append(keys, slices.Clone(key))
-		return nil
-	})
-	return keys, err
-}
-
 // EachLeaseKey calls visit for each key that is attached to a lease, in sorted order. The key is valid only during the
 // call. EachLeaseKey stops at the first error of visit, or when ctx ends, and returns that error.
 func (s *Store) EachLeaseKey(ctx context.Context, id int64, visit func(key []byte) error) error {

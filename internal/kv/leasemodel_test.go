@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -131,7 +132,7 @@ func (w *world) checkLeases() {
 		if _, ok := w.s.Lease(id); ok != (w.model.leases[id].ID != 0) {
 			w.t.Errorf("lease %d exists: %v", id, ok)
 		}
-		keys, err := w.s.LeaseKeys(id)
+		keys, err := w.s.leaseKeys(id)
 		must(w.t, err)
 		if want := w.model.attachedKeys(id); !slices.EqualFunc(keys, want, bytes.Equal) {
 			w.t.Errorf("keys of lease %d: %q, want %q", id, keys, want)
@@ -146,4 +147,13 @@ func (w *world) checkLeases() {
 	if !maps.Equal(f.all, w.model.leases) {
 		w.t.Errorf("the follower has leases %v, want %v", f.all, w.model.leases)
 	}
+}
+
+// leaseKeys returns the keys that are attached to a lease, sorted.
+func (s *Store) leaseKeys(id int64) (keys [][]byte, err error) {
+	err = s.EachLeaseKey(context.Background(), id, func(key []byte) error {
+		keys = append(keys, slices.Clone(key))
+		return nil
+	})
+	return keys, err
 }

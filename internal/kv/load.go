@@ -22,15 +22,11 @@ const minFree = 32 << 20
 //
 // Memory use doesn't grow with the number of keys, and disk use doesn't grow with compacted history. Load fails with an
 // error wrapping ENOSPC rather than fill the disk. After an error, dir is empty again.
-//
-// Deprecated: Only muster itself can use it: fill takes an internal type. Use [Import].
 func Load(ctx context.Context, dir string, fill func(journal.Loader) error) error {
 	return loadWith(ctx, dir, bulk.Scratch{FileBytes: engine.TableBytes, MinFree: minFree}, fill)
 }
 
 // LoadCompacted is like [Load], but compacts the store at its last revision. It needs no room for history.
-//
-// Deprecated: Only muster itself can use it: fill takes an internal type. Use [ImportCompacted].
 func LoadCompacted(ctx context.Context, dir string, fill func(journal.Loader) error) error {
 	return Load(ctx, dir, withoutHistory(fill))
 }

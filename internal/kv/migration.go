@@ -28,22 +28,16 @@ import (
 // readers ignore them, until a final command raises the revision.
 
 // EncodeMigration encodes a step of a migration as a command.
-//
-// Deprecated: Only muster itself can use it: it takes an internal type.
 func EncodeMigration(step *migrationstate.Step) ([]byte, error) {
 	return step.Append([]byte{opMigration})
 }
 
 // Migration returns the state of the migration from etcd. It is never nil, and must not
 // be modified.
-//
-// Deprecated: Only muster itself can use it: it returns an internal type.
 func (s *Store) Migration() *migrationstate.Record { return engineOf(s).State().Migration }
 
 // MigratedKeys calls visit with batches of all existing keys, including those that a
 // migration has not made visible yet. Each Change has only Key, ModRevision and Sub set.
-//
-// Deprecated: Only muster itself can use it: visit takes an internal type.
 func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 	return readView(s, func(v *engine.View) error {
 		var batch []etcdsnap.Change
@@ -64,8 +58,6 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 
 // MigratedVersions passes to visit, in batches, every key version that is visible at some revision in [first, last]. It
 // returns [ErrCompacted] if first has been compacted.
-//
-// Deprecated: Only muster itself can use it: visit takes an internal type.
 func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit func([]etcdsnap.Change) error) error {
 	return readSnapshot(s, func(sn pebble.Reader, st *engine.State) error {
 		if first < st.Compacted {
@@ -88,8 +80,6 @@ func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit f
 }
 
 // MigratedAuth returns all users and roles, sorted by name. They must not be modified.
-//
-// Deprecated: Only muster itself can use it: it returns an internal type.
 func (s *Store) MigratedAuth() etcdsnap.Auth { return exportAuth(s.Auth()) }
 
 // checkMigration returns an error if a migration forbids the command. Alarms and logins

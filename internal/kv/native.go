@@ -17,7 +17,7 @@ type NativeOptions struct {
 	// those values, but anyone who has the copy can read them.
 	KeepCompacted bool
 	Progress      func(percent int) // called from time to time; may be nil
-	Note          etcdsnap.Note     // see [Store.ExportWithNote]
+	Note          etcdsnap.Note     // see [Store.Export]
 }
 
 // ExportNative is like [Store.Export], but the copy consists of the store's verified tables, so only muster can

@@ -133,7 +133,7 @@ func TestNativeExportHasWhatEtcdsFormatHas(t *testing.T) {
 				t.Fatalf("seed %d, round %d: no blob files", seed, round)
 			}
 			note := etcdsnap.Note{HadBackups: true, EncryptedBackups: true} // hides that a restore switches backups off
-			want, err := readExport(d.ExportWithNote(t.Context(), note, nil))
+			want, err := readExport(d.Export(t.Context(), note, nil))
 			must(t, err)
 			keep := r.IntN(4) == 0
 			file, err := readExport(d.ExportNative(t.Context(), NativeOptions{KeepCompacted: keep}))
@@ -145,7 +145,7 @@ func TestNativeExportHasWhatEtcdsFormatHas(t *testing.T) {
 			}
 			restored := restoreBackup(t, file, FoundingOptions{})
 			must(t, restored.engine().Live().DB.CheckLevels(nil))
-			got, err := readExport(restored.ExportWithNote(t.Context(), note, nil))
+			got, err := readExport(restored.Export(t.Context(), note, nil))
 			must(t, err)
 			all := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true}
 			if !bytes.Equal(got, want) || restored.get(all).Count != d.get(all).Count {

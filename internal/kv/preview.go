@@ -250,19 +250,6 @@ func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 	return LeaseOutlook{Lease: lease, Exists: exists, Certain: true}
 }
 
-// PendingExpiries returns the number of unapplied commands in the log that revoke an expired lease.
-//
-// Deprecated: Only earlier releases of the server needed it.
-func (s *Store) PendingExpiries() (n int) {
-	commands, _ := s.preview.leases.commands()
-	for _, c := range commands {
-		if c.op == opLeaseRevoke && c.term != 0 {
-			n++
-		}
-	}
-	return n
-}
-
 // AuthOutlook is the predicted state of the users, roles and login tokens at a log index. It must not be changed.
 type AuthOutlook struct {
 	Auth    *Auth

@@ -148,11 +148,11 @@ func checkHeldHistory(t *testing.T, d *driver) {
 	d.compactAllBut(0)
 	expect := func(used, held int64) {
 		t.Helper()
-		if u, h := d.Used(), d.JournalSpace().Held(); u < used || u > used*5/4 || h < held || h > held*5/4 {
+		if u, h := d.Used(), d.Journal().Held(); u < used || u > used*5/4 || h < held || h > held*5/4 {
 			t.Errorf("%d bytes are used and %d held, want about %d and %d", u, h, used, held)
 		}
 	}
-	_, err := d.JournalSpace().MeasureContent(t.Context())
+	_, err := d.Journal().MeasureContent(t.Context())
 	must(t, err)
 	expect(100_000, 900_000)
 	d.churn(1, 100_000)

@@ -51,7 +51,7 @@ func (s *Store) Quotas() (quotas []Quota) {
 }
 
 // EncodeQuota encodes a command that sets the quota of a prefix, or deletes it if both limits are 0. The proposing
-// member must check the caller's permission. Releases before 0.4.0 can't apply the command.
+// member must check the caller's permission.
 func EncodeQuota(prefix string, maxKeys, maxBytes int64) ([]byte, error) {
 	r := mvcc.QuotaRecord{Quota: etcdsnap.Quota{Prefix: prefix, MaxKeys: maxKeys, MaxBytes: maxBytes}}
 	switch {

@@ -21,8 +21,6 @@ type Files struct {
 }
 
 // Files measures the store's files. All values are 0 while the store is not open.
-//
-// Deprecated: Only muster itself needs it, to compute the server's disk reserve. Use [Store.Size].
 func (s *Store) Files() (out Files) {
 	measure(s, func(d *engine.Database, m *pebble.Metrics) {
 		out = Files{

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/kv/engine"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
@@ -92,7 +93,7 @@ func TestSpaceComesBackAfterACompaction(t *testing.T) {
 			return d
 		},
 		"imported": func(t *testing.T, d *driver) *driver {
-			data, err := readExport(d.Export(t.Context(), nil))
+			data, err := readExport(d.Export(t.Context(), etcdsnap.Note{}, nil))
 			must(t, err)
 			file := filepath.Join(t.TempDir(), "db")
 			must(t, os.WriteFile(file, data, 0o600))
@@ -187,7 +188,7 @@ func TestMeasurementDoesNotHideReadableVersions(t *testing.T) {
 			must(t, d.Reclaim(t.Context()))
 		}
 		wantTotal, wantUsed := d.Size()
-		_, err := d.JournalSpace().MeasureContent(t.Context())
+		_, err := d.Journal().MeasureContent(t.Context())
 		must(t, err)
 		if total, used := d.Size(); total < wantTotal*9/10 || used < wantUsed*9/10 {
 			t.Errorf("%d of %d bytes are in use, and before the measurement %d of %d", used, total, wantUsed, wantTotal)

@@ -8,28 +8,6 @@ import (
 	"github.com/musterhq/muster/internal/kv/engine"
 )
 
-// Loss says what a store from [Stopped.Copy] lacks. It has these fields:
-//
-//	Keys          []LostKey  // the keys that are known to lack their newest version, sorted
-//	Ranges        []KeyRange // further keys in these ranges may be missing, outdated, or back after a delete
-//	HistoryBefore int64      // if not 0, the history is incomplete, and so was compacted at this revision
-//	Leases        bool       // leases may be missing or outdated
-//	Users         bool       // users, roles and whether authentication is enabled may be missing or outdated
-//	Quotas        bool       // quotas may be missing or outdated
-//	Alarms        bool       // alarms may be missing or outdated
-//	Applied       bool       // the applied index is lost, so no further log entry may be applied
-type Loss = engine.Loss
-
-// LostKey is a key whose newest version is lost. It has these fields:
-//
-//	Key      []byte
-//	Revision int64 // of the lost version
-//	Kept     int64 // revision of the older version that the key has instead; 0: the key is missing
-type LostKey = engine.LostKey
-
-// KeyRange is the inclusive range of keys [First, Last]. A nil Last means no upper bound.
-type KeyRange = engine.KeyRange
-
 // Stopped is a store that is not open, or a snapshot of one. It may be damaged.
 type Stopped struct {
 	Applied uint64  // 0 if it is unknown because of damage
@@ -66,7 +44,7 @@ func (s *Stopped) Exists() bool { return s.path != "" }
 //
 // A damaged store may have lost its applied index, so a caller that knows the index should set s.Applied first. Copy
 // replaces s.Damage by a list of all damage that it finds.
-func (s *Stopped) Copy(ctx context.Context, dir string) (loss Loss, err error) {
+func (s *Stopped) Copy(ctx context.Context, dir string) (loss engine.Loss, err error) {
 	e := engineOf(newTemporary(s.fs))
 	if len(s.Damage) == 0 {
 		return loss, e.CopyStopped(s.path, dir)

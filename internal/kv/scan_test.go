@@ -101,7 +101,7 @@ func TestScansOfManyBlobFiles(t *testing.T) {
 		}
 		for name, scan := range map[string]func(){
 			"list":   func() { d.get(all()) },
-			"backup": func() { must(t, storeJournal{d.Store}.ViewForScan(t.Context(), backUp)) },
+			"backup": func() { must(t, Journal{d.Store}.ViewForScan(t.Context(), backUp)) },
 			"hash": func() {
 				if got := d.hashKV(0); got != want {
 					t.Errorf("the hash is %+v, but %+v in format 1", got, want)

@@ -32,7 +32,7 @@ func benchUpdates(b *testing.B, keys, valueBytes int) (s *Store, update func(key
 		random.Read(value[:valueBytes/2])
 		e := &entries[0]
 		e.Index++
-		e.Command, _ = AppendTxn(e.Command[:0], updateTxn(numberedKey(key), value, revisions[key]))
+		e.Command, _ = appendCommand(e.Command[:0], updateTxn(numberedKey(key), value, revisions[key]), opTxn)
 		results, err := s.Apply(e.Index, entries)
 		if err != nil || !results[0].(Reply).Response.(*pb.TxnResponse).Succeeded {
 			b.Fatal(results, err)

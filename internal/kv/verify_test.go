@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/kv/engine"
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/kv/mvcc"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -110,15 +111,11 @@ func valueReaders() map[string]func(*testing.T, *Store) error {
 			return err
 		},
 		"export": func(t *testing.T, s *Store) error {
-			_, err := s.Export(t.Context(), func(int) {})
+			_, err := s.Export(t.Context(), etcdsnap.Note{}, func(int) {})
 			return err
 		},
 		"native export": func(t *testing.T, s *Store) error {
 			_, err := s.ExportNative(t.Context(), NativeOptions{})
-			return err
-		},
-		"backup": func(_ *testing.T, s *Store) error {
-			_, err := s.Backup()
 			return err
 		},
 	}

@@ -50,8 +50,8 @@ func BenchmarkApplyWatched(b *testing.B) {
 			for i := 0; i < b.N; i += benchBatch {
 				index++
 				for j := range entries {
-					cmd, err := AppendPut(entries[j].Command[:0],
-						&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%016d", (i+j)%20_000), Value: value})
+					cmd, err := appendCommand(entries[j].Command[:0],
+						&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%016d", (i+j)%20_000), Value: value}, opPut)
 					if err != nil {
 						b.Fatal(err)
 					}

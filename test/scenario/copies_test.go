@@ -11,7 +11,7 @@ import (
 func TestRestoredNodeIsDegradedUntilOthersVote(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := mustertest.New(t, mustertest.Options{Founders: 1})
-		restoreJournal(t, c, "n1", "monday")
+		reJournal(t, c, "n1", "monday")
 		c.Start("n1")
 		c.Ready(t.Context())
 		if time.Sleep(time.Minute); !why(c.Member("n1"), reasoncode.Degraded) {

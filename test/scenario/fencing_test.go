@@ -63,7 +63,7 @@ func TestTermRisesAcrossRestores(t *testing.T) {
 			run(spare)
 
 			c := mustertest.New(t, opt)
-			restoreJournal(t, c, "n1", "x")
+			reJournal(t, c, "n1", "x")
 			run(c)
 		})
 	}

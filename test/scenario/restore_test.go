@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// restoreJournal replaces a node's directory by a backup that holds one command.
-func restoreJournal(t *testing.T, c *mustertest.Cluster, name, command string) {
+// reJournal replaces a node's directory by a backup that holds one command.
+func reJournal(t *testing.T, c *mustertest.Cluster, name, command string) {
 	t.Helper()
 	if err := os.RemoveAll(c.Dir(name)); err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func TestRestoreOnEveryNode(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := mustertest.New(t, mustertest.Options{})
 		for _, node := range [][2]string{{"n1", "monday"}, {"n2", "monday"}, {"n3", "tuesday"}} {
-			restoreJournal(t, c, node[0], node[1])
+			reJournal(t, c, node[0], node[1])
 			c.Start(node[0])
 			time.Sleep(time.Minute)
 		}
@@ -47,7 +47,7 @@ func TestRestoreOnEveryNode(t *testing.T) {
 			}
 		}
 		c.Crash("n3")
-		restoreJournal(t, c, "n3", "monday")
+		reJournal(t, c, "n3", "monday")
 		c.Start("n3")
 		c.Ready(t.Context())
 		if got := voters(c.Member("n3")); len(got) != 3 {

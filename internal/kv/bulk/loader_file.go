@@ -23,8 +23,8 @@ const (
 // File loads a whole etcd snapshot file, whose alarms must be sorted. Call it instead of Begin and the other loading
 // methods, and then call Finish. The progress callback may be nil.
 //
-// File must produce the same applied index and replicated records as release 0.4.0, which applied the file in batches.
-// Otherwise nodes that restored the same file with different releases could not form a cluster.
+// The applied index and the replicated records that File produces must never change. Otherwise nodes that restored the
+// same file with different releases could not form a cluster.
 func (l *Loader) File(f *etcdsnap.File, progress func(percent int)) error {
 	for i, lease := range f.Leases {
 		f.Leases[i] = LimitLease(lease)

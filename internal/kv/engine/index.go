@@ -17,9 +17,8 @@ import (
 // background, when the store gets its first large value. Until it is complete, readers use the full key versions. Each
 // member decides by itself whether to build the index, and responses don't depend on it.
 //
-// Releases that predate the index ignore it, so they can open the database and receive its snapshots. To detect their
-// writes, each batch also stores a copy of the [State] beside the index. If the copy is out of date when the database
-// is opened, the index is rebuilt.
+// A database may have been written by a release that doesn't maintain the index. To detect that, each batch also stores
+// a copy of the [State] beside the index. If the copy is out of date when the database is opened, the index is rebuilt.
 type Index struct {
 	Phase atomic.Int32 // changed only with Database.LockWrites
 }

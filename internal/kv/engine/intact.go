@@ -18,27 +18,32 @@ import (
 // index gives the key range of a lost block. The store's event log and key index then show which key versions were in
 // that range. Damage in a blob file costs only values, whose keys and revisions are in the tables.
 
-// Loss says what data could not be recovered from a damaged store; see kv.Loss.
+// Loss says what data could not be recovered from a damaged store.
 type Loss struct {
-	Keys   []LostKey  `json:"keys,omitempty"`
+	// Keys are known to lack their newest version. They are sorted.
+	Keys []LostKey `json:"keys,omitempty"`
+	// Ranges may have further keys that are missing, outdated, or back after a delete.
 	Ranges []KeyRange `json:"key_ranges,omitempty"`
-
+	// HistoryBefore is not 0 if the history is incomplete, and so was compacted at this revision.
 	HistoryBefore int64 `json:"history_before,omitempty"`
-	Leases        bool  `json:"leases,omitempty"`
-	Users         bool  `json:"users,omitempty"`
-	Quotas        bool  `json:"quotas,omitempty"`
-	Alarms        bool  `json:"alarms,omitempty"`
-	Applied       bool  `json:"applied_index,omitempty"`
+
+	// These parts of the state may be missing or outdated. Users includes roles, and whether authentication is enabled.
+	Leases bool `json:"leases,omitempty"`
+	Users  bool `json:"users,omitempty"`
+	Quotas bool `json:"quotas,omitempty"`
+	Alarms bool `json:"alarms,omitempty"`
+	// Applied is set if the applied index is lost, so that no further log entry may be applied.
+	Applied bool `json:"applied_index,omitempty"`
 }
 
-// LostKey is a key whose newest version is lost; see kv.LostKey.
+// LostKey is a key whose newest version is lost.
 type LostKey struct {
 	Key      []byte `json:"key"`
-	Revision int64  `json:"revision"`
-	Kept     int64  `json:"kept_revision,omitempty"`
+	Revision int64  `json:"revision"`                // of the lost version
+	Kept     int64  `json:"kept_revision,omitempty"` // of the older version that the key has instead; 0: none
 }
 
-// KeyRange is a range of keys; see kv.KeyRange.
+// KeyRange is the inclusive range of keys [First, Last]. A nil Last means no upper bound.
 type KeyRange struct {
 	First []byte `json:"first"`
 	Last  []byte `json:"last"`

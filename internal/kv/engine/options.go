@@ -65,7 +65,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	}
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = 16 << 10
-		// Compress with MinLZ, or Snappy on arm64. All releases read both. zstd saves little more space, costs much more CPU time,
+		// Compress with MinLZ, or Snappy on arm64. zstd saves little more space, costs much more CPU time,
 		// and without cgo makes reads much slower.
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.FastestCompression }
 		o.Levels[i].IndexBlockSize = 64 << 10

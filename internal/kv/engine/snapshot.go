@@ -40,31 +40,6 @@ func (e *Engine) Checkpoint(dir string) error {
 	})
 }
 
-// VerifiedCheckpoint writes a snapshot of d's flushed data to the new directory dir, verifies it, and returns its
-// state.
-func (e *Engine) VerifiedCheckpoint(d *Database, dir string) (st *State, err error) {
-	defer func() {
-		if IsDamage(err) {
-			e.Fail(readError(e.Dir, err)) // the backup shares its tables with the store
-		}
-	}()
-	db := e.FS.PathJoin(dir, SnapshotDB)
-	if err := e.FS.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
-	}
-	if err := d.DB.Checkpoint(db); err != nil {
-		return nil, engineError(e.Path(d.name), err)
-	}
-	files, err := e.FS.List(db)
-	if err != nil {
-		return nil, err
-	}
-	if err := e.verifyFiles(db, files, unlimited); err != nil {
-		return nil, err
-	}
-	return e.snapshotState(db)
-}
-
 // WithCheckpoint passes a read-only copy of d to the read callback. The copy includes everything applied so far, and
 // has its own small cache. It consists of hard links in dir, which WithCheckpoint creates and afterwards removes.
 func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader) error) (err error) {

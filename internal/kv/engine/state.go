@@ -52,8 +52,7 @@ const (
 	// oldFormat marks a store without leases, users or alarms, whose event log has an older encoding. Such a store can
 	// be read; the next commit upgrades it to stateFormat.
 	oldFormat = 1
-	// unfinishedFormat replaces stateFormat while the database holds only a part of an Apply call's changes. It keeps
-	// releases that can't remove such changes from opening the database.
+	// unfinishedFormat replaces stateFormat while the database holds only a part of an Apply call's changes.
 	unfinishedFormat = 3
 	// StateLen is the length of an encoded state.
 	StateLen = 1 + 3*8

@@ -122,27 +122,6 @@ type Store interface {
 	ViewForScan(ctx context.Context, read func(context.Context, View) error) error
 }
 
-// Space measures a store's data separately from its compacted history, which may be kept for backups, or not be freed yet.
-type Space interface {
-	// WasEverOn reports whether backups were ever configured, in which case the store's files may contain history kept
-	// for them.
-	WasEverOn() bool
-	// MeasureContent returns the store's size in bytes without compacted history and the backup journal. Afterwards,
-	// kv.Store.Size excludes the history that was compacted before the call. MeasureContent may read the whole store.
-	MeasureContent(ctx context.Context) (int64, error)
-	// Held estimates the bytes of compacted history that stay on disk only for backups, as of the last call of
-	// MeasureContent.
-	Held() int64
-}
-
-// BoundedSpace is implemented by the result of kv.Store.JournalSpace. [Space] is part of that method's signature, so it
-// can't get further methods.
-type BoundedSpace interface {
-	Space
-	// MinContent estimates a lower bound on the store's size without compacted history. It reads no files.
-	MinContent() int64
-}
-
 // View is a read-only view of a store at one moment. Callbacks must not keep or modify their arguments.
 type View interface {
 	// Journal returns the state of the backup journal.

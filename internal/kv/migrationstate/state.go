@@ -71,9 +71,6 @@ type Control struct {
 
 // Difference describes the mismatch between etcd's and muster's data, or returns "" if none was found. A mismatch
 // permanently aborts an unfinished migration.
-//
-// The text reuses the Failure field, which earlier releases understand. So a mismatch can be recorded during a rolling
-// upgrade, and even a leader running an earlier release stops copying.
 func (c Control) Difference() string {
 	if c.Phase == Aborted || c.Phase == Finished {
 		return c.Failure

@@ -1,5 +1,5 @@
 // Package snapshotv1 reads and writes native snapshot files. Such a file contains a
-// directory with a snapshot of the state machine. Release 0.1.0 had no other format.
+// directory with a snapshot of the state machine.
 //
 // Package snapshot verifies the SHA-256 at the end of the file.
 //

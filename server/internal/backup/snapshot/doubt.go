@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/kv/etcdsnap"
 )
 
-// These are gRPC metadata keys of Maintenance.Snapshot. etcd, and muster up to 0.6.0, don't know them.
+// These are gRPC metadata keys of Maintenance.Snapshot. etcd, and muster 0.6.0, don't know them.
 const (
 	// AllowDoubtKey is set by a client that wants a snapshot even if the member is known to hold wrong data.
 	AllowDoubtKey = "muster-snapshot-allow-doubt"

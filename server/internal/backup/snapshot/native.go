@@ -30,7 +30,7 @@ func export(ctx context.Context, s Store, opt SaveOptions) (*kv.Export, error) {
 	}
 	switch opt.Format {
 	case Etcd:
-		return s.ExportWithNote(ctx, note, opt.Progress)
+		return s.Export(ctx, note, opt.Progress)
 	case Native, NativeWithCompacted:
 		keep := opt.Format == NativeWithCompacted
 		return s.ExportNative(ctx, kv.NativeOptions{KeepCompacted: keep, Progress: opt.Progress, Note: note})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -264,7 +265,7 @@ func (s *saver) replay(ctx context.Context, store *kv.Store, r *SalvageReport) e
 	lostUsage := len(r.Store.Keys) > 0 || len(r.Store.Ranges) > 0 || r.Store.Quotas
 	r.WrongQuotaUsage = lostUsage && (hadQuotas || len(store.Quotas()) > 0)
 	// A key is no longer lost if replaying the log has written it again.
-	r.Store.Keys = slices.DeleteFunc(r.Store.Keys, func(lost kv.LostKey) bool {
+	r.Store.Keys = slices.DeleteFunc(r.Store.Keys, func(lost engine.LostKey) bool {
 		resp, rangeErr := store.Range(ctx, &pb.RangeRequest{Key: lost.Key, KeysOnly: true})
 		err = cmp.Or(err, rangeErr)
 		if len(resp.GetKvs()) == 0 {

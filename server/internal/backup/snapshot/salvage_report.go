@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/engine"
 )
 
 // SalvageReport describes a file that [Salvage] has written.
@@ -34,7 +34,7 @@ type SalvageReport struct {
 	LostEntries []muster.IndexRange `json:"lost_entries,omitempty"`      // after FromIndex
 	Unapplied   uint64              `json:"unapplied_entries,omitempty"` // number of intact entries after Index
 	OpenEnd     bool                `json:"open_end,omitempty"`          // the log may have had more entries
-	Store       kv.Loss             `json:"lost_in_store,omitzero"`      // what From lacks
+	Store       engine.Loss         `json:"lost_in_store,omitzero"`      // what From lacks
 
 	// WrongQuotaUsage is set if the log was replayed onto a store whose quota usage counters may have been wrong.
 	WrongQuotaUsage bool `json:"wrong_quota_usage,omitempty"`
@@ -102,7 +102,7 @@ func describeEntries(ranges []muster.IndexRange) string {
 	return "the entries " + strings.Join(parts, ", ")
 }
 
-func describeRange(r kv.KeyRange) string {
+func describeRange(r engine.KeyRange) string {
 	switch {
 	case len(r.First) == 0 && r.Last == nil:
 		return "any keys"

@@ -18,7 +18,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
@@ -227,8 +227,8 @@ func (m *member) save(what string, opt snapshot.SalvageOptions) snapshot.Salvage
 // explains reports whether r says that a write is missing.
 func explains(r *snapshot.SalvageReport, key []byte, revision int64) bool {
 	return revision > r.Revision || r.WrongQuotaUsage || len(r.LostEntries) > 0 && r.Index >= r.LostEntries[0].First ||
-		slices.ContainsFunc(r.Store.Keys, func(k kv.LostKey) bool { return bytes.Equal(k.Key, key) }) ||
-		slices.ContainsFunc(r.Store.Ranges, func(keys kv.KeyRange) bool {
+		slices.ContainsFunc(r.Store.Keys, func(k engine.LostKey) bool { return bytes.Equal(k.Key, key) }) ||
+		slices.ContainsFunc(r.Store.Ranges, func(keys engine.KeyRange) bool {
 			return bytes.Compare(keys.First, key) <= 0 && (keys.Last == nil || bytes.Compare(key, keys.Last) <= 0)
 		})
 }
@@ -385,7 +385,7 @@ func TestDamagedValueCostsOnlyItsBlock(t *testing.T) {
 			m.harmValue(key, files)
 			m.harm(slices.Min(m.files("snapshot/*/data/db/MANIFEST-*")), "delete")
 			started, r := m.check("a value")
-			named := slices.ContainsFunc(r.Store.Keys, func(k kv.LostKey) bool { return string(k.Key) == key })
+			named := slices.ContainsFunc(r.Store.Keys, func(k engine.LostKey) bool { return string(k.Key) == key })
 			if started || !named || len(r.Store.Keys) > 1+(16<<10)/size || len(r.Store.Ranges) > 0 {
 				t.Errorf("values of %d bytes: started: %t, missing: %q", size, started, r.Missing())
 			}
@@ -438,7 +438,7 @@ func TestDeletedFileCostsOnlyItsKeys(t *testing.T) {
 				}
 			}
 			started, r := m.check(files)
-			if started || len(r.Store.Keys) == 0 || slices.ContainsFunc(r.Store.Ranges, func(k kv.KeyRange) bool { return k.First == nil }) {
+			if started || len(r.Store.Keys) == 0 || slices.ContainsFunc(r.Store.Ranges, func(k engine.KeyRange) bool { return k.First == nil }) {
 				t.Errorf("started: %t, damage: %q, missing: %q", started, r.Damage, r.Missing())
 			}
 		})
@@ -455,7 +455,7 @@ func TestLostManifestCostsTheValuesInBlobFiles(t *testing.T) {
 			m.harm(file, "delete")
 		}
 		started, r := m.check("the manifests")
-		if started || !slices.ContainsFunc(r.Store.Keys, func(k kv.LostKey) bool { return string(k.Key) == m.oldestKey() }) {
+		if started || !slices.ContainsFunc(r.Store.Keys, func(k engine.LostKey) bool { return string(k.Key) == m.oldestKey() }) {
 			t.Errorf("started: %t, missing: %q", started, r.Missing())
 		}
 	})

@@ -31,7 +31,7 @@ const ChecksumLen = sha256.Size
 
 // Store is the part of [kv.Store] that [Save] uses.
 type Store interface {
-	ExportWithNote(ctx context.Context, note etcdsnap.Note, progress func(percent int)) (*kv.Export, error)
+	Export(ctx context.Context, note etcdsnap.Note, progress func(percent int)) (*kv.Export, error)
 	ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Export, error)
 }
 

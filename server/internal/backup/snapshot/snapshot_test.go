@@ -36,7 +36,7 @@ func must(t *testing.T, err error) {
 const sampleKeys = 20
 
 // sample returns an open store with a few keys, and its snapshot in each format.
-func sample(t *testing.T, valueBytes int) (s *kv.Store, etcdFormat, oldFormat []byte) {
+func sample(t *testing.T, valueBytes int) (s *kv.Store, etcdFormat, nativeFormat []byte) {
 	t.Helper()
 	s = kv.New(kv.Options{TempDir: t.TempDir()})
 	_, err := s.Open(t.TempDir())
@@ -48,17 +48,14 @@ func sample(t *testing.T, valueBytes int) (s *kv.Store, etcdFormat, oldFormat []
 		_, err = s.Apply(i+2, []statemachine.Entry{{Index: i + 2, Command: cmd}})
 		must(t, err)
 	}
-	var saved, old bytes.Buffer
+	var saved, native bytes.Buffer
 	var announced int64
 	must(t, Save(t.Context(), &saved, s, SaveOptions{Prepared: func(size, _ int64) { announced = size }}))
 	if announced != int64(saved.Len()) {
 		t.Fatalf("Save announced %d bytes and wrote %d", announced, saved.Len())
 	}
-	b, err := s.Backup()
-	must(t, err)
-	must(t, errors.Join(b.Write(t.Context(), &old), b.Close()))
-	sum := sha256.Sum256(old.Bytes())
-	return s, saved.Bytes(), append(old.Bytes(), sum[:]...)
+	must(t, Save(t.Context(), &native, s, SaveOptions{Format: Native}))
+	return s, saved.Bytes(), native.Bytes()
 }
 
 // fileAt returns a file that has content from its current offset on.
@@ -92,11 +89,11 @@ func wantEmpty(t *testing.T, dir string) {
 }
 
 func TestStreamsAndFilesGiveTheSameResult(t *testing.T) {
-	s, etcdFormat, oldFormat := sample(t, 100)
+	s, etcdFormat, nativeFormat := sample(t, 100)
 	hash, err := s.HashKV(t.Context(), 0)
 	must(t, err)
 	opt := Options{TempDir: t.TempDir()}
-	for _, saved := range [][]byte{etcdFormat, oldFormat} {
+	for _, saved := range [][]byte{etcdFormat, nativeFormat} {
 		for name, open := range map[string]func() io.Reader{
 			"stream":         func() io.Reader { return iotest.DataErrReader(iotest.HalfReader(bytes.NewReader(saved))) },
 			"file":           func() io.Reader { return fileAt(t, 0, saved) },
@@ -144,9 +141,9 @@ func TestVerifyNamesTheCause(t *testing.T) {
 }
 
 func TestDamageIsFoundAnywhere(t *testing.T) {
-	_, etcdFormat, oldFormat := sample(t, 100)
+	_, etcdFormat, nativeFormat := sample(t, 100)
 	broken := errors.New("broken")
-	for _, saved := range [][]byte{etcdFormat, oldFormat} {
+	for _, saved := range [][]byte{etcdFormat, nativeFormat} {
 		for at := 0; at < len(saved); at += 1 + min(at, len(saved)-at)/4 {
 			changed := bytes.Clone(saved)
 			changed[at] ^= 0x10

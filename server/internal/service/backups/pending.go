@@ -36,7 +36,7 @@ func (s *backups) limitPending(ctx context.Context) {
 				return false
 			}
 			d := s.disk()
-			return diskIsLow(d) && s.Store.JournalSpace().Held() > d.Free // freeing less space is not worth a gap
+			return diskIsLow(d) && s.Store.Journal().Held() > d.Free // freeing less space is not worth a gap
 		})
 	}
 }

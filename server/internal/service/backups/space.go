@@ -90,7 +90,7 @@ func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context
 // trackHeld measures the compacted history that is held for backups. That scans the whole store, so trackHeld limits the
 // load by sleeping 20 times as long as it worked.
 func (s *backups) trackHeld(ctx context.Context) {
-	if !s.Changes.Await(ctx, wait.NoTimeout, s.Store.JournalSpace().WasEverOn) {
+	if !s.Changes.Await(ctx, wait.NoTimeout, s.Store.Journal().WasEverOn) {
 		return
 	}
 	var measured int64 // the compacted revision at the last measurement
@@ -99,7 +99,7 @@ func (s *backups) trackHeld(ctx context.Context) {
 		began := time.Now()
 		_, compacted := s.Store.Revision()
 		if s.journal.State().Holds(previous) && compacted != measured { // history that is shipped at once is not worth measuring
-			if _, err := s.Store.JournalSpace().MeasureContent(ctx); err == nil {
+			if _, err := s.Store.Journal().MeasureContent(ctx); err == nil {
 				measured = compacted
 			}
 		}

@@ -28,7 +28,7 @@ func (s *backups) status(ctx context.Context) (Status, error) {
 	out := Status{
 		On: st.On, Settings: st.Settings, Configured: st.Configured, Series: st.Series, Problems: []Problem{},
 		PendingBytes: s.journal.State().Bytes, NowJob: st.NowJob, VerifyJob: st.VerifyJob, Holds: st.Holds,
-		Shipped: st.restorable(), HistoryBytes: s.Store.JournalSpace().Held(),
+		Shipped: st.restorable(), HistoryBytes: s.Store.Journal().Held(),
 	}
 	out.Settings.Grace = st.Settings.withDefaults().Grace // the commands rely on it, even while backups are off
 	for _, r := range s.reasons(st, now) {
@@ -222,7 +222,7 @@ func (s *backups) gauges(gauge service.Gauge) {
 	}
 	gauge("muster_backup_pending_bytes", "Size of the changes that are not on the target yet.", float64(s.journal.State().Bytes))
 	gauge("muster_backup_history_bytes", "Compacted history that only backups keep on disk. It doesn't count for the quota.",
-		float64(s.Store.JournalSpace().Held()))
+		float64(s.Store.Journal().Held()))
 	gauge("muster_backup_uploader", "Whether this member takes the backups: 1, or 0.", number(s.uploader.Load() != nil))
 	if f := st.Verified; f != nil {
 		gauge("muster_backup_last_full_timestamp_seconds", "When the newest verified full backup was taken.", float64(f.Time.Unix()))

@@ -17,9 +17,9 @@ import (
 // An initial retention applies only to a cluster that was created with it. The store records that fact; see
 // kv.Store.HasInitialRetention.
 //
-// Releases 0.5.0 and 0.6.0 keep it in a marker file on each member instead, and skip the command that records it. So
-// a member whose store lacks the record proposes it if it has such a file, or if another member knows the fact. The file
-// stays, so that a downgrade doesn't stop the compaction.
+// Release 0.6.0 keeps it in a marker file on each member instead, and skips the command that records it. So a member
+// whose store lacks the record proposes it if it has such a file, or if another member knows the fact. The file stays,
+// so that a downgrade doesn't stop the compaction.
 
 // foundingNote returns the path of the file that a founder keeps until the store has the record, so that a crash in
 // between doesn't lose the fact. The name includes the cluster ID, because a restore may reuse the directory.
@@ -35,7 +35,7 @@ func NoteInitialRetention(fs fsys.FS, dataDir string, id cluster.ClusterID) erro
 // initialRetention finds out whether the cluster was created with an initial retention.
 type initialRetention struct{ *service.Member }
 
-// markerCounts reports whether the marker file of an earlier release has an effect. Those releases don't compact a
+// markerCounts reports whether the marker file of release 0.6.0 has an effect. That release doesn't compact a
 // migrated cluster in spite of the file, and an upgrade must not begin to.
 func (m initialRetention) markerCounts() bool { return m.Store.Migration().Phase == "" }
 
@@ -50,7 +50,7 @@ func (m initialRetention) knownHere() bool {
 	return m.Store.HasInitialRetention() || exists(foundingNote(m.DataDir, id)) || exists(marker) && m.markerCounts()
 }
 
-// answer handles a [service.CompactionRequest]. Its response is not empty, unlike that of an earlier release.
+// answer handles a [service.CompactionRequest]. Its response is not empty, unlike that of release 0.6.0.
 func (m initialRetention) answer(ctx context.Context, _ cluster.NodeID, _ []byte) ([]byte, error) {
 	if err := m.Node.Ready(ctx); err != nil { // until then the store may not show a migration
 		return nil, err

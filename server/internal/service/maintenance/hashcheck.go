@@ -20,7 +20,7 @@ import (
 // request asks another member for the hash of its keys.
 type request struct {
 	Revision int64 `json:"revision"`
-	// Throttle is how long the hashing may sleep in total, to leave time for clients. Earlier releases ignore it.
+	// Throttle is how long the hashing may sleep in total, to leave time for clients.
 	Throttle time.Duration `json:"throttle,omitempty"`
 }
 

@@ -57,7 +57,7 @@ var (
 //
 // Each member compares soon after its start, and sends the result to the others, which then
 // postpone their own turn. So one member at a time does the work, and it need not be the
-// leader, which may run a release without a HashMonitor.
+// leader.
 type HashMonitor struct {
 	Node  HashNode
 	Store HashStore
@@ -279,7 +279,7 @@ func (m *HashMonitor) respondWithHash(ctx context.Context, _ cluster.NodeID, req
 	return RespondWithHash(ctx, m.Store, req)
 }
 
-// Respond handles a request from another member's Monitor. Earlier releases refuse such requests.
+// Respond handles a request from another member's HashMonitor.
 func (m *HashMonitor) Respond(ctx context.Context, _ cluster.NodeID, req []byte) ([]byte, error) {
 	var r monitorRequest
 	if err := json.Unmarshal(req, &r); err != nil {

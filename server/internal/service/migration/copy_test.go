@@ -91,7 +91,7 @@ func (n *fakeNode) writeRandomly(rnd *rand.Rand) {
 }
 
 func (n *fakeNode) snapshot() *etcdsnap.File {
-	e, err := n.store.Export(n.t.Context(), func(int) {})
+	e, err := n.store.Export(n.t.Context(), etcdsnap.Note{}, func(int) {})
 	must(n.t, err)
 	defer e.Close()
 	b, err := io.ReadAll(e)
@@ -137,8 +137,14 @@ func TestInterruptedCopiesConverge(t *testing.T) {
 				if err := s.copySnapshot(t.Context(), source.snapshot()); !errors.Is(err, errInterrupted) {
 					must(t, err)
 					want = source.hash()
-					ours, _ := target.store.LeaseKeys(1)
-					if theirs, _ := source.store.LeaseKeys(1); !slices.EqualFunc(ours, theirs, slices.Equal) {
+					leased := func(s *kv.Store) (keys []string) {
+						must(t, s.EachLeaseKey(t.Context(), 1, func(key []byte) error {
+							keys = append(keys, string(key))
+							return nil
+						}))
+						return keys
+					}
+					if ours, theirs := leased(target.store), leased(source.store); !slices.Equal(ours, theirs) {
 						t.Fatalf("round %d: the lease has the keys %q, want %q", round, ours, theirs)
 					}
 				}

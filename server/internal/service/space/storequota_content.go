@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Content has the methods of journal.BoundedSpace that let a [StoreQuota] leave compacted history out of the store's size.
+// Content has the methods of kv.Journal that let a [StoreQuota] leave compacted history out of the store's size.
 type Content interface {
 	MinContent() int64
 	WasEverOn() bool
