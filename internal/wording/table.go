@@ -113,7 +113,7 @@ var settings = []names{
 	{"node --advertise", "Config.ClientAdvertise", "--advertise-client-urls"},
 	{"restore --name", "RestoreOptions.Name", same},
 	{"restore --cluster", "RestoreOptions.Cluster", "--initial-cluster-token"},
-	{"restore --seeds", "RestoreOptions.Seeds", "--initial-cluster"},
+	{"restore --seeds", "server.RestoreOptions.Seeds", "--initial-cluster"},
 	{"remove --below-floor", "Node.RemoveBelowFloor or `muster remove --below-floor`", same},
 	{"revoke --unlisted", "`muster cert revoke --unlisted`", same},
 }

@@ -87,7 +87,7 @@ func existsInGo(name string) bool {
 		"muster.ForceNew": muster.ForceNew, "muster.Inspect": muster.Inspect,
 		"muster.Recover": muster.Recover, "muster.Rejoin": muster.Rejoin, "RecoverOptions": muster.RecoverOptions{},
 		"muster.NewToken": muster.NewToken, "muster.NewWitnessToken": muster.NewWitnessToken, "muster.OpenRemains": muster.OpenRemains,
-		"muster.WithReserve": muster.WithReserve,
+		"muster.WithReserve": muster.WithReserve, "server.RestoreOptions": server.RestoreOptions{},
 	} {
 		if path, ok := strings.CutPrefix(name+".", prefix+"."); ok {
 			return hasSelector(reflect.TypeOf(value), path)
