@@ -33,7 +33,7 @@ type ClusterStatus struct {
 
 	// OldestRelease is the oldest release of muster to which all members can be downgraded, such as "0.6.0". It follows
 	// from the features that the cluster and the data directories of the responding members require. It is empty if the
-	// responding node is no member, or runs a release up to 0.5.0.
+	// responding node is no member.
 	OldestRelease string `json:"oldest_release,omitempty"`
 
 	Degraded *cluster.Degraded `json:"degraded,omitempty"` // see cluster.Status

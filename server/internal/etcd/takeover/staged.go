@@ -26,7 +26,7 @@ const (
 )
 
 // stagedStubText takes the place of stubText until the restore. If the two were equal, a member would go on with its old
-// data after a script has copied only that file, and so would an earlier release, which doesn't know stagedSnapshot.
+// data after a script has copied only that file.
 const stagedStubText = `This is not a database. It shows that this data directory has a snapshot from etcdutl, beside this file.
 The next start of muster 0.6.0 or later restores that snapshot.
 `
