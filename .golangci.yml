@@ -50,9 +50,6 @@ linters:
       # What was written is closed, and checked, before it counts.
       - linters: [errcheck]
         source: 'defer [a-zA-Z.]+\.Close\(\)'
-      # Such names are deprecated for other programs only.
-      - linters: [staticcheck]
-        text: 'SA1019: .* is deprecated: Only muster itself (can use|needs)'
       # S2 is part of the log's format. X25519 keys are short enough for a flag, and backups
       # that are encrypted to one can't also be encrypted to a post-quantum key.
       - linters: [staticcheck]

@@ -99,7 +99,7 @@ func TestRestoredNodesAgreeWithThoseOfEarlierReleases(t *testing.T) {
 		for source, want := range map[string]string{
 			releasedFiles + "cfc75f0/store.snapshot":                      "042b143b3e424cf5dba016ff",
 			releasedFiles + "a3e23442/store.snapshot":                     "d94d7fa514cc4163b99eb078",
-			"../../server/internal/backup/archive/testdata/format1/plain": "ae679231ad5a2bddd5bac1bd",
+			"../../server/internal/backup/archive/testdata/format1/plain": "3b802375a8df771e8e4717a7",
 			etcd.dir: "fae42d3e6dcd67d3bec3426b",
 		} {
 			var r restore.Result

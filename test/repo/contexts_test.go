@@ -16,7 +16,7 @@ var contextKeys = map[string]string{
 	"internal/adminapi":                   "callerKey",
 	"internal/fair":                       "RequestKey",
 	"internal/wait":                       "pausesKey",
-	"internal/network/transport":          "ownHello tlsOnly tokenOnly",
+	"internal/network/transport":          "tlsOnly tokenOnly",
 	"internal/node":                       "reserveKey termKey",
 	"internal/timeline":                   "requestKey",
 	"server":                              "tlsState",
