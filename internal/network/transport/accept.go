@@ -105,9 +105,9 @@ func (t *Transport) serve(c *conn) {
 }
 
 // greetDialler performs the accepting side of the handshake: it reads the peer's [wire.Hello] and responds within
-// HandshakeTimeout. After an error the caller must close the connection.
+// handshakeTimeout. After an error the caller must close the connection.
 func (t *Transport) greetDialler(c *conn) (wire.Hello, error) {
-	if err := c.SetDeadline(time.Now().Add(t.cfg.HandshakeTimeout)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return wire.Hello{}, err
 	}
 	if witnessOf(c) == nil { // a spare connection has had its TLS handshake
@@ -196,7 +196,7 @@ func (t *Transport) serveControl(c *conn, peer wire.Hello) error {
 	if ctx.Err() != nil {
 		return io.EOF
 	}
-	if err := c.SetWriteDeadline(time.Now().Add(t.cfg.WriteTimeout)); err != nil {
+	if err := c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return err
 	}
 	if err := wire.WriteJSON(c, wire.KindResponse, resp); err != nil {

@@ -43,7 +43,7 @@ func (t *Transport) serveQuestions(c *conn, peer wire.Hello) error {
 	defer c.Close()
 	defer cancel()
 	a.wg.Go(func() { // keep-alive frames
-		for wait.Tick(ctx, t.cfg.KeepAlive) == nil {
+		for wait.Tick(ctx, keepAliveInterval) == nil {
 			a.send(wire.AppendFrame(nil, wire.KindAnswer, nil))
 		}
 	})

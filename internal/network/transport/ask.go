@@ -139,17 +139,17 @@ func (q *questionConn) ask(ctx context.Context, question []byte) (a wire.Answer,
 }
 
 // readAnswers passes a peer's responses to the callers that wait for them. It returns when the connection breaks, is
-// silent for IdleTimeout, or was not used for askIdle.
+// silent for idleTimeout, or was not used for askIdle.
 func (q *questionConn) readAnswers() error {
 	in := bufio.NewReaderSize(q.conn, 16<<10)
 	for !q.endIfIdle() {
-		if err := q.SetReadDeadline(time.Now().Add(q.t.cfg.IdleTimeout)); err != nil {
+		if err := q.SetReadDeadline(time.Now().Add(idleTimeout)); err != nil {
 			return err
 		}
 		kind, payload, err := wire.ReadFrame(in, nil, wire.MaxQuestion+16)
 		switch {
 		case isTimeout(err):
-			return fmt.Errorf("%s: silent for %s: %w", q.addr, q.t.cfg.IdleTimeout, err)
+			return fmt.Errorf("%s: silent for %s: %w", q.addr, idleTimeout, err)
 		case err != nil:
 			return fmt.Errorf("%s: connection lost: %w", q.addr, err)
 		case kind != wire.KindAnswer:

@@ -49,11 +49,11 @@ func (c *conn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// writeFrame writes a frame within WriteTimeout. It may be called concurrently.
+// writeFrame writes a frame within writeTimeout. It may be called concurrently.
 func (c *conn) writeFrame(frame []byte) error {
 	c.writing <- struct{}{}
 	defer func() { <-c.writing }()
-	if err := c.SetWriteDeadline(time.Now().Add(c.t.cfg.WriteTimeout)); err != nil {
+	if err := c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return err
 	}
 	_, err := c.Write(frame)

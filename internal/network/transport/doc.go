@@ -19,7 +19,7 @@
 //
 //   - Messages arrive in the order in which they were sent, each at most once. If a
 //     connection breaks, the messages in flight are lost.
-//   - Both sides notice within [Config.IdleTimeout] that the other one is silent. To
+//   - Both sides notice within idleTimeout that the other one is silent. To
 //     show that they are alive, idle diallers and all acceptors send empty frames.
 //   - A broken connection for messages is dialled again at once, and then at short
 //     intervals. [Config.OnLink] thus learns soon whether the peer has crashed.

@@ -42,12 +42,12 @@ func (p *peer) sendMessages(c *conn, addr string) error {
 func (p *peer) readKeepAlives(c *conn) error {
 	in := frameReader{r: bufio.NewReaderSize(c, 512)}
 	for {
-		if err := c.SetReadDeadline(time.Now().Add(p.t.cfg.IdleTimeout)); err != nil {
+		if err := c.SetReadDeadline(time.Now().Add(idleTimeout)); err != nil {
 			return err
 		}
 		if _, err := in.next(wire.MaxControl); err != nil {
 			if isTimeout(err) {
-				return fmt.Errorf("silent for %s: %w", p.t.cfg.IdleTimeout, err)
+				return fmt.Errorf("silent for %s: %w", idleTimeout, err)
 			}
 			return fmt.Errorf("connection lost: %w", err)
 		}
@@ -65,7 +65,7 @@ func (p *peer) sendQueued(ctx context.Context, c *conn, addr string) error {
 	if p.t.isWitness() {
 		out.target = maxWitnessFrame / 2
 	}
-	keepAlive := time.NewTicker(p.t.cfg.KeepAlive)
+	keepAlive := time.NewTicker(keepAliveInterval)
 	defer keepAlive.Stop()
 	idle := true // nothing was sent since the last tick
 	for ctx.Err() == nil {
@@ -176,10 +176,10 @@ func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
 	}
 }
 
-// messageReader reads an inbound message connection. It returns an error if nothing arrives for IdleTimeout.
+// messageReader reads an inbound message connection. It returns an error if nothing arrives for idleTimeout.
 //
 // As long as data arrives, it sends keep-alive frames back. The sender then knows that the connection works, even if
-// one large frame takes longer than IdleTimeout.
+// one large frame takes longer than idleTimeout.
 type messageReader struct {
 	*conn
 	peer     cluster.NodeID
@@ -187,11 +187,11 @@ type messageReader struct {
 }
 
 func (r *messageReader) Read(b []byte) (int, error) {
-	if err := r.SetReadDeadline(time.Now().Add(r.t.cfg.IdleTimeout)); err != nil {
+	if err := r.SetReadDeadline(time.Now().Add(idleTimeout)); err != nil {
 		return 0, err
 	}
 	n, err := r.conn.Read(b)
-	if now := time.Now(); n > 0 && now.Sub(r.answered) >= r.t.cfg.KeepAlive/2 {
+	if now := time.Now(); n > 0 && now.Sub(r.answered) >= keepAliveInterval/2 {
 		r.answered = now
 		if p := r.t.peer(r.peer); p != nil {
 			p.mu.Lock()

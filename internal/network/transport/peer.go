@@ -168,7 +168,7 @@ func (p *peer) setDisconnected(addr string, err error) {
 		p.since = now
 	}
 	p.connected, p.hello, p.err = false, wire.Hello{}, err
-	expired := p.queue.expire(now.Add(-p.t.cfg.MaxQueueAge))
+	expired := p.queue.expire(now.Add(-maxQueueAge))
 	unreachable := wasConnected || expired || p.queue.bytes > 0
 	report := refused && !own && refusal.Error() != p.reported
 	if report {

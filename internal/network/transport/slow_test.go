@@ -98,7 +98,7 @@ func TestLostInTheMidstOfAFrame(t *testing.T) {
 					t.Fatalf("%+v", ta.Peers()[0])
 				}
 				cut(m)
-				time.Sleep(ta.cfg.IdleTimeout + time.Second)
+				time.Sleep(idleTimeout + time.Second)
 				if s := ta.Peers()[0]; s.Connected || len(b.received()) > 0 {
 					t.Errorf("%+v", s)
 				}

@@ -102,15 +102,17 @@ type Config struct {
 	RedialTime     time.Duration // 0: 2 s
 
 	MaxQueueBytes int           // size of the queue for each peer; 0: 64 MiB
-	MaxQueueAge   time.Duration // how long messages are queued for an unreachable peer; 0: 10 s
 	MaxConns      int           // accepted connections; others are refused, and closed at once if there are twice as many; 0: 1024
-
-	DialTimeout      time.Duration // until the peer has answered the greeting; 0: 2 s
-	HandshakeTimeout time.Duration // until the dialler has sent its greeting and its request; 0: 5 s
-	WriteTimeout     time.Duration // for a response or a keep-alive frame; 0: 10 s
-	KeepAlive        time.Duration // between two frames on an idle connection; 0: 1 s
-	IdleTimeout      time.Duration // a connection on which no byte arrives for this time is broken; 0: 5 s
+	DialTimeout   time.Duration // until the peer has answered the greeting; 0: 2 s
 }
+
+const (
+	maxQueueAge       = 10 * time.Second // how long messages are queued for an unreachable peer
+	handshakeTimeout  = 5 * time.Second  // until the dialler has sent its greeting and its request
+	writeTimeout      = 10 * time.Second // for a response or a keep-alive frame
+	keepAliveInterval = time.Second      // between two frames on an idle connection
+	idleTimeout       = 5 * time.Second  // a connection on which no byte arrives for this time is broken
+)
 
 // TLSFailure describes a connection that failed because of TLS.
 type TLSFailure struct {
@@ -137,13 +139,8 @@ func (t *Transport) reportTLS(addr string, inbound bool, err error) bool {
 
 func (c Config) withDefaults() Config {
 	c.MaxQueueBytes = cmp.Or(c.MaxQueueBytes, 64<<20)
-	c.MaxQueueAge = cmp.Or(c.MaxQueueAge, 10*time.Second)
 	c.MaxConns = cmp.Or(c.MaxConns, 1024)
 	c.DialTimeout = cmp.Or(c.DialTimeout, 2*time.Second)
-	c.HandshakeTimeout = cmp.Or(c.HandshakeTimeout, 5*time.Second)
-	c.WriteTimeout = cmp.Or(c.WriteTimeout, 10*time.Second)
-	c.KeepAlive = cmp.Or(c.KeepAlive, time.Second)
-	c.IdleTimeout = cmp.Or(c.IdleTimeout, 5*time.Second)
 	c.RedialInterval = cmp.Or(c.RedialInterval, 20*time.Millisecond)
 	c.RedialTime = cmp.Or(c.RedialTime, 2*time.Second)
 	if c.OnLink == nil {
@@ -281,7 +278,7 @@ type PeerStatus struct {
 	Features   cluster.Features // likewise
 	Since      time.Time        // when Connected changed last; zero: never
 	Began      time.Time        // when it became a peer
-	Heard      time.Time        // when messages arrived last from the peer, with an accuracy of KeepAlive/2; zero: never
+	Heard      time.Time        // when messages arrived last from the peer, with an accuracy of keepAliveInterval/2; zero: never
 	Incoming   bool             // the peer has a connection to send messages to this node
 	QueueBytes int              // approximate size of the queued messages
 	Dropped    uint64           // batches dropped since it became a peer

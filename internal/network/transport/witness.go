@@ -108,7 +108,7 @@ func (t *Transport) keepSpare(addr string) {
 func (t *Transport) awaitCallback(c *conn) bool {
 	in := frameReader{r: c}
 	for {
-		_ = c.SetReadDeadline(time.Now().Add(t.cfg.IdleTimeout)) // if this fails, so does the read
+		_ = c.SetReadDeadline(time.Now().Add(idleTimeout)) // if this fails, so does the read
 		if payload, err := in.next(1); err != nil || len(payload) > 0 {
 			return err == nil
 		}
@@ -188,7 +188,7 @@ func (t *Transport) holdSpare(c *conn, peer wire.Hello) error {
 			return nil
 		case <-t.ctx.Done():
 			return ErrClosed
-		case <-time.After(t.cfg.KeepAlive):
+		case <-time.After(keepAliveInterval):
 			if err := c.writeFrame(keepAliveFrame); err != nil {
 				return err
 			}
