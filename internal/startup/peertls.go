@@ -57,5 +57,5 @@ func (s *starting) secure(nc *node.Config) {
 	if p.Rolling && (mode == member.PlainPeers || mode == "" && p.PlainPeers) {
 		move, nc.MovesToTLS = new(transport.Move), true
 	}
-	nc.Network = transport.SecureAfter(nc.Network, *s.peerPort, move)
+	nc.Network = transport.Secure(nc.Network, *s.peerPort, move)
 }

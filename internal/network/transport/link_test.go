@@ -111,7 +111,7 @@ func TestHangUpWithoutGreetingIsARefusal(t *testing.T) {
 			c.Close()
 		}
 	})
-	for name, network := range map[string]Network{"plain": TCP{}, "TLS": Secure(TCP{}, secure)} {
+	for name, network := range map[string]Network{"plain": TCP{}, "TLS": Secure(TCP{}, secure, nil)} {
 		tr := start(t, network, "127.0.0.1:0", &node{id: 1}, func(c *Config) { c.DialTimeout = time.Minute })
 		if _, _, err := tr.connect(t.Context(), l.Addr().String(), wire.ForMessages, 2); !nobodyListens(err) {
 			t.Errorf("%s: the error %v is not taken for a refusal", name, err)

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -36,9 +35,6 @@ func (m *Move) RefusesPlain(addr string) bool {
 	return ok
 }
 
-// SecureAfter is like [Secure], but a [Transport] on the returned network also allows plain text until m.End is called.
-func SecureAfter(n Network, p certs.Port, m *Move) Network { return secureNetwork{n, p, m} }
-
 // tlsOnly is the key of the context value that [TLSOnly] sets.
 type tlsOnly struct{}
 
@@ -46,7 +42,7 @@ type tlsOnly struct{}
 func TLSOnly(ctx context.Context) context.Context { return context.WithValue(ctx, tlsOnly{}, true) }
 
 // Move returns the state of the switch from plain text to TLS, or nil if Config.Network doesn't come from
-// [SecureAfter].
+// [Secure].
 func (t *Transport) Move() *Move {
 	n, _ := t.cfg.Network.(secureNetwork)
 	return n.move

@@ -17,8 +17,9 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Secure returns a network that uses TLS on the connections of n.
-func Secure(n Network, p certs.Port) Network { return secureNetwork{n, p, nil} }
+// Secure returns a network that uses TLS on the connections of n. If m is not nil, a [Transport] on the returned
+// network also allows plain text until m.End is called.
+func Secure(n Network, p certs.Port, m *Move) Network { return secureNetwork{n, p, m} }
 
 type secureNetwork struct {
 	Network

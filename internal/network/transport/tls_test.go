@@ -163,10 +163,10 @@ func TestTLSTrouble(t *testing.T) {
 					from, to, at = m.Node("a"), m.Node("b"), "b:1"
 				}
 				if c.dialler.Files.Cert != "" || c.dialler.Source != nil {
-					from = Secure(from, c.dialler)
+					from = Secure(from, c.dialler, nil)
 				}
 				if c.acceptor.Files.Cert != "" || c.acceptor.Source != nil {
-					to = Secure(to, c.acceptor)
+					to = Secure(to, c.acceptor, nil)
 				}
 				l, err := to.Listen(at)
 				if err != nil {
@@ -220,14 +220,14 @@ func TestTLSTrouble(t *testing.T) {
 func TestPublicPortWithoutRootsVerifies(t *testing.T) {
 	p, m := testcert.New(t, "ca").Issue("b", -time.Hour, time.Hour), NewMemory()
 	port := certs.Port{Files: certs.Files{Cert: p.Cert, Key: p.Key}, Public: true}
-	l, err := Secure(m.Node("b"), port).Listen("b:1")
+	l, err := Secure(m.Node("b"), port, nil).Listen("b:1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	acceptor := New(Config{Network: m.Node("b"), Listeners: []net.Listener{l}, Handler: &node{id: 2}})
 	acceptor.Start()
 	defer acceptor.Close()
-	if _, err := Secure(m.Node("a"), port).Dial(t.Context(), "b:1"); !errors.As(err, new(*OwnRefusal)) {
+	if _, err := Secure(m.Node("a"), port, nil).Dial(t.Context(), "b:1"); !errors.As(err, new(*OwnRefusal)) {
 		t.Errorf("Dial: %v, want a refusal", err)
 	}
 }
@@ -239,7 +239,7 @@ func TestTLSOfTheSystemIsForTheHost(t *testing.T) {
 	f := files(ca, ca.Issue("b", -time.Hour, time.Hour)) // its roots stand for the system's
 	f.Mutual, f.Public = false, true
 	for host, want := range map[string]wire.RefusalCode{"b": "", "c": wire.RefusedTLSCertificate} {
-		l, err := Secure(m.Node(host), f).Listen(host + ":1")
+		l, err := Secure(m.Node(host), f, nil).Listen(host + ":1")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -248,7 +248,7 @@ func TestTLSOfTheSystemIsForTheHost(t *testing.T) {
 				return wire.Response{Probe: &wire.ProbeReply{}}
 			}}})
 		acceptor.Start()
-		dialler := New(Config{Network: Secure(m.Node("a"), f), Handler: &node{id: 1}})
+		dialler := New(Config{Network: Secure(m.Node("a"), f, nil), Handler: &node{id: 1}})
 		_, _, err = dialler.Call(t.Context(), host+":1", 0, wire.Request{Probe: &wire.Probe{}})
 		_ = dialler.Close()
 		_ = acceptor.Close()
@@ -271,16 +271,16 @@ func TestTLSRenewed(t *testing.T) {
 	mine := ca.Issue("a", -time.Hour, -time.Minute)
 	fa := files(ca, mine)
 	fb := files(ca, ca.Issue("b", -time.Hour, time.Hour))
-	lb, err := Secure(m.Node("b"), fb).Listen("b:1")
+	lb, err := Secure(m.Node("b"), fb, nil).Listen("b:1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got atomic.Bool
 	b.messages = func(wire.Hello, *wire.Batch) { got.Store(true) }
-	tb := New(Config{Network: Secure(m.Node("b"), fb), Listeners: []net.Listener{lb}, Handler: b})
+	tb := New(Config{Network: Secure(m.Node("b"), fb, nil), Listeners: []net.Listener{lb}, Handler: b})
 	tb.Start()
 	defer tb.Close()
-	ta := New(Config{Network: Secure(m.Node("a"), fa), Handler: a})
+	ta := New(Config{Network: Secure(m.Node("a"), fa, nil), Handler: a})
 	ta.Start()
 	defer ta.Close()
 	ta.SetPeers(map[cluster.NodeID]string{2: "b:1"})
