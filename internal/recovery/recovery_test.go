@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/replicated"
@@ -354,7 +355,7 @@ func TestOnlyAnAcceptedForceNewChangesTheLog(t *testing.T) {
 		t.Fatalf("a ForceNew that must be refused has changed the log: %v", err)
 	}
 	// A crash has interrupted a ForceNew. Inspect reports its result, but leaves it to the start.
-	changeState(t, fs, func(s *member.State) { s.Reform = &member.Reform{Only: all[0], Index: 4, Term: 3, Generation: 1} })
+	changeState(t, fs, func(s *member.State) { s.Reform = &replica.Reform{Only: all[0], Index: 4, Term: 3, Generation: 1} })
 	r, err := Inspect(path, Options{FS: fs})
 	if err != nil || r.LastIndex != 4 || len(r.Members) != 1 || !maps.Equal(before, logFiles(t, fs)) {
 		t.Fatalf("after an interrupted ForceNew: %+v, %v", r, err)

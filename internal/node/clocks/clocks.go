@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // Settings for comparing the members' clocks. Raft needs no synchronized clocks, but certificates and log timestamps
@@ -32,9 +33,9 @@ type Monitor struct {
 	Live      *live.State
 	Cluster   Cluster
 	Transport Transport
-	Clock     clock.Clock  // this node's wall clock
-	Machine   Machine      // nil if the state machine keeps no time
-	Go        func(func()) // like Live.Go, but also for goroutines of the program
+	Clock     clock.Clock             // this node's wall clock
+	Machine   statemachine.Timekeeper // nil if the state machine keeps no time
+	Go        func(func())            // like Live.Go, but also for goroutines of the program
 
 	unused   atomic.Pointer[event.Reason] // why the last CommandTime did not use this node's clock, or nil
 	caughtUp atomic.Bool                  // the membership has been up to date since the start
@@ -57,11 +58,6 @@ type Cluster interface {
 type Transport interface {
 	Call(ctx context.Context, addr string, to cluster.NodeID, req wire.Request) (wire.Response, wire.Hello, error)
 	Peers() []transport.PeerStatus
-}
-
-// Machine is a state machine that keeps a replicated clock; see statemachine.Timekeeper.
-type Machine interface {
-	ReplicatedTime() time.Time
 }
 
 // Start starts the goroutine that compares the clocks until the node stops.

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/features"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/reasoncode"
@@ -33,9 +34,9 @@ import (
 type Keeper struct {
 	Live         *live.State
 	Keyring      *trust.Keyring // nil without a token; then only Why may be called
-	Cluster      Cluster
+	Cluster      features.Cluster
 	Transport    Transport
-	Features     Features
+	Features     *features.Gate
 	Dir          Dir
 	RefusedError func(code, reason string) error
 
@@ -45,12 +46,6 @@ type Keeper struct {
 	waits atomic.Pointer[event.Reason] // why the node can't use the cluster's authority yet, or nil
 }
 
-// Cluster has the node's methods that send requests to the cluster's leader.
-type Cluster interface {
-	ReadIndex(context.Context) (uint64, error)
-	Change(context.Context, wire.Change) (wire.ChangeReply, error)
-}
-
 // Transport is the part of the node's transport that this package uses.
 type Transport interface {
 	Peers() []transport.PeerStatus
@@ -58,13 +53,6 @@ type Transport interface {
 	CloseOutdated()
 	SetWitnesses([]pki.TokenInfo)
 	SpareError(addr string) error
-}
-
-// Features checks which features the members support, and makes the cluster require them; see features.Gate.
-type Features interface {
-	SupportedBy(context.Context, cluster.Member) (cluster.Features, error)
-	Record(context.Context, cluster.Member, cluster.Feature) error
-	Require(context.Context, cluster.Feature) error
 }
 
 // Dir keeps the keyring across restarts; see [datadir.Dir].

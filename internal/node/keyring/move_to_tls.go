@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/features"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/wait"
@@ -22,7 +23,7 @@ import (
 type TLSMove struct {
 	Live      *live.State
 	Keyring   *trust.Keyring // nil without a token
-	Cluster   Cluster
+	Cluster   features.Cluster
 	Transport Transport
 	Member    Member
 	UsesTLS   bool            // see [transport.Transport.UsesTLS]

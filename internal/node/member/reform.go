@@ -15,10 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// Reform describes a recovery from a lost quorum that makes this member the only voter. It is saved in the [State], and
-// then appended to the log. After a crash in between, it is appended when the data directory is next opened.
-type Reform = replica.Reform
-
 // ReformOptions configures the recovery of a cluster from one surviving member.
 type ReformOptions struct {
 	Now       time.Time         // from which the new term is derived; zero if unknown
@@ -51,7 +47,7 @@ func (r *Recovered) Reformed() bool {
 }
 
 // Recover reads the data directory of a stopped member. As at startup, it first
-// completes any snapshot installation or [Reform] that a crash has interrupted. If the log is
+// completes any snapshot installation or [replica.Reform] that a crash has interrupted. If the log is
 // read-only, it does so only in memory.
 func Recover(self wire.Identity, log *raftlog.Log, store *snapshot.Store, docs StateStore) (Recovered, error) {
 	var r Recovered
@@ -140,7 +136,7 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 	term := recoveryTerm(known, opt.Now)
 	// Append the recovery entry after the whole log, not after the commit index. The lost majority may have committed
 	// the later entries, and acknowledged them to clients.
-	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: term, Generation: next.Generation, Unknown: r.Last - r.Commit}
+	next.Reform = &replica.Reform{Only: only, Index: r.Last + 1, Term: term, Generation: next.Generation, Unknown: r.Last - r.Commit}
 	next.Reform.Policy = opt.Policy
 	if len(opt.Command) > 0 {
 		next.Reform.Command, next.Reform.Index = opt.Command, r.Last+2
@@ -175,7 +171,7 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 
 // finishReform writes the entries of a Reform if they are missing. The entries and the hard state are
 // one record of the log, so a crash can't leave one without the other.
-func finishReform(log *raftlog.Log, r *Reform) error {
+func finishReform(log *raftlog.Log, r *replica.Reform) error {
 	if r == nil || log.LastIndex() >= r.Index {
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/datadir"
@@ -68,8 +69,9 @@ type State struct {
 	// re-formed after losing its quorum. The log may hold a higher value.
 	Generation uint64 `json:"generation,omitempty"`
 	// Reform describes how the cluster was re-formed with this member as its only voter,
-	// or is nil.
-	Reform *Reform `json:"reform,omitempty"`
+	// or is nil. It is saved here before it is appended to the log. After a crash in between,
+	// it is appended when the data directory is next opened.
+	Reform *replica.Reform `json:"reform,omitempty"`
 	// Outdated is the error text if the cluster was recovered from a lost quorum without this node, or "". See
 	// ErrOldGeneration.
 	Outdated string `json:"outdated,omitempty"`
