@@ -24,16 +24,6 @@ type Reading struct {
 	Took     time.Duration // the clock may have shown Wall up to this long before At
 }
 
-// Read calls request to get another member's time, and measures the round trip. On error it returns the zero Reading.
-func Read(request func() (time.Time, error)) Reading {
-	began := time.Now()
-	wall, err := request()
-	if err != nil {
-		return Reading{}
-	}
-	return Reading{Wall: wall, At: time.Now(), Took: time.Since(began)}
-}
-
 // Now estimates the current time of the clock that was read, by adding the time that has passed since. The result is a
 // lower bound, unless that clock has jumped. A zero Reading returns the zero time.
 func (r Reading) Now() time.Time {

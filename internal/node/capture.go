@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -34,17 +35,7 @@ type captures struct {
 }
 
 // Busy reports whether a point-in-time view of the state machine is still being written or hashed.
-func (cs *captures) Busy() bool {
-	if cs.last == nil {
-		return false
-	}
-	select {
-	case <-cs.last.done:
-		return false
-	default:
-		return true
-	}
-}
+func (cs *captures) Busy() bool { return cs.last != nil && !wait.IsClosed(cs.last.done) }
 
 // Wait waits until no point-in-time view of the state machine is being written or hashed.
 func (cs *captures) Wait() {
@@ -82,7 +73,7 @@ func (cs *captures) start(state io.Closer, use func(context.Context) error) *cap
 }
 
 // checkpoint implements member.Applier.Capture. The machine must be a Capturer.
-func (cs *captures) checkpoint(dir string) (wait func() error, err error) {
+func (cs *captures) checkpoint(dir string) (func() error, error) {
 	if cs.Busy() {
 		return nil, member.ErrCaptureBusy
 	}

@@ -164,7 +164,16 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) e
 
 // Announce registers a member whose node will join later; see private.Node.Announce.
 func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
-	a := cluster.Announced{ID: newID(), PeerURLs: peerURLs, Learner: learner, At: n.cfg.Clock.Now().UnixMilli()}
+	return n.announce(ctx, cluster.Announced{ID: newID(), PeerURLs: peerURLs, Learner: learner, At: n.cfg.Clock.Now().UnixMilli()})
+}
+
+// Approve lets the node at a peer URL join; see muster.Node.Approve.
+func (n *Node) Approve(ctx context.Context, peerURL string) (cluster.Announced, error) {
+	return n.announce(ctx, cluster.Announced{ID: newID(), PeerURLs: []string{peerURL}, At: cluster.Approval})
+}
+
+// announce adds a to the membership, and returns it with its log index.
+func (n *Node) announce(ctx context.Context, a cluster.Announced) (cluster.Announced, error) {
 	// Pass a copy of a. If ctx ends first, the event loop may still read the announcement while a.Index is set below.
 	index, err := n.changeMember(ctx, wire.Step{Op: wire.OpAnnounce, Member: cluster.Member{ID: a.ID}, Announced: new(a)})
 	a.Index = index

@@ -25,12 +25,9 @@ type refusalKey struct {
 
 // refused describes a refused connection.
 type refused struct {
-	name    string
-	code    wire.RefusalCode
-	reason  string
-	last    time.Time // last attempt
-	attempt int       // number of attempts with this reason
-	solved  bool      // a node with this address was accepted after the last attempt
+	diagnose.Refusal           // without Age
+	last             time.Time // last attempt
+	solved           bool      // a node with this address was accepted after the last attempt
 }
 
 const (
@@ -46,7 +43,7 @@ const (
 
 // recent reports whether the refusal is recent enough to be reported.
 func (x refused) recent(now time.Time) bool {
-	if x.code.TLS() {
+	if x.Code.TLS() {
 		return now.Sub(x.last) < tlsRefusalExpiry
 	}
 	return now.Sub(x.last) < refusalExpiry
@@ -57,15 +54,15 @@ func (x refused) recent(now time.Time) bool {
 func (r *refusals) put(k refusalKey, name string, x *wire.Refusal, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if old, ok := r.last[k]; ok && old.code == x.Code && old.reason == x.Reason {
-		old.last, old.attempt, old.solved = now, old.attempt+1, false
+	if old, ok := r.last[k]; ok && old.Code == x.Code && old.Cause == x.Reason {
+		old.last, old.Attempts, old.solved = now, old.Attempts+1, false
 		r.last[k] = old
 		return false
 	}
 	if r.last == nil || len(r.last) >= maxRefusals {
 		r.last = map[refusalKey]refused{}
 	}
-	r.last[k] = refused{name: name, code: x.Code, reason: x.Reason, last: now, attempt: 1}
+	r.last[k] = refused{ID: k.id, Name: name, Addr: k.addr, Code: x.Code, Cause: x.Reason, Attempts: 1, last: now}
 	return true
 }
 
@@ -88,8 +85,8 @@ func (r *refusals) own(now time.Time) (out []diagnose.Refusal) {
 	defer r.mu.Unlock()
 	for k, x := range r.last {
 		if !k.byPeer && !x.solved && x.recent(now) {
-			out = append(out, diagnose.Refusal{ID: k.id, Name: x.name, Addr: k.addr, Code: x.code, Cause: x.reason,
-				Attempts: x.attempt, Age: now.Sub(x.last)})
+			x.Age = now.Sub(x.last)
+			out = append(out, x.Refusal)
 		}
 	}
 	slices.SortFunc(out, func(a, b diagnose.Refusal) int {

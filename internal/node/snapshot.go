@@ -51,7 +51,7 @@ func (b *runtime) Stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.M
 }
 
 func (n *Node) stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.Message) error {
-	if err := n.cfg.Guard.Check(n.cfg.Self.NodeID); err != nil {
+	if err := n.CheckState(); err != nil {
 		_ = wait.Sleep(n.ctx, n.live.ElectionTimeout) // raft would ask again at the next heartbeat
 		return err
 	}
@@ -220,7 +220,7 @@ func (n *Node) serveFetch(ctx context.Context, peer wire.Hello, conn net.Conn) {
 		if !ok || m.Incarnation != peer.Self.Incarnation || !m.NodeRole.StoresData() {
 			return nil, errors.New("only members with data may ask for a snapshot")
 		}
-		if err := cmp.Or(n.CheckHasData(), n.cfg.Guard.Check(n.cfg.Self.NodeID)); err != nil {
+		if err := cmp.Or(n.CheckHasData(), n.CheckState()); err != nil {
 			return nil, err
 		}
 		type held struct {

@@ -133,11 +133,13 @@ func (c *Monitor) read(ctx context.Context, addr string, id cluster.NodeID) cloc
 	if id == c.Live.Self {
 		return clock.Reading{Wall: c.wallTime(), At: time.Now()}
 	}
-	r := clock.Read(func() (time.Time, error) {
-		_, hello, err := c.Transport.Call(ctx, addr, id, wire.Request{Probe: &wire.Probe{}})
-		return time.UnixMilli(hello.Now), err
-	})
-	if r.Wall.IsZero() || r.Wall.UnixMilli() == 0 {
+	began := time.Now()
+	_, hello, err := c.Transport.Call(ctx, addr, id, wire.Request{Probe: &wire.Probe{}})
+	if err != nil {
+		return clock.Reading{}
+	}
+	r := clock.Reading{Wall: time.UnixMilli(hello.Now), At: time.Now(), Took: time.Since(began)}
+	if r.Wall.IsZero() || hello.Now == 0 {
 		return r
 	}
 	own := c.wallTime()

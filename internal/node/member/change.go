@@ -176,8 +176,8 @@ func (ch *changes) updateOwnEntry(c wire.Change) {
 }
 
 // standsDown returns the ID of the stopping voter if c hands its vote to a learner, and 0 otherwise. Such a change has
-// two forms. Normally it is an OpStandDown, and the leader picks the learner. A sole voter, or a voter on an earlier
-// release, sends an explicit promotion and demotion instead.
+// two forms. Normally it is an OpStandDown, and the leader picks the learner. A sole voter sends an explicit
+// promotion and demotion instead.
 func standsDown(c wire.Change) cluster.NodeID {
 	switch s := c.Steps; {
 	case len(s) == 1 && s[0].Op == wire.OpStandDown:
