@@ -1,6 +1,8 @@
 package formation
 
 import (
+	"cmp"
+
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 )
@@ -33,9 +35,4 @@ type Durable struct {
 }
 
 // stage returns d.Stage, or wire.Blank if it is empty.
-func (d Durable) stage() wire.Stage {
-	if d.Stage == "" {
-		return wire.Blank
-	}
-	return d.Stage
-}
+func (d Durable) stage() wire.Stage { return cmp.Or(d.Stage, wire.Blank) }

@@ -233,17 +233,13 @@ func (f *Formation) respond(h wire.Hello, r wire.Request) wire.Response {
 	case f.done:
 		return RespondAsMember(f.d, replicated.Membership{}, r)
 	case r.Probe != nil:
-		p := f.ProbeReply()
-		return wire.Response{Probe: &p}
+		return wire.Response{Probe: new(f.ProbeReply())}
 	case r.Prepare != nil:
-		p := f.handlePrepare(h, *r.Prepare)
-		return wire.Response{Promise: &p}
+		return wire.Response{Promise: new(f.handlePrepare(h, *r.Prepare))}
 	case r.Accept != nil:
-		a := f.handleAccept(*r.Accept)
-		return wire.Response{Accept: &a}
+		return wire.Response{Accept: new(f.handleAccept(*r.Accept))}
 	case r.Commit != nil:
-		c := f.handleCommit(*r.Commit)
-		return wire.Response{Commit: &c}
+		return wire.Response{Commit: new(f.handleCommit(*r.Commit))}
 	}
 	return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "this node is not in a cluster yet"}}
 }

@@ -69,12 +69,7 @@ func (f *Formation) reasons() []event.Reason {
 
 // anyPeerResponds reports whether any peer has responded to this node's last request. A refusal counts.
 func (f *Formation) anyPeerResponds() bool {
-	for p := range f.allPeers() {
-		if p.live || p.refusal != nil {
-			return true
-		}
-	}
-	return false
+	return f.findPeer(func(p *peer) bool { return p.live || p.refusal != nil }) != nil
 }
 
 // about returns a copy of r that names peer p as its subject. If p is nil, it returns r unchanged.
