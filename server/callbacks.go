@@ -10,7 +10,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/compare"
-	"github.com/musterhq/muster/internal/fair"
 	nodemember "github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -33,7 +32,6 @@ type callbacks struct {
 	metrics     *telemetry.Metrics
 	guard       *compare.Guard
 	hold        *nodemember.Hold
-	backlog     fair.Monitor
 	rangeWrites *etcdapi.RangeWrites
 	nodeMetrics *nodemetrics.Recorder
 	server      atomic.Pointer[Server] // nil until the server runs

@@ -65,7 +65,7 @@ type queue struct {
 func (s *Server) queues() []queue {
 	unread := s.intake.Waiting()
 	unread.Stalled = s.node.Glance().Leader == 0
-	return []queue{{"write", s.callbacks.backlog.Waiting()}, {"read", s.api.WaitingForScans()}, {"large request", unread}}
+	return []queue{{"write", s.node.WaitingCommands()}, {"read", s.api.WaitingForScans()}, {"large request", unread}}
 }
 
 // clientReasons returns this member's `muster why` entries that contain user or key names, which only root may see.

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/private"
@@ -57,6 +58,7 @@ type member interface {
 	MovingToTLS() bool
 	Safeguards() cluster.Safeguards
 	Traffic() []cluster.Traffic
+	WaitingCommands() fair.Waiting
 	Inspect(ctx context.Context) (muster.Inspection, error)
 	Repairs() (found, repaired uint64)
 	DiskSpace() (free, total int64, err error)
@@ -175,7 +177,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cb.addTo(&nc)
 	cfg.markNewCluster(cfg.fs(), &nc)
 	options := private.Options(&nc)
-	options.Server, options.Guard, options.Monitor, options.Hold = true, cb.guard, &cb.backlog, cb.hold
+	options.Server, options.Guard, options.Hold = true, cb.guard, cb.hold
 	options.OpenClientAddrs, options.OpenClientsWanted = cfg.openClientAddrs(clients)
 	if cfg.Tracing.Enabled {
 		options.Timeline = new(timeline.Timeline)

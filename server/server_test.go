@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/bubble"
@@ -77,6 +78,8 @@ func (n *fakeNode) Inspect(context.Context) (muster.Inspection, error) {
 }
 
 func (n *fakeNode) DiskSpace() (free, total int64, err error) { return 1 << 30, 4 << 30, nil }
+
+func (*fakeNode) WaitingCommands() fair.Waiting { return fair.Waiting{} }
 
 func (n *fakeNode) Traffic() []cluster.Traffic {
 	return []cluster.Traffic{{ID: 2, Connected: true, Sent: 20, Received: 30, Dropped: 4}, {ID: 0x3c}}

@@ -411,8 +411,9 @@ func (b *backlog) synced(jobs []member.AppendJob, took time.Duration) {
 	}
 }
 
-// waitingCallers returns a summary of the proposals that wait for admission to the log.
-func (b *backlog) waitingCallers() fair.Waiting {
+// WaitingCommands returns a summary of the proposals that wait for admission to the log.
+func (n *Node) WaitingCommands() fair.Waiting {
+	b := &n.backlog
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	w := b.callers.Waiting()

@@ -21,7 +21,6 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/node/clocks"
@@ -49,7 +48,6 @@ type Config struct {
 	KeepsReserve    bool                                  // keep a reserve of disk space; false in the server, which has its own
 	MaxCommandBytes int
 	HashInterval    time.Duration  // between two comparisons of the states; 0 or less: no comparison
-	Monitor         *fair.Monitor  // nil unless the server starts the node
 	Guard           *compare.Guard // nil unless the server compares the members itself
 
 	Dir           *datadir.Dir           // owned

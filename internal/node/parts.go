@@ -26,7 +26,6 @@ func (n *Node) connectParts() {
 	cfg, m := &n.cfg, (*memberOnLoop)(n)
 	n.backlog.live, n.backlog.callbacks = n.live, &n.callbacks
 	n.backlog.committed = map[cluster.NodeID]time.Duration{}
-	cfg.Monitor.Attach(n.backlog.waitingCallers)
 	n.preview = preview{live: n.live, own: cfg.Keyring}
 	n.preview.machine, _ = cfg.Disk.Machine.(storehooks.Previewer)
 	n.disk = diskMonitor{live: n.live, space: cfg.DiskSpace, room: cfg.Room, emit: n.emit}

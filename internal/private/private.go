@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/startup"
 )
@@ -58,6 +59,9 @@ func (n Node) CommitAll(ctx context.Context, commands [][]byte) (index uint64, e
 	index, err = n.node().CommitAll(ctx, commands)
 	return index, n.Explain(err)
 }
+
+// WaitingCommands returns a summary of the proposals that wait for room in the log.
+func (n Node) WaitingCommands() fair.Waiting { return n.node().WaitingCommands() }
 
 // Announce announces a new member that will be reached at one of the peer URLs, which have
 // the form scheme://host:port. It is what `etcdctl member add` does. By default, nodes join without

@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/descriptors"
-	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -57,7 +56,6 @@ type Options struct {
 
 	Server   bool               // the node is that of a server, which has its own reserve of disk space
 	Guard    *compare.Guard     // keeps the node from spreading data that the server has found to be wrong
-	Monitor  *fair.Monitor      // shows the server which requests wait in the node
 	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
 	Hold     *member.Hold       // keeps the node from founding an empty cluster while it has backups
 

@@ -251,7 +251,7 @@ func (s *starting) nodeConfig() node.Config {
 	nc.AdoptClusterName = s.AdoptClusterName && s.KeepClusterName
 	nc.KeepsReserve = !s.Server && nc.Self.NodeRole.StoresData()
 	nc.Confidential, nc.PeerHTTP = s.Confidential, s.PeerHTTP
-	nc.Hold, nc.Guard, nc.Monitor, nc.Timeline = s.Hold, s.Guard, s.Monitor, s.Timeline
+	nc.Hold, nc.Guard, nc.Timeline = s.Hold, s.Guard, s.Timeline
 	nc.Clock, nc.Descriptors = s.Clock, s.Descriptors
 	nc.Dir, nc.Repairs = s.disk.Dir, s.disk.Repairs
 	if nc.DiskSpace == nil {
