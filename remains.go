@@ -7,9 +7,11 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -107,10 +109,15 @@ func (r *Remains) Close() error {
 }
 
 // Lost returns the ranges of missing or damaged log entries in (after, r.LastIndex]. It never reports index 1, which
-// stands for the cluster's initial empty state.
+// stands for the cluster's initial empty state. The caller may lower r.LastIndex to leave out later entries.
 func (r *Remains) Lost(after uint64) (lost []IndexRange) {
-	for first, last := range r.read.Lost(after) {
-		lost = append(lost, IndexRange{first, last})
+	log := r.read.Log
+	for at := log.Reach(max(after, member.GenesisIndex), raftlog.Intact); at < r.LastIndex; at = log.Reach(at, raftlog.Intact) {
+		gap := IndexRange{First: at + 1, Last: r.LastIndex}
+		if next := log.NextIntact(at); next != 0 {
+			gap.Last = min(gap.Last, next-1)
+		}
+		lost, at = append(lost, gap), gap.Last
 	}
 	return lost
 }

@@ -3,7 +3,6 @@ package recovery
 import (
 	"context"
 	"fmt"
-	"iter"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -16,23 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/statemachine"
 )
-
-// Lost yields the first and last index of each range of missing or damaged log entries in (after, r.Last].
-func (r *Remains) Lost(after uint64) iter.Seq2[uint64, uint64] {
-	return func(yield func(first, last uint64) bool) {
-		log := r.Log
-		for at := log.Reach(max(after, member.GenesisIndex), raftlog.Intact); at < r.Last; at = log.Reach(at, raftlog.Intact) {
-			last := r.Last
-			if next := log.NextIntact(at); next != 0 {
-				last = min(last, next-1)
-			}
-			if !yield(at+1, last) {
-				return
-			}
-			at = last
-		}
-	}
-}
 
 // Replay passes the intact commands in the index range (after, last] to apply, in batches.
 func (r *Remains) Replay(
