@@ -15,7 +15,7 @@ func AwaitsPromotion(m cluster.Member) bool {
 // MayBecome reports whether a member with the role r may restart with the role next, and keep its data directory.
 // The only change allowed is that a member with data becomes a [cluster.DataNode].
 func MayBecome(r, next cluster.NodeRole) bool {
-	return r == next || next == cluster.DataNode && r.Known() && r.StoresData()
+	return r == next || next.MayLead() && r.Known() && r.StoresData()
 }
 
 // WithoutWitnesses returns the status with only the members that store data. It doesn't modify s.

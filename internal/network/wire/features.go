@@ -38,7 +38,7 @@ var SettingFeatures = map[string]cluster.Feature{
 
 // RoleFeature is like [SettingFeatures] for a member with the given role. It returns "" for a data node.
 func RoleFeature(role cluster.NodeRole) cluster.Feature {
-	if role == cluster.DataNode {
+	if role.MayLead() {
 		return ""
 	}
 	return FeatureNodeRoles
