@@ -15,17 +15,26 @@ import (
 
 // Kind is a flag type: it says how the flag's values are parsed and printed.
 type Kind[T any] struct {
-	Name   string // shown in the help: duration, size, periods or ttl
+	Name   string // shown in the help, such as duration or size
 	Parse  func(string) (T, error)
-	Format func(T) string
+	Format func(T) string // nil: fmt.Sprint
 }
 
-// Var defines a flag of this kind. Its default is *p.
-func (k Kind[T]) Var(flags *pflag.FlagSet, p *T, name, usage string) {
-	f := flags.VarPF(&flagValue[T]{k, p}, name, "", usage)
+// Var defines a flag of this kind, and returns it. Its default is *p.
+func (k Kind[T]) Var(flags *pflag.FlagSet, p *T, name, usage string) *pflag.Flag {
+	return k.VarP(flags, p, name, "", usage)
+}
+
+// VarP is like Var, for a flag with a shorthand letter.
+func (k Kind[T]) VarP(flags *pflag.FlagSet, p *T, name, shorthand, usage string) *pflag.Flag {
+	if k.Format == nil {
+		k.Format = func(value T) string { return fmt.Sprint(value) }
+	}
+	f := flags.VarPF(&flagValue[T]{k, p}, name, shorthand, usage)
 	if f.DefValue == "0s" {
 		f.DefValue = "0" // pflag omits this default from the help
 	}
+	return f
 }
 
 type flagValue[T any] struct {
@@ -76,7 +85,7 @@ func SizeVar[T int | int64](flags *pflag.FlagSet, p *T, name string, value T, us
 
 // TTL defines a flag for a lease's TTL in seconds; see [units.ParseSeconds].
 func TTL(flags *pflag.FlagSet, name string, seconds int64, usage string) *int64 {
-	Kind[int64]{"ttl", units.ParseSeconds, func(n int64) string { return fmt.Sprint(n) }}.Var(flags, &seconds, name, usage)
+	Kind[int64]{Name: "ttl", Parse: units.ParseSeconds}.Var(flags, &seconds, name, usage)
 	return &seconds
 }
 
@@ -88,7 +97,7 @@ func Text[T any](name string, parse func(string) (T, error)) Kind[string] {
 		}
 		return text, err
 	}
-	return Kind[string]{name, check, func(text string) string { return text }}
+	return Kind[string]{Name: name, Parse: check}
 }
 
 // ValueError makes a flag parsing error readable. It strips pflag's "invalid argument for flag" prefix, and rewords

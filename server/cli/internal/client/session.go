@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
+	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
@@ -53,7 +54,8 @@ func ServerCommand(p *cmdline.Process, cmd *cobra.Command, run SessionFunc) *cob
 // CommandWith is like Command, but takes a client whose flags are already registered.
 func CommandWith(p *cmdline.Process, c *Client, cmd *cobra.Command, run SessionFunc) *cobra.Command {
 	s := &Session{Client: c, Printer: cmdline.NewPrinter(p.Out, cmd.Flags())}
-	cmd.Flags().VarP(&s.Style, "write-out", "w", "print as etcdctl does: simple, json, fields or protobuf")
+	style := config.Kind[Style]{Name: "string", Parse: parseStyle}
+	style.VarP(cmd.Flags(), &s.Style, "write-out", "w", "print as etcdctl does: simple, json, fields or protobuf")
 	cmd.Flags().BoolVar(&s.hex, "hex", false, "print keys and values in hexadecimal")
 	cmd.Flag("write-out").Hidden, cmd.Flag("hex").Hidden = true, true
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -26,24 +26,15 @@ const (
 	ProtobufStyle Style = "protobuf"
 )
 
-// Set implements pflag.Value.
-func (s *Style) Set(value string) error {
-	switch v := Style(value); v {
+func parseStyle(value string) (Style, error) {
+	switch s := Style(value); s {
 	case SimpleStyle, JSONStyle, FieldsStyle, ProtobufStyle:
-		*s = v
+		return s, nil
 	case "table":
-		*s = OwnStyle
-	default:
-		return errors.New("want simple, json, fields, protobuf or table")
+		return OwnStyle, nil
 	}
-	return nil
+	return "", errors.New("want simple, json, fields, protobuf or table")
 }
-
-// String implements pflag.Value.
-func (s *Style) String() string { return string(*s) }
-
-// Type implements pflag.Value.
-func (s *Style) Type() string { return "string" }
 
 // Response is a response of etcd's API.
 type Response interface {

@@ -31,7 +31,6 @@ var decimal = config.Kind[int64]{
 		}
 		return n, nil
 	},
-	Format: func(n int64) string { return strconv.FormatInt(n, 10) },
 }
 
 func setQuota(p *cmdline.Process) *cobra.Command {

@@ -6,6 +6,8 @@ import (
 	"io"
 
 	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // Printer prints the result of a command in the format of the flag --output.
@@ -17,24 +19,16 @@ type Printer struct {
 // NewPrinter registers the flag --output.
 func NewPrinter(w io.Writer, flags *pflag.FlagSet) *Printer {
 	o := &Printer{Writer: w, Format: "table"}
-	flags.VarP(o, "output", "o", "format of the output: table or json")
+	config.Kind[string]{Name: "string", Parse: parseFormat}.VarP(flags, &o.Format, "output", "o", "format of the output: table or json")
 	return o
 }
 
-// Set implements pflag.Value.
-func (o *Printer) Set(s string) error {
+func parseFormat(s string) (string, error) {
 	if s != "table" && s != "json" {
-		return errors.New("want table or json")
+		return "", errors.New("want table or json")
 	}
-	o.Format = s
-	return nil
+	return s, nil
 }
-
-// String implements pflag.Value.
-func (o *Printer) String() string { return o.Format }
-
-// Type implements pflag.Value.
-func (o *Printer) Type() string { return "string" }
 
 // JSON reports whether the format is JSON.
 func (o *Printer) JSON() bool { return o.Format == "json" }
