@@ -35,19 +35,6 @@ func Environment(environ []string) map[string]string {
 	return env
 }
 
-// LoadClient sets [ClientFlags] from the environment. The command line has priority.
-func LoadClient(flags *pflag.FlagSet, env map[string]string) error {
-	for _, name := range ClientFlags {
-		f, value := flags.Lookup(name), env[Variable(name)]
-		if value != "" && !f.Changed {
-			if err := SetFromVariable(f, Variable(name), value); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
 // SetFromVariable sets a flag to the value of an environment variable, without marking it as changed.
 func SetFromVariable(f *pflag.Flag, variable, value string) error {
 	if err := f.Value.Set(oneLine(f, value)); err != nil {
@@ -118,15 +105,7 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 		name = strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 		f := flags.Lookup(name)
 		switch {
-		case slices.Contains(known, name) && Variable(name) == variable:
-			if f == nil || f.Changed || env[variable] == "" {
-				continue
-			}
-			annotate(f, sourceAnnotation, "the environment variable "+variable)
-			if err := flags.Set(name, oneLine(f, env[variable])); err != nil {
-				errs = append(errs, fmt.Errorf("environment variable %s=%q: %w", variable, env[variable], ValueError(err)))
-			}
-		default:
+		case !slices.Contains(known, name) || Variable(name) != variable:
 			// Unknown variables are not errors: Kubernetes sets MUSTER_PORT and others
 			// if there is a service named muster.
 			if IsEtcdSetting(flags, name) {
@@ -134,6 +113,11 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 			} else if similar := Closest(name, known); similar != "" {
 				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; did you mean %s?",
 					variable, Variable(similar)))
+			}
+		case f != nil && !f.Changed && env[variable] != "":
+			annotate(f, sourceAnnotation, "the environment variable "+variable)
+			if err := flags.Set(name, oneLine(f, env[variable])); err != nil {
+				errs = append(errs, fmt.Errorf("environment variable %s=%q: %w", variable, env[variable], ValueError(err)))
 			}
 		}
 	}

@@ -76,10 +76,7 @@ func New(flags *pflag.FlagSet, network address.Host) *Client {
 // Complete finishes configuring c: it reads the environment, loads the certificates, and validates the settings. If
 // --user has no password and the input is a terminal, it asks for one. Prompts and warnings go to the prompt writer.
 func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Reader, prompt io.Writer) error {
-	if err := config.LoadClient(flags, env); err != nil {
-		return cmdline.Usagef("%w", err)
-	}
-	err := c.etcdctl.load(flags, env)
+	sources, err := c.etcdctl.load(flags, env)
 	if err != nil {
 		return err
 	}
@@ -90,7 +87,7 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	if c.token.warning != "" {
 		fmt.Fprintln(prompt, "warning:", c.token.warning)
 	}
-	c.tlsVariables = c.findTLSVariables(flags, env)
+	c.tlsVariables = c.findTLSVariables(flags, sources)
 	secure := (c.certificates.given() || !c.etcdctl.insecureTransport) && !c.ExplicitTLS || c.token.tls != nil
 	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint, MUSTER_ENDPOINT or ETCDCTL_ENDPOINTS", secure); err != nil {
 		return err

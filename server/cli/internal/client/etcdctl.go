@@ -67,30 +67,33 @@ func Variables(flag string) (names []string) {
 	return names
 }
 
-// load sets flags from the variables of etcdctl. The command line and muster's own variables have priority.
-func (e *etcdctlFlags) load(flags *pflag.FlagSet, env map[string]string) error {
-	given := func(f *pflag.Flag) bool {
-		return f.Changed || slices.Contains(config.ClientFlags, f.Name) && env[config.Variable(f.Name)] != ""
-	}
+// load sets flags from the environment. The command line has priority, and then muster's own variables. load returns
+// the variable that has set each flag, by the flag's name in etcdctl.
+func (e *etcdctlFlags) load(flags *pflag.FlagSet, env map[string]string) (sources map[string]string, _ error) {
+	sources = map[string]string{}
 	user := flags.Lookup("user")
+	userGiven := user.Changed || env[config.Variable("user")] != ""
 	for _, name := range etcdctlVariables {
-		variable := etcdctlVariable(name)
-		f, value := flags.Lookup(name), env[variable]
+		f, variable := flags.Lookup(name), etcdctlVariable(name)
+		if f != nil && slices.Contains(config.ClientFlags, f.Name) && env[config.Variable(f.Name)] != "" {
+			variable = config.Variable(f.Name)
+		}
 		switch {
-		case f == nil || value == "" || given(f):
-		case name == "password" && given(user) && strings.Contains(user.Value.String(), ":"): // --user has its own password
+		case f == nil || env[variable] == "" || f.Changed:
+		case name == "password" && userGiven && strings.Contains(user.Value.String(), ":"): // --user has its own password
 		case name == "write-out" && flags.Changed("output"):
 		default:
-			if err := config.SetFromVariable(f, variable, value); err != nil {
-				return cmdline.Usagef("%w", err)
+			if err := config.SetFromVariable(f, variable, env[variable]); err != nil {
+				return nil, cmdline.Usagef("%w", err)
 			}
+			sources[name] = variable
 		}
 	}
 	// Refuse --discovery-srv: ignoring it would send the command to the default endpoint, perhaps another cluster.
-	if e.discoverySRV != "" && !given(flags.Lookup("endpoint")) && env["ETCDCTL_ENDPOINTS"] == "" {
-		return cmdline.Usagef("--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported; name the members with --endpoints")
+	if e.discoverySRV != "" && !flags.Changed("endpoint") && sources["endpoints"] == "" {
+		return nil, cmdline.Usagef("--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported; name the members with --endpoints")
 	}
-	return nil
+	return sources, nil
 }
 
 // etcdctlSwitches are the global flags of etcdctl that take no value.

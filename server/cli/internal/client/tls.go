@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -13,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/internal/config"
 )
 
 // certificates are the flags for TLS. They have the names that etcdctl uses.
@@ -67,18 +65,15 @@ func (f *certificates) config() (*tls.Config, error) {
 }
 
 // findTLSVariables returns the names of the environment variables that have switched TLS on or configured it.
-func (c *Client) findTLSVariables(flags *pflag.FlagSet, env map[string]string) (variables []string) {
+// sources is the result of [etcdctlFlags.load].
+func (c *Client) findTLSVariables(flags *pflag.FlagSet, sources map[string]string) (variables []string) {
 	names := []string{"cacert", "cert", "key", "insecure-skip-tls-verify", "insecure-transport"}
 	if strings.Contains(strings.Join(c.Endpoints, ","), "https://") {
 		names = append(names, "endpoints")
 	}
 	for _, name := range names {
-		switch f := flags.Lookup(name); {
-		case f.Changed || f.Value.String() == f.DefValue: // a variable sets a flag without marking it as changed
-		case slices.Contains(config.ClientFlags, f.Name) && env[config.Variable(f.Name)] != "":
-			variables = append(variables, config.Variable(f.Name))
-		default:
-			variables = append(variables, etcdctlVariable(name))
+		if f := flags.Lookup(name); sources[name] != "" && f.Value.String() != f.DefValue {
+			variables = append(variables, sources[name])
 		}
 	}
 	if c.token.tls != nil && !flags.Changed("token-file") {
