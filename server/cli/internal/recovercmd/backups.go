@@ -44,18 +44,14 @@ func newBackupCheck(p *cmdline.Process, flags *pflag.FlagSet) *backupCheck {
 // run compares a stopped member's data with the backups. It fails only if a signal interrupts it.
 func (c *backupCheck) run(ctx context.Context, member *muster.Inspection) (result BackupReport, err error) {
 	err = cmdline.Interruptible(ctx, func(ctx context.Context) error {
-		result = c.compare(ctx, member)
+		if c.timeout <= 0 {
+			result = notCompared(errors.New("--backup-timeout is 0"))
+		} else if _, err := config.Load(c.serve, c.env); err != nil {
+			result = notCompared(err)
+		} else {
+			result = CompareBackups(ctx, member, c.flags, c.timeout)
+		}
 		return ctx.Err()
 	})
 	return result, err
-}
-
-func (c *backupCheck) compare(ctx context.Context, member *muster.Inspection) BackupReport {
-	if c.timeout <= 0 {
-		return notCompared(errors.New("--backup-timeout is 0"))
-	}
-	if _, err := config.Load(c.serve, c.env); err != nil {
-		return notCompared(err)
-	}
-	return ReportBackups(ctx, member, c.flags, c.timeout)
 }

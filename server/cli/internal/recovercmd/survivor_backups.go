@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/journal"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/backup/target"
@@ -30,12 +31,13 @@ const (
 	Unchecked Verdict = "unchecked"
 )
 
-// Comparison is the result of [CompareBackups].
-type Comparison struct {
+// BackupReport is the result of [CompareBackups], and the field "backups" in the output of `muster recover`.
+type BackupReport struct {
 	Verdict        Verdict       `json:"verdict"`
 	MemberRevision int64         `json:"member_revision,omitempty"` // after the member has applied its whole log
 	Newest         archive.Point `json:"newest,omitzero"`           // the newest restore point
 	Error          string        `json:"error,omitempty"`           // the cause of Unchecked
+	Command        string        `json:"command,omitempty"`         // restores the newer state, or lists the backups that were not compared
 
 	Series    target.Config `json:"-"` // the folder of the series; zero if it is unknown or not allowed
 	Encrypted bool          `json:"-"`
@@ -45,17 +47,21 @@ type Comparison struct {
 const DefaultTimeout = 15 * time.Second
 
 // CompareBackups compares a stopped member's data with its cluster's backups, without modifying them. The backup
-// location comes from the member's store, and must be on the allowlist. Reading the member and reading the backups each
+// location comes from the member's store, and flags must allow it. Reading the member and reading the backups each
 // get the full timeout.
-func CompareBackups(ctx context.Context, member *muster.Inspection, allowed *target.Allowlist, timeout time.Duration) Comparison {
-	c := Comparison{Verdict: noBackups}
+func CompareBackups(ctx context.Context, member *muster.Inspection, flags *serveflags.Flags, timeout time.Duration) BackupReport {
+	allowed, err := flags.AllowedTargets()
+	if err != nil {
+		return notCompared(err)
+	}
+	c := BackupReport{Verdict: noBackups}
 	if !member.NodeRole.StoresData() || snapshot.ProgramOf(ctx, member.Dir).IsForeign() {
 		return c // it has no store
 	}
 	var targetErr error
 	readCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := readStore(readCtx, member, func(store *kv.Store) {
+	err = readStore(readCtx, member, func(store *kv.Store) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		if targetErr = c.compare(ctx, member, store, allowed); targetErr != nil && ctx.Err() != nil {
@@ -68,6 +74,7 @@ func CompareBackups(ctx context.Context, member *muster.Inspection, allowed *tar
 	if err = cmp.Or(targetErr, err); err != nil && c.Verdict != Newer {
 		c.Verdict, c.Error = Unchecked, err.Error()
 	}
+	c.suggestCommand(member)
 	return c
 }
 
@@ -92,7 +99,7 @@ func readStore(ctx context.Context, member *muster.Inspection, read func(*kv.Sto
 }
 
 // compare compares the stopped member with the backups, and stores the result in c.
-func (c *Comparison) compare(ctx context.Context, member *muster.Inspection, store *kv.Store, allowed *target.Allowlist) error {
+func (c *BackupReport) compare(ctx context.Context, member *muster.Inspection, store *kv.Store, allowed *target.Allowlist) error {
 	c.MemberRevision, _ = store.Revision()
 	to, err := backups.DestinationOf(store.Journal().State())
 	if err != nil || to.Series == "" {
@@ -135,7 +142,7 @@ func (c *Comparison) compare(ctx context.Context, member *muster.Inspection, sto
 // compareLaterSeries checks the backup series that began after the last one known to the stopped member. If one is
 // ahead of the member, it records that in c. Older series are ignored: an earlier `muster recover force-new` has
 // deliberately discarded any extra writes in them.
-func (c *Comparison) compareLaterSeries(ctx context.Context, t target.Target, to backups.Destination, member *muster.Inspection) {
+func (c *BackupReport) compareLaterSeries(ctx context.Context, t target.Target, to backups.Destination, member *muster.Inspection) {
 	all, _ := archive.FindSeries(ctx, t) // the folders of other clusters may be unreadable
 	all = slices.DeleteFunc(all, func(s *archive.Series) bool { return !strings.Contains(s.Name, member.ClusterID.String()) })
 	for _, s := range all {

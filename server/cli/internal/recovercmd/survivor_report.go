@@ -2,38 +2,24 @@ package recovercmd
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/backupcmd"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
-	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
-// BackupReport is the field "backups" in the output of `muster recover`.
-type BackupReport struct {
-	Comparison
-	Command string `json:"command,omitempty"` // restores the newer state, or lists the backups that were not compared
-}
-
 // notCompared returns the report for backups that could not be compared with the member.
 func notCompared(cause error) BackupReport {
-	return BackupReport{Comparison: Comparison{Verdict: Unchecked, Error: config.HideTokens(cause.Error())}}
+	return BackupReport{Verdict: Unchecked, Error: config.HideTokens(cause.Error())}
 }
 
-// ReportBackups compares a stopped member with the backups, if flags allow access to the backup location.
-func ReportBackups(ctx context.Context, member *muster.Inspection, flags *serveflags.Flags, timeout time.Duration) BackupReport {
-	allowed, err := flags.AllowedTargets()
-	if err != nil {
-		return notCompared(err)
-	}
-	c := BackupReport{Comparison: CompareBackups(ctx, member, allowed, timeout)}
+// suggestCommand sets c.Command for the verdict.
+func (c *BackupReport) suggestCommand(member *muster.Inspection) {
 	from := strings.Join(append([]string{"--from", wording.ShellQuote(c.Series.Location)}, backupcmd.S3Arguments(c.Series)...), " ")
 	switch {
 	case c.Verdict == Newer:
@@ -45,7 +31,6 @@ func ReportBackups(ctx context.Context, member *muster.Inspection, flags *servef
 	case c.Verdict == Unchecked && c.Series.Location != "":
 		c.Command = "muster backup list " + from
 	}
-	return c
 }
 
 // IsWarning reports whether a recovery may lose writes that the backups have.

@@ -85,7 +85,7 @@ func reform(
 			"Start this member without the flag, or stop the others first. `muster why` explains what the cluster waits for.")
 	}
 	r, err := snapshot.Recover(ctx, stored.Dir, muster.RecoverOptions{}, func(member *muster.Inspection) error {
-		if c := recovercmd.ReportBackups(ctx, member, flags, recovercmd.DefaultTimeout); c.IsWarning() {
+		if c := recovercmd.CompareBackups(ctx, member, flags, recovercmd.DefaultTimeout); c.IsWarning() {
 			c.Print(p.Err)
 		}
 		return nil
