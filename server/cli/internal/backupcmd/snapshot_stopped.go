@@ -22,7 +22,10 @@ func saveStopped(
 	opt.Progress = salvageProgress(p)
 	err := cmdline.Interruptible(ctx, func(ctx context.Context) (err error) {
 		if file == "-" {
-			r, err = streamStopped(ctx, p, dir, opt)
+			r, err = snapshot.StreamSalvaged(ctx, dir, "", opt, func(f io.Reader) error {
+				_, err := io.Copy(p.Out, f)
+				return err
+			})
 			return err
 		}
 		return writeWhole(file, func(part string) (err error) {
@@ -53,12 +56,4 @@ func saveStopped(
 		}
 	})
 	return cmp.Or(err, cmdline.IfMissing(r.Doubt))
-}
-
-// streamStopped writes a snapshot of the stopped member in dir to standard output.
-func streamStopped(ctx context.Context, p *cmdline.Process, dir string, opt snapshot.SalvageOptions) (snapshot.SalvageReport, error) {
-	return snapshot.StreamSalvaged(ctx, dir, "", opt, func(f io.Reader) error {
-		_, err := io.Copy(p.Out, f)
-		return err
-	})
 }

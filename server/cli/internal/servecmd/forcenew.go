@@ -64,15 +64,7 @@ func forceNewCluster(
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	return warning, writeDurably(marker)
-}
-
-// writeDurably creates an empty file that survives a power loss.
-func writeDurably(path string) error {
-	if err := os.WriteFile(path, nil, 0o600); err != nil {
-		return err
-	}
-	return fsys.SyncDir(fsys.OS, filepath.Dir(path))
+	return warning, fsys.WriteFile(fsys.OS, marker, func(fsys.File) error { return nil })
 }
 
 // reform turns a stopped member into a single-member cluster. It refuses if the other members could keep serving, which
