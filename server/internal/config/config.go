@@ -86,13 +86,6 @@ func NullText(flags *pflag.FlagSet, name string) (text string, ok bool) {
 	return strings.Join(texts, ""), ok
 }
 
-func annotate(f *pflag.Flag, key, value string) {
-	if f.Annotations == nil {
-		f.Annotations = map[string][]string{}
-	}
-	f.Annotations[key] = []string{value}
-}
-
 func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []string, err error) {
 	known := slices.Clone(ClientFlags)
 	flags.VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
@@ -115,7 +108,7 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 					variable, Variable(similar)))
 			}
 		case f != nil && !f.Changed && env[variable] != "":
-			annotate(f, sourceAnnotation, "the environment variable "+variable)
+			_ = flags.SetAnnotation(name, sourceAnnotation, []string{"the environment variable " + variable}) // the flag exists
 			if err := flags.Set(name, oneLine(f, env[variable])); err != nil {
 				errs = append(errs, fmt.Errorf("environment variable %s=%q: %w", variable, env[variable], ValueError(err)))
 			}
@@ -169,10 +162,9 @@ func setKey(flags *pflag.FlagSet, known []string, key string, node *yaml.Node) e
 	case flags.Changed(key):
 		return nil // the command line and the environment have priority
 	case IsNull(node):
-		annotate(flags.Lookup(key), nullAnnotation, value)
-		return nil
+		return flags.SetAnnotation(key, nullAnnotation, []string{value})
 	}
-	annotate(flags.Lookup(key), sourceAnnotation, "the key "+key+" of the configuration file")
+	_ = flags.SetAnnotation(key, sourceAnnotation, []string{"the key " + key + " of the configuration file"}) // the flag exists
 	if flags.Lookup(key).Value.Type() == "bool" {
 		value = NormalizeBool(value)
 	}

@@ -74,19 +74,19 @@ func (e *etcdctlFlags) load(flags *pflag.FlagSet, env map[string]string) (source
 	user := flags.Lookup("user")
 	userGiven := user.Changed || env[config.Variable("user")] != ""
 	for _, name := range etcdctlVariables {
-		f, variable := flags.Lookup(name), etcdctlVariable(name)
-		if f != nil && slices.Contains(config.ClientFlags, f.Name) && env[config.Variable(f.Name)] != "" {
-			variable = config.Variable(f.Name)
+		f := flags.Lookup(name)
+		if f == nil || f.Changed {
+			continue
 		}
-		switch {
-		case f == nil || env[variable] == "" || f.Changed:
+		switch set := slices.DeleteFunc(Variables(f.Name), func(v string) bool { return env[v] == "" }); {
+		case len(set) == 0:
 		case name == "password" && userGiven && strings.Contains(user.Value.String(), ":"): // --user has its own password
 		case name == "write-out" && flags.Changed("output"):
 		default:
-			if err := config.SetFromVariable(f, variable, env[variable]); err != nil {
+			if err := config.SetFromVariable(f, set[0], env[set[0]]); err != nil {
 				return nil, cmdline.Usagef("%w", err)
 			}
-			sources[name] = variable
+			sources[name] = set[0]
 		}
 	}
 	// Refuse --discovery-srv: ignoring it would send the command to the default endpoint, perhaps another cluster.
