@@ -66,9 +66,7 @@ func backUpForHold(ctx context.Context, p *cmdline.Process, s *client.Session, n
 		return cmdline.WithHint(fmt.Errorf("%s already holds revision %d", name, st.Holds[i].Revision),
 			"Choose another name, or run: muster backup release "+name)
 	}
-	limited, cancel := s.Timeout(ctx)
-	defer cancel()
-	request, err := s.Backups().Now(limited)
+	request, err := s.WithTimeout(ctx, s.Backups().Now)
 	if err != nil {
 		return err
 	}

@@ -94,9 +94,7 @@ func awaitJob(
 ) (backups.Status, error) {
 	reader, progress := backups.Client{Admin: s.Reader()}, p.NewStepProgress()
 	for responded, writable := time.Now(), time.Now(); ; {
-		limited, cancel := s.Timeout(ctx)
-		st, err := reader.Status(limited)
-		cancel()
+		st, err := s.WithTimeout(ctx, reader.Status)
 		switch {
 		case err != nil && time.Since(responded) > maxSilence:
 			return st, &cmdline.ExitError{

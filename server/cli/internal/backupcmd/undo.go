@@ -149,9 +149,7 @@ func (u *undoRun) readRoom(ctx context.Context, member pb.MaintenanceClient) (ro
 	alarms, alarmErr := member.Alarm(ctx, &pb.AlarmRequest{Alarm: pb.AlarmType_NOSPACE})
 	st, statusErr := member.Status(ctx, &pb.StatusRequest{})
 	room.Alarm, room.Used, room.Limit = len(alarms.GetAlarms()) > 0, st.GetDbSizeInUse(), st.GetDbSizeQuota()
-	ctx, cancel := u.session.Timeout(ctx)
-	defer cancel()
-	list, err := space.QuotaClient{Admin: u.session.Reader()}.Quotas(ctx)
+	list, err := u.session.WithTimeout(ctx, space.QuotaClient{Admin: u.session.Reader()}.Quotas)
 	if slices.ContainsFunc(list.Quotas, func(q space.Quota) bool { return q.UsageHidden }) {
 		list.Quotas, err = nil, errors.New("a quota also covers keys that you may not read")
 	}

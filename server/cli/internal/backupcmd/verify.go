@@ -112,9 +112,7 @@ func verifyInCluster(ctx context.Context, p *cmdline.Process, s *client.Session,
 	if err != nil || !st.On {
 		return st, err
 	}
-	limited, cancel := s.Timeout(ctx)
-	defer cancel()
-	request, err := s.Backups().Verify(limited)
+	request, err := s.WithTimeout(ctx, s.Backups().Verify)
 	if err != nil && st.ReadOnly {
 		err = cmdline.WithHint(err, "While the cluster can't write, use `muster backup verify --from TARGET`.")
 	}

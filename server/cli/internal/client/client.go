@@ -136,6 +136,13 @@ func (c *Client) Timeout(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithTimeout(ctx, c.timeout)
 }
 
+// WithTimeout calls request with a context that ends after --timeout.
+func (c *Client) WithTimeout[T any](ctx context.Context, request func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := c.Timeout(ctx)
+	defer cancel()
+	return request(ctx)
+}
+
 // RequestTimeout returns the value of --timeout.
 func (c *Client) RequestTimeout() time.Duration { return c.timeout }
 

@@ -119,9 +119,7 @@ func (s *Session) Backups() backups.Client { return backups.Client{Admin: &s.Cli
 
 // BackupStatus returns the status of the backups. The request ends after --timeout.
 func (s *Session) BackupStatus(ctx context.Context) (backups.Status, error) {
-	ctx, cancel := s.Timeout(ctx)
-	defer cancel()
-	return s.Backups().Status(ctx)
+	return s.WithTimeout(ctx, s.Backups().Status)
 }
 
 // IsPlainRemote reports whether requests to an endpoint leave this machine without TLS.

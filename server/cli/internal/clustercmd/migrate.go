@@ -219,9 +219,7 @@ func changeMigration(
 	}
 	progress := p.NewProgress()
 	for working := time.Now(); ; time.Sleep(50 * time.Millisecond) {
-		ctx, cancel := s.Timeout(waiting)
-		st, err := migrationClient(s).Status(ctx)
-		cancel()
+		st, err := s.WithTimeout(waiting, migrationClient(s).Status)
 		switch {
 		case err != nil:
 			endpoints = append(endpoints[1:], endpoints[0])
