@@ -64,20 +64,16 @@ func (c *demoCluster) start(ctx context.Context, m *member) error {
 	if m.srv != nil {
 		return fmt.Errorf("%s is running already", m.Name)
 	}
-	cfg := muster.Config{Name: m.Name, DataDir: filepath.Join(c.dir, m.Name), Cluster: "demo", PeerListen: m.Peer, JoinOnly: m.joins}
+	// Make a wiped member join the other members. If it originally created the cluster alone, its old settings
+	// would make it create a second cluster.
+	rejoins := m.wiped && len(c.members) > 1
+	cfg := muster.Config{Name: m.Name, DataDir: filepath.Join(c.dir, m.Name), Cluster: "demo", PeerListen: m.Peer}
 	for _, o := range c.members {
-		if !o.joins {
+		if !o.joins || rejoins {
 			cfg.Seeds = append(cfg.Seeds, o.Peer)
 		}
 	}
-	if m.wiped && len(c.members) > 1 {
-		// Make a wiped member join the other members. If it originally created the cluster alone, its old settings
-		// would make it create a second cluster.
-		cfg.Seeds, cfg.JoinOnly = nil, true
-		for _, o := range c.members {
-			cfg.Seeds = append(cfg.Seeds, o.Peer)
-		}
-	} else if len(cfg.Seeds) == 1 && !m.joins {
+	if cfg.JoinOnly = m.joins || rejoins; len(cfg.Seeds) == 1 && !cfg.JoinOnly {
 		cfg.Seeds, cfg.Single = nil, true
 	}
 	srv, err := server.Start(ctx, server.Config{Listen: m.Client, Node: cfg})
