@@ -148,7 +148,7 @@ func TestWitnessIsAddedReplacedAndRemoved(t *testing.T) {
 	withRoles(t, 1, roles, func(t *testing.T, c *mustertest.Cluster) {
 		ctx, n1 := t.Context(), c.Member("n1")
 		c.Join(ctx, "n2")
-		c.Until(ctx, "the leader suggests a witness", func() bool { return hasReason(n1, reasoncode.NeedsMember) })
+		c.Until(ctx, "the leader suggests a witness", func() bool { return hasReason(n1, "needs_member") })
 		w1 := c.Join(ctx, "w1").Status().Self.ID
 		awaitVoters(t, c, "n1", "n2", "w1")
 		w2 := c.Join(ctx, "w2").Status().Self.ID
@@ -163,7 +163,7 @@ func TestWitnessIsAddedReplacedAndRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitVoters(t, c, "n1", "n2")
-		c.Until(ctx, "the leader says what two voters survive", func() bool { return hasReason(n1, reasoncode.TwoVoters) })
+		c.Until(ctx, "the leader says what two voters survive", func() bool { return hasReason(n1, "two_voters") })
 	})
 }
 

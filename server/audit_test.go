@@ -25,7 +25,6 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/private"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testcert"
@@ -447,7 +446,7 @@ func TestAuditLogRecovers(t *testing.T) {
 			_, metrics, err := getOver(t, "http://"+a.ClientAddr()+"/metrics", nil, false)
 			return err == nil && strings.Contains(metrics, "\nmuster_audit_records_lost_total 3\n")
 		})
-		if why := a.Why(); len(why) == 0 || why[len(why)-1].Code != reasoncode.AuditFailing || strings.Contains(why[len(why)-1].Text, dir) {
+		if why := a.Why(); len(why) == 0 || why[len(why)-1].Code != "audit_failing" || strings.Contains(why[len(why)-1].Text, dir) {
 			t.Errorf("reasons: %v", why)
 		}
 		if err := os.Rename(dir+".away", dir); err != nil {

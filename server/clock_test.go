@@ -8,7 +8,6 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/backup/target"
@@ -29,8 +28,8 @@ func TestMembersCompareTheClocksOfTheirContexts(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := c.Found(2, nil)
 		hosts[1].SetClockOffset(time.Minute)
-		awaitReason(t, reasoncode.ClockSkew, hosts[0])
-		awaitReason(t, reasoncode.ClockSkew, hosts[1])
+		awaitReason(t, "clock_skew", hosts[0])
+		awaitReason(t, "clock_skew", hosts[1])
 	})
 }
 
@@ -44,7 +43,7 @@ func TestCertificatesAreCheckedByTheClockOfTheConfig(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		awaitReason(t, reasoncode.TLSClock, hosts...)
+		awaitReason(t, "tls_clock", hosts...)
 		hosts[1].SetClockOffset(0)
 		c.WaitReady(hosts...)
 	})

@@ -11,7 +11,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -48,7 +47,7 @@ func TestSilentConnectionsLeaveDescriptorsFree(t *testing.T) {
 				t.Errorf("%d connections to %s are open, want at most %d", open, addr, most)
 			}
 			putVersion(t, h, addr)
-			awaitReason(t, reasoncode.DescriptorLimit, h)
+			awaitReason(t, "descriptor_limit", h)
 		}
 	})
 }

@@ -288,7 +288,7 @@ func TestLeadershipIsNotHandedToAWrongMember(t *testing.T) {
 		if n := leader.Status().Term - term; n > 0 {
 			t.Errorf("the preferred zone has caused %d elections", n)
 		}
-		if why := leader.Why(); !slices.Contains(mustertest.Reasons(why), reasoncode.LeaderZoneWaits) {
+		if why := leader.Why(); !slices.Contains(mustertest.Reasons(why), "leader_zone_waits") {
 			t.Errorf("the leader doesn't say why it stays: %v", why)
 		}
 	})

@@ -20,7 +20,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -93,7 +92,7 @@ func checkOutOfSpace(t *testing.T, client *clientv3.Client, hosts []*servertest.
 	if _, err := hosts[0].Get(t.Context(), "/readyz"); err != nil { // the operator may use a load balancer
 		t.Error(err)
 	}
-	if _, err := hosts[0].Get(t.Context(), "/health"); err == nil || !hasReason(hosts[0], reasoncode.AlarmNoSpace) {
+	if _, err := hosts[0].Get(t.Context(), "/health"); err == nil || !hasReason(hosts[0], "alarm_nospace") {
 		t.Errorf("/health returns %v, and why says %v", err, hosts[0].Server().Why())
 	}
 }
@@ -399,7 +398,7 @@ func TestAlarmFollowsTheQuorum(t *testing.T) {
 			return putRandom(t.Context(), client, "k", 1)
 		}
 		takeFreeSpace(t, hosts[0], false)
-		if err := put(); err != nil || !hasReason(hosts[0], reasoncode.DiskReserve) {
+		if err := put(); err != nil || !hasReason(hosts[0], "disk_reserve") {
 			t.Fatalf("with one full disk: %v; why: %v", err, hosts[0].Server().Why())
 		}
 		free := takeFreeSpace(t, hosts[1], false)

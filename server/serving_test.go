@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -116,7 +115,7 @@ func TestFullDiskOfOneMemberFailsNoRequest(t *testing.T) {
 				if err := checkServing(t.Context(), full, false); err != nil {
 					t.Error(err)
 				}
-				if !hasReason(full, reasoncode.NotServing) {
+				if !hasReason(full, "not_serving") {
 					t.Errorf("why doesn't say that clients are sent away: %v", full.Server().Why())
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

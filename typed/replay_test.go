@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
@@ -165,7 +164,7 @@ func upgradeShelf(t *testing.T, next shelfProgram, snapshot bool, differs string
 	c.Restart(name)
 	replicas[name].submit("tea")
 	c.Agree(ctx)
-	if why := c.Describe(); strings.Contains(why, reasoncode.ReplayDiffers) {
+	if why := c.Describe(); strings.Contains(why, "replay_differs") {
 		t.Errorf("after the rollback: %s", why)
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -327,7 +326,7 @@ func TestWhyNamesThePathOfAnUnsavableValue(t *testing.T) {
 
 func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 	withLedgers(t, func(c *ledgerCluster) {
-		reported := func() bool { return slices.Contains(mustertest.Reasons(c.Member("n2").Why()), reasoncode.TimeAhead) }
+		reported := func() bool { return slices.Contains(mustertest.Reasons(c.Member("n2").Why()), "time_ahead") }
 		c.propose("n1", "add", envelope{time: time.Now().AddDate(5, 0, 0).UnixNano()})
 		c.Until(c.ctx, "the time is reported", reported)
 		if err := c.on("n3").ResetTime(c.ctx); err != nil {

@@ -64,7 +64,7 @@ var usualCases = map[string][]string{
 	reasoncode.NoQuorumReachable:   {"NoQuorumReachable", "NoQuorumReachableStandby"},
 	reasoncode.RolledBack:          {"RolledBack", "RolledBackStopped"},
 	reasoncode.StoreFilled:         {"StoreFilled", "StoreFilledByHistory"},
-	reasoncode.VoterStalled:        {"VoterStalledSlow"},
+	"voter_stalled":                {"VoterStalledSlow"},
 	reasoncode.WouldLoseQuorum:     {"WouldLoseQuorum", "WouldLoseQuorumRemove"},
 }
 

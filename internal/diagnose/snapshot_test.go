@@ -14,7 +14,7 @@ func TestDoubt(t *testing.T) {
 		degraded *cluster.Degraded
 		want     string
 	}{
-		"unrelated reason":   {why: Reason{Code: reasoncode.ApplySlow}},
+		"unrelated reason":   {why: Reason{Code: "apply_slow"}},
 		"other member wrong": {why: Reason{Code: reasoncode.DataDiffers, Peer: other}},
 		"this member wrong":  {why: Reason{Code: reasoncode.DataDiffers, Peer: self}, want: reasoncode.DataDiffers},
 		"no majority":        {why: Reason{Code: reasoncode.StateDiffers}, want: reasoncode.StateDiffers},

@@ -7,16 +7,16 @@ import (
 
 // Diagnostic messages about the alarms of the etcd API.
 var (
-	AlarmNoSpace = reason[func(member string) Reason](reasoncode.AlarmNoSpace,
+	AlarmNoSpace = reason[func(member string) Reason]("alarm_nospace",
 		"no member takes puts: {member} has reached its quota, or its disk is short of space (alarm NOSPACE)",
 		"compact the history, or delete keys and compact; or, if {member} reports disk_reserve, free some space on its disk; "+
 			"or, if the store has a quota and has reached it, restart the members one at a time with a larger {--quota-backend-bytes}; "+
 			"then run `muster alarm disarm`")
-	AlarmNoSpaceGone = reason[func(member string) Reason](reasoncode.AlarmNoSpace,
+	AlarmNoSpaceGone = reason[func(member string) Reason]("alarm_nospace",
 		"no member takes puts: the alarm NOSPACE was raised for {member}, which is not in this cluster; "+
 			"it was removed, or the alarm was restored from a snapshot",
 		"run `muster alarm disarm`; a member that is short of space raises the alarm again")
-	AlarmNoSpaceCorrupt = reason[func(member string) Reason](reasoncode.AlarmNoSpace, "",
+	AlarmNoSpaceCorrupt = reason[func(member string) Reason]("alarm_nospace", "",
 		"follow the advice for the alarm CORRUPT first: that alarm refuses deletes, and `muster alarm disarm` clears both alarms")
 	AlarmCorrupt = reason[func(member string) Reason](reasoncode.AlarmCorrupt,
 		"no member takes writes: {member} holds other data than the others (alarm CORRUPT)",
@@ -35,7 +35,7 @@ var (
 		"no member takes writes: the members hold different data, and it is not known which of them is right (alarm CORRUPT)",
 		"compare them with `etcdctl endpoint hashkv --cluster`, stop all members, choose the one whose data you "+
 			"keep, "+forceNew+"; then run `muster alarm disarm`")
-	AlarmUnknown = reason[func(member, alarm string) Reason](reasoncode.AlarmUnknown,
+	AlarmUnknown = reason[func(member, alarm string) Reason]("alarm_unknown",
 		"an alarm that this release doesn't know is raised for {member}: {alarm}",
 		"look it up in the release that raised it; when its cause is gone, run `muster alarm disarm`")
 )

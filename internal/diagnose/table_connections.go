@@ -15,7 +15,7 @@ var (
 		"this node refuses {node}: {cause}", "{fix the cause}")
 	PeerRefusedTries = reason[func(node, cause string, tries int, time time.Duration, fixTheCause Advice) Reason](reasoncode.PeerRefused,
 		"this node refuses {node}: {cause} ({tries:attempt}, the last one {time} ago)", "")
-	RemovedKnocks = reason[func(node, cause string, tries int, time time.Duration, fixTheCause Advice) Reason](reasoncode.RemovedKnocks,
+	RemovedKnocks = reason[func(node, cause string, tries int, time time.Duration, fixTheCause Advice) Reason]("removed_knocks",
 		"this node refuses {node}: {cause} ({tries:attempt}, the last one {time} ago)",
 		"{fix the cause}. This notice ends five minutes after the last attempt")
 	PeerRolledBack = reason[func(node, cause string, fixTheCause Advice) Reason](reasoncode.PeerRolledBack,
@@ -49,9 +49,9 @@ var (
 		"fix the files; they are read at the next attempt, and nothing needs to be restarted")
 	TLSToken = reason[func(node, cause string) Reason](reasoncode.TLSToken, noTLS,
 		"start every node with {--token-file} and a valid cluster token; `muster token create` prints a new one")
-	TLSClock = reason[func(node, cause string) Reason](reasoncode.TLSClock, noTLS,
+	TLSClock = reason[func(node, cause string) Reason]("tls_clock", noTLS,
 		"set the clocks of both machines right; the nodes then connect by themselves")
-	TLSPending = reason[func(cause string) Reason](reasoncode.TLSPending,
+	TLSPending = reason[func(cause string) Reason]("tls_pending",
 		"the cluster is moving to TLS, and this member still accepts plain text: {cause}",
 		"restart the other members, one at a time, with https peer URLs and certificates of the same authority")
 	TokenPending = reason[func(cause string) Reason](reasoncode.TokenPending,

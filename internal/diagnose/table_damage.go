@@ -12,7 +12,7 @@ const saveStopped = "stop this node and run `muster snapshot save saved.db --dat
 
 // Diagnostic messages about damaged files.
 var (
-	DamageRepairing = reason[func(err string) Reason](reasoncode.DamageRepairing,
+	DamageRepairing = reason[func(err string) Reason]("damage_repairing",
 		"this node is repairing damage in its data directory: {error}", "wait; the repair may need a leader")
 	DamageNeedsSnapshot = reason[func(err, progress string) Reason](reasoncode.DamageNeedsSnapshot,
 		"this node's data is damaged ({error}); it keeps its log, and waits for an intact snapshot from another member: {progress}",
@@ -24,7 +24,7 @@ var (
 	PeerDamaged = reason[func(node, name string) Reason](reasoncode.PeerDamaged,
 		"{node} has damaged data, and takes no part until that is repaired",
 		"run `muster why` at {name}, which says what the repair needs")
-	DamageRepaired = reason[func(repair string, time time.Duration, err string) Reason](reasoncode.DamageRepaired,
+	DamageRepaired = reason[func(repair string, time time.Duration, err string) Reason]("damage_repaired",
 		"{repair}, {time} ago; the damage was: {error}",
 		"look for disk errors in the system's log; this notice ends after ten minutes")
 )

@@ -8,51 +8,51 @@ import (
 
 // Diagnostic messages about snapshots and the disk.
 var (
-	SnapshotSending = reason[func(name string, index uint64, progress string) Reason](reasoncode.SnapshotSending,
+	SnapshotSending = reason[func(name string, index uint64, progress string) Reason]("snapshot_sending",
 		"this node is sending {name} the snapshot at index {index}: {progress}", transferSlow)
-	SnapshotSendingLimited = reason[func(name string, index uint64, progress string) Reason](reasoncode.SnapshotSending,
+	SnapshotSendingLimited = reason[func(name string, index uint64, progress string) Reason]("snapshot_sending",
 		"this node is sending {name} the snapshot at index {index}: {progress}",
 		"wait; to make it faster, restart the voters one at a time with a higher {--snapshot-send-rate}")
-	SnapshotReceiving = reason[func(index uint64, name, progress string) Reason](reasoncode.SnapshotReceiving,
+	SnapshotReceiving = reason[func(index uint64, name, progress string) Reason]("snapshot_receiving",
 		"this node is receiving the snapshot at index {index} from {name}: {progress}", transferSlow)
-	SnapshotNotSent = reason[func(index uint64, name string, time time.Duration, err error) Reason](reasoncode.SnapshotNotSent,
+	SnapshotNotSent = reason[func(index uint64, name string, time time.Duration, err error) Reason]("snapshot_not_sent",
 		"the snapshot at index {index} did not reach {name}, {time} ago: {error}",
 		"fix the cause; the snapshot is sent again by itself, and `muster why` at {name} shows the error there")
-	SnapshotNotReceived = reason[func(name string, time time.Duration, err error) Reason](reasoncode.SnapshotNotReceived,
+	SnapshotNotReceived = reason[func(name string, time time.Duration, err error) Reason]("snapshot_not_received",
 		"a snapshot from {name} could not be received, {time} ago: {error}",
 		"wait: the transfer continues where it stopped; if it fails again, check the network to {name}")
 	SnapshotFailed = reason[func(err error) Reason](reasoncode.SnapshotFailed,
 		"this node can't take a snapshot: {error}",
 		"fix the cause; the node keeps trying. Until then the log grows, and new members may have to wait")
-	SnapshotSlow = reason[func(time time.Duration) Reason](reasoncode.SnapshotSlow,
+	SnapshotSlow = reason[func(time time.Duration) Reason]("snapshot_slow",
 		"this node has been taking a snapshot for {time}; until it is finished, the log grows", checkDisk)
 	DiskStalled = reason[func(time time.Duration) Reason](reasoncode.DiskStalled,
 		"the disk of this node has been stalled for {time}: writes to the log don't finish, or take too long", checkDisk)
 	DiskStalledCluster = reason[func(time time.Duration) Reason](reasoncode.DiskStalled,
 		"the disk of this node has been stalled for {time}: writes to the log don't finish, or take too long; "+
 			"until it works again, this node leads only if no other voter can", "")
-	DiskLow = reason[func(free, total, directory string) Reason](reasoncode.DiskLow,
+	DiskLow = reason[func(free, total, directory string) Reason]("disk_low",
 		"{free} of {total} are free on the disk of {directory}; when it is full, this node takes no more writes",
 		"free some space there, outside the data directory; or stop this node and move its data directory to a larger disk")
-	DiskReserve = reason[func(available, directory, reserve string) Reason](reasoncode.DiskReserve,
+	DiskReserve = reason[func(available, directory, reserve string) Reason]("disk_reserve",
 		"this member has {available} left on the disk of {directory}, including its reserve files, and keeps {reserve} "+
 			"for deletes and compactions; puts are refused unless a quorum of other voters has room",
 		"compact the history, or delete keys and compact; or free some space there, outside the data directory")
-	DiskReserveInodes = reason[func(available, directory, reserve string) Reason](reasoncode.DiskReserve, "",
+	DiskReserveInodes = reason[func(available, directory, reserve string) Reason]("disk_reserve", "",
 		"each file takes an inode, whatever its size: delete files of other programs on that file system; "+
 			"if the data directory has most of the files, compact the history")
-	DiskReserveSnapshot = reason[func(name, available, reserve string) Reason](reasoncode.DiskReserve,
+	DiskReserveSnapshot = reason[func(name, available, reserve string) Reason]("disk_reserve",
 		"{name} has {available} left on its disk, and keeps {reserve} to start, and to take or install a snapshot; "+
 			"commands are refused unless a quorum of voters has room",
 		"free some space there, outside the data directory, or enlarge the disk; "+
 			"or let the program delete data. If the state is in a file that never shrinks, such as bbolt's, and deleting "+
 			"is not enough, stop one member at a time and compact that file, which is in the folder \"machine\" of its data directory")
-	DiskReserveUnsavable = reason[func(name, available, reserve string) Reason](reasoncode.DiskReserve,
+	DiskReserveUnsavable = reason[func(name, available, reserve string) Reason]("disk_reserve",
 		"{name} can't take a snapshot, so its log has grown until only {available} are left on its disk; "+
 			"it keeps {reserve} to start and to take a snapshot. Commands are refused while a voter is in this state",
 		"correct the program so that it can save its state, and restart one member at a time; "+
 			"each member then takes a snapshot, and commands are accepted again")
-	DiskReserveSending = reason[func(name, available, reserve string) Reason](reasoncode.DiskReserve,
+	DiskReserveSending = reason[func(name, available, reserve string) Reason]("disk_reserve",
 		"{name} has {available} left on its disk, and keeps {reserve} to start and to take a snapshot; "+
 			"it can't shorten its log while it sends a snapshot to another member, so commands are refused",
 		"wait until the snapshot is sent, or enlarge the disk")

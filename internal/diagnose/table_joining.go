@@ -7,14 +7,14 @@ import (
 
 // Reasons why a node has not joined a cluster yet.
 var (
-	NoClusterFound = reason[func(addresses []string, clusterName string) Reason](reasoncode.NoClusterFound,
+	NoClusterFound = reason[func(addresses []string, clusterName string) Reason]("no_cluster_found",
 		"none of {addresses} is in a cluster named \"{cluster name}\", and this node was started only to join",
 		"start a member of that cluster, repair the network to it, or correct the addresses; if there is no "+
 			"cluster yet, start its founders without {--join-only}, and not with etcd's cluster state existing")
-	NoClusterFoundNoAddress = reason[func(clusterName string) Reason](reasoncode.NoClusterFound,
+	NoClusterFoundNoAddress = reason[func(clusterName string) Reason]("no_cluster_found",
 		"this node was started only to join cluster \"{cluster name}\", but it has no address to ask",
 		"start a member of that cluster where discovery finds it, or set its address with {--seeds}")
-	NoClusterFoundRefused = reason[func(clusterName string, addresses []string) Reason](reasoncode.NoClusterFound,
+	NoClusterFoundRefused = reason[func(clusterName string, addresses []string) Reason]("no_cluster_found",
 		"this node was started only to join cluster \"{cluster name}\", but was refused by {addresses}",
 		"fix the cause that each refusal names")
 	JoinPending = reason[func(cluster cluster.ClusterID, cause string) Reason](reasoncode.JoinPending,
@@ -41,19 +41,19 @@ var (
 		"to replace {other name}, start the node with that name and an empty data directory; otherwise stop it")
 	NotApprovedSelf = reason[func(cluster cluster.ClusterID, cause string) Reason](reasoncode.NotApproved,
 		"this node needs approval to join cluster {cluster}", "{cause}")
-	OpenPort = reason[func(ports []string) Reason](reasoncode.OpenPort,
+	OpenPort = reason[func(ports []string) Reason]("open_port",
 		"this member accepts anyone at its {ports}, so new nodes need approval to join",
 		"restart one member at a time with a cluster token in {--token-file}, which `muster token new` prints, "+
 			"and keep http:// before the client address until each client has a certificate; "+
 			"a client port with your own certificate must require client certificates or passwords"+trustedNetwork)
-	OpenPortJoinOpen = reason[func(ports []string) Reason](reasoncode.OpenPort, "this member accepts anyone at its {ports}", "")
-	OpenPortFounder  = reason[func(ports []string) Reason](reasoncode.OpenPort,
+	OpenPortJoinOpen = reason[func(ports []string) Reason]("open_port", "this member accepts anyone at its {ports}", "")
+	OpenPortFounder  = reason[func(ports []string) Reason]("open_port",
 		"this node accepts anyone at its {ports}, so it founds no cluster; it can only join one that exists",
 		"for a new cluster, start all nodes with a cluster token in {--token-file}, which `muster token new` prints"+trustedNetwork)
-	JoinsWait = reason[func(count int, nodes []string, limit int) Reason](reasoncode.JoinsWait,
+	JoinsWait = reason[func(count int, nodes []string, limit int) Reason]("joins_wait",
 		"{count:new member} are catching up, and no more are added at the same time; waiting to join: {nodes}",
 		"wait: {limit} members catch up at a time; `muster status` shows their progress")
-	WaitingForLeader = reason[func(addr string) Reason](reasoncode.WaitingForLeader,
+	WaitingForLeader = reason[func(addr string) Reason]("waiting_for_leader",
 		"this node was added to the cluster and has not heard from its leader yet",
 		"make sure that the cluster has a leader, and that the leader can reach this node at {addr}")
 )

@@ -16,7 +16,7 @@ const saveFirst = "don't restart any member yet, because a restart replays the l
 
 // Diagnostic messages about the state machine.
 var (
-	ApplySlow = reason[func(time string, commands int) Reason](reasoncode.ApplySlow,
+	ApplySlow = reason[func(time string, commands int) Reason]("apply_slow",
 		"the state machine of this node has been too slow for the load, so commands were delayed or refused as overloaded: "+
 			"it takes {time} for a command, with {commands:command} waiting now",
 		"send fewer or cheaper commands, or make the state machine faster")
@@ -44,23 +44,23 @@ var (
 		"the states of {names} differ at index {index}, and no majority of them agrees",
 		saveFirst+"the member whose state you want to keep. Next, "+findNondeterminism+
 			"then restore the cluster from FILE with the fixed program")
-	ReplayDiffers = reason[func(index uint64) Reason](reasoncode.ReplayDiffers,
+	ReplayDiffers = reason[func(index uint64) Reason]("replay_differs",
 		"this node has replayed its log, and its state at index {index} has another hash than before the start, so "+
 			"acknowledged results may have changed",
 		"if Apply or a setting that it uses has changed, undo that now; if Hash differs between processes, fix it; otherwise "+
 			findNondeterminism+"then restart the node")
-	ReplayDiffersStopped = reason[func(err string) Reason](reasoncode.ReplayDiffers, stopped,
+	ReplayDiffersStopped = reason[func(err string) Reason]("replay_differs", stopped,
 		"start the previous program, or follow the other advice in the error; the log and the snapshots are intact")
-	ClockOutvoted = reason[func(time, otherTime string) Reason](reasoncode.ClockNotUsed,
+	ClockOutvoted = reason[func(time, otherTime string) Reason]("clock_not_used",
 		"this node's clock shows {time}, which is ahead of the other members; its commands get their time, {other time}",
 		"set the clocks right, for example with NTP")
-	ClockUnchecked = reason[func() Reason](reasoncode.ClockNotUsed,
+	ClockUnchecked = reason[func() Reason]("clock_not_used",
 		"this node's clock can't be checked, because too few members respond; its commands don't advance the replicated time",
 		"start the other members, or repair the network")
-	ClockJumped = reason[func(time, otherTime string) Reason](reasoncode.ClockNotUsed,
+	ClockJumped = reason[func(time, otherTime string) Reason]("clock_not_used",
 		"this node's clock has jumped to {time}, and no other member confirms that; its commands get the time {other time}",
 		"if the clock is wrong, set it right now; otherwise wait: it is used ten minutes after the jump or the start of the node")
-	TimeAhead = reason[func(time, otherTime string) Reason](reasoncode.TimeAhead,
+	TimeAhead = reason[func(time, otherTime string) Reason]("time_ahead",
 		"the replicated time, {time}, is ahead of this node's clock, {other time}; it stands still until a clock passes it",
 		"set the clocks of all members right; if the replicated time is still ahead, let the program set it back: "+
 			"with package typed, call Replica.ResetTime")

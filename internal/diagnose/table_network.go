@@ -41,7 +41,7 @@ var (
 		"repair the connections and disks that the other reasons name, and start any voters that are down")
 	NoLeaderMembership = reason[func() Reason](reasoncode.NoLeader,
 		"only a leader changes the membership", "wait until a leader is elected")
-	LeaderNotHeard = reason[func(leader string, term uint64, name string, time time.Duration) Reason](reasoncode.LeaderNotHeard,
+	LeaderNotHeard = reason[func(leader string, term uint64, name string, time time.Duration) Reason]("leader_not_heard",
 		"{leader} leads in term {term}, but {name} has not heard from it for {time}",
 		"repair the network from {leader} to {name}")
 	VoteSplit = reason[func(term uint64, counts string, quorum int) Reason](reasoncode.VoteSplit,
@@ -73,7 +73,7 @@ var (
 	LinkDown = reason[func(from, to string, time time.Duration, err, fromAddr, toAddr string) Reason](reasoncode.LinkDown,
 		"{from} and {to} can't reach each other for {time}: {error}",
 		"repair the network between {from} at {from addr} and {to} at {to addr}")
-	ClockSkew = reason[func(node, difference string) Reason](reasoncode.ClockSkew,
+	ClockSkew = reason[func(node, difference string) Reason]("clock_skew",
 		"the clock of {node} is {difference} this node's",
 		"synchronize the clocks, for example with NTP: certificates and the times in logs depend on them")
 )

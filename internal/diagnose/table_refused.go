@@ -24,7 +24,7 @@ var (
 	BelowMinCopies = reason[func(member string, left, minCopies int) Reason](reasoncode.BelowFloor,
 		"without {member}, {left:voter} with data would be left, and min-copies is {min copies}, so writes would be refused",
 		"add a member and wait until it has caught up, run `muster policy set min-copies={left}`, or use {remove --below-floor}")
-	NotVoter = reason[func(member string) Reason](reasoncode.NotVoter,
+	NotVoter = reason[func(member string) Reason]("not_voter",
 		"{member} is not a voter, so it has no vote to hand over", "stop the member; it needs no replacement")
 	NotLearner = reason[func(member string) Reason](reasoncode.NotLearner,
 		"{member} is a voter already", "run `muster members` to see the learners")

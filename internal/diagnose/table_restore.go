@@ -7,17 +7,17 @@ import (
 
 // Diagnostic messages about nodes restored from a snapshot, and nodes whose logs have diverged.
 var (
-	RestoreWaitsForSeed = reason[func(node, err string) Reason](reasoncode.RestoreWaitsForSeed,
+	RestoreWaitsForSeed = reason[func(node, err string) Reason]("restore_waits_for_seed",
 		"this node was restored from a snapshot, and has to know what each seed holds before it serves; {node} does not respond: {error}",
 		"start that node, restored from the same file or with an empty data directory; if it is gone for good, "+
 			"start the restored nodes without its address in {--seeds}")
-	RestoreWaitsForListedSeed = reason[func(node, err string) Reason](reasoncode.RestoreWaitsForSeed, "",
+	RestoreWaitsForListedSeed = reason[func(node, err string) Reason]("restore_waits_for_seed", "",
 		"start that node, restored from the same file or with an empty data directory; if it is gone for good, stop the "+
 			"restored nodes, move their data directories away, restore each again without that node in {restore --seeds}, "+
 			"and start them without it in {--seeds}")
-	WaitingForRestoredNode = reason[func(node, name string) Reason](reasoncode.WaitingForRestoredNode,
+	WaitingForRestoredNode = reason[func(node, name string) Reason]("waiting_for_restored_node",
 		"{node} was restored from a snapshot; this node will join the cluster that the restored nodes found", askThatNode)
-	RestoredNodeMissing = reason[func(node string) Reason](reasoncode.RestoredNodeMissing,
+	RestoredNodeMissing = reason[func(node string) Reason]("restored_node_missing",
 		"{node} was restored from a snapshot and no longer responds; it may have founded a cluster",
 		"start it again, or start a node with an empty data directory at its address; if neither is possible, "+
 			"stop all nodes, delete their data directories, and restore again")
@@ -37,7 +37,7 @@ var (
 			"from that snapshot; this node does not serve",
 		"to go back to the snapshot, stop all members of that cluster, and start them restored from the same "+
 			"file or with empty data directories; to keep that cluster, start this node with "+emptyAndJoin)
-	RestoreBlocked = reason[func(node string) Reason](reasoncode.RestoreBlocked,
+	RestoreBlocked = reason[func(node string) Reason]("restore_blocked",
 		"this node was restored from a snapshot, but {node} has already agreed to found an empty cluster",
 		"start that node with an empty data directory")
 	ConflictReformedTwice = reason[func(node string) Reason](reasoncode.ConflictReformedTwice,

@@ -104,7 +104,7 @@ func TestProtectedOrWantedPortFounds(t *testing.T) {
 				onTCP(name, cfg)
 				change(name, cfg)
 			}})
-			if n4 := c.Join(t.Context(), "n4"); why(n4, reasoncode.OpenPort) {
+			if n4 := c.Join(t.Context(), "n4"); why(n4, "open_port") {
 				t.Errorf("n4 reports %v", n4.Why())
 			}
 		})
@@ -125,7 +125,7 @@ func checkNeedsApproval(t *testing.T, c *mustertest.Cluster) {
 	if c.Member("n4").Status().Stage == "member" {
 		t.Fatal("n4 has joined without approval")
 	}
-	if !why(c.Member("n1"), reasoncode.OpenPort, "peer port n1:2380", "approval") {
+	if !why(c.Member("n1"), "open_port", "peer port n1:2380", "approval") {
 		t.Errorf("n1 reports %v", c.Member("n1").Why())
 	}
 	if _, err := private.NodeOf(c.Leader(ctx).Node).Announce(ctx, []string{"http://" + mustertest.Addr("n4")}, false); err != nil {
@@ -269,7 +269,7 @@ func TestOpenClusterClosesWithTheToken(t *testing.T) {
 			c.Ready(ctx)
 		}
 		for _, name := range c.Founders() {
-			c.Until(ctx, name+" is closed", func() bool { return !why(c.Member(name), reasoncode.OpenPort) })
+			c.Until(ctx, name+" is closed", func() bool { return !why(c.Member(name), "open_port") })
 		}
 		tokens["n4"] = token
 		c.Join(ctx, "n4")

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -70,7 +69,7 @@ func TestSlowMachineRefusesEarly(t *testing.T) {
 						i++
 					}
 				}
-				if !why(c.Member("n1"), reasoncode.ApplySlow, "state machine", "20ms") {
+				if !why(c.Member("n1"), "apply_slow", "state machine", "20ms") {
 					t.Errorf("n1 does not name its state machine\n%s", c.Describe())
 				}
 				if _, err := c.Member("n1").ReadIndex(within(t, 2*time.Second)); err != nil {
@@ -86,7 +85,7 @@ func TestSlowMachineRefusesEarly(t *testing.T) {
 				if got := all["n1"].n.Load(); got > o.applied.Load()+o.other.Load() {
 					t.Errorf("%d commands were applied, so some of the refused ones", got)
 				}
-				c.Until(ctx, "the reason ends with the load", func() bool { return noneSays(c, reasoncode.ApplySlow) })
+				c.Until(ctx, "the reason ends with the load", func() bool { return noneSays(c, "apply_slow") })
 			})
 		})
 	}
@@ -138,7 +137,7 @@ func TestShortBacklogIsNoOverload(t *testing.T) {
 		m, wait := busyLeader(t, 100*time.Microsecond)
 		defer wait()
 		_, err := m.Propose(within(t, 2*time.Millisecond), []byte("x"))
-		if errors.Is(err, muster.ErrOverloaded) || why(m, reasoncode.ApplySlow) {
+		if errors.Is(err, muster.ErrOverloaded) || why(m, "apply_slow") {
 			t.Errorf("Propose: %v; why: %v", err, mustertest.Reasons(m.Why()))
 		}
 	})
@@ -303,7 +302,7 @@ func TestEntriesInASnapshotAreNoBacklog(t *testing.T) {
 		slow.Store(true)
 		c.Heal()
 		c.Until(t.Context(), "loading", loading.Load)
-		if why(f, reasoncode.ApplySlow) {
+		if why(f, "apply_slow") {
 			t.Errorf("why: %v", f.Why())
 		}
 		if _, err := f.Propose(within(t, 2*time.Second), []byte("y")); err != nil {

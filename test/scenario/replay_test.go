@@ -95,7 +95,7 @@ func wantRefusedReplay(t *testing.T, c *mustertest.Cluster) {
 			t.Fatalf("Ready: %v", err)
 		}
 		<-n1.Done()
-		if !errors.Is(n1.Err(), muster.ErrData) || !why(n1, reasoncode.ReplayDiffers, "AppVersion", "state-hashes") {
+		if !errors.Is(n1.Err(), muster.ErrData) || !why(n1, "replay_differs", "AppVersion", "state-hashes") {
 			t.Fatalf("got %v", n1.Why())
 		}
 	}
@@ -105,7 +105,7 @@ func wantNextCount(t *testing.T, c *mustertest.Cluster, want int64) {
 	t.Helper()
 	c.Ready(t.Context())
 	got, err := c.Member("n1").Propose(within(t, time.Minute), []byte("x"))
-	if got != want || !noneSays(c, reasoncode.ReplayDiffers) {
+	if got != want || !noneSays(c, "replay_differs") {
 		t.Fatalf("got %v, %v, want %d\n%s", got, err, want, c.Describe())
 	}
 }
@@ -183,7 +183,7 @@ func TestMembersThatNeverAgreedStart(t *testing.T) {
 			time.Sleep(runs)
 			c.Restart()
 			c.Ready(t.Context())
-			if why(c.Member("n1"), reasoncode.ReplayDiffers) != (runs == 0) {
+			if why(c.Member("n1"), "replay_differs") != (runs == 0) {
 				t.Errorf("after a run of %v\n%s", runs, c.Describe())
 			}
 		}
@@ -241,7 +241,7 @@ func TestOnlyAChangedProgramIsRefused(t *testing.T) {
 			n1 := c.Member("n1")
 			_, err := n1.Propose(t.Context(), []byte("x"))
 			time.Sleep(time.Second)
-			fmt.Printf("runs: %t, reports: %t\n", err == nil, why(n1, reasoncode.ReplayDiffers))
+			fmt.Printf("runs: %t, reports: %t\n", err == nil, why(n1, "replay_differs"))
 		})
 		return
 	}

@@ -140,7 +140,7 @@ func TestCorrectedProgramRecoversFromFullDisks(t *testing.T) {
 			c.Ready(ctx)
 			c.want(ctx, "x", muster.ErrDiskFull)
 			for _, name := range c.Running() {
-				if m := c.Member(name); !why(m, reasoncode.DiskReserve, "can't take a snapshot") {
+				if m := c.Member(name); !why(m, "disk_reserve", "can't take a snapshot") {
 					t.Errorf("%s gives the reasons %v", name, m.Why())
 				}
 			}
@@ -152,7 +152,7 @@ func TestCorrectedProgramRecoversFromFullDisks(t *testing.T) {
 			}
 			c.want(ctx, "x", nil)
 			for _, name := range c.Running() {
-				if m := c.Member(name); why(m, reasoncode.DiskReserve) || why(m, reasoncode.SnapshotFailed) {
+				if m := c.Member(name); why(m, "disk_reserve") || why(m, reasoncode.SnapshotFailed) {
 					t.Errorf("%s gives the reasons %v", name, m.Why())
 				}
 			}
@@ -196,7 +196,7 @@ func TestCommandsAreRefusedOnlyIfNoQuorumHasRoom(t *testing.T) {
 		ctx, c := t.Context(), startOnSmallDisks(t, false, map[string]int64{"n1": 64, "n2": 64, "n3": 64})
 		c.foreign["n1"].Store(61 << 20)
 		c.want(ctx, "x", nil)
-		if !why(c.Member("n1"), reasoncode.DiskReserve, "n1 has") {
+		if !why(c.Member("n1"), "disk_reserve", "n1 has") {
 			t.Errorf("n1 gives the reasons %v", c.Member("n1").Why())
 		}
 		c.Restart("n2", "n3") // now they know of it

@@ -134,7 +134,7 @@ func TestRestoreOnASingleNodeServes(t *testing.T) {
 				}
 				setPolicyOn(t, n1, map[string]string{"min-copies": "1"})
 			}
-			if propose(t, n1, "alone"); why(n1, reasoncode.Degraded) != (s.Voters > 1) {
+			if propose(t, n1, "alone"); why(n1, "degraded") != (s.Voters > 1) {
 				t.Errorf("n1 reports %v", n1.Why())
 			}
 		})

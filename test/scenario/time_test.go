@@ -8,7 +8,6 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/private"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -111,10 +110,10 @@ func TestClockThatIsAheadIsNotUsed(t *testing.T) {
 					m.submit(0)
 					m.restart(years[0])
 					m.submit(0)
-					m.wantReason(reasoncode.ClockNotUsed, true)
+					m.wantReason("clock_not_used", true)
 					m.years.Store(0)
 					time.Sleep(6 * time.Second)
-					m.wantReason(reasoncode.ClockNotUsed, false)
+					m.wantReason("clock_not_used", false)
 				}
 			})
 		})
@@ -146,11 +145,11 @@ func TestClocksWhileMembersAreDown(t *testing.T) {
 		if got := n2.CommandTime(within(t, time.Minute)); got.Sub(began).Abs() > time.Second {
 			t.Errorf("got %v, want the replicated time %v", got, began)
 		}
-		n2.wantReason(reasoncode.ClockNotUsed, true)
+		n2.wantReason("clock_not_used", true)
 		n2.years.Store(0)
 		c.Heal()
 		time.Sleep(10 * time.Second)
-		n2.wantReason(reasoncode.ClockNotUsed, false)
+		n2.wantReason("clock_not_used", false)
 	})
 }
 
@@ -179,11 +178,11 @@ func TestTimeOfAllClocksIsUsed(t *testing.T) {
 		for _, m := range all {
 			m.years.Store(0) // or all clocks were wrong
 			m.ready()
-			m.wantReason(reasoncode.TimeAhead, true)
+			m.wantReason("time_ahead", true)
 		}
 		all[0].submit(0)
 		propose(t, &all[0].Member, "")
-		all[0].wantReason(reasoncode.TimeAhead, false)
+		all[0].wantReason("time_ahead", false)
 	})
 }
 
@@ -196,9 +195,9 @@ func TestOnlyMemberDelaysAJump(t *testing.T) {
 		m.submit(0)
 		time.Sleep(9 * time.Minute)
 		m.submit(0)
-		m.wantReason(reasoncode.ClockNotUsed, true)
+		m.wantReason("clock_not_used", true)
 		time.Sleep(70 * time.Second)
-		m.wantReason(reasoncode.ClockNotUsed, false)
+		m.wantReason("clock_not_used", false)
 		m.submit(1)
 		m.years.Store(500)
 		time.Sleep(11 * time.Minute)

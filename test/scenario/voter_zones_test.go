@@ -37,7 +37,7 @@ func TestConfiguredVoterZonesAreStoredOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if l := c.Leader(ctx); !why(l, reasoncode.RemovalWaits, "n4") || !why(l, reasoncode.MoveWaits, "n4") {
+		if l := c.Leader(ctx); !why(l, reasoncode.RemovalWaits, "n4") || !why(l, "move_waits", "n4") {
 			t.Fatal(c.Describe())
 		}
 		c.Heal()

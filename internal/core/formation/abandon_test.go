@@ -8,7 +8,6 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -132,7 +131,7 @@ func TestAbandonNeedsEveryRemainingFounder(t *testing.T) {
 	says := func(host string, words ...string) {
 		t.Helper()
 		for _, r := range w.at(host).f.Why() {
-			ok := r.Code == reasoncode.AcceptedGenesisBlocks
+			ok := r.Code == "accepted_genesis_blocks"
 			for _, x := range words {
 				ok = ok && strings.Contains(r.Text+r.WayOut, x)
 			}

@@ -121,7 +121,7 @@ func TestDiscoveryLeadsToACluster(t *testing.T) {
 func TestJoinWithoutAddresses(t *testing.T) {
 	w := newWorld()
 	f := New(w.add("a", JoinOnly, nil, 1).cfg, Durable{})
-	if why := f.Why(); len(why) != 1 || why[0].Code != reasoncode.NoClusterFound || why[0].WayOut == "" {
+	if why := f.Why(); len(why) != 1 || why[0].Code != "no_cluster_found" || why[0].WayOut == "" {
 		t.Fatalf("%+v", why)
 	}
 	f.SetDiscovered([]string{"b"})

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // TestConflictingGeneses checks two conflicting geneses: of four nodes that expect
@@ -39,7 +38,7 @@ func TestConflictingGeneses(t *testing.T) {
 	told := false
 	for _, h := range hosts {
 		for _, r := range w.at(h).f.Why() {
-			told = told || r.Code == reasoncode.AcceptedGenesisBlocks &&
+			told = told || r.Code == "accepted_genesis_blocks" &&
 				strings.Contains(r.Text, "conflicting attempts") && strings.Contains(r.WayOut, "--gone b`")
 		}
 	}

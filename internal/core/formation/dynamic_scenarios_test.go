@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -119,7 +118,7 @@ func TestMoreNodesThanExpected(t *testing.T) {
 			t.Fatalf("seed %d: not all in a cluster\n%s", seed, w.state())
 		default:
 			for _, n := range w.nodes {
-				if why := n.f.Why(); len(why) != 1 || why[0].Code != reasoncode.TooManyEligible {
+				if why := n.f.Why(); len(why) != 1 || why[0].Code != "too_many_eligible" {
 					t.Fatalf("seed %d: %s says %+v", seed, n.host, why)
 				}
 			}

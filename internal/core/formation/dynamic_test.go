@@ -129,11 +129,11 @@ func TestReasonsOfDynamicFounding(t *testing.T) {
 		want string
 	}{
 		{"ready", w.seeing("b", "c"), reasoncode.WaitingForCoordinator},
-		{"alone", w.seeing(), reasoncode.TooFewEligible},
-		{"not asked yet", unheard, reasoncode.WaitingForFirstAnswer},
-		{"same name", twin(func(h *wire.Hello) { h.Self.Name = "a" }), reasoncode.SameName},
-		{"same address", twin(func(h *wire.Hello) { h.Self.PeerAddr = "a" }), reasoncode.SameAddress},
-		{"one only joins", twin(func(h *wire.Hello) { h.Expect = 0 }), reasoncode.JoinsOnly},
+		{"alone", w.seeing(), "too_few_eligible"},
+		{"not asked yet", unheard, "waiting_for_first_answer"},
+		{"same name", twin(func(h *wire.Hello) { h.Self.Name = "a" }), "same_name"},
+		{"same address", twin(func(h *wire.Hello) { h.Self.PeerAddr = "a" }), "same_address"},
+		{"one only joins", twin(func(h *wire.Hello) { h.Expect = 0 }), "joins_only"},
 	} {
 		why := c.f.Why()
 		if !slices.ContainsFunc(why, func(r event.Reason) bool { return r.Code == c.want }) {

@@ -175,7 +175,7 @@ func TestSingleAfterAccept(t *testing.T) {
 	if e := f.Effects(); e.Done || e.Save != nil {
 		t.Errorf("founded: %+v", e)
 	}
-	if why := f.Why(); len(why) != 1 || why[0].Code != reasoncode.SingleAfterAccept {
+	if why := f.Why(); len(why) != 1 || why[0].Code != "single_after_accept" {
 		t.Errorf("says %+v", why)
 	}
 	f.HandleRequest(1, w.nodes[1].hello(), wire.Request{Commit: &wire.Commit{Genesis: w.genesisOf("x")}})
@@ -200,7 +200,7 @@ func TestUnreadableGenesisBlocks(t *testing.T) {
 			t.Errorf("asks %+v", c)
 		}
 	}
-	if why := f.Why(); e.Save != nil || len(why) != 1 || why[0].Code != reasoncode.StateUnreadable {
+	if why := f.Why(); e.Save != nil || len(why) != 1 || why[0].Code != "state_unreadable" {
 		t.Errorf("save %+v, says %+v", e.Save, why)
 	}
 }

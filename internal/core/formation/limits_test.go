@@ -115,7 +115,7 @@ func TestMovedFounderDoesNotFork(t *testing.T) {
 		}
 	}
 	want := func(s string) bool {
-		return strings.HasPrefix(s, reasoncode.AcceptedGenesisBlocks+" ") && strings.Contains(s, "a (incarnation 01") &&
+		return strings.HasPrefix(s, "accepted_genesis_blocks"+" ") && strings.Contains(s, "a (incarnation 01") &&
 			strings.Contains(s, "c (incarnation 03")
 	}
 	if !slices.ContainsFunc(says, want) {

@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -34,9 +33,9 @@ func TestPinPreventsSecondCluster(t *testing.T) {
 			t.Fatalf("pins at %q: the seeds led to another cluster\n%s", left, w.state())
 		}
 		for _, n := range w.nodes {
-			want := reasoncode.SeedPinned
+			want := "seed_pinned"
 			if slices.Contains(left, n.host) {
-				want = reasoncode.Pinned
+				want = "pinned"
 			}
 			k := slices.IndexFunc(n.f.Why(), func(r event.Reason) bool { return r.Code == want })
 			if k < 0 || !strings.Contains(n.f.Why()[k].Text, first.String()) || n.f.Why()[k].WayOut == "" {
@@ -71,7 +70,7 @@ func TestPinnedNodeJoinsItsCluster(t *testing.T) {
 	w.start(z)
 	w.run(100)
 	if z.member() || !slices.ContainsFunc(z.f.Why(), func(r event.Reason) bool {
-		return r.Code == reasoncode.PinNamesAnotherCluster && r.Addr == "y"
+		return r.Code == "pin_names_another_cluster" && r.Addr == "y"
 	}) {
 		t.Fatalf("it doesn't wait for x\n%s", w.state())
 	}

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
@@ -122,8 +121,8 @@ func TestRestoredNodeIsRemembered(t *testing.T) {
 	}
 	w.start(b)
 	w.start(c)
-	wantReason(t, w, b, reasoncode.RestoredNodeMissing)
-	wantReason(t, w, c, reasoncode.RestoredNodeMissing)
+	wantReason(t, w, b, "restored_node_missing")
+	wantReason(t, w, c, "restored_node_missing")
 	w.start(a)
 	if w.run(100); !w.allIn() || c.disk.ClusterID != a.disk.ClusterID {
 		t.Errorf("the nodes are not in one cluster:\n%s", w.state())
@@ -140,7 +139,7 @@ func TestAcceptedGenesisBlocksRestore(t *testing.T) {
 	w.run(2 * retryTicks)
 	w.restore(a, "monday")
 	w.start(a)
-	wantReason(t, w, a, reasoncode.RestoreBlocked)
+	wantReason(t, w, a, "restore_blocked")
 	w.wipe(b)
 	w.start(b)
 	if w.run(100); !w.allIn() || b.disk.Backup != "monday" {

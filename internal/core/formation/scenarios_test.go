@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/reasoncode"
 )
 
 // threeFounders returns a world with three founders, not started. Their
@@ -164,7 +163,7 @@ func TestWrongClusterContact(t *testing.T) {
 		why := n.f.Why()
 		found := false
 		for _, r := range why {
-			found = found || r.Code == reasoncode.ClusterNameDiffers && r.Addr == "a"
+			found = found || r.Code == "cluster_name_differs" && r.Addr == "a"
 		}
 		if n.disk.stage() != wire.Blank || !found {
 			t.Errorf("%s is %s and says %v", h, describe(n.disk), why)

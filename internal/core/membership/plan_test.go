@@ -57,11 +57,11 @@ func TestPlanIsSafe(t *testing.T) {
 			s = apply(s, c)
 		}
 	}
-	for _, code := range []string{reasoncode.Promoting, reasoncode.Demoting, reasoncode.DemotingDead, reasoncode.ReplacingDead,
-		reasoncode.SwappingWiped, reasoncode.SpreadingZones, reasoncode.RemovingWiped, reasoncode.RemovingDead,
-		reasoncode.VoterStuck, reasoncode.LearnerExpired, reasoncode.LeaderZone, reasoncode.KeptForFloor, reasoncode.ZoneHasHalf,
-		reasoncode.SpreadWouldLoseQuorum, reasoncode.ReplacesLiving, reasoncode.RemovalWaits, reasoncode.LeaderZoneWaits,
-		reasoncode.LeaderZoneEmpty} {
+	for _, code := range []string{"promoting", "demoting", "demoting_dead", "replacing_dead",
+		"swapping_wiped", "spreading_zones", "removing_wiped", "removing_dead",
+		"voter_stuck", "learner_expired", "leader_zone", "kept_for_floor", "zone_has_half",
+		"spread_would_lose_quorum", reasoncode.ReplacesLiving, reasoncode.RemovalWaits, "leader_zone_waits",
+		"leader_zone_empty"} {
 		if kinds[code] == 0 {
 			t.Errorf("%s never came: the test tries too little", code)
 		}
@@ -126,7 +126,7 @@ func lopsided(v view, why Why) string {
 		return ""
 	}
 	if countActive(v.voters)-1 < majority(n) && slices.ContainsFunc(why, func(r event.Reason) bool {
-		return r.Code == reasoncode.SpreadWouldLoseQuorum || r.Code == reasoncode.WouldLoseQuorum
+		return r.Code == "spread_would_lose_quorum" || r.Code == reasoncode.WouldLoseQuorum
 	}) {
 		return ""
 	}
@@ -173,7 +173,7 @@ func TestPaused(t *testing.T) {
 		}
 		checkReasons(t, seed, s, c, why)
 		for _, m := range s.Members {
-			told := slices.ContainsFunc(why, func(r event.Reason) bool { return r.Peer == m.Member.ID && r.Code == reasoncode.HeldByPause })
+			told := slices.ContainsFunc(why, func(r event.Reason) bool { return r.Peer == m.Member.ID && r.Code == "held_by_pause" })
 			if told != would.affects(m.Member.ID) {
 				t.Fatalf("seed %d: n%d: told %v of %s", seed, m.Member.ID, told, would.words())
 			}

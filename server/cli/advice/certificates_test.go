@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -156,7 +155,7 @@ func TestRunningClientsOutlastRotations(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			w.goesOn(app)
 		}
-		if n := app.failed.Load(); n > 0 || w.shows(reasoncode.RotationPending) {
+		if n := app.failed.Load(); n > 0 || w.shows("rotation_pending") {
 			t.Errorf("%d writes have failed; the reasons are %v", n, w.why("n1"))
 		}
 		w.start(three)
@@ -224,7 +223,7 @@ func TestRenewedCertificateExpiresUnnoticed(t *testing.T) {
 			if time.Sleep(2 * time.Second); i%15 == 0 {
 				w.renew("app")
 			}
-			if w.shows(reasoncode.ClientCertificateExpiring) {
+			if w.shows("client_certificate_expiring") {
 				warnings++
 			}
 		}

@@ -17,7 +17,6 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -119,7 +118,7 @@ func twoClustersMember(t *testing.T) admin.WhyAnswer {
 	c.Until(ctx, "n1 names both", func() bool {
 		a = ask(t, c.Member("n1"))
 		// The screen is about the conflict, and not about the size of the cluster.
-		a.Reasons = slices.DeleteFunc(a.Reasons, func(r event.Reason) bool { return r.Code == reasoncode.TwoVoters })
+		a.Reasons = slices.DeleteFunc(a.Reasons, func(r event.Reason) bool { return r.Code == "two_voters" })
 		names := func(rs []event.Reason) bool {
 			return len(rs) == 1 && rs[0].Code == "conflict_two_clusters" && strings.Contains(rs[0].Text, "n3 at") && strings.Contains(rs[0].Text, "n4 at")
 		}

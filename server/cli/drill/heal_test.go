@@ -33,14 +33,14 @@ var advice = []struct {
 	follow func(e *episode, at *member, reason event.Reason) (done bool) // false: the text says to wait
 }{
 	{reasoncode.NotApproved, time.Second, approve},
-	{reasoncode.Paused, time.Second, resume},
-	{reasoncode.AlarmNoSpace, time.Second, followRunbook},
+	{"paused", time.Second, resume},
+	{"alarm_nospace", time.Second, followRunbook},
 	{reasoncode.ConflictLogsDiffer, 10 * time.Second, reformAfterLoss},
 	{reasoncode.LogInDoubt, 20 * time.Second, reformAfterLoss},
 	{reasoncode.WitnessAhead, 20 * time.Second, reformAfterLoss},
-	{reasoncode.SeedRefuses, 5 * time.Second, replaceWitnessIfAdvised},
+	{"seed_refuses", 5 * time.Second, replaceWitnessIfAdvised},
 	{reasoncode.PeerRefuses, 5 * time.Second, replaceWitnessIfAdvised},
-	{reasoncode.WitnessNotDialled, 20 * time.Second, replaceWitnessIfAdvised},
+	{"witness_not_dialled", 20 * time.Second, replaceWitnessIfAdvised},
 	{reasoncode.RolledBack, 5 * time.Second, rejoinHere},
 	{reasoncode.DataDiffers, 5 * time.Second, replaceNamedMember},
 	{reasoncode.AlarmCorrupt, 5 * time.Second, replaceNamedMember},

@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/private"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -111,7 +110,7 @@ func replaceWitnessIfAdvised(e *episode, at *member, reason event.Reason) bool {
 	switch {
 	case !at.usesWitnessToken() || at.leaving.Load() || !strings.Contains(reason.WayOut, newWitnessAdvice):
 		return false
-	case reason.Code == reasoncode.WitnessNotDialled && !e.reformed.Load(): // its advice applies only after a recovery
+	case reason.Code == "witness_not_dialled" && !e.reformed.Load(): // its advice applies only after a recovery
 		return false
 	case !e.destroyed.Load():
 		e.fail("%s needs a new witness token, although no disk has lost data: %s", at.Name, reason.Text)

@@ -60,7 +60,7 @@ func startEmpty(t *testing.T, h *servertest.Host, ignoreBackups bool) error {
 func foundByOrder(t *testing.T, c *servertest.Cluster, n int, prepare func(*servertest.Host)) []*servertest.Host {
 	hosts := addFounders(c, n, prepare)
 	start(t, hosts...)
-	staysOut(t, reasoncode.FoundingNeedsOrder, "no backups", hosts...)
+	staysOut(t, "founding_needs_order", "no backups", hosts...)
 	check(t, startEmpty(t, hosts[0], false))
 	c.WaitReady(hosts...)
 	putAndShip(t, hosts[0], "first")
@@ -167,7 +167,7 @@ func TestNoEmptyClusterBesideItsBackups(t *testing.T) {
 			putAndShip(t, hosts[0], "old")
 			wipe(hosts...)
 			start(t, hosts...)
-			staysOut(t, reasoncode.BackupsExist, "prod-", hosts...)
+			staysOut(t, "backups_exist", "prod-", hosts...)
 			if err := startEmpty(t, hosts[0], false); err == nil || !strings.Contains(err.Error(), "--ignore-backups") {
 				t.Fatalf("an order that doesn't mention the backups: %v", err)
 			}
@@ -178,7 +178,7 @@ func TestNoEmptyClusterBesideItsBackups(t *testing.T) {
 			// The order counts only once, and the new series replaces the old one.
 			wipe(hosts...)
 			start(t, hosts...)
-			staysOut(t, reasoncode.BackupsExist, "prod-", hosts...)
+			staysOut(t, "backups_exist", "prod-", hosts...)
 			for _, h := range hosts {
 				h.Kill()
 				withAutoRestore(h)
@@ -242,7 +242,7 @@ func TestOneFounderThatSeesTheBackupsIsEnough(t *testing.T) {
 		wipe(hosts...)
 		hosts[0].Config.Backup.To, hosts[1].Config.Backup = "/virtual/not-mounted", server.Backup{}
 		start(t, hosts...)
-		staysOut(t, reasoncode.BackupsExist, "prod-", hosts[2])
+		staysOut(t, "backups_exist", "prod-", hosts[2])
 	})
 }
 
@@ -262,7 +262,7 @@ func TestOnlyFoundingWaitsForTheTarget(t *testing.T) {
 		awaitKeys(t, 3, hosts[0])
 		wipe(hosts...)
 		start(t, hosts...)
-		staysOut(t, reasoncode.TargetUnknown, "not a directory", hosts...)
+		staysOut(t, "target_unknown", "not a directory", hosts...)
 		check(t, c.Shared.Remove(sharedBackups))
 		awaitKeys(t, 0, hosts...)
 	})
@@ -289,7 +289,7 @@ func TestClusterRestoresItselfTwice(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				hosts := addFounders(c, 3, func(h *servertest.Host) { withAutoRestore(h); prepare(h) })
 				start(t, hosts...)
-				awaitReason(t, hosts[0], reasoncode.FoundingNeedsOrder, "")
+				awaitReason(t, hosts[0], "founding_needs_order", "")
 				check(t, startEmpty(t, hosts[0], false))
 				for round := range int64(3) {
 					awaitKeys(t, 3*round, hosts[:2]...)
@@ -319,7 +319,7 @@ func TestAutoRestoreWaitsForEveryFounder(t *testing.T) {
 		hosts[2].Kill()
 		wipe(hosts[:2]...)
 		start(t, hosts[:2]...)
-		staysOut(t, reasoncode.AutoRestoreWaits, "all founders", hosts[:2]...)
+		staysOut(t, "auto_restore_waits", "all founders", hosts[:2]...)
 		start(t, hosts[2]) // it still has its data, which may be newer than the backups
 		staysOut(t, reasoncode.JoinPending, "", hosts[:2]...)
 		wipe(hosts[2])
@@ -334,7 +334,7 @@ func TestAutoRestoreWaitsWhileTheSeriesGrows(t *testing.T) {
 		other := addFounders(c, 1, withAutoRestore)[0]
 		other.SetClockOffset(time.Hour)
 		start(t, other)
-		staysOut(t, reasoncode.AutoRestoreWaits, "may still be running", other)
+		staysOut(t, "auto_restore_waits", "may still be running", other)
 		putAndShip(t, old, "later")
 		old.Kill()
 		awaitKeys(t, 6, other)
@@ -393,7 +393,7 @@ func TestAutoRestoreRefuses(t *testing.T) {
 				test.spoil(t, c, h)
 				wipe(h)
 				start(t, h)
-				staysOut(t, reasoncode.AutoRestoreRefused, test.want, h)
+				staysOut(t, "auto_restore_refused", test.want, h)
 			})
 		})
 	}
@@ -413,7 +413,7 @@ func TestForkEndsWhenASeriesIsMovedAway(t *testing.T) {
 		}
 		wipe(h)
 		start(t, h)
-		staysOut(t, reasoncode.AutoRestoreRefused, "forks", h)
+		staysOut(t, "auto_restore_refused", "forks", h)
 		check(t, c.Shared.Rename(folder, servertest.SharedDir+"/rehearsal"))
 		awaitKeys(t, 6, h)
 	})
@@ -448,7 +448,7 @@ func TestUnconfirmedBackupIsDoubtfulUntilTheClusterWritesAgain(t *testing.T) {
 		saveAlone()
 		wipe(hosts...)
 		start(t, hosts...)
-		staysOut(t, reasoncode.AutoRestoreRefused, "no quorum", hosts...)
+		staysOut(t, "auto_restore_refused", "no quorum", hosts...)
 	})
 }
 
@@ -457,12 +457,12 @@ func TestAutoRestoreFoundsNoEmptyClusterWithoutAFreshOrder(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		hosts := addFounders(c, 2, withAutoRestore)
 		start(t, hosts[0])
-		awaitReason(t, hosts[0], reasoncode.FoundingNeedsOrder, "")
+		awaitReason(t, hosts[0], "founding_needs_order", "")
 		check(t, startEmpty(t, hosts[0], false))
 		hosts[0].Kill()
 		time.Sleep(archive.OrderLifetime)
 		start(t, hosts...)
-		staysOut(t, reasoncode.FoundingNeedsOrder, "", hosts...)
+		staysOut(t, "founding_needs_order", "", hosts...)
 	})
 }
 
@@ -575,7 +575,7 @@ func TestRehearsalDoesntReplaceAnIdleCluster(t *testing.T) {
 		time.Sleep(time.Minute)
 		wipe(h)
 		start(t, h)
-		staysOut(t, reasoncode.AutoRestoreRefused, "forks", h)
+		staysOut(t, "auto_restore_refused", "forks", h)
 	})
 }
 
@@ -598,7 +598,7 @@ func TestDamagedSafeguardsOfAnotherSeriesAreReportedBeforeALoss(t *testing.T) {
 		awaitReason(t, h, reasoncode.AutoRestoreWouldFail, "checksum")
 		wipe(h)
 		start(t, h)
-		staysOut(t, reasoncode.AutoRestoreRefused, "checksum", h)
+		staysOut(t, "auto_restore_refused", "checksum", h)
 	})
 }
 
@@ -623,7 +623,7 @@ func TestSeriesStaysDoubtfulUntilItHasANewFullBackup(t *testing.T) {
 			wipe(h)
 			start(t, h)
 			if time.Sleep(2 * time.Minute); fullFails {
-				staysOut(t, reasoncode.AutoRestoreRefused, "switched off", h)
+				staysOut(t, "auto_restore_refused", "switched off", h)
 			} else {
 				awaitKeys(t, 6, h)
 			}

@@ -19,7 +19,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -299,7 +298,7 @@ func TestWhyOnAnyMemberNamesTheFlowToRoot(t *testing.T) {
 			client.User, client.Password, _ = strings.Cut(login, ":")
 			answer, err := client.Why(ctx)
 			why := fmt.Sprintf("%#v", answer.Survey)
-			if err != nil || !strings.Contains(why, reasoncode.RequestsQueued) ||
+			if err != nil || !strings.Contains(why, "requests_queued") ||
 				strings.Contains(why, `\"/registry/events/\"`) != named || strings.Contains(why, "as user") != named {
 				t.Errorf("%q: %s, %v", login, why, err)
 			}
@@ -307,7 +306,7 @@ func TestWhyOnAnyMemberNamesTheFlowToRoot(t *testing.T) {
 		c.Leader().Kill()
 		asked.Kill()
 		time.Sleep(1500 * time.Millisecond)
-		if why, err := flooded.Get(ctx, "/v1/why"); err != nil || strings.Contains(why, reasoncode.RequestsQueued) {
+		if why, err := flooded.Get(ctx, "/v1/why"); err != nil || strings.Contains(why, "requests_queued") {
 			t.Errorf("a client is blamed for the lack of a quorum: %s, %v", why, err)
 		}
 	})

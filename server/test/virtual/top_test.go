@@ -15,7 +15,6 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service/top"
@@ -59,7 +58,7 @@ var offenses = []struct {
 	reason  string
 	do      func(o *offender, i int64)
 }{
-	{"watch-loop", 600, top.Calls, 1202, reasoncode.ClientHeavy, func(o *offender, i int64) {
+	{"watch-loop", 600, top.Calls, 1202, "client_heavy", func(o *offender, i int64) {
 		o.watch(i, 0)
 		_ = o.watches.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: i}}})
 		_, _ = o.watches.Recv()
@@ -80,7 +79,7 @@ var offenses = []struct {
 	}},
 	{"status-loop", 100, top.Calls, 102, "", func(o *offender, _ int64) { o.call(pb.Maintenance_Status_FullMethodName, &pb.StatusRequest{}) }},
 	{"unknown-method", 50, top.Failures, 50, "", func(o *offender, _ int64) { o.call("/no.Such/Method", &pb.StatusRequest{}) }},
-	{"too-large", 24, top.Refusals, 24, reasoncode.ClientRefused, func(o *offender, i int64) {
+	{"too-large", 24, top.Refusals, 24, "client_refused", func(o *offender, i int64) {
 		o.call(pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 20_000+i%2*600_000)})
 	}},
 	{"history", 20, top.History, 20 * 5001, "", func(o *offender, _ int64) {

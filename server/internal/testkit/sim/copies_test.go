@@ -165,7 +165,7 @@ func TestWitnessOffersNothingInPlaceOfAWrite(t *testing.T) {
 
 func TestOneDiskAfterARemovalIsDegraded(t *testing.T) {
 	eachPair(t, 2, func(s pair) {
-		degraded := func() bool { _, ok := reason(s.first, reasoncode.Degraded); return ok }
+		degraded := func() bool { _, ok := reason(s.first, "degraded"); return ok }
 		s.second.kill()
 		s.pass(2 * election)
 		s.remove(s.second.inc.NodeID(), s.second.host)

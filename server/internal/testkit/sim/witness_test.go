@@ -94,7 +94,7 @@ func TestWritesResumeWithoutAnyOneOfThree(t *testing.T) {
 						s.stop("requests paused for %d ms", took/millisecond)
 					}
 					s.pass(2 * heartbeatTime)
-					if _, says := reason(survivor, reasoncode.Degraded); says != (lost != s.witness) {
+					if _, says := reason(survivor, "degraded"); says != (lost != s.witness) {
 						s.stop("the survivor says that writes have one copy: %v", says)
 					}
 				})
