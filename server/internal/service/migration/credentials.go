@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -58,31 +59,16 @@ func (m *Migrator) askUntil(ctx context.Context, members []cluster.MemberStatus,
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	type result struct {
-		name     string
-		response []byte
-		err      error
-	}
-	results, pending := make(chan result), len(members)
+	names := map[cluster.NodeID]string{}
 	for _, to := range members {
-		go func() {
-			response, err := m.Node.Ask(ctx, to.ID, append([]byte{service.MigrationKeyRequest}, body...))
-			results <- result{to.Name, response, err}
-		}()
+		names[to.ID] = to.Name
 	}
-	defer func() {
-		cancel()
-		for range pending {
-			<-results
-		}
-	}()
 	var failures []string
-	for pending > 0 {
-		r := <-results
-		if pending--; r.err != nil {
-			failures = append(failures, r.name+": "+r.err.Error())
-		} else if enough(r.response) {
+	request := append([]byte{service.MigrationKeyRequest}, body...)
+	for r := range m.AskEachWithin(ctx, connectTimeout, slices.Sorted(maps.Keys(names)), request) {
+		if r.Err != nil {
+			failures = append(failures, names[r.From]+": "+r.Err.Error())
+		} else if enough(r.Body) {
 			return nil
 		}
 	}
