@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
@@ -204,6 +205,14 @@ func (m *Member) Why() (reasons []event.Reason) {
 		if s.Why != nil {
 			reasons = append(reasons, s.Why()...)
 		}
+	}
+	return reasons
+}
+
+// NoteElection applies [diagnose.AfterElection] to reasons if the cluster has no leader, and returns them.
+func (m *Member) NoteElection(reasons []event.Reason) []event.Reason {
+	if m.Node.Glance().Leader == 0 {
+		diagnose.AfterElection(reasons)
 	}
 	return reasons
 }

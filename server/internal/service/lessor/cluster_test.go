@@ -3,6 +3,7 @@ package lessor_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -67,6 +68,7 @@ func (w *world) start(names ...string) {
 		m := w.Member(name)
 		k := lessor.NewKeeper(lessor.Config{
 			Node: private.NodeOf(m.Node), Store: store(m), CheckpointInterval: noteEvery,
+			RequestTimeout: 7 * time.Second, Logger: slog.New(slog.DiscardHandler),
 		})
 		ctx, cancel := context.WithCancel(w.ctx)
 		member := &service.Member{Context: ctx, Node: private.NodeOf(m.Node), Store: store(m), Services: []service.Service{k.Service()}}

@@ -1,7 +1,6 @@
 package lessor
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -44,9 +43,9 @@ type Store interface {
 type Config struct {
 	Node               Node
 	Store              *kv.Store
-	RequestTimeout     time.Duration // default 7 s
+	RequestTimeout     time.Duration
 	CheckpointInterval time.Duration // default DefaultCheckpointInterval
-	Logger             *slog.Logger  // optional
+	Logger             *slog.Logger
 
 	// Stopping is closed when the member no longer accepts renewals from clients. It may be nil.
 	Stopping <-chan struct{}
@@ -73,10 +72,6 @@ type Keeper struct {
 
 // NewKeeper returns a Keeper, which starts working when the service from [Keeper.Service] runs.
 func NewKeeper(cfg Config) *Keeper {
-	cfg.RequestTimeout = cmp.Or(cfg.RequestTimeout, 7*time.Second)
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
 	k := &Keeper{cfg: cfg, lessor: New(Options{CheckpointInterval: cfg.CheckpointInterval})}
 	k.askingLeft = semaphore.NewWeighted(maxAskingLeft)
 	k.ctx, k.cancel = context.WithCancel(context.Background())
@@ -127,7 +122,7 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 		} else if takeOver != nil {
 			// Start counting the leases' TTLs only when this command is applied. By then, the lease commands of earlier
 			// leaders are applied or will be refused.
-			if err = k.propose(ctx, takeOver); err == nil {
+			if err = service.Propose(ctx, k.cfg.Node, k.cfg.RequestTimeout, takeOver); err == nil {
 				k.lessor.TakeOver(term, k.cfg.Store)
 			}
 		}
@@ -207,10 +202,6 @@ func (k *Keeper) glance() cluster.Glance {
 		}
 	}
 	return g
-}
-
-func (k *Keeper) propose(ctx context.Context, command []byte) error {
-	return service.Propose(ctx, k.cfg.Node, k.cfg.RequestTimeout, command)
 }
 
 // commit replicates a command, and doesn't wait until it is applied.

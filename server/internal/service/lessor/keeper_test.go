@@ -3,6 +3,7 @@ package lessor
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -128,7 +129,7 @@ func alone(t *testing.T, tell func(t *testing.T, n *fakeNode, k *Keeper)) {
 		if _, err := n.store.Open("kv"); err != nil {
 			t.Fatal(err)
 		}
-		k := NewKeeper(Config{Node: n, Store: n.store})
+		k := NewKeeper(Config{Node: n, Store: n.store, RequestTimeout: 7 * time.Second, Logger: slog.New(slog.DiscardHandler)})
 		n.elect(t, k, 3)
 		cmd, err := kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: 7, TTL: 60})
 		if err != nil {

@@ -30,13 +30,7 @@ func AlarmService(m *service.Member, record func(kind, text string)) service.Ser
 				logged = logChanges(m, logged, record)
 			}
 		},
-		Why: func() []event.Reason {
-			reasons := WhyAlarm(m.Node.Status(), m.Store.Alarms())
-			if m.Node.Glance().Leader == 0 {
-				diagnose.AfterElection(reasons)
-			}
-			return reasons
-		},
+		Why: func() []event.Reason { return m.NoteElection(WhyAlarm(m.Node.Status(), m.Store.Alarms())) },
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -65,15 +66,11 @@ var (
 
 // isPermanent reports whether err makes it pointless to retry the migration back to etcd.
 func isPermanent(err error) bool {
-	for _, target := range []error{
+	permanent := []error{
 		errDiffers, errHistoryLost, errSameCluster, errAlarm, errLimits, errOldEtcd, errTempDir, errDisarmed, errQuotas,
 		snapshot.ErrScratch,
-	} {
-		if errors.Is(err, target) {
-			return true
-		}
 	}
-	return false
+	return slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) })
 }
 
 // giveUp ends a failed migration back to etcd. If this call of [Back] has stopped writes to muster, giveUp allows them

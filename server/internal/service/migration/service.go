@@ -40,13 +40,7 @@ func Service(member *service.Member, clientPort func() (*tls.Config, error), set
 			},
 			"POST /v1/migration/back": change(m.NoteReturn, Return{}, "the move back to etcd is noted"),
 		},
-		Why: func() []event.Reason {
-			reasons := m.why(m.Store.Migration())
-			if m.Node.Glance().Leader == 0 {
-				diagnose.AfterElection(reasons)
-			}
-			return reasons
-		},
+		Why: func() []event.Reason { return m.NoteElection(m.why(m.Store.Migration())) },
 	}
 }
 

@@ -27,17 +27,12 @@ const (
 	versionOverhead = 128
 )
 
-// Disk is the part of a *Reserve that [Largest] needs.
-type Disk interface {
-	Filling(alarmed bool) (filling, byStore bool)
-}
-
 // Largest finds the key prefix that takes most of a member's store. It scans in the background, and only while space is
 // short.
 type Largest struct {
 	member *service.Member
-	quota  int64 // of the store, in bytes; 0 or less: none
-	disk   Disk
+	quota  int64    // of the store, in bytes; 0 or less: none
+	disk   *Reserve // may be nil
 
 	checks chan chan struct{}          // Run closes each channel after its next check
 	shown  atomic.Pointer[measurement] // nil unless keys fill the store
@@ -58,7 +53,7 @@ type measurement struct {
 }
 
 // NewLargest returns a Largest for the member's store. quota is the store's size limit in bytes, or 0 for none.
-func NewLargest(member *service.Member, quota int64, disk Disk) *Largest {
+func NewLargest(member *service.Member, quota int64, disk *Reserve) *Largest {
 	return &Largest{member: member, quota: quota, disk: disk, checks: make(chan chan struct{})}
 }
 

@@ -38,15 +38,8 @@ func Percent(ratio float64) string {
 	return fmt.Sprintf("%.0f%%", math.Floor(100*ratio+epsilon))
 }
 
-// fullest returns the quota with the highest usedRatio, or the zero quota if nothing is used.
-func fullest(quotas []kv.Quota) (most kv.Quota) {
-	for _, q := range quotas {
-		if usedRatio(q) > usedRatio(most) {
-			most = q
-		}
-	}
-	return most
-}
+// fullestFirst orders quotas by their usedRatio, the highest first.
+func fullestFirst(a, b kv.Quota) int { return cmp.Compare(usedRatio(b), usedRatio(a)) }
 
 // quote quotes a name for the output of `muster why`. It escapes repeated spaces, which would be printed as one.
 func quote(name string) string { return strings.ReplaceAll(strconv.Quote(name), "  ", ` \x20`) }
@@ -59,7 +52,7 @@ func (h handler) why() []event.Reason {
 // FullQuotas explains each full quota for `muster why`, fullest first. It includes the prefixes only if named is set.
 func FullQuotas(m *service.Member, named bool) (reasons []event.Reason) {
 	full := slices.DeleteFunc(m.Store.Quotas(), func(q kv.Quota) bool { return usedRatio(q) < fullRatio })
-	slices.SortStableFunc(full, func(a, b kv.Quota) int { return cmp.Compare(usedRatio(b), usedRatio(a)) })
+	slices.SortStableFunc(full, fullestFirst)
 	for _, q := range full {
 		prefix, used := "a prefix", Percent(usedRatio(q))
 		if named {
@@ -70,16 +63,13 @@ func FullQuotas(m *service.Member, named bool) (reasons []event.Reason) {
 		}
 		reasons = append(reasons, diagnose.PrefixQuotaFull(prefix, used))
 	}
-	if m.Node.Glance().Leader == 0 {
-		diagnose.AfterElection(reasons)
-	}
-	return reasons
+	return m.NoteElection(reasons)
 }
 
 func (h handler) gauges(gauge service.Gauge) {
 	quotas := h.Store.Quotas()
 	if len(quotas) > 0 && h.hidesPrefixes() {
-		quotas = []kv.Quota{fullest(quotas)}
+		quotas = []kv.Quota{slices.MinFunc(quotas, fullestFirst)}
 		quotas[0].Prefix = ""
 	}
 	for _, q := range quotas {
