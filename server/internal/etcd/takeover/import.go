@@ -190,17 +190,10 @@ func seeds(etcd *etcddir.Dir) string {
 	}
 	var addrs []string
 	for _, m := range etcd.Members {
-		if u, err := url.Parse(first(m.PeerURLs)); err == nil {
+		if u, err := url.Parse(cmp.Or(m.PeerURLs...)); err == nil {
 			addrs = append(addrs, strings.ToLower(u.Host))
 		}
 	}
 	slices.Sort(addrs)
 	return strings.Join(addrs, ",")
-}
-
-func first(list []string) string {
-	if len(list) == 0 {
-		return ""
-	}
-	return list[0]
 }

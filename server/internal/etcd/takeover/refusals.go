@@ -1,6 +1,7 @@
 package takeover
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -100,7 +101,7 @@ func (s Start) initialCluster(etcd *etcddir.Dir) string {
 			m.Name = s.Node.Name
 		}
 		if m.Name != "" {
-			list = append(list, m.Name+"="+first(m.PeerURLs))
+			list = append(list, m.Name+"="+cmp.Or(m.PeerURLs...))
 		}
 	}
 	slices.Sort(list)
