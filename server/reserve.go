@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server/internal/service/space"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -39,18 +38,4 @@ func retryOnFullDisk[T any](ctx context.Context, r *space.Reserve, propose func(
 			return result, err
 		}
 	}
-}
-
-// backupDisk implements backups.Disk.
-type backupDisk struct {
-	*space.Reserve
-	server *Server
-}
-
-// Usage is like Server.diskUsage, but the space that the member reserves for recovering from a full disk doesn't
-// count as free.
-func (b backupDisk) Usage() admin.DiskUsage {
-	d := b.server.diskUsage()
-	d.Free = b.Unreserved(d.Free)
-	return d
 }

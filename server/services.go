@@ -37,7 +37,7 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 		migration.Service(m, cfg.operatorsTLS, migration.Settings{
 			QuotaBytes: cfg.Limits.QuotaBytes, Period: cfg.AutoCompaction.Period, Revisions: cfg.AutoCompaction.Revisions,
 		}),
-		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
+		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), s.reserve, s.diskUsage),
 		s.foundingService(),
 		outage.SurvivorService(m, s.node, s.stopThen),
 		top.Service(m, s.api.Activity()),

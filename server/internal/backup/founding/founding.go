@@ -1,7 +1,7 @@
 // Package founding keeps nodes from founding an empty cluster while its backups exist, and restores those backups if
 // the configuration asks for that. docs/operate/backups/restore.md describes it for operators.
 //
-// A node with a backup target may not found a cluster at first; see [Hold]. It may always join a running cluster. While
+// A node with a backup target may not found a cluster at first; see [member.Hold]. It may always join a running cluster. While
 // it finds none, it polls the target until it may found an empty cluster or has restored the backups.
 //
 // Every founder restores by itself, in a subdirectory, while its node keeps looking for a cluster. The first to finish
@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
@@ -41,16 +42,9 @@ type Config struct {
 	// CheckToken returns an error if a restored node would not start with this node's cluster token.
 	CheckToken func() error
 
-	Hold Hold // must have been set before the node has started
+	Hold *member.Hold // must have been set before the node has started
 	// StopThen stops the server, and calls a function whose result is the server's error.
 	StopThen func(func() error)
-}
-
-// Hold keeps a node from founding an empty cluster; see member.Hold.
-type Hold interface {
-	Set(why *event.Reason)
-	Held() bool
-	OnlyHeld() bool
 }
 
 const (

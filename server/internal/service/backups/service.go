@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/target"
 	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // backups is the backup service on one member.
@@ -43,15 +44,22 @@ type backups struct {
 }
 
 // Service returns the service that takes the cluster's backups. The settings come from this member's configuration, and
-// may be nil. The allowlist restricts which targets the member may use.
-func Service(m *service.Member, configured *Settings, allowed *target.Allowlist, disk Disk) service.Service {
-	s := &backups{Member: m, journal: m.Store.Journal(), disk: disk.Usage, allowed: allowed, saving: newMutex(), runID: rand.Text()}
+// may be nil. The allowlist restricts which targets the member may use. usage measures the store and the disk.
+func Service(
+	m *service.Member, configured *Settings, allowed *target.Allowlist, reserve *space.Reserve, usage func() admin.DiskUsage,
+) service.Service {
+	s := &backups{Member: m, journal: m.Store.Journal(), allowed: allowed, saving: newMutex(), runID: rand.Text()}
 	if configured != nil {
 		s.configured = configured.Config
 	}
 	s.Clock = func() time.Time { return s.readClock(m.Context).Now }
 	m.StampTime = func(ctx context.Context) time.Time { return s.readClock(ctx).Now }
-	disk.OnShortage(s.yield)
+	s.disk = func() admin.DiskUsage {
+		d := usage()
+		d.Free = reserve.Unreserved(d.Free) // space that is reserved for deletes and compactions doesn't count
+		return d
+	}
+	reserve.OnShortage(s.yield)
 	return service.Service{
 		Run: func(ctx context.Context) {
 			var group sync.WaitGroup

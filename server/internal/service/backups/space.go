@@ -12,15 +12,6 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Disk is the backup service's interface to a member's disk.
-type Disk interface {
-	// Usage measures the store and the disk. Space that is reserved for deletes and compactions doesn't count as free.
-	Usage() admin.DiskUsage
-	// OnShortage registers a function that frees disk space and reports whether it has freed any. The member calls that
-	// function before it refuses a write for lack of space.
-	OnShortage(yield func(context.Context) bool)
-}
-
 // yieldWait is how long a member that is short of disk space waits for pending changes to upload before it drops them.
 // It also limits the wait for canceled backup work to end.
 const yieldWait = time.Second
