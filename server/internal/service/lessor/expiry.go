@@ -99,7 +99,7 @@ func (r *revoker) hasRoom() bool {
 // nextBatch returns the next leases that had expired at the time cutoff, and the estimated cost of revoking them.
 func (r *revoker) nextBatch(cutoff time.Duration) (ids []int64, work int64) {
 	for work < batchWork {
-		id, again, ok := r.lessor.nextExpired(cutoff)
+		id, again, ok := r.lessor.NextExpired(cutoff)
 		if !ok {
 			break
 		}

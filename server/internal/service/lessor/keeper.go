@@ -138,7 +138,7 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 			return
 		default:
 		}
-		now, expired := k.lessor.anyExpired()
+		now, expired := k.lessor.AnyExpired()
 		if confirmed && expired && deferred != nil && k.commit(ctx, deferred) == nil {
 			deferred = nil
 		}

@@ -67,7 +67,7 @@ type lease struct {
 	id, ttl       int64
 	deadline      time.Duration
 	renewed       time.Duration // orders leases with the same deadline
-	revoking      bool          // was returned by Expired
+	revoking      bool          // was returned by NextExpired
 	granted       bool          // granted since the leases were taken over
 	checkpoint    int64         // remaining seconds that are recorded; 0 if none are
 	checkpointSeq uint64        // the last checkpoint command with this lease, unless it was reset
@@ -282,40 +282,20 @@ func (l *Lessor) awaitQuorum(confirm func() error) error {
 	return err
 }
 
-// Expired returns the IDs of at most limit expired leases, and the Raft term to use when revoking them. If a lease
-// isn't revoked after a while, a later call returns it again.
-func (l *Lessor) Expired(limit int) (ids []int64, term uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	now := l.readClockLocked()
-	for len(ids) < limit {
-		id, _, ok := l.nextExpiredLocked(now)
-		if !ok {
-			break
-		}
-		ids = append(ids, id)
-	}
-	return ids, l.term
-}
-
-// anyExpired returns the lessor's current time, and reports whether any lease is due to be revoked.
-func (l *Lessor) anyExpired() (now time.Duration, expired bool) {
+// AnyExpired returns the lessor's current time, and reports whether any lease is due to be revoked.
+func (l *Lessor) AnyExpired() (now time.Duration, expired bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now = l.readClockLocked()
 	return now, l.expiring.due(now) != nil
 }
 
-// nextExpired is like Expired, but returns a single lease that had expired by the cutoff, an earlier value of l.now.
-// The second result reports whether the lease has been returned before.
-func (l *Lessor) nextExpired(cutoff time.Duration) (id int64, again, ok bool) {
+// NextExpired returns a lease that had expired by the cutoff, a time from [Lessor.AnyExpired]. If the lease isn't
+// revoked after a while, a later call returns it a second time, and sets again.
+func (l *Lessor) NextExpired(cutoff time.Duration) (id int64, again, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.nextExpiredLocked(min(cutoff, l.now)) // l.now starts again at 0 if the leases are taken over again
-}
-
-func (l *Lessor) nextExpiredLocked(cutoff time.Duration) (id int64, again, ok bool) {
-	e := l.expiring.due(cutoff)
+	e := l.expiring.due(min(cutoff, l.now)) // l.now starts again at 0 if the leases are taken over again
 	if e == nil {
 		return 0, false, false
 	}

@@ -261,3 +261,16 @@ func BenchmarkRenew(b *testing.B) {
 		l.renew(1, ids)
 	}
 }
+
+// Expired returns the IDs of at most limit expired leases, and the term in which l tracks them.
+func (l *Lessor) Expired(limit int) (ids []int64, term uint64) {
+	now, _ := l.AnyExpired()
+	for len(ids) < limit {
+		id, _, ok := l.NextExpired(now)
+		if !ok {
+			break
+		}
+		ids = append(ids, id)
+	}
+	return ids, l.Term()
+}

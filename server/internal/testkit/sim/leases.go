@@ -101,8 +101,13 @@ func (t *leaseKeeper) revoke() {
 	if t.ending > 0 {
 		return
 	}
-	ids, term := t.l.Expired(100)
-	for _, id := range ids {
+	now, _ := t.l.AnyExpired()
+	term := t.l.Term()
+	for range 100 {
+		id, _, ok := t.l.NextExpired(now)
+		if !ok {
+			return
+		}
 		cmd, err := kv.EncodeLeaseExpiry(term, id)
 		if err != nil {
 			t.p.Fail(err)
