@@ -209,8 +209,8 @@ func (m *Member) Why() (reasons []event.Reason) {
 	return reasons
 }
 
-// NoteElection applies [diagnose.AfterElection] to reasons if the cluster has no leader, and returns them.
-func (m *Member) NoteElection(reasons []event.Reason) []event.Reason {
+// AdviseElection returns reasons. If the cluster has no leader, it replaces their advice; see [diagnose.AfterElection].
+func (m *Member) AdviseElection(reasons []event.Reason) []event.Reason {
 	if m.Node.Glance().Leader == 0 {
 		diagnose.AfterElection(reasons)
 	}

@@ -1,8 +1,8 @@
 // Package founding keeps nodes from founding an empty cluster while its backups exist, and restores those backups if
 // the configuration asks for that. docs/operate/backups/restore.md describes it for operators.
 //
-// A node with a backup target may not found a cluster at first; see [member.Hold]. It may always join a running cluster. While
-// it finds none, it polls the target until it may found an empty cluster or has restored the backups.
+// A node with a backup target may not found a cluster at first; see [member.Hold]. It may always join a running cluster.
+// While it finds none, it polls the target until it may found an empty cluster or has restored the backups.
 //
 // Every founder restores by itself, in a subdirectory, while its node keeps looking for a cluster. The first to finish
 // restarts as a restored node, exactly as after `muster restore`. The others then give up their restores, and join it.

@@ -30,7 +30,7 @@ func AlarmService(m *service.Member, record func(kind, text string)) service.Ser
 				logged = logChanges(m, logged, record)
 			}
 		},
-		Why: func() []event.Reason { return m.NoteElection(WhyAlarm(m.Node.Status(), m.Store.Alarms())) },
+		Why: func() []event.Reason { return m.AdviseElection(WhyAlarm(m.Node.Status(), m.Store.Alarms())) },
 	}
 }
 

@@ -40,7 +40,7 @@ func Service(member *service.Member, clientPort func() (*tls.Config, error), set
 			},
 			"POST /v1/migration/back": change(m.NoteReturn, Return{}, "the move back to etcd is noted"),
 		},
-		Why: func() []event.Reason { return m.NoteElection(m.why(m.Store.Migration())) },
+		Why: func() []event.Reason { return m.AdviseElection(m.why(m.Store.Migration())) },
 	}
 }
 

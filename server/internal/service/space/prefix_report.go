@@ -63,7 +63,7 @@ func FullQuotas(m *service.Member, named bool) (reasons []event.Reason) {
 		}
 		reasons = append(reasons, diagnose.PrefixQuotaFull(prefix, used))
 	}
-	return m.NoteElection(reasons)
+	return m.AdviseElection(reasons)
 }
 
 func (h handler) gauges(gauge service.Gauge) {
