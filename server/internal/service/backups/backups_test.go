@@ -452,10 +452,12 @@ func TestConfigurationIsAppliedOnce(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.stop(2)
 		c.stop(0)
-		c.configs[0].Backup = server.Backup{To: c.dir, Every: 2 * time.Hour}
+		c.configs[0].Backup = server.Backup{To: c.dir, Every: 2 * time.Hour, SeparateDirectories: true}
 		c.start(0)
-		c.awaitReason(reasoncode.BackupNotSet) // a member is down, and may run a release without backups
-		if _, err := c.client().Set(c.context(), c.settings()); err == nil {
+		c.awaitReason(reasoncode.BackupNotSet) // a member is down, and may run a release without separate directories
+		separate := c.settings()
+		separate.Separate = true
+		if _, err := c.client().Set(c.context(), separate); err == nil {
 			t.Error("backups were set without the third member")
 		}
 		if left, _ := os.ReadDir(c.dir); len(left) > 0 {
