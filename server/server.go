@@ -241,7 +241,7 @@ func newServer(
 		s.reserve = space.NewReserve(s.services, n)
 	}
 	s.redirect, s.nodeWhy = newRedirect(s), node.Why
-	instrumented := instrumentedNode{reservingNode{node, s.reserve}, cb.metrics, s.services}
+	instrumented := instrumentedNode{node, cb.metrics, s.services, s.reserve}
 	s.node = instrumented
 	s.services.Node = dataNode{s.node}
 	s.outages = &outage.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
