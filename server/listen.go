@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/wording"
@@ -190,16 +189,22 @@ func (c *Config) enableTLS(
 			return err
 		}
 	}
-	config := c.TLS.forServer()
-	if settings := c.TLS; c.clusterTLS() {
-		config = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	settings, base := c.TLS, c.TLS.forServer()
+	if c.clusterTLS() {
+		base = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			if err := authority.CheckServerName(hello.ServerName); err != nil {
 				refused(hello.Conn.RemoteAddr(), err)
 			}
 			return settings.forClusterServer(authority, hello)
 		}
 	}
-	config = withClock(config, wall)
+	config := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		cfg, err := base(hello)
+		if err == nil {
+			cfg.Time = wall.Now // to validate client certificates
+		}
+		return cfg, err
+	}
 	for _, e := range slices.Concat(clients, metrics) {
 		if e.plainToo {
 			e.Listener = listener.WithOptionalTLS(e.Listener, config)
@@ -208,20 +213,6 @@ func (c *Config) enableTLS(
 		}
 	}
 	return nil
-}
-
-// configFunc returns the configuration for one handshake.
-type configFunc = func(*tls.ClientHelloInfo) (*tls.Config, error)
-
-// withClock wraps config so that handshakes use the given clock to validate client certificates.
-func withClock(config configFunc, wall clock.Clock) configFunc {
-	return func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		c, err := config(hello)
-		if err == nil {
-			c.Time = wall.Now
-		}
-		return c, err
-	}
 }
 
 // hosts returns the host names and IP addresses that clients may use for this server.

@@ -216,7 +216,7 @@ func (f TLS) check() error {
 }
 
 // forServer returns the function that configures each connection of a client.
-func (f TLS) forServer() configFunc {
+func (f TLS) forServer() func(*tls.ClientHelloInfo) (*tls.Config, error) {
 	port := f.port()
 	port.Last = new(certs.LastPairs)
 	_ = port.Check() // fills port.Last, in case the first client connects during a rotation

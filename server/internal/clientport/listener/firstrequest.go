@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,7 +47,9 @@ func beginsWithGRPC(c net.Conn, maxStreams uint32) (read []byte, grpc bool, err 
 			break
 		}
 		if f, ok := f.(*http2.MetaHeadersFrame); ok {
-			grpc = IsGRPC(headerOf(f, "content-type"))
+			fields := f.RegularFields()
+			i := slices.IndexFunc(fields, func(h hpack.HeaderField) bool { return h.Name == "content-type" })
+			grpc = i >= 0 && IsGRPC(fields[i].Value)
 			break
 		}
 		if f.Header().Type == http2.FramePing { // a client that has no request to send yet
@@ -54,13 +57,4 @@ func beginsWithGRPC(c net.Conn, maxStreams uint32) (read []byte, grpc bool, err 
 		}
 	}
 	return seen.Bytes(), grpc, c.SetReadDeadline(time.Time{})
-}
-
-func headerOf(f *http2.MetaHeadersFrame, name string) string {
-	for _, h := range f.RegularFields() {
-		if h.Name == name {
-			return h.Value
-		}
-	}
-	return ""
 }

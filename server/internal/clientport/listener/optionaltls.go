@@ -10,21 +10,7 @@ import (
 // WithOptionalTLS is like [WithTLS], but also accepts clients that speak plain text. The
 // result must be passed to [Split].
 func WithOptionalTLS(l net.Listener, config func(*tls.ClientHelloInfo) (*tls.Config, error)) net.Listener {
-	return optionalListener{l, serverConfig(config)}
-}
-
-type optionalListener struct {
-	net.Listener
-	cfg *tls.Config
-}
-
-// Accept implements net.Listener.
-func (l optionalListener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return &optionalConn{Conn: c, cfg: l.cfg}, nil
+	return tlsListener{Listener: l, cfg: serverConfig(config), optional: true}
 }
 
 // optionalConn is a connection that may speak TLS or plain text.

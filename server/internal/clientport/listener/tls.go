@@ -15,7 +15,7 @@ import (
 // connection does the handshake. config returns the configuration for one handshake;
 // it fails if this server's own files can't be used.
 func WithTLS(l net.Listener, config func(*tls.ClientHelloInfo) (*tls.Config, error)) net.Listener {
-	return tlsListener{l, serverConfig(config)}
+	return tlsListener{Listener: l, cfg: serverConfig(config)}
 }
 
 // serverConfig returns a configuration that calls config for each handshake.
@@ -37,7 +37,8 @@ func serverConfig(config func(*tls.ClientHelloInfo) (*tls.Config, error)) *tls.C
 
 type tlsListener struct {
 	net.Listener
-	cfg *tls.Config
+	cfg      *tls.Config
+	optional bool // clients may also speak plain text
 }
 
 // Accept implements net.Listener.
@@ -45,6 +46,9 @@ func (l tlsListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
+	}
+	if l.optional {
+		return &optionalConn{Conn: c, cfg: l.cfg}, nil
 	}
 	return tls.Server(&offeringConn{Conn: c}, l.cfg), nil
 }
