@@ -165,7 +165,7 @@ func (s *Server) receive(
 		return nil, err
 	}
 	// The JSON gateway's requests don't wait: they are in memory already, and all its clients share one connection.
-	if size <= budget.Small || s.relay(ctx) != nil {
+	if size <= budget.Small || s.cfg.Relay(ctx) != nil {
 		overload := s.begin(ctx, inbound, kind, size)
 		if overload != nil { // the request is decoded only for the audit log and the statistics, and must not wait
 			inbound.End()
@@ -263,7 +263,7 @@ func (s *Server) decode(ctx context.Context, inbound *budget.Inbound, encoded []
 			return s.ElementsError(req, err), nil
 		}
 		// The gateway has reserved the memory for its requests. A stream decodes one message at a time.
-		if n > budget.FewElements && inbound.Begun() && s.relay(ctx) == nil {
+		if n > budget.FewElements && inbound.Begun() && s.cfg.Relay(ctx) == nil {
 			limited, cancel := s.WithHoldDeadline(ctx, "")
 			defer cancel()
 			if inbound.ReserveElements(limited, s.client(ctx).Flow("", nil), n) != nil {

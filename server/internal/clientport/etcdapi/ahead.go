@@ -44,7 +44,7 @@ func (s *Server) usersInLog(ctx context.Context) (kv.AuthOutlook, error) {
 	if !o.Partial {
 		return o, nil
 	}
-	if s.hasRootCertificate(ctx) || s.cfg.LeaderAgrees != nil && s.cfg.LeaderAgrees(ctx) {
+	if s.hasRootCertificate(ctx) || s.cfg.LeaderAgrees(ctx) {
 		return s.cfg.Store.AuthOutlook(0), nil // the applied users
 	}
 	err := s.await(ctx, func() bool {
@@ -137,7 +137,7 @@ func (s *Server) usersFor(ctx context.Context) (kv.AuthOutlook, error) {
 	}
 	ctx, cancel := s.withRenewalDelay(ctx)
 	defer cancel()
-	if !s.cfg.Store.AuthOutlook(wholeLog).Certain && s.cfg.LeaderAgrees != nil { // readUsers would wait for the applier
+	if !s.cfg.Store.AuthOutlook(wholeLog).Certain { // readUsers would wait for the applier
 		if o := s.cfg.Store.AuthOutlook(0); tokenIndex(ctx) <= o.Applied && s.cfg.LeaderAgrees(ctx) {
 			return s.cfg.Store.AuthOutlook(0), nil // the applied users, read after the comparison
 		}

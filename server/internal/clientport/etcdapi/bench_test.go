@@ -40,7 +40,7 @@ func (e *echo) Why() []event.Reason     { return nil }
 func BenchmarkPut(b *testing.B) {
 	resp := &pb.PutResponse{Header: &pb.ResponseHeader{Revision: 7}}
 	e := &echo{result: kv.Reply{Response: proto.Message(resp)}}
-	s := &kvService{Server: New(Config{Node: e, Store: newRig(b).node.store})}
+	s := &kvService{Server: newServer(Config{Node: e, Store: newRig(b).node.store})}
 	req := &pb.PutRequest{Key: []byte("some/key/of/normal/length"), Value: make([]byte, 256)}
 	for name, ctx := range map[string]context.Context{"deadline": testContext(b), "none": context.Background()} {
 		b.Run(name, func(b *testing.B) {
@@ -59,7 +59,7 @@ func BenchmarkPut(b *testing.B) {
 func BenchmarkPutOverTCP(b *testing.B) {
 	resp := &pb.PutResponse{Header: &pb.ResponseHeader{Revision: 7}}
 	e := &echo{result: kv.Reply{Response: proto.Message(resp)}}
-	api := New(Config{Node: e, Store: newRig(b).node.store})
+	api := newServer(Config{Node: e, Store: newRig(b).node.store})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)

@@ -94,7 +94,7 @@ func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func
 	if !ok && s.cfg.Auth.ClientCertAuth && len(md.Get("grpcgateway-accept")) == 0 {
 		name = commonName(ctx)
 	}
-	if name == "" && s.cfg.RelayedTLS != nil {
+	if name == "" {
 		if state := s.cfg.RelayedTLS(ctx); state != nil && len(state.VerifiedChains) > 0 {
 			name = state.VerifiedChains[0][0].Subject.CommonName
 		}

@@ -102,7 +102,7 @@ func (s *Server) mayUseOwnState(ctx context.Context) (bool, error) {
 	if !s.hasLeader() {
 		return true, nil
 	}
-	if s.cfg.LeaderAgrees != nil && s.cfg.LeaderAgrees(ctx) {
+	if s.cfg.LeaderAgrees(ctx) {
 		s.confirmed.Store(true)
 	}
 	return s.confirmed.Load(), nil

@@ -225,7 +225,7 @@ func TestRequestsWaitForTheReplay(t *testing.T) {
 			node := &fakeNode{status: cluster.Status{
 				ClusterID: cluster.ClusterID{7: 9}, Applied: 1, Committed: tt.committed, Last: tt.last,
 			}}
-			s, start := New(Config{Node: node}), time.Now()
+			s, start := newServer(Config{Node: node}), time.Now()
 			defer time.AfterFunc(replay, func() {
 				node.statusMu.Lock()
 				defer node.statusMu.Unlock()

@@ -107,7 +107,7 @@ func (s *Server) takeStream(ctx context.Context, bytes int) (release func(), _ e
 		}
 	}
 	host, n := s.hostOf(ctx), 1+bytes/streamRequestBytes
-	if s.relay(ctx) != nil {
+	if s.cfg.Relay(ctx) != nil {
 		n *= 2 // the gateway has an HTTP request and a gRPC client stream for it
 	}
 	if !s.streamCount.Take(host, n) {

@@ -39,10 +39,10 @@ func (s *clusterService) MemberList(ctx context.Context, r *pb.MemberListRequest
 			return nil, s.toGRPC(err)
 		}
 	}
-	if s.cfg.Node.Status().ClusterID.IsZero() {
-		return nil, s.NotMember()
+	if list := s.Members(); list != nil {
+		return list, nil
 	}
-	return &pb.MemberListResponse{Header: s.headerWithoutRevision(), Members: s.members()}, nil
+	return nil, s.NotMember()
 }
 
 // MemberAdd implements etcd's Cluster.MemberAdd. It announces a member, which is
@@ -202,7 +202,7 @@ func (s *Server) peerScheme(m cluster.Member) string {
 	switch {
 	case m.HTTPS:
 		return "https"
-	case s.cfg.MovingToTLS != nil && s.cfg.MovingToTLS():
+	case s.cfg.MovingToTLS():
 		return "http"
 	}
 	return s.cfg.PeerScheme

@@ -25,14 +25,6 @@ type Relay interface {
 	Deliver(ctx context.Context, m proto.Message, r *budget.Reservation) error
 }
 
-// relay returns the [Relay], such as the JSON gateway, through which the current call arrived, or nil.
-func (s *Server) relay(ctx context.Context) Relay {
-	if s.cfg.Relay == nil {
-		return nil
-	}
-	return s.cfg.Relay(ctx)
-}
-
 // client identifies the client behind the request in ctx.
 func (s *Server) client(ctx context.Context) budget.Client {
 	p, ok := peer.FromContext(ctx)
@@ -42,7 +34,7 @@ func (s *Server) client(ctx context.Context) budget.Client {
 	if conn, ok := p.LocalAddr.(clientConn); ok { // a relay doesn't use the client port
 		return budget.NewClient(p.LocalAddr, conn.Remote())
 	}
-	if relay := s.relay(ctx); relay != nil {
+	if relay := s.cfg.Relay(ctx); relay != nil {
 		return relay.Client()
 	}
 	return budget.NewClient(p.LocalAddr, p.Addr.String())
@@ -102,7 +94,7 @@ func sendUncompressed(ctx context.Context) {
 // empty message if m was passed directly to a [Relay]. prepareLarge takes ownership of m and of its memory
 // reservation r, even if it fails.
 func (s *Server) prepareLarge(ctx context.Context, m proto.Message, r *budget.Reservation) (any, error) {
-	if relay := s.relay(ctx); relay != nil {
+	if relay := s.cfg.Relay(ctx); relay != nil {
 		return m.ProtoReflect().New().Interface(), s.toGRPC(relay.Deliver(ctx, m, r))
 	}
 	l, err := encodeLarge(m, r)

@@ -74,7 +74,7 @@ func TestPasswordsWaitForASlot(t *testing.T) {
 // A node in no cluster must not let anybody guess the configured root password faster than a member does.
 func TestConfiguredRootPasswordWaitsForASlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{passwords: budget.NewSlots(0)}
+		s := &Server{cfg: Config{Relay: noRelay}, passwords: budget.NewSlots(0)}
 		s.cfg.Auth.RootPassword = "configured"
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

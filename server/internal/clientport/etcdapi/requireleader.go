@@ -160,9 +160,6 @@ func (s *Server) awaitLeader(ctx context.Context, method string, hasLeader func(
 }
 
 func (s *Server) waitUntilReady(ctx context.Context) error {
-	if s.cfg.Ready == nil {
-		return nil
-	}
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	err := s.cfg.Ready(ctx)

@@ -165,7 +165,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	for _, c := range change {
 		c(&cfg)
 	}
-	api := New(cfg)
+	api := newServer(cfg)
 	if cfg.Ready == nil {
 		api.SetCaughtUp()
 	}

@@ -89,7 +89,7 @@ const (
 	minStreamWindow = 64 << 10 // the minimum of gRPC
 )
 
-// Config configures a Server. Fields without a default are required.
+// Config configures a Server. Fields are required unless they are optional or have a default.
 type Config struct {
 	Node   Node
 	Store  Store
@@ -97,7 +97,7 @@ type Config struct {
 	// Size returns the size of the store on disk, and how much of it is in use, in
 	// bytes.
 	Size func() (total, used int64)
-	// Compress returns a shorter encoding of a command, or the command itself. Optional.
+	// Compress returns a shorter encoding of a command, or the command itself.
 	Compress func(command []byte) []byte
 	// Quota limits the size of the store. Optional.
 	Quota Quota
@@ -108,27 +108,24 @@ type Config struct {
 	SnapshotBytesPerSecond int64
 	// Version is the server version that Maintenance.Status returns.
 	Version string
-	// RequestTimeout limits how long a request waits for a leader and a quorum. The default is 7 s, as in etcd: 5 s
-	// plus two election timeouts.
+	// RequestTimeout limits how long a request waits for a leader and a quorum.
 	RequestTimeout time.Duration
-	// MinLeaseTTL is the minimum TTL of a lease in seconds. The default is 2, as in
-	// etcd: one and a half election timeouts of 1 s, rounded up.
+	// MinLeaseTTL is the minimum TTL of a lease in seconds.
 	MinLeaseTTL int64
-	// PeerScheme is the scheme of the members' peer URLs. The default is http.
+	// PeerScheme is the scheme of the members' peer URLs.
 	PeerScheme string
-	// MovingToTLS is [private.Node.MovingToTLS]. It may be nil.
+	// MovingToTLS is [private.Node.MovingToTLS].
 	MovingToTLS func() bool
 	// MaxRequestBytes limits one write. The default is [DefaultMaxRequestBytes].
 	MaxRequestBytes int
 	// ProgressInterval is the interval of progress notifications of watches. The
 	// default is [DefaultProgressInterval], the minimum 100 ms.
 	ProgressInterval time.Duration
-	// Ready, if set, blocks until the member has caught up with a leader for the first time since startup. Streams that
+	// Ready blocks until the member has caught up with a leader for the first time since startup. Streams that
 	// require a leader wait until it returns.
 	Ready func(context.Context) error
 	// ElectionTimeout is the cluster's election timeout. Requests and streams with
-	// clientv3.WithRequireLeader end after 2.5 election timeouts without a leader. The
-	// default is 1 s.
+	// clientv3.WithRequireLeader end after 2.5 election timeouts without a leader.
 	ElectionTimeout time.Duration
 	Auth            Authentication
 	// MaxTxnOps limits the operations of a transaction. The default is [kv.MaxTxnOps].
@@ -138,41 +135,39 @@ type Config struct {
 	// MaxStreams limits the open streams, and the calls that wait for a lock or an election. The default is
 	// [DefaultMaxStreams].
 	MaxStreams int
-	// Budget is the memory for responses. The default has [budget.DefaultLimit] bytes.
+	// Budget is the memory for responses.
 	Budget *budget.Budget
-	// Intake is the memory budget for incoming requests. The default has [budget.DefaultLimit] bytes and never refuses
-	// a request.
+	// Intake is the memory budget for incoming requests.
 	Intake *budget.Intake
-	// Log receives warnings about requests that are refused because of overload. Optional.
+	// Log receives warnings about requests that are refused because of overload.
 	Log *slog.Logger
-	// RangeWrites estimates the cost of writes to key ranges. If it is nil, all such writes count as expensive.
+	// RangeWrites estimates the cost of writes to key ranges.
 	RangeWrites *RangeWrites
 	// Relay takes a handler's context, and returns the [Relay] that made the call, such as the JSON gateway, or nil.
-	// The field is optional.
 	Relay func(context.Context) Relay
 
 	// RelayedTLS returns the original client's TLS state for a call from the JSON gateway, if that client's certificate
-	// identifies a user. Otherwise it returns nil. Optional.
+	// identifies a user. Otherwise it returns nil.
 	RelayedTLS func(context.Context) *tls.ConnectionState
 
 	// Exempt reports whether a gRPC method belongs to another service on the same server. Its calls need
-	// no leader and no permission. Optional.
+	// no leader and no permission.
 	Exempt func(method string) bool
 
 	// LeaderAgrees reports whether the leader confirms that this member has the cluster's current users and
-	// credentials. Optional.
+	// credentials.
 	LeaderAgrees func(context.Context) bool
 
 	// Closing reports whether the server is about to close the connection of a stream. Watch streams ask after each
-	// call of [Server.RecheckStreams]. Optional.
+	// call of [Server.RecheckStreams].
 	Closing func(context.Context) bool
 
 	// Credentials is nil unless the cluster issues certificates.
 	Credentials Credentials
 
-	// CheckData returns an error if this member is known to hold wrong data. It may be nil.
+	// CheckData returns an error if this member is known to hold wrong data.
 	CheckData func() error
-	// SnapshotNote returns the note for a snapshot that is taken next. It may wait for a quorum, and may be nil.
+	// SnapshotNote returns the note for a snapshot that is taken next. It may wait for a quorum.
 	SnapshotNote func(context.Context) snapshot.Note
 }
 
@@ -216,28 +211,11 @@ type Server struct {
 
 // New returns a Server. It does not start any goroutine.
 func New(cfg Config) *Server {
-	cfg.RequestTimeout = cmp.Or(cfg.RequestTimeout, 7*time.Second)
 	cfg.MaxRequestBytes = cmp.Or(cfg.MaxRequestBytes, DefaultMaxRequestBytes)
-	cfg.PeerScheme = cmp.Or(cfg.PeerScheme, "http")
-	cfg.MinLeaseTTL = cmp.Or(cfg.MinLeaseTTL, 2)
 	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, DefaultProgressInterval), minProgressInterval)
-	cfg.ElectionTimeout = cmp.Or(cfg.ElectionTimeout, time.Second)
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps)
 	cfg.MaxWatches = cmp.Or(cfg.MaxWatches, DefaultMaxWatches)
 	cfg.MaxStreams = cmp.Or(cfg.MaxStreams, DefaultMaxStreams)
-	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	if cfg.Intake == nil {
-		cfg.Intake = budget.NewIntake(budget.DefaultLimit, math.MaxInt64)
-	}
-	if cfg.Exempt == nil {
-		cfg.Exempt = func(string) bool { return false }
-	}
-	if cfg.RangeWrites == nil {
-		cfg.RangeWrites = NewRangeWrites(nil)
-	}
-	if cfg.Budget == nil {
-		cfg.Budget = budget.New(budget.DefaultLimit, cfg.Log)
-	}
 	s := &Server{
 		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()),
 		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),

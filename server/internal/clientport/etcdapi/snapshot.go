@@ -48,7 +48,7 @@ func newSnapshotLimit(bytesPerSecond int64) *rate.Limiter {
 // As in etcd, the call needs no quorum. The file records any doubt, and muster's client also gets it before the data.
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	isSet := func(key string) bool { return len(metadata.ValueFromIncomingContext(out.Context(), key)) > 0 }
-	if s.cfg.CheckData != nil && !isSet(snapshot.AllowDoubtKey) {
+	if !isSet(snapshot.AllowDoubtKey) {
 		if err := s.cfg.CheckData(); err != nil {
 			return status.Errorf(codes.FailedPrecondition, "muster: %v; take the snapshot from another member, "+
 				"or with `muster snapshot save --allow-doubtful`", err)
@@ -67,9 +67,7 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 		defer func() { <-s.snapshots }()
 		opt := snapshot.SaveOptions{Format: format, NoChecksum: format != snapshot.Etcd}
 		opt.Prepared = func(size, _ int64) { w.left = size }
-		if s.cfg.SnapshotNote != nil {
-			opt.Note = s.cfg.SnapshotNote(out.Context())
-		}
+		opt.Note = s.cfg.SnapshotNote(out.Context())
 		if isSet(snapshot.ProgressKey) {
 			doubt, _ := json.Marshal(opt.Note.Doubt) // strings can always be encoded
 			// SetHeader fails only if the stream has ended.

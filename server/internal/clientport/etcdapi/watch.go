@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
@@ -151,7 +152,7 @@ func (ws *watchStream) serve(ctx context.Context) error {
 			ws.resume(ctx, held)
 		case <-recheck:
 			recheck = *ws.recheck.Load() // sendBatch checks the permission
-			if ws.cfg.Closing != nil && ws.cfg.Closing(ctx) {
+			if ws.cfg.Closing(ctx) {
 				ws.sendResumePoints()
 			}
 		case <-next:
@@ -232,10 +233,8 @@ func (ws *watchStream) sendBatch(ctx context.Context) (more bool, err error) {
 			ws.incomplete = b.Partial
 		}
 		partial = b != nil && b.Partial
-		select {
-		case <-ws.ending:
+		if wait.IsClosed(ws.ending) {
 			return false, rpctypes.ErrGRPCStopped
-		default:
 		}
 	}
 	if !more && ws.progress {

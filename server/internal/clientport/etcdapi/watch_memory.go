@@ -160,7 +160,7 @@ func (ws *watchStream) sendLarge(resp *pb.WatchResponse, ids []int64, held *budg
 	wantsFragments := func(id int64) bool {
 		return ws.watches[id].fragment && proto.Size(resp)+ws.watches[id].id.Len()+fragmentFieldBytes >= limit
 	}
-	if ws.relay(ws.stream.Context()) == nil && !slices.ContainsFunc(ids, wantsFragments) {
+	if ws.cfg.Relay(ws.stream.Context()) == nil && !slices.ContainsFunc(ids, wantsFragments) {
 		return ws.sendShared(resp, ids, held)
 	}
 	defer held.Release()
