@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/listener"
 	"github.com/musterhq/muster/server/internal/clientport/route"
@@ -122,12 +123,8 @@ type grpcHealth struct {
 const healthPoll = 500 * time.Millisecond
 
 func (h *grpcHealth) status() healthpb.HealthCheckResponse_ServingStatus {
-	select {
-	case <-h.stopping:
-	default:
-		if h.serving() {
-			return healthpb.HealthCheckResponse_SERVING
-		}
+	if !wait.IsClosed(h.stopping) && h.serving() {
+		return healthpb.HealthCheckResponse_SERVING
 	}
 	return healthpb.HealthCheckResponse_NOT_SERVING
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/timeline"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/founding"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/clientport/access"
@@ -460,12 +461,10 @@ func (s *Server) Done() <-chan struct{} { return s.done }
 // failed disk. It returns nil while the server runs, and after Stop or Close.
 // After [muster.ErrNeedsRepair], start the server again.
 func (s *Server) Err() error {
-	select {
-	case <-s.done:
+	if wait.IsClosed(s.done) {
 		return s.err
-	default:
-		return nil
 	}
+	return nil
 }
 
 // Status returns the member's current view of the cluster.

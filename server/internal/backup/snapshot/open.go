@@ -127,10 +127,13 @@ func Open(ctx context.Context, r io.Reader, opt Options) (*File, error) {
 
 // Extract converts the snapshot to the files of a store in the empty directory dir.
 func (f *File) Extract(ctx context.Context, dir string) error {
-	if f.NoHistory && !f.digest.native {
+	switch {
+	case f.digest.native:
+		return withName(f.input, f.extractNative(ctx, dir))
+	case f.NoHistory:
 		return withName(f.input, kv.ImportCompacted(ctx, f.path, dir, f.progress))
 	}
-	return withName(f.input, f.extract(ctx, dir))
+	return withName(f.input, kv.Import(ctx, f.path, dir, f.progress))
 }
 
 // Close deletes the temporary copy, if there is one.
@@ -169,10 +172,7 @@ func find(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.Re
 	})
 }
 
-func (f *File) extract(ctx context.Context, dir string) error {
-	if !f.digest.native {
-		return kv.Import(ctx, f.path, dir, f.progress)
-	}
+func (f *File) extractNative(ctx context.Context, dir string) error {
 	fs := fsys.FromContext(ctx)
 	if err := fsys.CheckSpace(fs, dir, f.digest.size); err != nil {
 		return err

@@ -71,12 +71,8 @@ func (r *recordBuilder) describeKeys(req any) {
 		r.keys(req.GetKey(), req.GetRangeEnd())
 	case *pb.CompactionRequest:
 		r.atRevision(req.GetRevision())
-	case *pb.LeaseRevokeRequest:
-		r.id("lease", uint64(req.GetID()))
-	case *pb.LeaseKeepAliveRequest:
-		r.id("lease", uint64(req.GetID()))
-	case *pb.LeaseTimeToLiveRequest:
-		r.id("lease", uint64(req.GetID()))
+	case *pb.LeaseRevokeRequest, *pb.LeaseKeepAliveRequest, *pb.LeaseTimeToLiveRequest:
+		r.id("lease", uint64(req.(interface{ GetID() int64 }).GetID()))
 	case *v3lockpb.LockRequest:
 		r.id("lease", uint64(req.GetLease()))
 		r.verbatim("name", string(req.GetName()))

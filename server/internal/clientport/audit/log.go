@@ -271,15 +271,8 @@ func (l *Log) why() []event.Reason {
 // warn logs that audit records are lost or delayed, at most once a minute, and logs when that has ended. It has its own
 // goroutine, because the writer may hang on the file, and a request must not wait for the logger.
 func (l *Log) warn(ctx context.Context) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	warnings, warned := rate.Sometimes{Interval: time.Minute}, false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for wait.Sleep(ctx, time.Second) == nil {
 		if lost, cause := l.problem(); cause != nil {
 			warnings.Do(func() {
 				l.cfg.Logger.Warn("can't write the audit log; requests are still served", "err", cause, "lost_records", lost)

@@ -67,7 +67,7 @@ func (s *electionService) resume(ctx context.Context, leader *v3electionpb.Leade
 	if leader == nil {
 		return nil, errNoLeaderKey
 	}
-	session, err := s.session(ctx, leader.GetLease())
+	session, err := newSession(ctx, s.client, leader.GetLease())
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func (s *electionService) resume(ctx context.Context, leader *v3electionpb.Leade
 
 func (s *electionService) Leader(ctx context.Context, r *v3electionpb.LeaderRequest) (*v3electionpb.LeaderResponse, error) {
 	ctx = s.onBehalf(ctx)
-	session, err := s.session(ctx, noLease)
+	session, err := newSession(ctx, s.client, noLease)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (s *electionService) Leader(ctx context.Context, r *v3electionpb.LeaderRequ
 // each later one until the caller ends the stream.
 func (s *electionService) Observe(r *v3electionpb.LeaderRequest, out grpc.ServerStreamingServer[v3electionpb.LeaderResponse]) error {
 	ctx := s.onBehalf(out.Context())
-	session, err := s.session(ctx, noLease)
+	session, err := newSession(ctx, s.client, noLease)
 	if err != nil {
 		return err
 	}

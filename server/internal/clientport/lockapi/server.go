@@ -52,13 +52,6 @@ func (s *Server) Close() { _ = s.client.Close() } // the only error is that the 
 // noLease is the lease ID for a concurrency.Session that only reads.
 const noLease = -1
 
-// session returns a session that outlives the request: the caller has to keep
-// its lease alive, or the lease expires. For lease 0 it grants a new lease of
-// 60 seconds.
-func (s *Server) session(ctx context.Context, lease int64) (*concurrency.Session, error) {
-	return newSession(ctx, s.client, lease)
-}
-
 // waitingSession returns a session for a request that waits for a lock or an election. The caller must call done.
 //
 // If the wait fails, package concurrency deletes the caller's key using the context of the session's client. That
@@ -72,6 +65,8 @@ func (s *Server) waitingSession(ctx context.Context, lease int64) (_ *concurrenc
 	return session, done, err
 }
 
+// newSession returns a session that outlives the request: the caller has to keep its lease alive, or the lease
+// expires. For lease 0 it grants a new lease of 60 seconds.
 func newSession(ctx context.Context, c *clientv3.Client, lease int64) (*concurrency.Session, error) {
 	return concurrency.NewSession(c, concurrency.WithLease(clientv3.LeaseID(lease)), concurrency.WithContext(ctx))
 }
