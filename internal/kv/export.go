@@ -24,26 +24,21 @@ type Export struct {
 	Size     int64 // in bytes
 	Revision int64 // of the last write in the copy
 
-	stream *exportStream
-}
-
-// exportStream connects an [Export] to the goroutine that writes it.
-type exportStream struct {
-	*io.PipeReader
+	pipe   *io.PipeReader // from the goroutine that writes the export
 	cancel context.CancelFunc
 	done   chan struct{} // closed when the goroutine ends
 	remove func() error  // deletes the temporary files
 }
 
 // Read implements [io.Reader].
-func (e *Export) Read(b []byte) (int, error) { return e.stream.Read(b) }
+func (e *Export) Read(b []byte) (int, error) { return e.pipe.Read(b) }
 
 // Close ends the export, and deletes its temporary file.
 func (e *Export) Close() error {
-	e.stream.cancel()
-	_ = e.stream.Close() // closing a pipe never fails
-	<-e.stream.done
-	return e.stream.remove()
+	e.cancel()
+	_ = e.pipe.Close() // closing a pipe never fails
+	<-e.done
+	return e.remove()
 }
 
 // MkdirTemp creates a directory for temporary files in Options.TempDir. The caller must
@@ -97,7 +92,7 @@ func noteBackups(s *Store, note etcdsnap.Note) etcdsnap.Note {
 func startExport(ctx context.Context, s *Store, versions *bulk.Versions, note etcdsnap.Note) (*Export, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
-	e := &Export{stream: &exportStream{r, cancel, make(chan struct{}), versions.Close}}
+	e := &Export{pipe: r, cancel: cancel, done: make(chan struct{}), remove: versions.Close}
 	prepared := make(chan error, 2) // only the first value is read
 	go func() {
 		err := writeExport(ctx, s, w, versions, note, func(size, revision int64) {
@@ -106,7 +101,7 @@ func startExport(ctx context.Context, s *Store, versions *bulk.Versions, note et
 		})
 		w.CloseWithError(err)
 		prepared <- err
-		close(e.stream.done)
+		close(e.done)
 	}()
 	if err := <-prepared; err != nil {
 		return nil, errors.Join(err, e.Close())

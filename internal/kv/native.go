@@ -53,11 +53,11 @@ func (s *Store) ExportNative(ctx context.Context, opt NativeOptions) (*Export, e
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r, w := io.Pipe()
-	remove := func() error { return s.opt.FS.RemoveAll(dir) }
-	e.Revision, e.stream = files.Revision, &exportStream{r, cancel, make(chan struct{}), remove}
+	e.Revision, e.pipe, e.cancel, e.done = files.Revision, r, cancel, make(chan struct{})
+	e.remove = func() error { return s.opt.FS.RemoveAll(dir) }
 	go func() {
 		w.CloseWithError(files.Write(ctx, w))
-		close(e.stream.done)
+		close(e.done)
 	}()
 	return e, nil
 }

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"log/slog"
 	"time"
 
@@ -62,17 +63,11 @@ func (o Options) withDefaults() Options {
 	if o.FS == nil || o.FS == vfs.Default {
 		o.FS = engine.OS
 	}
-	if o.CacheBytes <= 0 {
-		o.CacheBytes = 128 << 20
-	}
-	if o.MemTableBytes <= 0 {
-		o.MemTableBytes = 8 << 20
-	}
+	o.CacheBytes = cmp.Or(max(o.CacheBytes, 0), 128<<20)
+	o.MemTableBytes = cmp.Or(max(o.MemTableBytes, 0), 8<<20)
+	o.Logger = cmp.Or(o.Logger, warnings.Logger)
 	if o.Tokens == nil {
 		o.Tokens = noTokens{}
-	}
-	if o.Logger == nil {
-		o.Logger = warnings.Logger
 	}
 	return o
 }
