@@ -49,13 +49,10 @@ var (
 	ErrNoPasswordUser = auth.ErrNoPasswordUser
 )
 
-// These errors mean that a response would exceed the size of a gRPC message. etcd has no
-// such errors: it executes the request, and then fails to send the response.
-var (
-	ErrPreviousTooLarge = status.Error(codes.ResourceExhausted, "muster: the previous values requested with prev_kv exceed 1 GiB, "+
-		"which is too much for one response: leave out prev_kv or split the request; nothing was changed")
-	ErrAnswerTooLarge = engine.ErrTooLarge
-)
+// ErrPreviousTooLarge means that the previous values of a write would exceed the size of a gRPC message. etcd has no
+// such error: it executes the request, and then fails to send the response.
+var ErrPreviousTooLarge = status.Error(codes.ResourceExhausted, "muster: the previous values requested with prev_kv exceed 1 GiB, "+
+	"which is too much for one response: leave out prev_kv or split the request; nothing was changed")
 
 // ErrResponseDropped is the reply to a write that was applied, but whose response exceeds [Options.MaxResponseBytes].
 // It is the only error in a [Reply] for a command that may have changed something.

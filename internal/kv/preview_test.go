@@ -179,7 +179,7 @@ func TestClosedStoreKeepsItsLastState(t *testing.T) {
 	d.do(&pb.LeaseGrantRequest{ID: 7, TTL: 60})
 	d.setQuota("/a/", 10, 0)
 	d.setJournal(journal.Command{On: true, Record: []byte("{}")})
-	next, version := d.Stats().Applied+1, d.Journal().State().Version
+	next, version := d.Applied()+1, d.Journal().State().Version
 	previewAuth(t, d.Store, next, enableAuthRequests...)
 	must(t, d.Close())
 

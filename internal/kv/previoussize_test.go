@@ -107,7 +107,7 @@ func TestReplyTooLarge(t *testing.T) {
 				t.Errorf("a reader starts with %d bytes left, want %d", v.ReplyBytesLeft, engine.MaxReplyBytes)
 			}
 			v.ReplyBytesLeft = tt.left
-			if _, err := v.Range(t.Context(), span(tt.r)); errors.Is(err, ErrAnswerTooLarge) != tt.refused {
+			if _, err := v.Range(t.Context(), span(tt.r)); errors.Is(err, engine.ErrTooLarge) != tt.refused {
 				t.Errorf("%v with %d bytes left: %v", tt.r, tt.left, err)
 			}
 			return nil
@@ -120,7 +120,7 @@ func TestReplyTooLarge(t *testing.T) {
 	for left, refused := range map[int64]bool{200 * 100: false, 200*100 - 1: true} {
 		must(t, readView(d.Store, func(v *engine.View) error {
 			v.ReplyBytesLeft = left
-			if _, err := readTxn(t.Context(), v, two, math.MaxInt64); errors.Is(err, ErrAnswerTooLarge) != refused {
+			if _, err := readTxn(t.Context(), v, two, math.MaxInt64); errors.Is(err, engine.ErrTooLarge) != refused {
 				t.Errorf("two ranges with %d bytes left: %v", left, err)
 			}
 			return nil

@@ -37,9 +37,6 @@ func InspectStopped(ctx context.Context, fs vfs.FS, dir string) (*Stopped, error
 	return s, nil
 }
 
-// Exists reports whether the directory has a database.
-func (s *Stopped) Exists() bool { return s.path != "" }
-
 // Copy writes all intact data to the empty directory dir, which [Store.Open] can then open.
 //
 // A damaged store may have lost its applied index, so a caller that knows the index should set s.Applied first. Copy

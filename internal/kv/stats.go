@@ -9,37 +9,6 @@ import (
 	"github.com/musterhq/muster/internal/kv/engine"
 )
 
-// Stats are the revisions and sizes of a store. All are 0 while the store is not open.
-type Stats struct {
-	Applied       uint64 // index of the last applied Raft entry
-	Revision      int64  // current revision
-	Compacted     int64  // revision below which history is compacted; 0: there was no compaction
-	DiskBytes     int64  // disk space, including files that wait for deletion
-	LiveBytes     int64  // size of the tables and blob files in use
-	MemTableBytes int64  // size of the memtables, which are not flushed yet
-	CacheBytes    int64  // size of the block cache
-	ReadAmp       int    // number of tables that a read may have to search
-}
-
-// Stats returns the store's current revisions and sizes. It is cheap enough for metrics, but should not be called for
-// every request.
-func (s *Store) Stats() (out Stats) {
-	measure(s, func(d *engine.Database, m *pebble.Metrics) {
-		st := d.State.Load()
-		out = Stats{
-			Applied:       st.Applied,
-			Revision:      st.Current,
-			Compacted:     max(st.Compacted, 0),
-			DiskBytes:     int64(m.DiskSpaceUsage()),
-			LiveBytes:     engine.LiveBytes(m),
-			MemTableBytes: int64(m.MemTable.Size),
-			CacheBytes:    m.BlockCache.Size,
-			ReadAmp:       m.ReadAmp(),
-		}
-	})
-	return out
-}
-
 // Counts are the numbers of operations that a store has executed since it was
 // created. Like in etcd, every member counts the operations in the log, and counts
 // them again if the log is applied again after a restart.

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
-// ErrTooLarge means that a response would exceed the size of a gRPC message. It is exported as kv.ErrAnswerTooLarge.
+// ErrTooLarge means that a response would exceed the size of a gRPC message.
 var ErrTooLarge = status.Error(codes.ResourceExhausted, "muster: the requested keys and values exceed 2 GiB, "+
 	"which is too much for one response: set a limit, split the range, or use RangeStream")
 
