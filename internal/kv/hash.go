@@ -53,34 +53,31 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 // and roles. Members that have applied the same commands return the same checksum.
 // Hash reads the whole store.
 func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
-	err = readToHash(ctx, s, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
-		rev = st.Current
-		h := new(checksum)
-		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
-			return err
-		}
-		if err := hashUnversioned(ctx, h, sn, mvcc.UnversionedSpaces()); err != nil {
-			return fmt.Errorf("hash of revision %d: %w", rev, err)
-		}
-		sum = h.sum
-		return nil
+	return hashStore(ctx, s, func(h *checksum, sn pebble.Reader) error {
+		return hashUnversioned(ctx, h, sn, mvcc.UnversionedSpaces())
 	})
-	return sum, rev, err
 }
 
 // HashContent is like [Store.Hash], but covers only what clients have written: keys, the IDs and TTLs of
 // leases, users and roles. So restarts, elections and backups don't change the checksum.
 func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err error) {
+	return hashStore(ctx, s, func(h *checksum, sn pebble.Reader) error {
+		if err := eachLease(sn, func(l Lease) { hashInts(h, l.ID, l.TTL) }); err != nil {
+			return err
+		}
+		return hashUnversioned(ctx, h, sn, mvcc.AuthSpace())
+	})
+}
+
+// hashStore hashes the keys at the current revision, and then calls addRest to hash other records.
+func hashStore(ctx context.Context, s *Store, addRest func(*checksum, pebble.Reader) error) (sum uint32, rev int64, err error) {
 	err = readToHash(ctx, s, func(d *engine.Database, sn pebble.Reader, st *engine.State) error {
 		rev = st.Current
 		h := new(checksum)
 		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
 			return err
 		}
-		if err := eachLease(sn, func(l Lease) { hashInts(h, l.ID, l.TTL) }); err != nil {
-			return fmt.Errorf("hash of revision %d: %w", rev, err)
-		}
-		if err := hashUnversioned(ctx, h, sn, mvcc.AuthSpace()); err != nil {
+		if err := addRest(h, sn); err != nil {
 			return fmt.Errorf("hash of revision %d: %w", rev, err)
 		}
 		sum = h.sum
