@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
-	"sync"
 
 	"github.com/musterhq/muster/typed/internal/exact"
 )
@@ -100,34 +99,10 @@ func encodeWithoutLoss[T any](c coder, v *T) ([]byte, error) {
 	return data, err
 }
 
-// strictDecoder is a reusable JSON decoder that refuses unknown fields.
-type strictDecoder struct {
-	input   bytes.Reader
-	decoder *json.Decoder
-}
-
-var strictDecoders = sync.Pool{New: func() any {
-	d := new(strictDecoder)
-	d.decoder = json.NewDecoder(&d.input)
-	d.decoder.DisallowUnknownFields()
-	return d
-}}
-
-// maxPooled is the input size in bytes above which a strictDecoder is not returned to the pool, to free its buffer.
-const maxPooled = 64 << 10
-
 // decodeKnownFields decodes data into v, and reports whether data is one valid JSON value
 // without unknown fields.
 func decodeKnownFields(data []byte, v any) bool {
-	d := strictDecoders.Get().(*strictDecoder)
-	d.input.Reset(data)
-	end := d.decoder.InputOffset() + int64(len(data))
-	if d.decoder.Decode(v) != nil || d.decoder.InputOffset() != end {
-		return false
-	}
-	if len(data) <= maxPooled {
-		d.input.Reset(nil)
-		strictDecoders.Put(d)
-	}
-	return true
+	d := json.NewDecoder(bytes.NewReader(data))
+	d.DisallowUnknownFields()
+	return d.Decode(v) == nil && d.InputOffset() == int64(len(data))
 }
