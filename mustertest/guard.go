@@ -12,6 +12,15 @@ import (
 type guard struct {
 	statemachine.Machine
 
+	// The methods of these optional interfaces don't need the lock.
+	statemachine.Checker
+	statemachine.Timekeeper
+	statemachine.Verifier
+	storehooks.Preparer
+	storehooks.Previewer
+	storehooks.Sized
+	storehooks.Waiter
+
 	// lock serializes the calls that read or change the state. It is a channel rather than a mutex, because blocking on
 	// a mutex stops the clock of a synctest bubble.
 	lock    chan struct{}
@@ -24,7 +33,17 @@ type guard struct {
 // The returned machine is a Capturer or a Hasher only if m is. It always implements the other
 // optional interfaces. If m lacks one of them, its methods return results that have no effect.
 func newGuard(m statemachine.Machine) (*guard, statemachine.Machine) {
-	g := &guard{Machine: m, lock: make(chan struct{}, 1)}
+	g := &guard{
+		Machine:    m,
+		Checker:    orNoEffect[statemachine.Checker](m),
+		Timekeeper: orNoEffect[statemachine.Timekeeper](m),
+		Verifier:   orNoEffect[statemachine.Verifier](m),
+		Preparer:   orNoEffect[storehooks.Preparer](m),
+		Previewer:  orNoEffect[storehooks.Previewer](m),
+		Sized:      orNoEffect[storehooks.Sized](m),
+		Waiter:     orNoEffect[storehooks.Waiter](m),
+		lock:       make(chan struct{}, 1),
+	}
 	_, captures := m.(statemachine.Capturer)
 	_, hashes := m.(statemachine.Hasher)
 	switch {
@@ -123,76 +142,25 @@ func (g *guard) Summarize() func() (statemachine.Summary, error) {
 	return nil
 }
 
-func (g *guard) Check() (warnings []string, err error) {
-	if c, ok := g.Machine.(statemachine.Checker); ok {
-		return c.Check()
+// orNoEffect returns m as the optional interface T, or noEffect if m doesn't implement T.
+func orNoEffect[T any](m statemachine.Machine) T {
+	if t, ok := m.(T); ok {
+		return t
 	}
-	return nil, nil
+	return any(noEffect{}).(T)
 }
 
-func (g *guard) Prepare() error {
-	if p, ok := g.Machine.(storehooks.Preparer); ok {
-		return p.Prepare()
-	}
-	return nil
-}
+// noEffect implements the optional interfaces of a guard whose machine lacks them.
+type noEffect struct{}
 
-func (g *guard) Preview(first uint64, entries []statemachine.Entry) {
-	if p, ok := g.Machine.(storehooks.Previewer); ok {
-		p.Preview(first, entries)
-	}
-}
-
-func (g *guard) PreviewGap(first, last uint64) {
-	if p, ok := g.Machine.(storehooks.Previewer); ok {
-		p.PreviewGap(first, last)
-	}
-}
-
-func (g *guard) ImageBytes() (size int64, settled bool) {
-	if s, ok := g.Machine.(storehooks.Sized); ok {
-		return s.ImageBytes()
-	}
-	return 0, false
-}
-
-func (g *guard) WaitsForRoom() error {
-	if w, ok := g.Machine.(storehooks.Waiter); ok {
-		return w.WaitsForRoom()
-	}
-	return nil
-}
-
-func (g *guard) Interrupt() {
-	if w, ok := g.Machine.(storehooks.Waiter); ok {
-		w.Interrupt()
-	}
-}
-
-func (g *guard) Verify(pace func(n int) error) error {
-	if v, ok := g.Machine.(statemachine.Verifier); ok {
-		return v.Verify(pace)
-	}
-	return nil
-}
-
-func (g *guard) VerifyCheckpoint(dir string, through uint64, files []string, pace func(n int) error) error {
-	if v, ok := g.Machine.(statemachine.Verifier); ok {
-		return v.VerifyCheckpoint(dir, through, files, pace)
-	}
-	return nil
-}
-
-func (g *guard) Damaged() <-chan error {
-	if v, ok := g.Machine.(statemachine.Verifier); ok {
-		return v.Damaged()
-	}
-	return nil
-}
-
-func (g *guard) ReplicatedTime() time.Time {
-	if k, ok := g.Machine.(statemachine.Timekeeper); ok {
-		return k.ReplicatedTime()
-	}
-	return time.Time{}
-}
+func (noEffect) Check() (warnings []string, err error)                            { return nil, nil }
+func (noEffect) ReplicatedTime() time.Time                                        { return time.Time{} }
+func (noEffect) Verify(func(int) error) error                                     { return nil }
+func (noEffect) VerifyCheckpoint(string, uint64, []string, func(int) error) error { return nil }
+func (noEffect) Damaged() <-chan error                                            { return nil }
+func (noEffect) Prepare() error                                                   { return nil }
+func (noEffect) Preview(uint64, []statemachine.Entry)                             {}
+func (noEffect) PreviewGap(first, last uint64)                                    {}
+func (noEffect) ImageBytes() (size int64, settled bool)                           { return 0, false }
+func (noEffect) WaitsForRoom() error                                              { return nil }
+func (noEffect) Interrupt()                                                       {}
