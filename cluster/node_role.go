@@ -13,6 +13,8 @@ import (
 // roles. An unknown role is treated as storing data and never voting.
 type NodeRole string
 
+// A new role needs a new cluster version. Access to the cluster's secrets depends on the token that a member joined
+// with, not on its role; see [Member.WitnessToken].
 const (
 	// DataNode stores the data, and votes if the [Policy] needs it. It is the default, and its text form is "data".
 	DataNode NodeRole = ""
@@ -23,57 +25,21 @@ const (
 	Witness NodeRole = "witness"
 )
 
-// capabilities says what a node with a given [NodeRole] can do. It is a row of the table nodeRoles.
-type capabilities struct {
-	role       NodeRole
-	storesData bool
-	mayVote    bool
-}
+// NodeRoles returns all roles that this release knows, beginning with the default.
+func NodeRoles() []NodeRole { return []NodeRole{DataNode, ReadReplica, Witness} }
 
-// nodeRoles lists the capabilities of each role. A new role needs a new cluster version.
-//
-// Access to the cluster's secrets depends on the token a member joined with, not on its role. See
-// [Member.WitnessToken].
-var nodeRoles = [...]capabilities{
-	{role: DataNode, storesData: true, mayVote: true},
-	{role: ReadReplica, storesData: true},
-	{role: Witness, mayVote: true},
-}
-
-// unknownRole holds the capabilities of roles that this release doesn't know. No such node may start or join, but a
-// tool can find one in the status or the data directory of a later release. The tool must assume that the node stores
-// data and doesn't vote.
-var unknownRole = capabilities{storesData: true}
-
-// row returns the capabilities of r. It runs for each Raft message, so it must not allocate.
-func (r NodeRole) row() *capabilities {
-	for i := range nodeRoles {
-		if nodeRoles[i].role == r {
-			return &nodeRoles[i]
-		}
-	}
-	return &unknownRole
-}
-
-// Known reports whether r is one of [NodeRoles].
-func (r NodeRole) Known() bool { return r.row() != &unknownRole }
+// Known reports whether r is one of [NodeRoles]. No node with an unknown role may start or join, but a tool can find
+// one in the status or the data directory of a later release.
+func (r NodeRole) Known() bool { return slices.Contains(NodeRoles(), r) }
 
 // StoresData reports whether a node with this role receives the commands, runs the state machine and serves clients.
-func (r NodeRole) StoresData() bool { return r.row().storesData }
+func (r NodeRole) StoresData() bool { return r != Witness }
 
 // MayVote reports whether the cluster may make a node with this role a voter.
-func (r NodeRole) MayVote() bool { return r.row().mayVote }
+func (r NodeRole) MayVote() bool { return r == DataNode || r == Witness }
 
 // MayLead reports whether a node with this role may become the leader, which takes both the data and a vote.
 func (r NodeRole) MayLead() bool { return r.StoresData() && r.MayVote() }
-
-// NodeRoles returns all roles that this release knows, beginning with the default.
-func NodeRoles() (all []NodeRole) {
-	for _, row := range nodeRoles {
-		all = append(all, row.role)
-	}
-	return all
-}
 
 // ParseNodeRole returns the role whose [NodeRole.String] is name. An empty name stands for "data".
 func ParseNodeRole(name string) (NodeRole, error) {
