@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/network/trust"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -41,7 +42,7 @@ func (a *Authority) Sync(ctx context.Context) (pki.Trust, error) {
 //
 // A witness token replaces any unused witness tokens for the same name or address.
 func (a *Authority) AddToken(ctx context.Context, token string) error {
-	t, err := parseToken(token)
+	t, err := startup.ParseToken(token)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/setting"
+	"github.com/musterhq/muster/internal/startup"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 )
@@ -64,19 +65,11 @@ func (c Config) withWitnessToken() Config {
 // failure it returns an ErrConfig that says whether the input is empty, truncated, too long, mistyped or not a token.
 // The error never includes the token.
 func ParseToken(token string) (pki.TokenInfo, error) {
-	t, err := parseToken(token)
+	t, err := startup.ParseToken(token)
 	if err != nil {
 		return pki.TokenInfo{}, err
 	}
 	return t.Info(), nil
-}
-
-func parseToken(token string) (trust.Token, error) {
-	t, err := trust.ParseToken(token)
-	if err != nil {
-		return t, configError([]error{err})
-	}
-	return t, nil
 }
 
 // minCertificateTTL is the lowest valid value of Config.CertificateTTL.

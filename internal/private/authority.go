@@ -83,7 +83,7 @@ func (a *Authority) callerToken() string {
 
 // AddToken is like [muster.Authority.AddToken], but records the [Caller] as the token's origin.
 func (a *Authority) AddToken(ctx context.Context, token string) error {
-	t, err := parseToken(token)
+	t, err := startup.ParseToken(token)
 	if err != nil {
 		return err
 	}
@@ -299,7 +299,7 @@ func (a *Authority) RevokeUser(ctx context.Context, name string) error {
 // be used. The proof doesn't reveal the token. Whoever sees it can repeat the same request. Errors: ErrConfig if the
 // token can't be parsed.
 func ProveToken(token string, request []byte) (proof string, err error) {
-	t, err := parseToken(token)
+	t, err := startup.ParseToken(token)
 	if err != nil {
 		return "", err
 	}
@@ -347,7 +347,7 @@ func (a *Authority) Trusts(root *x509.Certificate) bool {
 // must use [Authority.ServerCredentials], and must receive the configuration's ServerName unchanged. Errors: ErrConfig
 // if the token is invalid or has expired.
 func TokenTLS(token string) (*tls.Config, error) {
-	t, err := parseToken(token)
+	t, err := startup.ParseToken(token)
 	if err != nil {
 		return nil, err
 	}
@@ -355,12 +355,4 @@ func TokenTLS(token string) (*tls.Config, error) {
 		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 	}
 	return t.ClientConfig(), nil
-}
-
-func parseToken(token string) (trust.Token, error) {
-	t, err := trust.ParseToken(token)
-	if err != nil {
-		return t, fmt.Errorf("%w: %w", muster.ErrConfig, err)
-	}
-	return t, nil
 }

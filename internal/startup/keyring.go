@@ -11,6 +11,15 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
+// ParseToken is like [trust.ParseToken], but its error is a muster.ErrConfig.
+func ParseToken(token string) (trust.Token, error) {
+	t, err := trust.ParseToken(token)
+	if err != nil {
+		return t, configError(err)
+	}
+	return t, nil
+}
+
 // openKeyring returns the node's keyring, which stores the cluster's certificate authorities and tokens. It returns
 // nil if the node has no cluster token.
 func (s *starting) openKeyring() (*trust.Keyring, error) {
