@@ -39,17 +39,10 @@ type file struct {
 	size   int64
 }
 
-// Open returns the ballast in a subdirectory of dataDir. Neither needs to exist.
+// Open returns the ballast in a subdirectory of dataDir. Neither needs to exist. Files with other names are ignored.
 func Open(fs fsys.FS, dataDir, subdir string) *Ballast {
 	b := &Ballast{fs: fs, dir: filepath.Join(dataDir, subdir)}
-	b.load()
-	return b
-}
-
-// load finds the ballast files on the disk. It ignores files with other names.
-func (b *Ballast) load() {
 	names, _ := b.fs.List(b.dir) // the directory may be missing
-	b.files = nil
 	for _, name := range names {
 		number, err := strconv.Atoi(name[:len(name)-len(filepath.Ext(name))])
 		if err != nil || filepath.Base(b.path(number)) != name {
@@ -59,6 +52,7 @@ func (b *Ballast) load() {
 			b.files = append(b.files, file{number, info.Size()})
 		}
 	}
+	return b
 }
 
 func (b *Ballast) path(number int) string {

@@ -3,6 +3,7 @@ package datadir
 import (
 	"cmp"
 	"errors"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -124,7 +125,7 @@ type DamageTracker struct {
 // the tracker starts with an empty one; any unrepaired damage will be detected again.
 func OpenDamageTracker(dir *Dir) (*DamageTracker, error) {
 	var r DamageRecord
-	if _, err := dir.LoadRepairs(&r); err != nil && !errors.Is(err, ErrDamaged) {
+	if _, err := dir.loadDocument(repairsFile, &r); err != nil && !errors.Is(err, ErrDamaged) {
 		return nil, err
 	}
 	t := &DamageTracker{dir: dir}
@@ -141,7 +142,7 @@ func (t *DamageTracker) Update(change func(*DamageRecord)) error {
 	defer t.mu.Unlock()
 	r := t.Record()
 	change(&r)
-	if err := t.dir.SaveRepairs(r); err != nil {
+	if err := t.dir.saveDocument(repairsFile, t.dir.room, r); err != nil {
 		return err
 	}
 	t.record.Store(&r)
@@ -169,7 +170,7 @@ func (t *DamageTracker) CheckLimits() error {
 		if n := len(r.Times) - l.repairs - 1; r.Pending() && n >= 0 && time.Since(r.Times[n]).Abs() < l.within {
 			return wording.Errorf("%w: more than %d times within %s, and now: %s; replace the disk, and start this node "+
 				"with an empty data directory and {--join-only}; to try this disk again, delete %s",
-				ErrRecurring, l.repairs, units.Span(l.within.Milliseconds()), r.Repair.Damage.Err, t.dir.RepairsPath())
+				ErrRecurring, l.repairs, units.Span(l.within.Milliseconds()), r.Repair.Damage.Err, filepath.Join(t.dir.path, repairsFile))
 		}
 	}
 	return nil

@@ -10,7 +10,7 @@
 //	log/        package raftlog
 //	snapshot/   package snapshot
 //	machine/    the state machine
-//	repairs     damage and its repair, see [Dir.SaveRepairs]
+//	repairs     damage and its repair, see [DamageTracker]
 //	damaged/    the parts that the last repair has replaced
 //	fetched/    a snapshot that is about to replace snapshot/
 //

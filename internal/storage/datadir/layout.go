@@ -21,7 +21,7 @@ const (
 	snapshotDir  = "snapshot"
 	machineDir   = "machine"
 	assemblyDir  = "assembling"   // see Assemble
-	repairsFile  = "repairs"      // see Dir.SaveRepairs
+	repairsFile  = "repairs"      // see DamageTracker
 	asideDir     = "damaged"      // see Dir.SetAside
 	stagingDir   = "fetched"      // see Dir.StagingPath
 	retiringDir  = "retiring"     // see Retire

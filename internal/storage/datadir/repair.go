@@ -95,15 +95,6 @@ func (d *Dir) SaveIdentity(id Identity) error {
 	return d.saveDocument(identityFile, d.room, newIdentityRecord(id))
 }
 
-// LoadRepairs decodes the file that records damage and repairs into v. Its results are those of [Dir.LoadState].
-func (d *Dir) LoadRepairs(v any) (bool, error) { return d.loadDocument(repairsFile, v) }
-
-// SaveRepairs is like SaveState, but writes the file that records damage and repairs.
-func (d *Dir) SaveRepairs(v any) error { return d.saveDocument(repairsFile, d.room, v) }
-
-// RepairsPath returns the path of the file that SaveRepairs writes.
-func (d *Dir) RepairsPath() string { return filepath.Join(d.path, repairsFile) }
-
 // AsidePath returns the directory into which SetAside moves damaged files and subdirectories.
 func (d *Dir) AsidePath() string { return filepath.Join(d.path, asideDir) }
 

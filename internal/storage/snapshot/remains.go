@@ -36,9 +36,9 @@ func ReadRemains(dir string, fs fsys.FS) ([]Remains, error) {
 		}
 		path := filepath.Join(dir, name)
 		r := Remains{Index: index, Dir: filepath.Join(path, dataDir)}
-		if r.Snapshot, err = openSnapshot(fs, path); r.Snapshot == nil && errors.Is(err, ErrDamaged) {
+		if r.Snapshot, err = openSnapshot(fs, path, manifestName); r.Snapshot == nil && errors.Is(err, ErrDamaged) {
 			r.ManifestErr = err
-			r.Snapshot, err = openWithManifest(fs, path, manifestCopyName)
+			r.Snapshot, err = openSnapshot(fs, path, manifestCopyName)
 		}
 		if err != nil && !errors.Is(err, ErrDamaged) {
 			return nil, err

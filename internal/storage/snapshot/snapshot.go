@@ -62,14 +62,9 @@ func (s *Snapshot) manifest() manifest {
 	return manifest{Version: manifestVersion, Meta: s.Meta, Files: s.Files}
 }
 
-// openSnapshot reads a snapshot's manifest and checks the file sizes against it. It returns ErrDamaged on a mismatch.
-// As long as the manifest itself is intact, the snapshot is returned along with the error.
-func openSnapshot(fs fsys.FS, dir string) (*Snapshot, error) {
-	return openWithManifest(fs, dir, manifestName)
-}
-
-// openWithManifest is like openSnapshot, but reads the manifest from the given file in dir.
-func openWithManifest(fs fsys.FS, dir, file string) (*Snapshot, error) {
+// openSnapshot reads a snapshot's manifest from the given file in dir, and checks the file sizes against it. It returns
+// ErrDamaged on a mismatch. As long as the manifest itself is intact, the snapshot is returned along with the error.
+func openSnapshot(fs fsys.FS, dir, file string) (*Snapshot, error) {
 	s := &Snapshot{disk: disk{fs}, dir: dir}
 	name := filepath.Join(dir, file)
 	b, err := s.disk.readFile(name, maxManifest+int64(manifestHead))

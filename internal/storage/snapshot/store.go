@@ -103,7 +103,7 @@ func (s *Store) load() error {
 		dir := filepath.Join(s.dir, name)
 		switch {
 		case strings.HasPrefix(name, snapshotPrefix):
-			snap, err := openSnapshot(s.disk.fs, dir)
+			snap, err := openSnapshot(s.disk.fs, dir, manifestName)
 			switch {
 			case err != nil && !errors.Is(err, ErrDamaged):
 				return fmt.Errorf("snapshot %s: %w", name, err)

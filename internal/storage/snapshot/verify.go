@@ -43,7 +43,7 @@ func (s *Store) Verify(snap *Snapshot, pace Pace) error {
 	if err := snap.Damage(); err != nil {
 		return err
 	}
-	_, err := openSnapshot(s.disk.fs, snap.dir)
+	_, err := openSnapshot(s.disk.fs, snap.dir, manifestName)
 	if err == nil {
 		err = snap.verifyFiles(pace)
 	}
