@@ -64,7 +64,8 @@ func (p *stopped) readRemains() error {
 		h.LastTerm = r.Log.Term(i)
 	}
 	h.First = cmp.Or(r.Log.NextIntact(0), h.SnapshotIndex+1)
-	p.damage, p.stateErr = firstLine(p.cause), r.StateErr
+	p.damage, _, _ = strings.Cut(p.cause.Error(), "\n")
+	p.stateErr = r.StateErr
 	if lost := r.Log.Reach(h.SnapshotIndex, raftlog.Intact) + 1; lost <= r.Last {
 		p.damage += fmt.Sprintf("; entry %d is in neither the log nor the snapshot, "+
 			"so the member needs an intact state machine that has applied it", lost)
@@ -77,11 +78,6 @@ func (p *stopped) readRemains() error {
 		h.Last, h.Commit, h.Term, h.LastTerm = reform.Index, reform.Index, reform.Term, reform.Term
 	}
 	return nil
-}
-
-func firstLine(err error) string {
-	line, _, _ := strings.Cut(err.Error(), "\n")
-	return line
 }
 
 // reformDamaged records in a damaged data directory that the cluster is to be re-formed from this member.

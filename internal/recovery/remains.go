@@ -208,13 +208,9 @@ func (r *Remains) Self() (self cluster.Member, ok bool) {
 	case r.stop != nil:
 		return r.Membership.Member(r.stop.Self)
 	}
-	others := map[cluster.NodeID]bool{}
-	for _, id := range r.met {
-		others[id] = true
-	}
 	candidates := 0
 	for _, m := range r.Membership.Members {
-		if !others[m.ID] {
+		if !slices.Contains(r.met, m.ID) {
 			self, candidates = m, candidates+1
 		}
 	}
