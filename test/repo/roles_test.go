@@ -13,10 +13,8 @@ import (
 
 // comparesRoles lists the files that may single out a node role, and why.
 var comparesRoles = map[string]string{
-	"cluster/node_role.go":                         "it has the table of roles",
+	"cluster/node_role.go":                         "it says what each role can do",
 	"internal/core/membership/assumptions.go":      "`muster plan` has a verb that adds a witness",
-	"internal/network/wire/features.go":            "it takes the name of a feature from the table of roles",
-	"internal/replicated/roles.go":                 "a member with data may become a data node",
 	"metrics/collector.go":                         "the metric muster_witness is about that role",
 	"server/cli/internal/serveflags/serveflags.go": "--witness contradicts any other --role",
 	"server/cli/internal/serveflags/token.go":      "a witness token contradicts any other --role",
@@ -28,7 +26,7 @@ func TestCodeAsksWhatARoleCanDo(t *testing.T) {
 	roles, found := roleConstants(t), map[string]bool{}
 	for _, p := range parseTree(t) {
 		if strings.Contains(p.path, "internal/testkit") || within(p.path, "test") || within(p.path, "server/test") {
-			continue // a test should not take its expectations from the table that it checks
+			continue // a test should not take its expectations from the methods that it checks
 		}
 		for _, n := range roleComparisons(p, roles) {
 			at := p.fset.Position(n.Pos())
@@ -55,7 +53,7 @@ func roleConstants(t *testing.T) (names []string) {
 		}
 	}
 	if len(names) != len(cluster.NodeRoles()) {
-		t.Fatalf("the constants are %v, but the table of roles has %v", names, cluster.NodeRoles())
+		t.Fatalf("the constants are %v, but NodeRoles returns %v", names, cluster.NodeRoles())
 	}
 	return names
 }
