@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// managerSocket listens for what a service tells systemd.
-func managerSocket(t *testing.T) *net.UnixConn {
+// managerSocket returns the messages that a service sends to systemd. Like systemd, it always reads them at once.
+func managerSocket(t *testing.T) <-chan string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "notify")
 	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
@@ -21,25 +21,27 @@ func managerSocket(t *testing.T) *net.UnixConn {
 	t.Setenv("NOTIFY_SOCKET", path)
 	t.Setenv("WATCHDOG_USEC", "200000")
 	t.Setenv("WATCHDOG_PID", "")
-	return c
+	messages := make(chan string, 1<<16)
+	go func() {
+		buf := make([]byte, 4096)
+		for n, err := c.Read(buf); err == nil; n, err = c.Read(buf) {
+			messages <- string(buf[:n])
+		}
+	}()
+	return messages
 }
 
 // heard reads messages until one contains want, and returns them.
-func heard(t *testing.T, c *net.UnixConn, want string) []string {
+func heard(t *testing.T, messages <-chan string, want string) (got []string) {
 	t.Helper()
-	var got []string
-	buf := make([]byte, 4096)
-	if err := c.SetReadDeadline(time.Now().Add(30 * time.Second)); err != nil {
-		t.Fatal(err)
-	}
-	for {
-		n, err := c.Read(buf)
-		if err != nil {
+	for timeout := time.After(30 * time.Second); ; {
+		select {
+		case m := <-messages:
+			if got = append(got, m); strings.Contains(m, want) {
+				return got
+			}
+		case <-timeout:
 			t.Fatalf("never heard %q: %q", want, got)
-		}
-		got = append(got, string(buf[:n]))
-		if strings.Contains(got[len(got)-1], want) {
-			return got
 		}
 	}
 }
@@ -58,7 +60,7 @@ func TestServeReportsToSystemd(t *testing.T) {
 			t.Errorf("ready without the other member: %q", got)
 		}
 	}
-	member(1)                       // without NOTIFY_SOCKET: the first one has removed it
+	member(1)
 	heard(t, c, "READY=1\nSTATUS=") // the status may already warn that there are only two voters
 	heard(t, c, "WATCHDOG=1")
 	first.signals <- os.Interrupt

@@ -7,7 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
+
 	"github.com/musterhq/muster"
+
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
@@ -21,7 +24,6 @@ type standalone struct {
 	flags   *serveflags.Flags
 	log     *slog.Logger
 	signals <-chan struct{}
-	systemd *systemdNotifier
 	running atomic.Pointer[server.Server] // nil while the node starts
 }
 
@@ -29,30 +31,26 @@ type standalone struct {
 func serveStandalone(
 	ctx context.Context, p *cmdline.Process, cfg server.Config, flags *serveflags.Flags, log *slog.Logger,
 ) error {
-	notifier, err := newSystemdNotifier()
-	if err != nil {
-		log.Warn("can't send all notifications to systemd", "err", err)
-	}
-	m := &standalone{flags: flags, log: log, systemd: notifier}
+	m := &standalone{flags: flags, log: log}
 	signals, ignoreSignals := stopSignals(p, func() { exitLate(p, m.running.Load()) })
 	defer ignoreSignals()
 	m.signals = signals
-	go notifier.KeepAlive(ctx, aliveness(m.responds, func() { tryWrite(cfg.Node.DataDir) }))
+	go pingWatchdog(ctx, log, aliveness(m.responds, func() { tryWrite(cfg.Node.DataDir) }))
 
 	start := takeover.Start{Node: &cfg.Node, EtcdFlags: flags.EtcdFlags, WALDir: flags.EtcdWALDir, Log: log}
-	err = cancelOnSignal(ctx, signals, func(ctx context.Context) error { return takeover.Prepare(ctx, start) })
+	err := cancelOnSignal(ctx, signals, func(ctx context.Context) error { return takeover.Prepare(ctx, start) })
 	if errors.Is(err, errSignal) {
 		log.Info("stopped before the node has started; the next start repeats an unfinished import")
-		_ = notifier.Stopping("stopped before the node has started")
+		_ = notify(daemon.SdNotifyStopping, "stopped before the node has started")
 		return nil
 	}
 	if err != nil {
-		_ = notifier.Stopping(err.Error())
+		_ = notify(daemon.SdNotifyStopping, err.Error())
 		return err
 	}
 	err = runMember(ctx, m, cfg, log)
 	if err != nil {
-		_ = notifier.Stopping(config.HideTokens(err.Error()))
+		_ = notify(daemon.SdNotifyStopping, config.HideTokens(err.Error()))
 	}
 	return err
 }
@@ -75,7 +73,7 @@ func (m *standalone) supervise(ctx context.Context, srv *server.Server) (final b
 	m.running.Store(srv)
 	reporting, endReports := context.WithCancel(ctx)
 	defer endReports()
-	go report(reporting, m.systemd, srv, m.log)
+	go report(reporting, srv, m.log)
 	select {
 	case <-srv.Done():
 		if err := srv.Err(); m.flags.EtcdFlags && (errors.Is(err, muster.ErrRemoved) || errors.Is(err, muster.ErrDisk)) {
@@ -93,7 +91,7 @@ func (m *standalone) supervise(ctx context.Context, srv *server.Server) (final b
 	}
 	endReports()
 	m.log.Info("stopping; send the signal again to stop at once")
-	_ = m.systemd.Stopping("stopping: transferring leadership and finishing requests")
+	_ = notify(daemon.SdNotifyStopping, "stopping: transferring leadership and finishing requests")
 	return true, stop(ctx, srv, m.signals)
 }
 

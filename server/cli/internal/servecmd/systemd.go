@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server"
 )
@@ -15,9 +17,16 @@ import (
 // statusInterval is how often the status for systemd is updated.
 const statusInterval = time.Second
 
+// notify sends systemd a state such as [daemon.SdNotifyReady], which may be empty, and the text that `systemctl status`
+// shows. It does nothing if systemd expects no messages.
+func notify(state, status string) error {
+	_, err := daemon.SdNotify(false, strings.TrimSpace(state+"\nSTATUS="+strings.Join(strings.Fields(status), " ")))
+	return err
+}
+
 // report logs when srv is ready for clients, and keeps systemd informed about what srv
 // waits for, until ctx ends.
-func report(ctx context.Context, to *systemdNotifier, srv *server.Server, log *slog.Logger) {
+func report(ctx context.Context, srv *server.Server, log *slog.Logger) {
 	ready := make(chan struct{})
 	go func() {
 		switch err := srv.Ready(ctx); {
@@ -31,21 +40,21 @@ func report(ctx context.Context, to *systemdNotifier, srv *server.Server, log *s
 			close(ready)
 		}
 	}()
-	if to == nil {
+	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
 	ticker := time.NewTicker(statusInterval)
 	defer ticker.Stop()
-	send, sent := to.Status, ""
+	state, sent := "", ""
 	for {
-		if text := statusText(srv); text != sent && ctx.Err() == nil && send(text) == nil {
-			send, sent = to.Status, text
+		if text := statusText(srv); text != sent && ctx.Err() == nil && notify(state, text) == nil {
+			state, sent = "", text
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-ready:
-			ready, send, sent = nil, to.Ready, ""
+			ready, state, sent = nil, daemon.SdNotifyReady, ""
 		case <-ticker.C:
 		}
 	}
@@ -61,6 +70,23 @@ func statusText(srv *server.Server) string {
 		return "serving clients at " + srv.ClientAddr()
 	}
 	return strings.Join(waits, "; ")
+}
+
+// pingWatchdog pings systemd's watchdog until ctx ends. It calls alive four times per watchdog interval, and sends a ping
+// each time alive returns nil, so a single failure does not restart the service. Without a watchdog, it returns at once.
+func pingWatchdog(ctx context.Context, log *slog.Logger, alive func(context.Context) error) {
+	interval, err := daemon.SdWatchdogEnabled(false)
+	if err != nil {
+		log.Warn("can't ping systemd's watchdog", "err", err)
+	}
+	for every := interval / 4; every > 0 && ctx.Err() == nil; {
+		try, cancel := context.WithTimeout(ctx, every)
+		if alive(try) == nil {
+			_, _ = daemon.SdNotify(false, daemon.SdNotifyWatchdog) // sent again soon
+		}
+		<-try.Done()
+		cancel()
+	}
 }
 
 // aliveness returns the health check for systemd's watchdog. The check fails only if the event loop hangs while the
