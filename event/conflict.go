@@ -2,6 +2,7 @@ package event
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wording"
@@ -56,4 +57,38 @@ func (ReformedTwice) Kind() string { return "conflict_reformed_twice" }
 // Text implements [Event].
 func (e ReformedTwice) Text() string {
 	return fmt.Sprintf("the cluster was re-formed twice: %s at %s is in the other of the two clusters", e.Name, e.Addr)
+}
+
+// NameConflict reports that the leader refuses to add a node, because a member at another
+// address has the node's name.
+type NameConflict struct {
+	Name       string         `json:"name"`
+	Addr       string         `json:"addr"`   // peer address of the refused node
+	Member     cluster.NodeID `json:"member"` // the member that has the name
+	MemberAddr string         `json:"member_addr"`
+}
+
+// Kind implements [Event].
+func (NameConflict) Kind() string { return "name_conflict" }
+
+// Text implements [Event].
+func (e NameConflict) Text() string {
+	return fmt.Sprintf("the node at %s can't join: its name %s belongs to member %s at %s",
+		e.Addr, e.Name, e.Member, e.MemberAddr)
+}
+
+// GenesisAbandoned reports that this node withdrew its agreement to found a cluster,
+// because an operator declared some of the other founding members permanently lost.
+type GenesisAbandoned struct {
+	Cluster cluster.ClusterID `json:"cluster"` // the cluster that the genesis would have founded
+	Gone    []string          `json:"gone"`    // names of the lost founders
+}
+
+// Kind implements [Event].
+func (GenesisAbandoned) Kind() string { return "genesis_abandoned" }
+
+// Text implements [Event].
+func (e GenesisAbandoned) Text() string {
+	return fmt.Sprintf("abandoned the founding of cluster %s: an operator says that %s will not come back",
+		e.Cluster, strings.Join(e.Gone, ", "))
 }

@@ -7,7 +7,10 @@
 // order, so a state machine must be deterministic.
 package statemachine
 
-import "errors"
+import (
+	"errors"
+	"time"
+)
 
 // ErrUnsavable means that the current state can't be written, but a later state may be. If Checkpoint or Save returns
 // an error that wraps it, the node does not stop. It keeps its log, reports the error in Node.Why, and retries after a
@@ -86,3 +89,40 @@ type Base struct{}
 
 // Durable returns 0.
 func (Base) Durable() (uint64, error) { return 0, nil }
+
+// Timekeeper is implemented by a [Machine] or [Memory] that keeps a replicated time, the latest timestamp in any
+// applied command. Commands should get their timestamps from muster.Node.CommandTime. Node.Why warns if the replicated
+// time is ahead of the clock.
+type Timekeeper interface {
+	// ReplicatedTime returns the latest time carried by any applied command, or the zero time if there is none. It may
+	// be called from any goroutine, even during Apply, and must not block.
+	ReplicatedTime() time.Time
+}
+
+// ErrDamaged means that files of a state machine or of a checkpoint are damaged or missing.
+// Any method of a [Machine] may return an error that wraps it.
+//
+// If Open does, the node moves the machine's files aside, calls Open again with an empty
+// directory, and rebuilds the state from a snapshot and the log. If another method does, the
+// node stops, and its next start rebuilds the state.
+var ErrDamaged = errors.New("damaged state")
+
+// Verifier is implemented by machines that can tell whether their files are intact. A node
+// has its own checksums of each checkpoint, but they can't reveal damage that is older than
+// the checkpoint.
+//
+// The methods are called from any goroutine, concurrently with all other methods. They return
+// an error that wraps [ErrDamaged] if they find damage. Before reading n bytes they call
+// pace(n), which may sleep. If pace returns an error, they return that error.
+type Verifier interface {
+	// Verify checks the files of the current state for damage.
+	Verify(pace func(n int) error) error
+
+	// VerifyCheckpoint checks that Restore(dir, through) would find a complete checkpoint. It only has to read the
+	// listed files, whose paths are relative to dir. It must not modify dir. It may be called before Open.
+	VerifyCheckpoint(dir string, through uint64, files []string, pace func(n int) error) error
+
+	// Damaged returns a channel that receives an error when the machine finds damage by
+	// itself, for example while it serves a read. The channel may be nil.
+	Damaged() <-chan error
+}

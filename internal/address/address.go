@@ -110,3 +110,11 @@ func IsHTTP(s string) bool {
 func List(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
+
+// URL returns addr as a URL, with the scheme http if addr has none.
+func URL(addr string) string {
+	if strings.Contains(addr, "://") {
+		return addr
+	}
+	return "http://" + addr
+}

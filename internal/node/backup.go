@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -168,4 +169,16 @@ func closedWithin(c <-chan struct{}, timeout time.Duration) bool {
 	case <-time.After(timeout):
 		return false
 	}
+}
+
+// Safeguards returns what a cluster that is restored from this one must keep, as of the applied index.
+func (n *Node) Safeguards() cluster.Safeguards {
+	v := n.live.View()
+	s := v.Safeguards
+	s.Cluster = v.Status.Cluster
+	s.Policy.LeaderZones, s.Policy.VoterZones = slices.Clone(s.Policy.LeaderZones), slices.Clone(s.Policy.VoterZones)
+	if n.cfg.Keyring != nil && v.InCluster() {
+		s.Keyring = n.cfg.Keyring.Export(&v.Membership)
+	}
+	return s
 }

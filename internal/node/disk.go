@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storehooks"
 	"github.com/musterhq/muster/internal/wait"
@@ -98,3 +100,16 @@ func (d *diskMonitor) logFull() {
 
 // DiskSpace measures the free and the total space for the data directory, in bytes.
 func (n *Node) DiskSpace() (free, total int64, err error) { return n.cfg.DiskSpace() }
+
+// surroundings implements member.Config.Surroundings.
+func (n *Node) surroundings() (s member.Surroundings) {
+	if free, total, err := n.cfg.DiskSpace(); err == nil {
+		s.Free, s.Total = free, total
+	}
+	for _, p := range n.tr.Peers() {
+		if p.Refusal != nil && p.Refusal.Code == wire.RefusedRepairing {
+			s.Repairing = append(s.Repairing, p.ID)
+		}
+	}
+	return s
+}

@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // ErrOtherRole means that the data directory belongs to a node with another [cluster.NodeRole].
@@ -40,4 +41,20 @@ func (s *State) CheckWitnessToken(id string) error {
 		return wording.Errorf("%w: a witness with the witness token %s; set {--token-file} to that token", ErrOtherRole, s.WitnessToken)
 	}
 	return fmt.Errorf("%w: it was not created with this witness token; start with an empty data directory", ErrOtherRole)
+}
+
+// WitnessMachine is the state machine of a witness. It has no state, because a witness gets no commands.
+type WitnessMachine struct{}
+
+var _ statemachine.Machine = WitnessMachine{}
+
+func (WitnessMachine) Open(string) (uint64, error)  { return 0, nil }
+func (WitnessMachine) Checkpoint(string) error      { return nil }
+func (WitnessMachine) Restore(string, uint64) error { return nil }
+func (WitnessMachine) Durable() (uint64, error)     { return 0, nil }
+func (WitnessMachine) Close() error                 { return nil }
+
+// Apply implements statemachine.Machine.
+func (WitnessMachine) Apply(_ uint64, entries []statemachine.Entry) ([]statemachine.Result, error) {
+	return make([]statemachine.Result, len(entries)), nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/coreos/go-semver/semver"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/api/v3/version"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -164,4 +165,10 @@ func isVersion(v string) bool {
 		_, err = semver.NewVersion(v + ".0")
 	}
 	return err == nil
+}
+
+// Versions is the response to GET /version.
+type Versions struct {
+	version.Versions
+	Muster string `json:"muster"`
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -156,4 +157,40 @@ func (t *translator) logging() {
 	if t.given["log-format"] != "console" {
 		t.copyGiven("log-format")
 	}
+}
+
+// These are the default names of a member and of a cluster in etcd and etcdutl.
+const (
+	DefaultMemberName  = "default"
+	DefaultClusterName = "etcd-cluster"
+)
+
+// MaxRequestBytes is the highest value of --max-request-bytes that the server accepts. A write is one entry of the
+// log, which must fit in one message between members.
+const MaxRequestBytes = 32 << 20
+
+// ParseAutoCompaction parses the values of etcd's flags --auto-compaction-mode and
+// --auto-compaction-retention. In mode revision, the retention is a number of
+// revisions. In mode periodic, it is a duration such as 30m or 7d, or a number of hours.
+// The retention 0 disables compaction.
+func ParseAutoCompaction(mode, retention string) (period time.Duration, revisions int64, err error) {
+	n, err := strconv.ParseInt(retention, 10, 64)
+	switch mode {
+	case "revision":
+		if err != nil || n < 0 {
+			return 0, 0, wording.Errorf("{--auto-compaction-retention} %q: want a number of revisions, such as 1000", retention)
+		}
+		return 0, n, nil
+	case "periodic":
+		const maxHours = 100 * 365 * 24 // more would overflow a Duration
+		d := time.Duration(min(max(n, -1), maxHours)) * time.Hour
+		if err != nil {
+			d, err = units.ParseDuration(retention)
+		}
+		if err != nil || d < 0 {
+			return 0, 0, wording.Errorf("{--auto-compaction-retention} %q: want a duration, such as 30m or 7d, or a number of hours", retention)
+		}
+		return d, 0, nil
+	}
+	return 0, 0, wording.Errorf("{--auto-compaction-mode} %q: want periodic or revision", mode)
 }
