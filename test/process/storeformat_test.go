@@ -7,12 +7,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 const format1, format2 = "--store-format=1", "--store-format=2"
+
+// format2Feature is what release 0.6.0 requires before it writes blob files.
+const format2Feature = "store-format-2"
 
 // awaitFormat2 waits until m, which runs release 0.6.0, has made its cluster require store format 2.
 func (m *member) awaitFormat2() {
@@ -75,7 +77,7 @@ func TestStoreFormatsBesideTheLastRelease(t *testing.T) {
 			if c.format == format2 {
 				eventually(t, "the cluster requires format 2", func() bool {
 					s, err := ms[0].status()
-					return err == nil && s.Features.Has(kv.FeatureFormat2)
+					return err == nil && s.Features.Has(format2Feature)
 				})
 			}
 			exchange()
@@ -112,7 +114,7 @@ func TestStoreFormatsBesideTheLastRelease(t *testing.T) {
 				m.start(c.format)
 				exchange()
 			}
-			if s, err := ms[0].status(); err != nil || s.Features.Has(kv.FeatureFormat2) != (c.format == format2) {
+			if s, err := ms[0].status(); err != nil || s.Features.Has(format2Feature) != (c.format == format2) {
 				t.Errorf("the cluster requires the features %q (%v)", s.Features, err)
 			}
 		})

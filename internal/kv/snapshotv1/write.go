@@ -28,15 +28,10 @@ func Open(fs vfs.FS, dir string, h Header) (*Image, error) {
 	if err := i.list(""); err != nil {
 		return nil, fmt.Errorf("list the image %s: %w", dir, err)
 	}
-	if i.HasBlobFiles() {
+	if slices.ContainsFunc(i.Files, func(f File) bool { return path.Ext(f.Path) == ".blob" }) {
 		i.Version = blobVersion
 	}
 	return i, i.check()
-}
-
-// HasBlobFiles reports whether the snapshot keeps values in Pebble's blob files.
-func (h *Header) HasBlobFiles() bool {
-	return slices.ContainsFunc(h.Files, func(f File) bool { return path.Ext(f.Path) == ".blob" })
 }
 
 func (i *Image) list(below string) error {

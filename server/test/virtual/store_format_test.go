@@ -8,7 +8,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/backup/restore"
@@ -37,7 +36,7 @@ func expectFormat(t *testing.T, format int, hosts ...*servertest.Host) {
 }
 
 func requiresFormat2(h *servertest.Host) bool {
-	return h.Server().Status().Features.Has(kv.FeatureFormat2)
+	return h.Server().Status().Features.Has("store-format-2")
 }
 
 func restartWithFormat(t *testing.T, c *servertest.Cluster, format int, h *servertest.Host) {
@@ -95,8 +94,8 @@ func restoreFile(t *testing.T, file []byte, hosts ...*servertest.Host) {
 	}
 }
 
-// A snapshot in etcd's format is the way to get rid of all blob files. A native one contains them, and the restored
-// cluster then requires the same feature as it does with release 0.6.0.
+// A snapshot in etcd's format is the way to get rid of all blob files. A native one contains them, but the restored
+// cluster requires no feature for them.
 func TestRestoreWithFormat1(t *testing.T) {
 	depth.NoRace(t)
 	for format, blobFiles := range map[snapshot.Format]bool{snapshot.Native: true, snapshot.Etcd: false} {
@@ -110,8 +109,8 @@ func TestRestoreWithFormat1(t *testing.T) {
 			start(t, hosts...)
 			c.WaitReady(hosts...)
 			for _, h := range hosts {
-				if n, err := count(t, h, "probe"); n != 1 || h.HasBlobFile() != blobFiles || requiresFormat2(h) != blobFiles {
-					t.Errorf("%s: %d keys (%v), blob file: %t, feature: %t; want 1 key, and %t for both",
+				if n, err := count(t, h, "probe"); n != 1 || h.HasBlobFile() != blobFiles || requiresFormat2(h) {
+					t.Errorf("%s: %d keys (%v), blob file: %t, feature: %t; want 1 key, %t and false",
 						h.Name, n, err, h.HasBlobFile(), requiresFormat2(h), blobFiles)
 				}
 			}

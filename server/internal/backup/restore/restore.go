@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/kv"
-	"github.com/musterhq/muster/internal/kv/snapshotv1"
 	"github.com/musterhq/muster/internal/kv/storefs"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/replicated"
@@ -166,13 +165,6 @@ func (j *job) prepare(files string) (index uint64, err error) {
 	opt.BackupRecord, j.required = backups.Restored{HadBackups: r.HadBackups, KeyRequired: r.KeyRequired, Parent: j.parent}.Record()
 	if r.Jump {
 		opt.JumpAbove, j.required = max(j.newest, 1), append(j.required, clusterversion.RevisionJump.Feature())
-	}
-	image, err := snapshotv1.Open(fs, files, snapshotv1.Header{})
-	if err != nil {
-		return 0, err
-	}
-	if image.HasBlobFiles() { // as in release 0.6.0, because restored nodes found a cluster only if their features match
-		j.required = append(j.required, kv.FeatureFormat2)
 	}
 	if index, err = kv.PrepareFounding(fs, files, opt); err != nil {
 		return 0, err
