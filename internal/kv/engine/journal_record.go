@@ -125,13 +125,14 @@ func appendMessages[M proto.Message](b []byte, list []M) ([]byte, error) {
 	return b, nil
 }
 
-// decoder decodes the stored entries or state of the backup journal. After an error it returns zero values.
+// decoder reads the fields of a record of the backup journal or of Pebble's manifest. After an error it returns zero
+// values.
 type decoder struct {
 	rest   []byte
 	failed bool
 }
 
-// newDecoder returns a decoder that has read the format byte.
+// newDecoder returns a decoder for a record of the backup journal. It has read the format byte.
 func newDecoder(b []byte) decoder {
 	d := decoder{rest: b}
 	if d.uint() != format {

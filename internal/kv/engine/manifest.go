@@ -164,66 +164,41 @@ func readRecord(r *record.Reader, edit *bytes.Buffer) bool {
 
 // apply adds and removes the files that one record of the manifest names.
 func (m Manifest) apply(edit []byte) error {
-	d := &editDecoder{rest: edit}
+	d := &decoder{rest: edit}
 	for len(d.rest) > 0 {
-		switch tag := d.number(); tag {
+		switch tag := d.uint(); tag {
 		case tagComparator:
 			d.bytes()
 		case tagLogNumber, tagNextFileNumber, tagLastSequence, tagPrevLogNumber, tagRemovedBacking:
-			d.number()
+			d.uint()
 		case tagCreatedBacking:
-			d.number()
-			d.number()
+			d.uint()
+			d.uint()
 		case tagNewFile2, tagNewFile4:
 			t := d.table(tag == tagNewFile4)
 			m.tables[t.number] = t
 		case tagDeletedFile:
-			if level, number := d.number(), d.number(); m.tables[number].level == level {
+			if level, number := d.uint(), d.uint(); m.tables[number].level == level {
 				delete(m.tables, number)
 			}
 		case tagNewBlobFile:
-			id := d.number()
-			m.blobs[id] = blobInfo{file: d.number(), size: d.number(), valueBytes: d.number(), created: d.number()}
+			id := d.uint()
+			m.blobs[id] = blobInfo{file: d.uint(), size: d.uint(), valueBytes: d.uint(), created: d.uint()}
 		case tagDeletedBlobFile:
-			if id, file := d.number(), d.number(); m.blobs[id].file == file {
+			if id, file := d.uint(), d.uint(); m.blobs[id].file == file {
 				delete(m.blobs, id)
 			}
 		default:
 			return fmt.Errorf("a record has the unknown tag %d", tag)
 		}
 	}
-	return d.err
-}
-
-// editDecoder reads the fields of a record in the manifest. After an error, its methods return zero values.
-type editDecoder struct {
-	rest []byte
-	err  error
-}
-
-func (d *editDecoder) fail() { d.rest, d.err = nil, errors.New("a record ends within a field") }
-
-func (d *editDecoder) number() uint64 {
-	v, n := binary.Uvarint(d.rest)
-	if n <= 0 {
-		d.fail()
-		return 0
+	if d.failed {
+		return errors.New("a record ends within a field")
 	}
-	d.rest = d.rest[n:]
-	return v
+	return nil
 }
 
-func (d *editDecoder) bytes() (b []byte) {
-	n := d.number()
-	if n > uint64(len(d.rest)) {
-		d.fail()
-		return nil
-	}
-	b, d.rest = d.rest[:n], d.rest[n:]
-	return b
-}
-
-func (d *editDecoder) key() pebble.InternalKey {
+func (d *decoder) key() pebble.InternalKey {
 	b := d.bytes()
 	n := len(b) - 8
 	if n < 0 {
@@ -233,19 +208,19 @@ func (d *editDecoder) key() pebble.InternalKey {
 	return pebble.InternalKey{UserKey: bytes.Clone(b[:n]), Trailer: pebble.InternalKeyTrailer(binary.LittleEndian.Uint64(b[n:]))}
 }
 
-func (d *editDecoder) table(hasCustomFields bool) tableInfo {
-	t := tableInfo{level: d.number(), number: d.number(), size: d.number(), Smallest: d.key(), Largest: d.key()}
-	t.file, t.SmallestSeqNum, t.LargestSeqNum = t.number, pebble.SeqNum(d.number()), pebble.SeqNum(d.number())
-	for hasCustomFields && d.err == nil {
-		switch d.number() {
+func (d *decoder) table(hasCustomFields bool) tableInfo {
+	t := tableInfo{level: d.uint(), number: d.uint(), size: d.uint(), Smallest: d.key(), Largest: d.key()}
+	t.file, t.SmallestSeqNum, t.LargestSeqNum = t.number, pebble.SeqNum(d.uint()), pebble.SeqNum(d.uint())
+	for hasCustomFields && !d.failed {
+		switch d.uint() {
 		case customEnd:
 			return t
 		case customVirtual:
-			t.file = d.number()
+			t.file = d.uint()
 		case customBlobReferences:
-			t.referenceDepth = d.number()
-			for n := d.number(); n > 0 && d.err == nil; n-- {
-				t.references = append(t.references, blobReference{id: d.number(), valueBytes: d.number()})
+			t.referenceDepth = d.uint()
+			for n := d.uint(); n > 0 && !d.failed; n-- {
+				t.references = append(t.references, blobReference{id: d.uint(), valueBytes: d.uint()})
 			}
 		default:
 			d.bytes()
