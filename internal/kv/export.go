@@ -122,7 +122,7 @@ func writeExport(
 		prepared(w.Size(), revision)
 		return w.Write(out, versions.Records(ctx, mvcc.WithValues))
 	}
-	err := readSnapshot(s, func(sn pebble.Reader, st *engine.State) error {
+	err := withSnapshot(s, func(_ *engine.Database, sn pebble.Reader, st *engine.State) error {
 		revision = st.Current
 		exported, err := exportState(sn, st)
 		if err != nil {
@@ -130,7 +130,7 @@ func writeExport(
 		}
 		exported.Note = note
 		if err := versions.Sort(sn, func(visit func(mvcc.Change) error) error {
-			return eachVersion(ctx, sn, st.Current, st.Compacted, withEvents, visit)
+			return scanVersions(ctx, sn, st.Current, st.Compacted, func(c mvcc.Change, _ bool) error { return visit(c) })
 		}); err != nil {
 			return err
 		}

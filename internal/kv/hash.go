@@ -90,7 +90,7 @@ func hashStore(ctx context.Context, s *Store, addRest func(*checksum, pebble.Rea
 // reads no keys. It also returns the applied index, or 0 while a large write is being applied. Members at the same
 // index return the same checksum, regardless of their release.
 func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err error) {
-	err = readSnapshot(s, func(sn pebble.Reader, st *engine.State) error {
+	err = withSnapshot(s, func(_ *engine.Database, sn pebble.Reader, st *engine.State) error {
 		if st.Unfinished {
 			return nil
 		}
@@ -151,13 +151,7 @@ func withCheckpoint(s *Store, f func(*engine.Database, pebble.Reader, *engine.St
 	return withSnapshot(s, f)
 }
 
-// readSnapshot calls f with a view of the database that later writes and purges don't
-// change.
-func readSnapshot(s *Store, f func(pebble.Reader, *engine.State) error) error {
-	return withSnapshot(s, func(_ *engine.Database, sn pebble.Reader, st *engine.State) error { return f(sn, st) })
-}
-
-// withSnapshot is like readSnapshot, and also passes the database to f.
+// withSnapshot calls f with the database, and with a view of it that later writes and purges don't change.
 func withSnapshot(s *Store, f func(*engine.Database, pebble.Reader, *engine.State) error) (err error) {
 	h, err := engineOf(s).Acquire()
 	if err != nil {

@@ -102,20 +102,6 @@ func (a *applier) endEntry() error {
 	return a.journal.Add(&e.Entry)
 }
 
-// journalLease records a granted lease, or its new remaining time, in the current command's backup journal entry.
-func (a *applier) journalLease(l Lease) {
-	if a.journal.On {
-		a.entry.Leases = append(a.entry.Leases, etcdsnap.Lease(l))
-	}
-}
-
-// journalRevoked records a revoked lease in the current command's backup journal entry.
-func (a *applier) journalRevoked(id int64) {
-	if a.journal.On {
-		a.entry.Revoked = append(a.entry.Revoked, id)
-	}
-}
-
 // journalAuth records changes of users, roles or auth settings in the current command's backup journal entry. next is
 // the new state.
 func (a *applier) journalAuth(next *Auth, changed []auth.Write) {

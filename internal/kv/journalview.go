@@ -120,7 +120,7 @@ func (v *journalView) Entries(
 		size += int64(len(c.Key) + len(c.Value))
 		return change(c.Export(kv))
 	}
-	return engine.JournalEntries(v.snapshot, after, through, func(e *journal.Entry, before int64) error {
+	_, err = engine.JournalEntries(v.snapshot, after, through, func(e *journal.Entry, before int64) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -134,4 +134,5 @@ func (v *journalView) Entries(
 		}
 		return fmt.Errorf("damaged store: the changes of revision %d have %d bytes, but the journal says %d", revision, size, want)
 	})
+	return err
 }

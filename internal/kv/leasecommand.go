@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/kv/etcdsnap"
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
@@ -24,7 +25,7 @@ func (a *applier) grant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	}
 	a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
 	a.leaseChanged(l, LeaseFollower.LeaseGranted)
-	a.journalLease(l)
+	a.entry.Leases = append(a.entry.Leases, etcdsnap.Lease(l))
 	a.counters.grants.Add(1)
 	if a.onGrant != nil {
 		a.onGrant(l)
@@ -61,7 +62,7 @@ func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error)
 	}
 	a.detachRanges(leases)
 	a.removeLease(id)
-	a.journalRevoked(id)
+	a.entry.Revoked = append(a.entry.Revoked, id)
 	a.counters.revocations.Add(1)
 	return &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: a.Rev}}, nil
 }
@@ -107,7 +108,7 @@ func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*p
 		}
 		if remaining := max(c.GetRemaining_TTL(), 0); remaining != l.Remaining {
 			l.Remaining = remaining
-			a.journalLease(l)
+			a.entry.Leases = append(a.entry.Leases, etcdsnap.Lease(l))
 		}
 		a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
 		a.leaseChanged(l, LeaseFollower.LeaseNoted)

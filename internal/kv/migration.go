@@ -59,13 +59,16 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 // MigratedVersions passes to visit, in batches, every key version that is visible at some revision in [first, last]. It
 // returns [ErrCompacted] if first has been compacted.
 func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit func([]etcdsnap.Change) error) error {
-	return readSnapshot(s, func(sn pebble.Reader, st *engine.State) error {
+	return withSnapshot(s, func(_ *engine.Database, sn pebble.Reader, st *engine.State) error {
 		if first < st.Compacted {
 			return ErrCompacted
 		}
 		var batch []etcdsnap.Change
 		var size int
-		err := eachVersion(ctx, sn, last, first, readable, func(c mvcc.Change) (err error) {
+		err := scanVersions(ctx, sn, last, first, func(c mvcc.Change, isReadable bool) (err error) {
+			if !isReadable {
+				return nil
+			}
 			batch = append(batch, etcdsnap.Change{KeyValue: c.KeyValue(), Sub: c.Sub})
 			if size += len(c.Key) + len(c.Value) + kvOverhead; size >= 1<<20 {
 				batch, size, err = nil, 0, visit(batch)

@@ -66,7 +66,9 @@ func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, 
 // may read the store and apply commands at indexes above its applied index, but must not close it. On return the
 // changes are durable, and the applied index is reset to the minimum for a non-empty snapshot.
 func EditSnapshot(fs vfs.FS, dir string, edit func(s *Store, applied uint64) error) error {
-	s := newTemporaryWriter(fs)
+	// Each write first looks up its key, which is slow unless Pebble's bloom filters are cached. The size also allows
+	// for the memtables, whose memory Pebble takes out of the cache.
+	s := New(Options{FS: fs, CacheBytes: 48 << 20})
 	return engineOf(s).WithSnapshot(dir, func(d *engine.Database) error {
 		if err := applierOf(s).attach(d); err != nil {
 			return err
@@ -94,11 +96,6 @@ func ReadSnapshot(fs vfs.FS, dir string, read func(*Store) error) error {
 
 // newTemporary returns a store for working on a snapshot.
 func newTemporary(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 8 << 20}) }
-
-// newTemporaryWriter is like newTemporary, but has a cache that is large enough for writing keys. Each write first
-// looks up its key, which is slow unless Pebble's bloom filters are cached. The size also allows for the memtables,
-// whose memory Pebble takes out of the cache.
-func newTemporaryWriter(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 48 << 20}) }
 
 func prepareFounding(s *Store, d *engine.Database, opt FoundingOptions) (uint64, error) {
 	if err := engineOf(s).RemoveUnfinished(d); err != nil {
@@ -161,7 +158,10 @@ func InspectSnapshot(ctx context.Context, fs vfs.FS, dir string) (info SnapshotI
 			return err
 		}
 		var last []byte
-		return eachVersion(ctx, d.DB, st.Current, st.Compacted, readable, func(c mvcc.Change) error {
+		return scanVersions(ctx, d.DB, st.Current, st.Compacted, func(c mvcc.Change, isReadable bool) error {
+			if !isReadable {
+				return nil
+			}
 			if !c.Deleted() && !bytes.Equal(c.Key, last) { // the newest version of a key comes first
 				info.Keys++
 			}

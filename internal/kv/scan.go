@@ -10,28 +10,11 @@ import (
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
-// history selects which key versions a scan includes at the compacted revision.
-type history bool
-
-const (
-	readable   history = false // the versions that a range can return
-	withEvents history = true  // also the deletes and overwritten puts that a watch receives
-)
-
-// eachVersion visits the key versions up to revision rev, until visit fails. It skips compacted versions that are still
-// on disk, so the result is the same on all members. db must be a Pebble snapshot, or the caller must hold an
-// engine.Handle, so that no version is deleted during the scan.
-func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h history, visit func(mvcc.Change) error) error {
-	return scanVersions(ctx, db, rev, compacted, func(c mvcc.Change, isReadable bool) error {
-		if isReadable || h == withEvents {
-			return visit(c)
-		}
-		return nil
-	})
-}
-
-// scanVersions is like eachVersion, and includes the key versions that only watches can still read. It also tells visit
-// whether a range request can return each version.
+// scanVersions visits the key versions up to revision rev, until visit fails. It skips compacted versions that are
+// still on disk, so the result is the same on all members. isReadable is false for the deletes and overwritten puts at
+// the compacted revision, which only watches can read.
+//
+// db must be a Pebble snapshot, or the caller must hold an engine.Handle, so that no version is deleted during the scan.
 func scanVersions(ctx context.Context, db pebble.Reader, rev, compacted int64, visit func(c mvcc.Change, isReadable bool) error) error {
 	lower, upper := mvcc.VersionBounds()
 	return scanVersionsBetween(ctx, db, lower, upper, rev, compacted, visit)

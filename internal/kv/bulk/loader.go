@@ -66,8 +66,8 @@ func NewLoader(ctx context.Context, e *engine.Engine, d *engine.Database, scratc
 		ctx:      ctx,
 		engine:   e,
 		database: d,
-		tables:   newTables(scratch, "table", d.DB, e.TableOptions(d)),
-		index:    newTables(scratch, "index", d.DB, indexOptions),
+		tables:   &Tables{scratch: scratch, name: "table", db: d.DB, options: e.TableOptions(d)},
+		index:    &Tables{scratch: scratch, name: "index", db: d.DB, options: indexOptions},
 		sorter:   Sorter{Scratch: scratch},
 		derived:  Sorter{Scratch: scratch},
 	}

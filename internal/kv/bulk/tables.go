@@ -26,10 +26,11 @@ type Scratch struct {
 // process if it can't write its manifest, and a running member may share the disk.
 func (s Scratch) checkSpace() error { return fsys.CheckSpace(s.FS, s.Dir, s.MinFree) }
 
-// Tables writes sorted key-value pairs to SSTables, and ingests the tables into a Pebble database.
+// Tables writes sorted key-value pairs to SSTables, and ingests the tables into a Pebble database. The caller must
+// close it.
 type Tables struct {
 	scratch Scratch
-	name    string
+	name    string // the prefix of the temporary files
 	db      *pebble.DB
 	options sstable.WriterOptions
 
@@ -38,11 +39,6 @@ type Tables struct {
 	paths  []string
 	starts [][]byte // the first key of each table in paths
 	cuts   [][]byte // the remaining starts of the tables that were ingested last
-}
-
-// newTables returns an SSTable writer for db. name is the prefix of its temporary files. The caller must close it.
-func newTables(s Scratch, name string, db *pebble.DB, options sstable.WriterOptions) *Tables {
-	return &Tables{scratch: s, name: name, db: db, options: options}
 }
 
 // Set adds a key-value pair. The keys must ascend until the next call of Ingest.

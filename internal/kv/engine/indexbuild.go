@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kv/mvcc"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // indexBuilder builds the keys-only index of a database in steps. The goroutine that deletes compacted history runs
@@ -102,7 +103,7 @@ func (b *indexBuilder) build() error {
 	}
 	// Apply looks up keys only in flushed tables, so the index entries must be flushed before the index is used.
 	for err = b.p.e.Flush(d); fsys.IsFull(err); err = b.p.e.Flush(d) {
-		if err := b.p.sleep(b.p.e.RetryDelay); err != nil {
+		if err := wait.Sleep(b.p.ctx, b.p.e.RetryDelay); err != nil {
 			return err
 		}
 	}

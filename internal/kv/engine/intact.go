@@ -139,8 +139,8 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	if err != nil {
 		return loss, err
 	}
-	indexed, err := hasCompleteIndex(s.to.DB)
-	if err = cmp.Or(err, s.findMissing()); err != nil {
+	var index Index
+	if err = cmp.Or(index.load(s.to.DB), s.findMissing()); err != nil {
 		return loss, err
 	}
 	if loss.Keys, err = s.lostKeys(); err != nil {
@@ -155,7 +155,7 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 		loss.Applied = applied == 0
 	}
 	eventsNameAll := !stale && st.Compacted <= 0 && !s.lostIn(mvcc.EventBounds(mvcc.Revision{}))
-	if indexNamesAll := indexed && !stale && !s.lostIn(mvcc.IndexBounds()); !eventsNameAll && !indexNamesAll {
+	if indexNamesAll := index.Complete() && !stale && !s.lostIn(mvcc.IndexBounds()); !eventsNameAll && !indexNamesAll {
 		loss.Ranges = s.lostRanges()
 	}
 	loss.Leases = s.lostIn(mvcc.LeaseBounds())

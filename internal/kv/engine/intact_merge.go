@@ -120,7 +120,7 @@ func (s *salvager) visitRecord(c *cursor, deleting []*cursor, visit func(key, va
 	}
 	versions, _ := mvcc.VersionBounds()
 	user, _, r, ok := mvcc.SplitVersion(c.key.UserKey, nil)
-	if err = ReadError(c.path, err); !ok || !IsDamage(err) || !bytes.HasPrefix(c.key.UserKey, versions) {
+	if err = readError(c.path, err); !ok || !IsDamage(err) || !bytes.HasPrefix(c.key.UserKey, versions) {
 		key := bytes.Clone(c.key.UserKey)
 		return c.loseIfDamage(span{key, key}, err)
 	}

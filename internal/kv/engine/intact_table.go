@@ -64,7 +64,7 @@ func (c *cursor) open(e *Engine) (ok bool, err error) {
 // loseIfDamage records the key range s as lost and returns nil if err indicates a damaged file. Otherwise it returns
 // err.
 func (c *cursor) loseIfDamage(s span, err error) error {
-	if err = ReadError(c.path, err); !IsDamage(err) {
+	if err = readError(c.path, err); !IsDamage(err) {
 		return err
 	}
 	c.lose(s, err)

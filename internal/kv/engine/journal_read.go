@@ -60,14 +60,10 @@ func (j *StoredJournalState) State() journal.State {
 }
 
 // JournalEntries visits the backup journal entries with after < Seq <= through, until visit fails. visit also gets the store's
-// revision before each entry, and must not keep the entry.
-func JournalEntries(db pebble.Reader, after, through uint64, visit func(e *journal.Entry, before int64) error) error {
-	_, err := walk(db, after, through, visit)
-	return err
-}
-
-// walk is like [JournalEntries], but also returns the backup journal's position and byte counts after the last visited entry.
-func walk(db pebble.Reader, after, through uint64, visit func(*journal.Entry, int64) error) (JournalMark, error) {
+// revision before each entry, and must not keep the entry. The result is the journal's position after the last entry.
+func JournalEntries(
+	db pebble.Reader, after, through uint64, visit func(e *journal.Entry, before int64) error,
+) (JournalMark, error) {
 	if after >= through {
 		return JournalMark{}, nil
 	}

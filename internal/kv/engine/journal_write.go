@@ -84,7 +84,7 @@ func (w *JournalWriter) trim(seq uint64) (err error) {
 		err = unwritten.read(w.record)
 		w.Start = unwritten.at
 	default:
-		w.Start, err = walk(w.db, seq-1, seq, ignore)
+		w.Start, err = JournalEntries(w.db, seq-1, seq, ignore)
 	}
 	return err
 }

@@ -140,25 +140,16 @@ func (p *purger) purgeCompacted() (worked bool, err error) {
 // pause sleeps between batches of deletes. If commands are being applied, it sleeps for as long as the last batch took;
 // if the store is idle, it sleeps less. It keeps sleeping while Pebble is behind on flushes and compactions.
 func (p *purger) pause(worked time.Duration) error {
-	wait := worked / idleWorkRatio
+	delay := worked / idleWorkRatio
 	if at := p.database.State.Load().Applied; at != p.lastApplied {
-		p.lastApplied, wait = at, worked
+		p.lastApplied, delay = at, worked
 	}
-	wait = max(wait, p.e.Purge.MinPause)
+	delay = max(delay, p.e.Purge.MinPause)
 	for {
-		if err := p.sleep(wait); err != nil || !p.engineBusy() {
+		if err := wait.Sleep(p.ctx, delay); err != nil || !p.engineBusy() {
 			return err
 		}
-		wait = busyPause
-	}
-}
-
-func (p *purger) sleep(d time.Duration) error {
-	select {
-	case <-p.ctx.Done():
-		return p.ctx.Err()
-	case <-time.After(d):
-		return nil
+		delay = busyPause
 	}
 }
 

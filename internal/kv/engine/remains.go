@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -65,15 +64,4 @@ func (e *Engine) CopyStopped(path, dir string) error {
 		return fmt.Errorf("copy database %s: %w", path, err)
 	}
 	return nil
-}
-
-// ReadError marks err, from reading the file at path, as statemachine.ErrDamaged. Errors that don't indicate damage,
-// such as permission errors, are not marked.
-func ReadError(path string, err error) error { return readError(path, err) }
-
-// hasCompleteIndex reports whether each key version in db has an entry in the keys-only index.
-func hasCompleteIndex(db pebble.Reader) (bool, error) {
-	var x Index
-	err := x.load(db)
-	return x.Complete(), err
 }

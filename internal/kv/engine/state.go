@@ -177,31 +177,23 @@ func (d *Database) RemoveAfter(current int64) error {
 	var events []mvcc.Event
 	var key []byte
 	lower, upper := mvcc.EventBounds(mvcc.Revision{Main: from.Revision, Sub: from.Sub})
-	err = mvcc.VisitEntries(d.DB, lower, upper, func(it *pebble.Iterator) (bool, error) {
-		record, err := it.ValueAndErr()
-		if err != nil {
-			return false, err
-		}
-		if events, err = mvcc.AppendEvents(events[:0], it.Key(), record); err != nil {
-			return false, err
+	err = Scan(d.DB, lower, upper, func(recordKey, record []byte) (err error) {
+		if events, err = mvcc.AppendEvents(events[:0], recordKey, record); err != nil {
+			return err
 		}
 		for _, e := range events {
 			key = mvcc.AppendSuffix(mvcc.AppendPrefix(key[:0], e.Key), e.Revision)
 			if err := d.deleteVersion(b, key, obsoleteVersion{}); err != nil {
-				return false, err
+				return err
 			}
 		}
 		// Delete the event log record in the same batch as the last key version that it lists. After a crash, the
 		// remaining versions can be found only through their records.
-		if err := b.Delete(it.Key(), nil); err != nil {
-			return false, err
-		}
-		it.Next()
-		if b.Len() < removeBatchBytes {
-			return true, nil
+		if err := b.Delete(recordKey, nil); err != nil || b.Len() < removeBatchBytes {
+			return err
 		}
 		defer b.Reset()
-		return true, d.DB.Apply(b, pebble.NoSync)
+		return d.DB.Apply(b, pebble.NoSync)
 	})
 	if err != nil {
 		return err

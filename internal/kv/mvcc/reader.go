@@ -27,11 +27,6 @@ type Change struct {
 	omitted int // length of the value if it was not read
 }
 
-// withoutValue returns a change whose Key and Value are nil, and whose ValueLen is valueLen.
-func withoutValue(r Revision, m Meta, valueLen int) Change {
-	return Change{Revision: r, Meta: m, omitted: valueLen}
-}
-
 // ValueLen returns the length of the value, even if the value was not read.
 func (c *Change) ValueLen() int { return len(c.Value) + c.omitted }
 

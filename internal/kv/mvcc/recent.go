@@ -34,7 +34,7 @@ func RecentEntryOf(c *Change) RecentEntry {
 
 // Change returns e as an [Change] whose Key and Value are nil.
 func (e RecentEntry) Change() Change {
-	return withoutValue(Revision{Main: e.main, Sub: e.sub}, e.Meta, int(e.valueLen))
+	return Change{Revision: Revision{Main: e.main, Sub: e.sub}, Meta: e.Meta, omitted: int(e.valueLen)}
 }
 
 // Recent holds the metadata of recently written keys.

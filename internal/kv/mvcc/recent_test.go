@@ -19,7 +19,7 @@ func TestRecent(t *testing.T) {
 	durable := uint64(0)
 	for index := uint64(1); index < 60_000; index++ {
 		key := fmt.Sprint(r.IntN(5000))
-		m := RecentEntryOf(new(withoutValue(Revision{Main: int64(index)}, Meta{Create: 1, Version: int64(index)}, 7)))
+		m := RecentEntryOf(&Change{Revision: Revision{Main: int64(index)}, Meta: Meta{Create: 1, Version: int64(index)}, omitted: 7})
 		c.put([]byte(key), m)
 		last[key] = write{index, m}
 		if r.IntN(3000) == 0 {
