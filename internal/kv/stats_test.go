@@ -50,8 +50,8 @@ func TestEventsArePendingUntilTheyAreDelivered(t *testing.T) {
 	d.put("b", "1")
 	d.do(&pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")})
 	for want := uint64(0); ; {
-		if delivered, pending := d.WatchEvents(); delivered != want || pending != 10-want {
-			t.Fatalf("%d events delivered and %d pending, want %d and %d", delivered, pending, want, 10-want)
+		if st := d.WatchStats(); st.Delivered != want || st.Pending != 10-want {
+			t.Fatalf("%d events delivered and %d pending, want %d and %d", st.Delivered, st.Pending, want, 10-want)
 		}
 		if want == 10 {
 			return

@@ -39,11 +39,6 @@ type (
 // NewWatches returns an empty group of watches. The caller must close it.
 func (s *Store) NewWatches() *Watches { return &Watches{hubOf(s).NewGroup()} }
 
-// WatchStats returns the current numbers of watches and of their groups. It visits every
+// WatchStats returns the current numbers of watches, groups and events. It visits every
 // watch, so it is meant for metrics and not for every request.
 func (s *Store) WatchStats() WatchStats { return hubOf(s).Stats() }
-
-// WatchEvents returns the number of events delivered to watches, and the number buffered in memory awaiting delivery.
-// An event counts once per watch. The pending count excludes events that a slow watch must read from disk. Like
-// [Store.WatchStats], WatchEvents iterates over all watches.
-func (s *Store) WatchEvents() (delivered, pending uint64) { return hubOf(s).Events() }

@@ -163,7 +163,7 @@ func TestSlowWatchGetsAllEvents(t *testing.T) {
 			d.put("b", v)
 		}
 	}
-	if st := d.WatchStats(); st != (WatchStats{Groups: 1, Watches: 2, Behind: 2}) {
+	if st := d.WatchStats(); st.Groups != 1 || st.Watches != 2 || st.Behind != 2 {
 		t.Errorf("stats while both watches are behind: %+v", st)
 	}
 	if got := pollAll(t, g); got != " a=1@2 a=2@3 b=2@4 a=3@5 a=4@6" {

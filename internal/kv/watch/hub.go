@@ -303,37 +303,30 @@ func (h *Hub) Close() {
 	h.running.Wait()
 }
 
-// Stats are the numbers of groups and watches.
+// Stats are the numbers of groups, watches and events.
 type Stats struct {
 	Groups  int // groups that are not closed
 	Watches int
 	Behind  int // watches with undelivered events
+
+	// An event counts once for each watch. Pending excludes the events that a slow watch must read from disk.
+	Delivered, Pending uint64
 }
 
-// Stats returns the current numbers of groups and watches. It visits every watch, so it
+// Stats returns the current numbers of groups, watches and events. It visits every watch, so it
 // is meant for metrics and not for every request.
 func (h *Hub) Stats() Stats {
 	h.mu.Lock()
 	defer h.unlock()
 	h.dispatch()
-	st := Stats{Groups: len(h.groups), Watches: len(h.index.all)}
+	st := Stats{Groups: len(h.groups), Watches: len(h.index.all), Delivered: h.deliveredEvents.Load()}
 	for w := range h.index.all {
 		if w.behind || len(w.due) > 0 {
 			st.Behind++
 		}
-	}
-	return st
-}
-
-// Events returns how many events were delivered to watches, and how many wait in memory for delivery.
-func (h *Hub) Events() (delivered, pending uint64) {
-	h.mu.Lock()
-	defer h.unlock()
-	h.dispatch()
-	for w := range h.index.all {
 		for _, due := range w.due {
-			pending += uint64(due.events)
+			st.Pending += uint64(due.events)
 		}
 	}
-	return h.deliveredEvents.Load(), pending
+	return st
 }

@@ -51,7 +51,6 @@ type Store interface {
 	Revision() (current, compacted int64)
 	Purged(ctx context.Context) error
 	NewWatches() *kv.Watches
-	WatchStats() kv.WatchStats
 	Lease(id int64) (kv.Lease, bool)
 	EachLeaseKey(ctx context.Context, id int64, visit func(key []byte) error) error
 	Auth() *kv.Auth

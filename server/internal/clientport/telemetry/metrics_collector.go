@@ -21,7 +21,7 @@ import (
 // MetricsSource provides the values that are read at each scrape. All fields are required.
 type MetricsSource struct {
 	Node      prometheus.Collector // from the public package metrics
-	Store     Store
+	Store     *kv.Store
 	Quota     int64                // of the store, in bytes; 0 or less: none
 	GRPCBytes *listener.ByteCounts // from and to gRPC clients
 	Budget    *budget.Budget       // the memory for responses
@@ -42,18 +42,6 @@ type MetricsSource struct {
 	Gauges func(service.Gauge)
 
 	EtcdVersion, EtcdClusterVersion string
-}
-
-// Store has the methods of *kv.Store that the metrics use.
-type Store interface {
-	Revision() (current, compacted int64)
-	Size() (total, used int64)
-	Counts() kv.Counts
-	CountKeys(context.Context) (int64, error)
-	CountLeases() int
-	WatchStats() kv.WatchStats
-	WatchEvents() (delivered, pending uint64)
-	Auth() *kv.Auth
 }
 
 type collector struct {
@@ -163,10 +151,10 @@ func (c *collector) collectStore(gauge service.Gauge, counter func(name, help st
 	counter("etcd_debugging_lease_renewed_total", "Renewals of leases. Only the leader counts them.", renewed)
 	counter("etcd_debugging_server_lease_expired_total", "Expired leases. Only the leader counts them.", expired)
 
-	delivered, pending := s.WatchEvents()
-	counter("etcd_debugging_mvcc_events_total", "Events that this member has sent, counted for each watch.", delivered)
-	gauge("etcd_debugging_mvcc_pending_events_total", "Events that wait to be sent, up to 64 revisions for each watch.", float64(pending))
 	watches := s.WatchStats()
+	counter("etcd_debugging_mvcc_events_total", "Events that this member has sent, counted for each watch.", watches.Delivered)
+	gauge("etcd_debugging_mvcc_pending_events_total", "Events that wait to be sent, up to 64 revisions for each watch.",
+		float64(watches.Pending))
 	gauge("etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.", float64(watches.Groups))
 	gauge("etcd_debugging_mvcc_watcher_total", "Total number of watchers.", float64(watches.Watches))
 	gauge("etcd_debugging_mvcc_slow_watcher_total", "Watches that lag so far that they read from disk.", float64(watches.Behind))
