@@ -158,15 +158,16 @@ func (s *session) close() {
 	s.conn = nil
 }
 
-// listen opens UDP port 5353 for IPv4 and IPv6. One of the two connections may be nil.
+// listen opens UDP port 5353 for IPv4 and IPv6. One of the two connections may be nil. The addresses are multicast
+// addresses, so other programs can listen on the same port.
 func listen() (*ipv4.PacketConn, *ipv6.PacketConn, error) {
 	var c4 *ipv4.PacketConn
 	var c6 *ipv6.PacketConn
-	l4, err4 := listenUDP("udp4", mdns.DefaultAddressIPv4)
+	l4, err4 := net.ListenPacket("udp4", mdns.DefaultAddressIPv4)
 	if err4 == nil {
 		c4 = ipv4.NewPacketConn(l4)
 	}
-	l6, err6 := listenUDP("udp6", mdns.DefaultAddressIPv6)
+	l6, err6 := net.ListenPacket("udp6", mdns.DefaultAddressIPv6)
 	if err6 == nil {
 		c6 = ipv6.NewPacketConn(l6)
 	}
@@ -174,16 +175,6 @@ func listen() (*ipv4.PacketConn, *ipv6.PacketConn, error) {
 		return nil, nil, errors.Join(err4, err6)
 	}
 	return c4, c6, nil
-}
-
-// listenUDP listens on the multicast address addr. Other programs can listen on the same
-// port.
-func listenUDP(network, addr string) (*net.UDPConn, error) {
-	a, err := net.ResolveUDPAddr(network, addr)
-	if err != nil {
-		return nil, err
-	}
-	return net.ListenUDP(network, a)
 }
 
 func closeBoth(c4 *ipv4.PacketConn, c6 *ipv6.PacketConn) {
