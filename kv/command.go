@@ -17,14 +17,24 @@ type Reply struct {
 // of the content of the store. As in etcd, a transaction may have up to 128 operations in each branch.
 func Check(request any) error { return kv.Check(request) }
 
-// EncodePut encodes a put as a command. The request must have passed [Check].
-func EncodePut(r *pb.PutRequest) ([]byte, error) { return kv.EncodePut(r) }
+// EncodePut encodes a put as a command, or returns the error of [Check].
+func EncodePut(r *pb.PutRequest) ([]byte, error) { return encode(r, kv.EncodePut) }
 
-// EncodeDeleteRange encodes a delete as a command. The request must have passed [Check].
-func EncodeDeleteRange(r *pb.DeleteRangeRequest) ([]byte, error) { return kv.EncodeDeleteRange(r) }
+// EncodeDeleteRange encodes a delete as a command, or returns the error of [Check].
+func EncodeDeleteRange(r *pb.DeleteRangeRequest) ([]byte, error) {
+	return encode(r, kv.EncodeDeleteRange)
+}
 
-// EncodeTxn encodes a transaction as a command. The request must have passed [Check].
-func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return kv.EncodeTxn(r) }
+// EncodeTxn encodes a transaction as a command, or returns the error of [Check].
+func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return encode(r, kv.EncodeTxn) }
+
+// encode checks a request first, because the store would apply an invalid one, and could then not be restored.
+func encode[R any](request R, unchecked func(R) ([]byte, error)) ([]byte, error) {
+	if err := Check(request); err != nil {
+		return nil, err
+	}
+	return unchecked(request)
+}
 
 // EncodeCompaction encodes a compaction as a command. Each member frees the disk space afterwards, in the background.
 func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) { return kv.EncodeCompaction(r) }

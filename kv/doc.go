@@ -10,13 +10,13 @@
 //
 // Pass a new [Store] to muster.Start, which opens and closes it.
 //
-// To write, validate a request with [Check], encode it with [EncodePut], [EncodeDeleteRange], [EncodeTxn] or
-// [EncodeCompaction], and pass the command to Node.Propose. The result is a [Reply]. The store keeps every version of
-// every key until you propose a compaction.
+// To write, encode a request with [EncodePut], [EncodeDeleteRange], [EncodeTxn] or [EncodeCompaction], and pass the
+// command to Node.Propose. The result is a [Reply]. Propose nothing else: a member stops at a command that it can't
+// decode. The store keeps every version of every key until you propose a compaction.
 //
 // To read, call [Store.Range] or [Store.ReadTxn] from any goroutine. They read this member's state, so call
 // Node.ReadIndex first for a linearizable read. To watch keys, call [Store.NewWatches].
 //
-// To save the store to a file, call [Store.Export]. To found a cluster from that file, call [Import] and
-// [PrepareFounding] in the function muster.RestoreOptions.Import.
+// To back up and restore the store, call Node.Backup and muster.RestoreFrom. To exchange it with etcd or muster's server,
+// call [Store.Export], or call [Import] and [PrepareFounding] in the function muster.RestoreOptions.Import.
 package kv

@@ -39,7 +39,6 @@ func Example() {
 	check(err)
 
 	put := &pb.PutRequest{Key: []byte("color"), Value: []byte("blue")}
-	check(kv.Check(put))
 	command, err := kv.EncodePut(put)
 	check(err)
 	result, err := node.Propose(ctx, command)

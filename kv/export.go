@@ -11,7 +11,7 @@ import (
 )
 
 // Export is a reader of a snapshot file in etcd's format. It lacks the SHA-256 of its content: append that to the file
-// if etcdutl or `muster restore` should read it.
+// to restore it for etcd or muster's server.
 type Export struct {
 	Size     int64 // in bytes
 	Revision int64 // of the last write in the file
@@ -54,7 +54,7 @@ type FoundingOptions struct {
 }
 
 // PrepareFounding turns the files that [Import] has written to dir into the initial state of a new cluster. It returns
-// the index for muster.ImportedState. If fs is nil, dir is in the operating system's file system.
+// the index for muster.ImportedState. fs is a file system of Pebble, or nil for the operating system's.
 func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, err error) {
 	return kv.PrepareFounding(fs, dir, kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted})
 }

@@ -2,10 +2,12 @@ package kv_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/mustertest"
@@ -45,4 +47,16 @@ func kvCommand(i int) ([]byte, error) {
 		})
 	}
 	return kv.EncodePut(&pb.PutRequest{Key: key, Value: fmt.Appendf(nil, "value %d", i), PrevKv: true})
+}
+
+// The store would apply such a command, and Import would then refuse its export.
+func TestInvalidRequestsAreNotEncoded(t *testing.T) {
+	_, put := kv.EncodePut(&pb.PutRequest{})
+	_, del := kv.EncodeDeleteRange(&pb.DeleteRangeRequest{})
+	_, txn := kv.EncodeTxn(&pb.TxnRequest{Compare: []*pb.Compare{{}}})
+	for _, err := range []error{put, del, txn} {
+		if !errors.Is(err, rpctypes.ErrGRPCEmptyKey) {
+			t.Errorf("got %v, want %v", err, rpctypes.ErrGRPCEmptyKey)
+		}
+	}
 }
