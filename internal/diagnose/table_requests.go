@@ -30,17 +30,3 @@ var (
 		"passwords arrive faster than they are checked, which has delayed {count:request} by up to {time}",
 		"wait; if it happens often, make the clients keep their login tokens, or give this member more processors")
 )
-
-// Diagnostic messages about the audit log.
-var (
-	AuditFailing = reason[func(cause string, count int) Reason]("audit_failing",
-		"the audit log can't be written ({cause}), and has lost {count:record} since this member started; requests are still served",
-		"make room for the file that {--audit-log} names, or check the program that reads it; if there are too many records, "+
-			"restart this member with {--audit-reads=false}")
-)
-
-// NotServing is the generic explanation of why a member doesn't serve. It is given to clients that are sent away, and
-// by a failing health check that has no more specific explanation.
-var NotServing = reason[func(err error) Reason]("not_serving",
-	"this member is not ready for clients: {error}",
-	"wait, and use the other members meanwhile; if this member doesn't catch up, check its disk and its network")
