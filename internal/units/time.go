@@ -77,7 +77,7 @@ func parseLayouts(text string, local *time.Location, layouts ...string) (wall ti
 		if t, err := time.Parse(layout, text); err == nil {
 			return t, local, true
 		}
-		for _, zone := range []string{" UTC", "Z07:00", " Z07:00"} {
+		for _, zone := range []string{" UTC", "Z07:00", " Z07:00", " Z0700"} {
 			if t, err := time.ParseInLocation(layout+zone, text, time.UTC); err == nil {
 				_, offset := t.Zone()
 				return t.Add(time.Duration(offset) * time.Second).UTC(), t.Location(), true
