@@ -49,5 +49,5 @@ var (
 		"choose an allowed target with `muster backup set`; or add the target to {--backup-allow}, and restart the member")
 	BackupNotSet = reason[func(cause string) Reason](reasoncode.BackupNotSet,
 		"the backup settings in this member's configuration are not in effect yet: {cause}",
-		"start all members, and upgrade those that run a release without backups")
+		"start all members, and upgrade those that run release 0.6.0")
 )
