@@ -116,7 +116,7 @@ func (h *Handler) issue(ctx context.Context, r *http.Request, a *private.Authori
 		return nil, fmt.Errorf("%w: public_key is not a public key, as `openssl pkey -pubout` prints it", muster.ErrConfig)
 	}
 	terms := pki.Terms{User: req.User, Proxy: req.Proxy, TTL: req.TTL, MaxTTL: req.MaxTTL}
-	chain, err := a.For(senderOf(ctx)).IssueWith(ctx, key, terms)
+	chain, err := a.For(senderOf(ctx)).Issue(ctx, key, terms)
 	if err != nil {
 		return nil, fmt.Errorf("issue a certificate: %w", err)
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/pki"
 )
 
 // auditSecret is each password and value in these tests.
@@ -385,7 +386,7 @@ func TestAuditOfRefusedAndProvenTokens(t *testing.T) {
 		}
 
 		key, _, _ := ed25519.GenerateKey(nil)
-		if _, err := m.authority.Issue(m.ctx, token, key, time.Hour); err == nil || strings.Contains(err.Error(), token) {
+		if _, err := m.authority.Issue(m.ctx, key, pki.Terms{User: token, TTL: time.Hour}); err == nil || strings.Contains(err.Error(), token) {
 			t.Errorf("a token in the place of a certificate's user: %v", err)
 		}
 	})

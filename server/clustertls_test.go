@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 )
 
@@ -70,7 +71,7 @@ func (m tokenMember) anonymous() *tls.Config {
 func (m tokenMember) certified(user string, ttl time.Duration) *tls.Config {
 	m.t.Helper()
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	chain, err := m.authority.Issue(m.ctx, user, key.Public(), ttl)
+	chain, err := m.authority.Issue(m.ctx, key.Public(), pki.Terms{User: user, TTL: ttl})
 	m.must(nil, err)
 	c, pair := m.anonymous(), tls.Certificate{PrivateKey: key}
 	for block, rest := pem.Decode(chain); block != nil; block, rest = pem.Decode(rest) {

@@ -29,6 +29,7 @@ import (
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -222,7 +223,7 @@ func withToken() func(*servertest.Host) {
 // certificate issues a client certificate, and returns it with a function that connects with it.
 func (lt *leaseTest) certificate(user string) (*x509.Certificate, func(*servertest.Host) *grpc.ClientConn) {
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	chain, err := private.AuthorityOf(lt.Leader().Server().Node().Authority()).Issue(lt.t.Context(), user, key.Public(), time.Hour)
+	chain, err := private.AuthorityOf(lt.Leader().Server().Node().Authority()).Issue(lt.t.Context(), key.Public(), pki.Terms{User: user, TTL: time.Hour})
 	lt.must(nil, err)
 	pair := tls.Certificate{PrivateKey: key}
 	for block, rest := pem.Decode(chain); block != nil; block, rest = pem.Decode(rest) {

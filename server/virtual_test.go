@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/private"
+	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -123,7 +124,7 @@ func (c *virtualCluster) login(name string) string {
 func (c *virtualCluster) certificate(name string) *tls.Config {
 	c.t.Helper()
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	chain, err := c.servers["n1"].authority.Issue(c.t.Context(), name, key.Public(), time.Hour)
+	chain, err := c.servers["n1"].authority.Issue(c.t.Context(), key.Public(), pki.Terms{User: name, TTL: time.Hour})
 	c.must(nil, err)
 	pair := tls.Certificate{PrivateKey: key}
 	for block, rest := pem.Decode(chain); block != nil; block, rest = pem.Decode(rest) {

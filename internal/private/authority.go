@@ -96,17 +96,11 @@ func (a *Authority) AddToken(ctx context.Context, token string) error {
 	}))
 }
 
-// Issue returns a certificate for a client, followed by its chain, in PEM. The certificate has
-// the common name user, and is valid for ttl. It can't be used by a node, nor by a server.
+// Issue returns a certificate for a client or a proxy, followed by its chain, in PEM. The certificate has the common
+// name t.User, and is valid for t.TTL. It can't be used by a node, nor by a server.
 //
 // The cluster lists the certificate until it expires. Issue is refused while 10,000 are listed.
-func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey, ttl time.Duration) ([]byte, error) {
-	return a.IssueWith(ctx, key, pki.Terms{User: user, TTL: ttl})
-}
-
-// IssueWith is like [Authority.Issue], but can set a final expiry that no renewal extends, or issue the certificate for
-// a proxy.
-func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Terms) ([]byte, error) {
+func (a *Authority) Issue(ctx context.Context, key crypto.PublicKey, t pki.Terms) ([]byte, error) {
 	refused := func(format string, args ...any) error {
 		return &muster.RefusedError{Code: reasoncode.Invalid, Reason: fmt.Sprintf(format, args...)}
 	}

@@ -707,7 +707,7 @@ func TestClientsDuringARotation(t *testing.T) {
 		a := private.AuthorityOf(c.Member("n1").Authority())
 		newClient := func() *tls.Config {
 			public, key, _ := ed25519.GenerateKey(nil)
-			chain, err := private.AuthorityOf(c.Member("n2").Authority()).Issue(ctx, "alice", public, time.Hour)
+			chain, err := private.AuthorityOf(c.Member("n2").Authority()).Issue(ctx, public, pki.Terms{User: "alice", TTL: time.Hour})
 			c.must(err)
 			config := &tls.Config{ServerName: "10.0.0.1", RootCAs: x509.NewCertPool()}
 			config.RootCAs.AddCert(c.sync().Authorities[0])

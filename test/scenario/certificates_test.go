@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/pki"
 )
 
 var clientKey, _, _ = ed25519.GenerateKey(nil)
@@ -31,7 +32,7 @@ func (c *tokenCluster) leaf(chain []byte, err error) *x509.Certificate {
 
 func (c *tokenCluster) issue(a *private.Authority, user string) *x509.Certificate {
 	c.t.Helper()
-	return c.leaf(a.Issue(c.t.Context(), user, clientKey, time.Hour))
+	return c.leaf(a.Issue(c.t.Context(), clientKey, pki.Terms{User: user, TTL: time.Hour}))
 }
 
 // wantRevoked checks what each running member says about the certificates.
@@ -73,7 +74,7 @@ func TestRevocationEndsAllRenewalsUnderBothAuthorities(t *testing.T) {
 		if _, err := a.Renew(ctx, thiefs); !errors.Is(err, muster.ErrRefused) {
 			t.Errorf("renew a revoked certificate: %v", err)
 		}
-		if _, err := a.For(private.Caller{Certificate: thiefs}).Issue(ctx, "root", clientKey, time.Hour); !errors.Is(err, muster.ErrRefused) {
+		if _, err := a.For(private.Caller{Certificate: thiefs}).Issue(ctx, clientKey, pki.Terms{User: "root", TTL: time.Hour}); !errors.Is(err, muster.ErrRefused) {
 			t.Errorf("issue with a revoked certificate: %v", err)
 		}
 		c.wantRevoked(true, stolen, owners, thiefs)
@@ -142,7 +143,7 @@ func TestManyClientsRenewAtTheSameTime(t *testing.T) {
 		var group sync.WaitGroup
 		for i := range clients {
 			group.Go(func() {
-				chain, err := private.AuthorityOf(c.Member(names[i%len(names)]).Authority()).Issue(ctx, fmt.Sprint("app", i), clientKey, time.Hour)
+				chain, err := private.AuthorityOf(c.Member(names[i%len(names)]).Authority()).Issue(ctx, clientKey, pki.Terms{User: fmt.Sprint("app", i), TTL: time.Hour})
 				if err == nil {
 					_, err = private.AuthorityOf(c.Member(names[(i+1)%len(names)]).Authority()).Renew(ctx, c.leaf(chain, nil))
 				}
