@@ -154,7 +154,7 @@ func describeCertificate(a *private.Authority, chain []byte, verb string) (out C
 	}
 	out.Done = fmt.Sprintf("the certificate %s was %s for %s, and is valid until %s",
 		out.Serial, verb, cmp.Or(leaf.Subject.CommonName, "a proxy"), leaf.NotAfter.Format(time.RFC3339))
-	listed := a.Certificates().Certificates
+	listed := a.Keyring.Certificates().Certificates
 	if i := slices.IndexFunc(listed, func(c pki.CertificateInfo) bool { return c.Includes(out.Serial) }); i >= 0 {
 		out.Warning, out.Ends = originWarning(listed[i].Origin), listed[i].Ends
 	}
@@ -178,7 +178,7 @@ func (c *Client) Certificates(ctx context.Context) (pki.Certificates, error) {
 
 func certificates(ctx context.Context, _ *http.Request, a *private.Authority) (any, error) {
 	_, err := a.Sync(ctx)
-	return a.Certificates(), err
+	return a.Keyring.Certificates(), err
 }
 
 // Revoke revokes a client certificate with all its renewals.

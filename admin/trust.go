@@ -71,7 +71,7 @@ func trust(ctx context.Context, _ *http.Request, a *private.Authority) (any, err
 	out := describeTrust(t)
 	if len(t.Authorities) > 1 {
 		out.Rotation = new(Rotation)
-		if err := a.CheckRetire(); err != nil {
+		if err := a.Keyring.CheckRetire(); err != nil {
 			out.Rotation.Waits = err.Error()
 		}
 	}
@@ -190,7 +190,7 @@ func notRetired(cause error) error {
 
 // retireSafely retires the old authority, unless that could lock a client out.
 func (h *Handler) retireSafely(ctx context.Context, a *private.Authority) error {
-	err := a.CheckRetire()
+	err := a.Keyring.CheckRetire()
 	if err == nil && h.cfg.CheckClients != nil {
 		err = h.cfg.CheckClients(ctx)
 	}
@@ -219,7 +219,7 @@ func (h *Handler) retire(ctx context.Context, r *http.Request, a *private.Author
 		return nil, err
 	}
 	valid := 0
-	for _, c := range a.Certificates().Certificates {
+	for _, c := range a.Keyring.Certificates().Certificates {
 		if !c.Revoked {
 			valid++
 		}

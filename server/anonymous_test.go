@@ -36,8 +36,8 @@ func TestAuthenticationEndsTheCertificatesOfAnonymousCallers(t *testing.T) {
 		}}, true)
 		m.enableAuth()
 		issue(admin.Client{Addr: plain, User: "root", Password: "secret", Do: do}, false)
-		eventually.True(t, "the first certificate is revoked", func() bool { return m.authority.Certificates().Certificates[0].Revoked })
-		if list := m.authority.Certificates().Certificates; !list[1].Revoked || list[2].Revoked || list[2].Origin.By != "user root" {
+		eventually.True(t, "the first certificate is revoked", func() bool { return m.authority.Keyring.Certificates().Certificates[0].Revoked })
+		if list := m.authority.Keyring.Certificates().Certificates; !list[1].Revoked || list[2].Revoked || list[2].Origin.By != "user root" {
 			t.Errorf("the list: %+v", list)
 		}
 	})

@@ -37,7 +37,7 @@ func (s *Server) clientCertificatesService() service.Service {
 
 // isRenewed implements [access.Gate.Issued].
 func (s *Server) isRenewed(cert *x509.Certificate) (issued, renewed bool) {
-	newest, listed := s.authority.Newest(cert)
+	newest, listed := s.authority.Keyring.Newest(cert)
 	// This member may not know a new certificate yet, so look at its issuer too.
 	issued = listed || slices.ContainsFunc(s.authority.Trust().Authorities, func(ca *x509.Certificate) bool { return isIssuer(ca, cert) })
 	return issued, listed && newest.Serial != serialOf(cert)
@@ -63,7 +63,7 @@ func expiresSoon(cert *x509.Certificate, now time.Time) bool {
 
 // renewalOf returns when cert was last renewed, or false if no renewal outlasts cert.
 func (s *Server) renewalOf(cert *x509.Certificate) (time.Time, bool) {
-	newest, listed := s.authority.Newest(cert)
+	newest, listed := s.authority.Keyring.Newest(cert)
 	return newest.Issued, listed && newest.Expires.After(cert.NotAfter)
 }
 

@@ -39,7 +39,7 @@ func (f TLS) forClusterServer(authority *private.Authority, hello *tls.ClientHel
 	if local, ok := hello.Conn.LocalAddr().(*net.TCPAddr); ok && local.IP != nil && !slices.Contains(hosts, local.IP.String()) {
 		hosts = append(slices.Clip(hosts), local.IP.String())
 	}
-	own, err := authority.ServerCredentials(hello.ServerName, hosts)
+	own, err := authority.Keyring.ServerCredentials(hello.ServerName, hosts)
 	if err != nil {
 		return nil, err
 	}

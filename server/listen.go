@@ -192,7 +192,7 @@ func (c *Config) enableTLS(
 	settings, base := c.TLS, c.TLS.forServer()
 	if c.clusterTLS() {
 		base = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			if err := authority.CheckServerName(hello.ServerName); err != nil {
+			if err := authority.Keyring.CheckServerName(hello.ServerName); err != nil {
 				refused(hello.Conn.RemoteAddr(), err)
 			}
 			return settings.forClusterServer(authority, hello)

@@ -120,7 +120,8 @@ func (s *Server) collectUses(ctx context.Context, request ...byte) (uses []repor
 	for _, m := range st.Members {
 		members, names[m.ID], connected[m.ID] = append(members, m.ID), m.Name, m.Connected || m.ID == st.Self.ID
 	}
-	hasClients := slices.ContainsFunc(s.authority.Certificates().Certificates, func(c pki.CertificateInfo) bool { return !c.Revoked })
+	listed := s.authority.Keyring.Certificates().Certificates
+	hasClients := slices.ContainsFunc(listed, func(c pki.CertificateInfo) bool { return !c.Revoked })
 	var unsure []string
 	for resp := range s.services.AskEach(ctx, members, service.CertificateUseRequest, request...) {
 		var report useReport

@@ -25,9 +25,12 @@ const maxUserName = 1 << 10
 // Authority adds the methods for the certificates of clients to a [muster.Authority].
 type Authority struct {
 	*muster.Authority
-	node    Node
-	keyring *trust.Keyring
-	caller  Caller // see For
+	// Keyring is this node's copy of the trust record. To check a client's certificate, use the methods of Authority
+	// instead, which also see the unapplied changes in the log.
+	Keyring *trust.Keyring
+
+	node   Node
+	caller Caller // see For
 }
 
 // AuthorityOf returns a with its private methods, or nil if a is nil.
@@ -36,7 +39,7 @@ func AuthorityOf(a *muster.Authority) *Authority {
 		return nil
 	}
 	n := NodeOf(startup.Hooks.AuthorityNode(a).(*muster.Node))
-	return &Authority{Authority: a, node: n, keyring: startup.Hooks.Node(n.Node).Keyring}
+	return &Authority{Authority: a, node: n, Keyring: startup.Hooks.Node(n.Node).Keyring}
 }
 
 // Caller describes who requests a certificate or adds a cluster token. If several fields are set, only the first of
@@ -55,14 +58,14 @@ type Caller struct {
 // For returns an Authority that acts on behalf of c. Its Issue and AddToken methods record c as the origin of the new
 // certificate or token, and fail if c's credentials have been revoked or are an application's. Its methods that revoke
 // certificates never end c's own cluster token.
-func (a *Authority) For(c Caller) *Authority { return &Authority{a.Authority, a.node, a.keyring, c} }
+func (a *Authority) For(c Caller) *Authority { return &Authority{a.Authority, a.Keyring, a.node, c} }
 
 // origin returns a record identifying the [Caller] passed to [Authority.For]. The cluster stores this record with each
 // certificate or cluster token issued to that caller.
 func (a *Authority) origin(r *trust.Record) (pki.Origin, error) {
-	switch c, own := a.caller, a.keyring.Own().ID(); {
+	switch c, own := a.caller, a.Keyring.Own().ID(); {
 	case c.Certificate != nil:
-		return r.OriginOfCertificate(c.Certificate, own, c.User != "", a.keyring.Clock.Now())
+		return r.OriginOfCertificate(c.Certificate, own, c.User != "", a.Keyring.Clock.Now())
 	case c.TokenID != "":
 		return r.OriginOfToken(c.TokenID, own)
 	case c.User != "":
@@ -123,7 +126,7 @@ func (a *Authority) Issue(ctx context.Context, key crypto.PublicKey, t pki.Terms
 		if err != nil {
 			return nil, err
 		}
-		return r.Issue(key, t, origin, trust.EndOf(a.caller.Certificate), a.keyring.Clock.Now())
+		return r.Issue(key, t, origin, trust.EndOf(a.caller.Certificate), a.Keyring.Clock.Now())
 	})
 }
 
@@ -133,7 +136,7 @@ func (a *Authority) Issue(ctx context.Context, key crypto.PublicKey, t pki.Terms
 // [pki.Terms].
 func (a *Authority) Renew(ctx context.Context, old *x509.Certificate) ([]byte, error) {
 	return a.signAndList(ctx, func(r *trust.Record) ([]byte, error) {
-		return r.Renew(old, a.keyring.Clock.Now())
+		return r.Renew(old, a.Keyring.Clock.Now())
 	})
 }
 
@@ -151,16 +154,6 @@ func (a *Authority) signAndList(ctx context.Context, sign func(*trust.Record) ([
 	return chain, nil
 }
 
-// Certificates returns the client certificates that this node knows. After [muster.Authority.Sync] the
-// list is up to date.
-func (a *Authority) Certificates() pki.Certificates { return a.keyring.Certificates() }
-
-// Newest describes the newest renewal of a verified client certificate, which may be cert itself. It returns false if
-// the list of this node lacks the certificate.
-func (a *Authority) Newest(cert *x509.Certificate) (pki.CertificateInfo, bool) {
-	return a.keyring.Newest(cert)
-}
-
 // Revocation says which credentials the revocation of a client certificate has ended.
 type Revocation struct {
 	pki.CertificateInfo
@@ -174,7 +167,7 @@ type Revocation struct {
 // Servers enforce revocation with [Authority.CheckRevoked].
 func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (Revocation, error) {
 	return a.revoke(ctx, cert.SerialNumber, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
-		return r.Revoke(cert, a.keyring.Clock.Now())
+		return r.Revoke(cert, a.Keyring.Clock.Now())
 	})
 }
 
@@ -182,7 +175,7 @@ func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (Revocat
 // in the cluster's certificate list. Set unlisted to skip that check.
 func (a *Authority) RevokeSerial(ctx context.Context, serial *big.Int, unlisted bool) (Revocation, error) {
 	return a.revoke(ctx, serial, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
-		return r.RevokeSerial(serial, unlisted, a.keyring.Clock.Now())
+		return r.RevokeSerial(serial, unlisted, a.Keyring.Clock.Now())
 	})
 }
 
@@ -194,7 +187,7 @@ func (a *Authority) revoke(
 		if out.CertificateInfo, changed, err = revoke(r); err != nil {
 			return false, err
 		}
-		out.Certificates, out.Tokens = r.RevokeObtained(serial, a.callerToken(), a.keyring.Clock.Now())
+		out.Certificates, out.Tokens = r.RevokeObtained(serial, a.callerToken(), a.Keyring.Clock.Now())
 		return changed || len(out.Certificates)+len(out.Tokens) > 0, nil
 	})
 	if err != nil {
@@ -208,7 +201,7 @@ func (a *Authority) revoke(
 func (a *Authority) RevokeAll(ctx context.Context) error {
 	const why = "all client certificates were revoked"
 	return a.node.Explain(a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (bool, error) {
-		return r.RevokeAll(a.callerToken(), a.keyring.Clock.Now()), nil
+		return r.RevokeAll(a.callerToken(), a.Keyring.Clock.Now()), nil
 	}))
 }
 
@@ -304,29 +297,7 @@ func ProveToken(token string, request []byte) (proof string, err error) {
 // returns "" if the proof or the token is invalid.
 func (a *Authority) ProvenToken(request []byte, proof string) (id string) {
 	a.node.node().Keyring.Update()
-	return a.keyring.Proven(request, proof)
-}
-
-// CheckRetire returns an error if [muster.Authority.Retire] could lock a client out. Above all, it names the valid
-// certificates that the new authority has not renewed. It can't tell whether clients have loaded their renewals.
-func (a *Authority) CheckRetire() error { return a.keyring.CheckRetire() }
-
-// ServerCredentials returns the credentials for one connection to a port on which the program
-// serves clients. serverName is the name that the client has sent ([tls.ClientHelloInfo]). The
-// certificate is valid for hosts, which are names and IP addresses, and is renewed like a
-// member's. Roots verifies the certificates of [Authority.Issue].
-//
-// If the client uses [TokenTLS], the certificate and the roots come from its token instead.
-// Other clients get an untrusted certificate and no roots until the cluster has an authority.
-func (a *Authority) ServerCredentials(serverName string, hosts []string) (pki.Credentials, error) {
-	return a.keyring.ServerCredentials(serverName, hosts)
-}
-
-// CheckServerName returns an error if serverName, from a TLS handshake, shows that the client uses [TokenTLS] with a
-// cluster token that is unknown, revoked or expired. Such a client aborts the handshake itself, so the server must call
-// CheckServerName if it wants to record the failed attempt.
-func (a *Authority) CheckServerName(serverName string) error {
-	return a.keyring.CheckServerName(serverName)
+	return a.Keyring.Proven(request, proof)
 }
 
 // Trusts reports whether root, the last certificate in a client's verified chain, is still trusted. It returns false if
@@ -338,8 +309,8 @@ func (a *Authority) Trusts(root *x509.Certificate) bool {
 
 // TokenTLS returns a client TLS configuration derived from a cluster token, so the client needs no certificate files.
 // The client uses the token to verify the server, and presents a certificate with the common name "root". The server
-// must use [Authority.ServerCredentials], and must receive the configuration's ServerName unchanged. Errors: ErrConfig
-// if the token is invalid or has expired.
+// must use [trust.Keyring.ServerCredentials], and must receive the configuration's ServerName unchanged.
+// Errors: ErrConfig if the token is invalid or has expired.
 func TokenTLS(token string) (*tls.Config, error) {
 	t, err := startup.ParseToken(token)
 	if err != nil {

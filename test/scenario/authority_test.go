@@ -676,7 +676,7 @@ func TestRecoveryWithAToken(t *testing.T) {
 func handshake(t *testing.T, a *private.Authority, client *tls.Config) ([]*x509.Certificate, error) {
 	near, far := net.Pipe()
 	server := tls.Server(far, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		c, err := a.ServerCredentials(hello.ServerName, []string{"db.example", "10.0.0.1"})
+		c, err := a.Keyring.ServerCredentials(hello.ServerName, []string{"db.example", "10.0.0.1"})
 		return &tls.Config{
 			Certificates: []tls.Certificate{c.Certificate}, ClientCAs: c.Roots, ClientAuth: tls.RequireAndVerifyClientCert,
 		}, err

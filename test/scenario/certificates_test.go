@@ -154,7 +154,7 @@ func TestManyClientsRenewAtTheSameTime(t *testing.T) {
 		}
 		group.Wait()
 		c.sync()
-		if n := len(c.authority().Certificates().Certificates); n != clients {
+		if n := len(c.authority().Keyring.Certificates().Certificates); n != clients {
 			t.Errorf("%d certificates are listed, want %d", n, clients)
 		}
 	})

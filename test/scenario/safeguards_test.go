@@ -174,7 +174,7 @@ func TestRestoredClusterKeepsItsAuthority(t *testing.T) {
 				t.Errorf("before its first start, n2 has %+v", again)
 			}
 			c.Start("n2")
-			own, err := private.AuthorityOf(c.Member("n2").Authority()).ServerCredentials("", []string{"n2"})
+			own, err := private.AuthorityOf(c.Member("n2").Authority()).Keyring.ServerCredentials("", []string{"n2"})
 			if err != nil || own.Certificate.Leaf.CheckSignatureFrom(root) != nil {
 				t.Errorf("before the founding, n2 presents a certificate of %v: %v", own.Certificate.Leaf.Issuer, err)
 			}

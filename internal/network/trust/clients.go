@@ -18,8 +18,12 @@ import (
 // tokenDomain is appended to a cluster token's ID to form the TLS server name (SNI) that an administrator sends.
 const tokenDomain = ".token.muster.invalid"
 
-// ServerCredentials returns the credentials for one connection to the client port; see
-// private.Authority.ServerCredentials.
+// ServerCredentials returns the credentials for one connection to the client port. serverName is the name that the
+// client has sent ([tls.ClientHelloInfo]). The certificate is valid for hosts, which are names and IP addresses, and is
+// renewed like a member's. Roots verifies the certificates of [Record.Issue].
+//
+// If the client uses [Token.ClientConfig], the certificate and the roots come from its token instead. Other clients get
+// an untrusted certificate and no roots until the cluster has an authority.
 func (k *Keyring) ServerCredentials(serverName string, hosts []string) (pki.Credentials, error) {
 	c := k.current.Load()
 	if id, ok := strings.CutSuffix(serverName, tokenDomain); ok {
@@ -45,7 +49,8 @@ func (k *Keyring) ServerCredentials(serverName string, hosts []string) (pki.Cred
 }
 
 // CheckServerName checks the cluster token ID that a client may send in its TLS server name. It returns an error if
-// that token is not valid for the client port.
+// that token is unknown, revoked or expired. Such a client aborts the handshake itself, so the server must call
+// CheckServerName if it wants to record the failed attempt.
 func (k *Keyring) CheckServerName(serverName string) error {
 	if id, ok := strings.CutSuffix(serverName, tokenDomain); ok {
 		if v := k.tokenVerdict(k.current.Load(), id); v != Valid {

@@ -90,7 +90,8 @@ func (k *Keyring) Rotation() (unrenewed int, pending bool) {
 	return len(r.unrenewed(k.Clock.Now())), len(r.Authorities) > 1
 }
 
-// CheckRetire returns the error with which [Record.Retire] would fail now.
+// CheckRetire returns the error with which [Record.Retire] would fail now. It can't tell whether clients have loaded
+// their renewed certificates.
 func (k *Keyring) CheckRetire() error { return k.current.Load().record.checkRetire(k.Clock.Now()) }
 
 // Retire completes the rotation of the certificate authority: it drops the previous one. It fails if that could lock a
