@@ -59,14 +59,13 @@ type revocationRequest struct {
 // senderOf describes the sender of a request for [private.Authority.For].
 func senderOf(ctx context.Context) private.Caller {
 	c, known := adminapi.CallerOf(ctx)
-	out := private.Caller{Certificate: c.Certificate, TokenID: c.TokenID, User: c.User}
 	// Record the address on which this member accepted the request. Credentials that an anonymous caller obtains are
 	// revoked when that address stops allowing anonymous access. Skip clients in the server's own process, which are
 	// trusted without credentials.
 	if local, ok := ctx.Value(http.LocalAddrContextKey).(net.Addr); ok && known && local.Network() != "in-process" {
-		out.Address = local.String()
+		c.Address = local.String()
 	}
-	return out
+	return c
 }
 
 // originWarning returns a warning if a new certificate or cluster token may later be revoked because of who requested

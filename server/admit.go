@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/console"
 	"github.com/musterhq/muster/server/internal/clientport/route"
@@ -201,9 +202,9 @@ func (b consoleBackend) Invoke(ctx context.Context, method string, req, resp any
 // callerOf returns the sender of a request that has passed the access checks. If the request has an
 // [adminapi.ProofHeader], which shows that the sender knows a cluster token, callerOf verifies it and notes the result
 // for the audit log.
-func (s *Server) callerOf(r *http.Request) adminapi.Caller {
+func (s *Server) callerOf(r *http.Request) private.Caller {
 	req := route.RequestOf(r.Context())
-	c := adminapi.Caller{User: cmp.Or(req.User, s.api.User(s.api.HTTPContext(r)))}
+	c := private.Caller{User: cmp.Or(req.User, s.api.User(s.api.HTTPContext(r)))}
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		c.Certificate = r.TLS.VerifiedChains[0][0]
 		if s.gate != nil || req.Permission == route.Root {

@@ -48,7 +48,7 @@ type Caller struct {
 	Certificate *x509.Certificate // the verified client certificate
 	TokenID     string            // the result of [Authority.ProvenToken]
 	// User is the caller's user name if that user has the root role, and otherwise empty. Without it, a certificate
-	// obtains credentials only if it is root's.
+	// obtains credentials only if it is root's. On a route that doesn't need the root role, User names any user.
 	User string
 	// Address is the local address on which this member accepted the request of an unauthenticated caller. See
 	// [Authority.RevokeAnonymous].

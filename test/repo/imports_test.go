@@ -26,7 +26,7 @@ var allowed = map[string]string{
 	"event":                    "cluster internal/units internal/wording",
 	"discovery":                small,
 	"internal/address":         "internal/textfile",
-	"internal/adminapi":        ". cluster event internal/elements",
+	"internal/adminapi":        ". cluster event internal/elements internal/private",
 	"internal/clock":           "",
 	"internal/private":         ". cluster event pki internal/network/trust internal/node internal/reasoncode internal/startup internal/clock internal/fair",
 	"internal/startup":         small + "cluster event pki statemachine internal/compare internal/core/formation internal/diagnose internal/network internal/node internal/recovery internal/replicated internal/setting internal/storage",
