@@ -8,12 +8,12 @@ import (
 	"net"
 	"net/url"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/replicated"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // peerResponse is the response to a request between members. The request is the path and query of
@@ -90,16 +90,12 @@ func noAnswer(addr string, timeout time.Duration, err error) error {
 // result comes from own().
 func askAll[T any](ctx context.Context, h *Handler, st *cluster.Status, path string, own func() T) ([]T, []error) {
 	bodies, errs := make([]T, len(st.Members)), make([]error, len(st.Members))
-	var group sync.WaitGroup
-	for i, m := range st.Members {
-		group.Go(func() {
-			if m.ID == st.Self.ID {
-				bodies[i] = own()
-				return
-			}
-			bodies[i], errs[i] = ask[T](ctx, h, m.Member, path)
-		})
-	}
-	group.Wait()
+	wait.Each(st.Members, func(i int, m cluster.MemberStatus) {
+		if m.ID == st.Self.ID {
+			bodies[i] = own()
+			return
+		}
+		bodies[i], errs[i] = ask[T](ctx, h, m.Member, path)
+	})
 	return bodies, errs
 }

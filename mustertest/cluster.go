@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -82,15 +83,11 @@ func New(t testing.TB, opt Options) *Cluster {
 
 // cleanup closes all running members. It reports an error if the commands in two members' [Journal] machines differ.
 func (c *Cluster) cleanup() {
-	var wg sync.WaitGroup
-	for _, name := range c.Running() {
-		wg.Go(func() {
-			if err := c.Member(name).Close(); err != nil {
-				c.t.Errorf("close %s: %v", name, err)
-			}
-		})
-	}
-	wg.Wait()
+	wait.Each(c.Running(), func(_ int, name string) {
+		if err := c.Member(name).Close(); err != nil {
+			c.t.Errorf("close %s: %v", name, err)
+		}
+	})
 	for _, name := range c.Running() {
 		c.Member(name).stopService()
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -188,13 +187,11 @@ func (s *Server) keepConnections(ctx context.Context) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
-		var asking sync.WaitGroup
-		for _, m := range st.Members {
+		wait.Each(st.Members, func(_ int, m cluster.MemberStatus) {
 			if m.Connected && m.Zone != st.Self.Zone {
-				asking.Go(func() { _, _ = s.node.Ask(ctx, m.ID, []byte{service.ServingRequest}) })
+				_, _ = s.node.Ask(ctx, m.ID, []byte{service.ServingRequest})
 			}
-		}
-		asking.Wait()
+		})
 		cancel()
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
@@ -139,11 +138,9 @@ func (n *Node) Survey(ctx context.Context) event.Survey {
 	others := slices.DeleteFunc(n.state(v).MembersByName(), func(m cluster.Member) bool { return m.ID == v.Status.Self.ID })
 	out.Members = make([]event.MemberReport, len(others))
 	reports := make([]*reach.Report, len(others))
-	var group sync.WaitGroup
-	for i, m := range others {
-		group.Go(func() { out.Members[i], reports[i] = n.fetchReport(ctx, v.Addr(m), m) })
-	}
-	group.Wait()
+	wait.Each(others, func(i int, m cluster.Member) {
+		out.Members[i], reports[i] = n.fetchReport(ctx, v.Addr(m), m)
+	})
 	out.Reasons = append(out.Reasons, diagnose.Survey(n.state(v), reports)...)
 	return out
 }

@@ -4,6 +4,7 @@ package wait
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
@@ -57,4 +58,13 @@ func IsClosed(c <-chan struct{}) bool {
 	default:
 		return false
 	}
+}
+
+// Each calls f for all items at the same time, and waits until the calls have returned.
+func Each[T any](items []T, f func(i int, item T)) {
+	var group sync.WaitGroup
+	for i, item := range items {
+		group.Go(func() { f(i, item) })
+	}
+	group.Wait()
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // State is the shared state of one node. Any goroutine may use it.
@@ -97,11 +98,9 @@ func ForEachMember(ctx context.Context, v *member.View, step func(context.Contex
 	ctx, cancel := context.WithTimeout(ctx, member.CallTimeout)
 	defer cancel()
 	errs := make([]error, len(v.Membership.Members))
-	var group sync.WaitGroup
-	for i, m := range v.Membership.Members {
+	wait.Each(v.Membership.Members, func(i int, m cluster.Member) {
 		m.PeerAddr = v.Addr(m)
-		group.Go(func() { errs[i] = step(ctx, m) })
-	}
-	group.Wait()
+		errs[i] = step(ctx, m)
+	})
 	return errors.Join(errs...)
 }

@@ -221,16 +221,12 @@ func (r *remote) findMembers(ctx context.Context) (members, notes []string) {
 	addrs := slices.Clone(r.addrs)
 	r.mu.Unlock()
 	errs := make([]error, len(addrs))
-	var probes sync.WaitGroup
-	for i, addr := range addrs {
-		probes.Go(func() {
-			var resp wire.Response
-			if resp, errs[i] = call(ctx, r.asSuccessor, addr, wire.Request{Probe: &wire.Probe{}}); resp.Probe != nil {
-				r.learn(resp.Probe.Known...)
-			}
-		})
-	}
-	probes.Wait()
+	wait.Each(addrs, func(i int, addr string) {
+		var resp wire.Response
+		if resp, errs[i] = call(ctx, r.asSuccessor, addr, wire.Request{Probe: &wire.Probe{}}); resp.Probe != nil {
+			r.learn(resp.Probe.Known...)
+		}
+	})
 	for i, err := range errs {
 		if refusalCode(err) == wire.RefusedRemoved {
 			r.drawSuccessor() // the cluster has added and removed the last one, and the response was lost

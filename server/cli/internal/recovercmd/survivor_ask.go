@@ -142,14 +142,10 @@ func (q *survey) ask(ctx context.Context, endpoints []string) bool {
 	nodes, errs := make([]Asked, len(endpoints)), make([]error, len(endpoints))
 	ctx, cancel := context.WithTimeout(ctx, q.timeout)
 	defer cancel()
-	var requests sync.WaitGroup
-	for i, e := range endpoints {
-		requests.Go(func() {
-			nodes[i], errs[i] = askSurvivor(ctx, q.client, Asked{Endpoint: e})
-			q.responded.Store(nodes[i].ID, true)
-		})
-	}
-	requests.Wait()
+	wait.Each(endpoints, func(i int, e string) {
+		nodes[i], errs[i] = askSurvivor(ctx, q.client, Asked{Endpoint: e})
+		q.responded.Store(nodes[i].ID, true)
+	})
 	for i, e := range endpoints {
 		if q.errs[e] = errs[i]; errs[i] == nil {
 			q.nodes = append(q.nodes, nodes[i])

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/archive"
 	"github.com/musterhq/muster/server/internal/backup/target"
 )
@@ -79,18 +80,14 @@ func (s *backups) responding(
 	ctx, cancel := context.WithTimeout(ctx, min(2*s.ElectionTimeout, s.RequestTimeout/4))
 	defer cancel()
 	var mu sync.Mutex
-	var group sync.WaitGroup
 	runs := map[cluster.NodeID]string{}
-	for _, m := range members {
-		group.Go(func() {
-			if r, err := ask[readiness](ctx, s, m.ID, request{Ready: true, Work: true}); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				runs[m.ID] = r.Run
-			}
-		})
-	}
-	group.Wait()
+	wait.Each(members, func(_ int, m cluster.MemberStatus) {
+		if r, err := ask[readiness](ctx, s, m.ID, request{Ready: true, Work: true}); err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			runs[m.ID] = r.Run
+		}
+	})
 	return slices.DeleteFunc(slices.Clone(members), func(m cluster.MemberStatus) bool {
 		_, responded := runs[m.ID]
 		return !responded

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -188,14 +189,12 @@ func (m *HashMonitor) compareAndReport(ctx context.Context, p patience) {
 func (m *HashMonitor) send(ctx context.Context, r report) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	var group sync.WaitGroup
 	st := m.Node.Status()
-	for _, x := range st.Members {
+	wait.Each(st.Members, func(_ int, x cluster.MemberStatus) {
 		if x.ID != st.Self.ID {
-			group.Go(func() { ask(ctx, m.Node, x.ID, service.ComparisonRequest, monitorRequest{Report: &r}, nil) })
+			ask(ctx, m.Node, x.ID, service.ComparisonRequest, monitorRequest{Report: &r}, nil)
 		}
-	}
-	group.Wait()
+	})
 }
 
 // compareKeys compares all members' key hashes at the current revision. The timeout for the other members is 20 times

@@ -11,10 +11,10 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -57,13 +57,11 @@ func (m *Migrator) checkClients(ctx context.Context, source migrationstate.Clust
 	defer cancel()
 	members := m.Node.Status().Members
 	problems, errs := make([][]byte, len(members)), make([]error, len(members))
-	var asking sync.WaitGroup
-	for i, member := range members {
+	wait.Each(members, func(i int, member cluster.MemberStatus) {
 		if member.NodeRole.StoresData() && member.ClientAddr != "" {
-			asking.Go(func() { problems[i], errs[i] = m.Node.Ask(ctx, member.ID, request) })
+			problems[i], errs[i] = m.Node.Ask(ctx, member.ID, request)
 		}
-	}
-	asking.Wait()
+	})
 
 	var lines string
 	for i, member := range members {

@@ -67,28 +67,24 @@ func connectToLeader(ctx context.Context, c migrationstate.Cluster) (best *remot
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	var mu sync.Mutex
-	var group sync.WaitGroup
-	for _, endpoint := range c.Endpoints {
-		group.Go(func() {
-			r, err := connectTo(ctx, c, endpoint)
-			if err != nil {
-				return
-			}
-			leads := r.leads(ctx)
-			mu.Lock()
-			defer mu.Unlock()
-			if leads {
-				cancel()
-			}
-			if leads || best == nil {
-				best, r = r, best
-			}
-			if r != nil {
-				r.close()
-			}
-		})
-	}
-	group.Wait()
+	wait.Each(c.Endpoints, func(_ int, endpoint string) {
+		r, err := connectTo(ctx, c, endpoint)
+		if err != nil {
+			return
+		}
+		leads := r.leads(ctx)
+		mu.Lock()
+		defer mu.Unlock()
+		if leads {
+			cancel()
+		}
+		if leads || best == nil {
+			best, r = r, best
+		}
+		if r != nil {
+			r.close()
+		}
+	})
 	return best
 }
 
