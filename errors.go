@@ -117,7 +117,7 @@ func (e *AnswerError) Error() string { return fmt.Sprintf("%s answers: %s", e.Fr
 
 // RefusedError is an [ErrRefused] with a code that says why the request was refused.
 type RefusedError struct {
-	Code   string // one of the constants of package event, such as reasoncode.CatchingUp
+	Code   string // such as "catching_up"; docs/reference/why.md lists the codes
 	Reason string // one sentence that says why, and what to do about it
 }
 
