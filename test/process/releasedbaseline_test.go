@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -106,4 +107,27 @@ func TestReleaseBeforeTheBaselineIsRefused(t *testing.T) {
 	upgrade(ms[1])
 	ready(t, ms...)
 	full(t, dial(t, ms...), "a", 5)
+}
+
+// A member that lost its disk, and was reinstalled with today's release, must not found a second cluster.
+func TestWipedMemberOfAnOlderClusterFoundsNone(t *testing.T) {
+	depth.Slow(t)
+	old := testproc.V05.Muster(t)
+	t.Parallel()
+	n1 := newMember(t, "n1", "--single")
+	n1.Program = old
+	n1.start()
+	ready(t, n1)
+	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.Peer)
+	n2.Program = old
+	n2.start()
+	ready(t, n1, n2)
+	n1.Kill()
+	n1.Dir, n1.Program = t.TempDir(), testproc.Muster(t)
+	n1.start()
+	awaitAdvice(t, "n2 runs release 0.5.0", n1)
+	time.Sleep(2 * time.Second) // a node with --single waits for one second
+	if s, err := n1.status(); err != nil || !s.ClusterID.IsZero() {
+		t.Errorf("n1 is in the cluster %s, %v", s.ClusterID, err)
+	}
 }

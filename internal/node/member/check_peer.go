@@ -38,6 +38,12 @@ func (v *View) Hello() wire.Hello {
 // peer may connect. inbound is false if this node has dialled.
 func (v *View) CheckPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 	code, why, index := v.checkPeer(peer, inbound)
+	// The release is checked last, because a refusal for another cause prevents a split brain: an old member may expect
+	// this node in its cluster, or must stop because the cluster was re-formed without it.
+	incompatible := peer.Incompatible(v.cfg.Self.Name)
+	if incompatible != "" && (code == "" || code == wire.RefusedFeature || code.Temporary()) {
+		code, why = wire.RefusedProtocol, incompatible
+	}
 	if code == "" {
 		return nil
 	}
@@ -68,9 +74,7 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		}
 	}
 	needsProof := len(v.cfg.Tokens) > 0 && peer.Issuer == "" // a certificate from a token replaces the join token
-	switch incompatible := peer.Incompatible(self.Name); {
-	case incompatible != "":
-		return wire.RefusedProtocol, incompatible, 0
+	switch {
 	case needsProof && len(peer.Token) == 0:
 		return wire.RefusedToken, "it has no join token, but this cluster requires one", 0
 	case needsProof && !peer.Proven(v.cfg.Tokens):

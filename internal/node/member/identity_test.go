@@ -29,6 +29,12 @@ func TestJudgeIdentity(t *testing.T) {
 		}, wire.RefusedProtocol},
 		{"release 0.5.0", view(), true, func(h *wire.Hello) { h.Version = "0.5.0" }, wire.RefusedProtocol},
 		{"release 0.5.0 that is dialled", view(), false, func(h *wire.Hello) { h.Version = "0.5.0" }, wire.RefusedProtocol},
+		{"release 0.5.0, for somebody else", forming, true, func(h *wire.Hello) {
+			h.Version, h.To = "0.5.0", someone("n3", 0).Self.NodeID
+		}, wire.RefusedNotMe},
+		{"release 0.5.0, re-formed without this node", view(), true, func(h *wire.Hello) {
+			h.Version, h.Generation = "0.5.0", 1
+		}, wire.RefusedNewGeneration},
 		{"a release that speaks a later version as well", view(), true, func(h *wire.Hello) { h.MaxProtocol = 99 }, ""},
 		{"another name", view(), true, func(h *wire.Hello) { h.Cluster = "d" }, wire.RefusedCluster},
 		{"for somebody else", view(), true, func(h *wire.Hello) { h.To = someone("n3", 0).Self.NodeID }, wire.RefusedNotMe},
