@@ -17,8 +17,8 @@ const (
 	noTLS          = "no connection with {node}: {cause}"
 )
 
-const upgradeInSteps = "upgrade the older members one release at a time; from before 0.6.0, upgrade all members to 0.6.0 first, " +
-	"or stop all of them and then start them with the new release"
+const upgradeInSteps = "upgrade the older members one release at a time; from 0.5.0, upgrade all members to 0.6.0 first; " +
+	"from an earlier release, stop all members, and then start them with the new one"
 
 // Advice texts for recovery steps that discard data.
 const (

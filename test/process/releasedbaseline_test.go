@@ -1,7 +1,10 @@
 package process
 
 import (
+	"bytes"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -79,6 +82,9 @@ func TestFirstUseOfAFeatureWhileAMemberIsDown(t *testing.T) {
 	today.start("--zone=a")
 	ready(t, ms...)
 	awaitSameMembership(t, ms...)
+	if state, err := os.ReadFile(filepath.Join(today.Dir, "state")); !bytes.Contains(state, []byte(wire.FeatureVoterZones)) {
+		t.Errorf("the last release would not tell its region of a recovery, because its state is %q, %v", state, err)
+	}
 	put(t, dial(t, today), "/keys/first", "")
 	expectRefusedByQuota(t, down, "/keys/second", "")
 }

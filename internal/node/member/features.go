@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -37,14 +38,14 @@ func (s State) Format() int {
 
 // addBaseline sets the fields of s that only older programs read, if they are started on this data directory.
 //
-// The feature makes releases before 0.5.0 refuse the directory. They would misread it, because the features of the
-// baseline are used without being recorded. Release 0.5.0 has all of them.
+// FeatureVoterZones has two effects. Release 0.6.0 tells the other members of a lost region about a recovery only if
+// it finds that feature here. And releases before 0.5.0 lack it, so they refuse the directory, which they would misread.
 func (s *State) addBaseline() {
-	s.ApprovalByDefault, s.Features = true, wire.WithFeatures(s.Features, wire.FeatureRecoveryCommand)
+	s.ApprovalByDefault, s.Features = true, wire.WithFeatures(s.Features, wire.FeatureVoterZones)
 }
 
 func (s *State) hasBaseline() bool {
-	return s.ApprovalByDefault && s.Features.Has(wire.FeatureRecoveryCommand)
+	return s.ApprovalByDefault && s.Features.Has(wire.FeatureVoterZones)
 }
 
 // CheckFeatures returns [ErrUnsupported] if a required feature is not supported. It must be
@@ -58,6 +59,10 @@ func (s *State) CheckFeatures(supported cluster.Features) error {
 		if missing.Has(wire.FeatureToken) {
 			return unsupported(wording.Expand("the cluster is protected by a cluster token, " +
 				"and this member was started without one; set {--token-file}"))
+		}
+		if clusterversion.Of(missing) > clusterversion.Baseline && clusterversion.Of(supported) == clusterversion.Baseline {
+			return unsupported("only muster's server can open this directory; to restore a snapshot for a program with " +
+				"package kv, give `muster restore` a --bump-revision")
 		}
 		return fmt.Errorf("%w: %q; start the release that the other members run", ErrUnsupported, missing[0])
 	}

@@ -1,11 +1,14 @@
 package member
 
 import (
+	"errors"
+	"strings"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -96,5 +99,16 @@ func TestMessagesFitTheirConnection(t *testing.T) {
 		t.Error("a message for somebody else was taken")
 	case !rises(5, 5, self):
 		t.Error("a message that is right was not taken")
+	}
+}
+
+// `muster restore` prepares a jump of the revision, which a program with only a kv.Store would never carry out.
+func TestDirectoryWithAClusterVersionNeedsTheServer(t *testing.T) {
+	s := State{Features: cluster.Features{clusterversion.RevisionJump.Feature()}}
+	if err := s.CheckFeatures(wire.LibraryFeatures); !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "--bump-revision") {
+		t.Errorf("the library: %v", err)
+	}
+	if err := s.CheckFeatures(cluster.Features{clusterversion.Newest.Feature()}); err != nil {
+		t.Errorf("the server: %v", err)
 	}
 }
