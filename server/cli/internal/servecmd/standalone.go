@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/daemon"
-
 	"github.com/musterhq/muster"
 
 	"github.com/musterhq/muster/server"
@@ -41,16 +39,16 @@ func serveStandalone(
 	err := cancelOnSignal(ctx, signals, func(ctx context.Context) error { return takeover.Prepare(ctx, start) })
 	if errors.Is(err, errSignal) {
 		log.Info("stopped before the node has started; the next start repeats an unfinished import")
-		_ = notify(daemon.SdNotifyStopping, "stopped before the node has started")
+		notifyStopping("stopped before the node has started")
 		return nil
 	}
 	if err != nil {
-		_ = notify(daemon.SdNotifyStopping, err.Error())
+		notifyStopping(err.Error())
 		return err
 	}
 	err = runMember(ctx, m, cfg, log)
 	if err != nil {
-		_ = notify(daemon.SdNotifyStopping, config.HideTokens(err.Error()))
+		notifyStopping(config.HideTokens(err.Error()))
 	}
 	return err
 }
@@ -91,7 +89,7 @@ func (m *standalone) supervise(ctx context.Context, srv *server.Server) (final b
 	}
 	endReports()
 	m.log.Info("stopping; send the signal again to stop at once")
-	_ = notify(daemon.SdNotifyStopping, "stopping: transferring leadership and finishing requests")
+	notifyStopping("stopping: transferring leadership and finishing requests")
 	return true, stop(ctx, srv, m.signals)
 }
 

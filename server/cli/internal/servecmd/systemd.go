@@ -24,6 +24,17 @@ func notify(state, status string) error {
 	return err
 }
 
+// notifyStopping tells systemd that the member stops. It waits at most a second, because a send blocks while systemd
+// doesn't read, and the member must still have time to transfer leadership.
+func notifyStopping(status string) {
+	ctx, sent := context.WithTimeout(context.Background(), time.Second)
+	go func() {
+		defer sent()
+		_ = notify(daemon.SdNotifyStopping, status)
+	}()
+	<-ctx.Done()
+}
+
 // report logs when srv is ready for clients, and keeps systemd informed about what srv
 // waits for, until ctx ends.
 func report(ctx context.Context, srv *server.Server, log *slog.Logger) {

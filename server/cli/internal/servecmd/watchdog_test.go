@@ -80,3 +80,14 @@ func TestPingWatchdog(t *testing.T) {
 	_ = c.Close() // ends a send that waits for room
 	<-ended
 }
+
+func TestStopIsNotDelayedByAManagerThatDoesNotRead(t *testing.T) {
+	c := manager(t)
+	for began := time.Now(); time.Since(began) < time.Second/2; { // until the socket's queue is full
+		began = time.Now()
+		notifyStopping("stopping")
+	}
+	if got := next(t, c, 10*time.Second); got != "STOPPING=1\nSTATUS=stopping" {
+		t.Errorf("sent %q", got)
+	}
+}
