@@ -14,7 +14,7 @@ import (
 
 // Config configures a [Handler]. Node and RequestType are required.
 type Config struct {
-	Node    adminapi.Node    // a *muster.Node
+	Node    Node             // a *muster.Node
 	Timeout time.Duration    // of a request that waits for the cluster; default: 7 s
 	Disk    func() DiskUsage // measures this member for /v1/disk; default: all figures are 0
 	PeerTLS bool             // members speak TLS, so the URL of an approved node begins with https
@@ -44,7 +44,7 @@ type Config struct {
 // send POST requests, which change the cluster.
 type Handler struct {
 	cfg  Config
-	node adminapi.Node
+	node Node
 	mux  http.ServeMux
 
 	patterns  []string

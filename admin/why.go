@@ -6,7 +6,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
@@ -43,7 +42,7 @@ func (h *Handler) why(ctx context.Context, r *http.Request) (any, error) {
 
 // Explain returns what n, a *muster.Node, waits for. If all is set, it also asks the other
 // members, which takes up to about a second.
-func Explain(ctx context.Context, n adminapi.Node, all bool) WhyAnswer {
+func Explain(ctx context.Context, n Node, all bool) WhyAnswer {
 	st := n.Status()
 	out := WhyAnswer{
 		Node: st.Self.Name, ID: st.Self.ID, Cluster: st.Cluster, ClusterID: st.ClusterID,

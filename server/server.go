@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/adminapi"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kv"
@@ -46,7 +45,7 @@ import (
 // member is the part of a [private.Node] that a server uses.
 type member interface {
 	etcdapi.Node
-	adminapi.Node
+	admin.Node
 	service.Node
 	HandOver(ctx context.Context)
 	Alive(ctx context.Context) error

@@ -1,3 +1,5 @@
+// Package adminapi holds the parts of the operator API that package admin shares with muster's server and commands,
+// and that applications don't need.
 package adminapi
 
 import (

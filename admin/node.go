@@ -1,6 +1,4 @@
-// Package adminapi holds the parts of the operator API that package admin shares with muster's server and commands,
-// and that applications don't need.
-package adminapi
+package admin
 
 import (
 	"context"
@@ -9,7 +7,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// Node has the methods of *muster.Node that package admin uses. The server wraps its node.
+// Node has the methods of a *muster.Node that this package uses. Later releases may add methods.
 type Node interface {
 	Status() *cluster.Status
 	Why() []event.Reason
