@@ -73,8 +73,8 @@ func (c Config) features() cluster.Features {
 	if c.Token != "" {
 		all = append(all, wire.FeatureToken)
 	}
-	// No cluster version concerns the library yet. Announcing one would keep its members from comparing their state
-	// with members of the previous release, because that needs equal features.
+	// Only the server announces a cluster version. Members compare their states only if their features are equal, so
+	// announcing a version in the library would disable that check beside release 0.6.0.
 	if c.private.Server {
 		all = append(append(all, clusterversion.ServerBaseline...), clusterversion.Newest.Feature())
 	}

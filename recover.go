@@ -82,7 +82,7 @@ type RecoverOptions struct {
 // Recover is like [ForceNew], with more options.
 func Recover(dir string, opt RecoverOptions) (Reformation, error) {
 	out, err := recovery.ForceNew(dir, recovery.Options{
-		Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recovery.Time(nil), Command: opt.Command, Survivors: opt.Survivors,
+		Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recovery.TimeForFirstTerm(nil), Command: opt.Command, Survivors: opt.Survivors,
 		VoterZones: opt.VoterZones, Revision: opt.Revision,
 	})
 	return Reformation(out), recovery.Classify(err)

@@ -28,7 +28,7 @@ import (
 func (c Config) Validate() error {
 	faults := c.faults(fsys.OS)
 	if c.withPlainAddresses().noStartMode() {
-		faults = append(faults, startup.ErrNoWay)
+		faults = append(faults, startup.ErrNoStartMode)
 	}
 	return configError(faults)
 }

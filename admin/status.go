@@ -182,7 +182,7 @@ func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.D
 			own, _ := v.Member(m.ID)
 			line.Release = own.Release
 			line.DiskStalled, line.ApplyStalled = max(line.DiskStalled, own.DiskStalled), max(line.ApplyStalled, own.ApplyStalled)
-			if replicated.LessLag(own.Lag, line.Lag) {
+			if replicated.LagsLess(own.Lag, line.Lag) {
 				line.Lag = own.Lag
 			}
 		} else {

@@ -67,7 +67,7 @@ type Glance struct {
 	Term      uint64
 	Committed uint64 // log index; on a leader at least the highest that other members have learned from it
 	Applied   uint64 // log index, read after Committed
-	Previewed uint64 // highest committed index whose commands a server's store has seen before applying them
+	Previewed uint64 // highest committed index that the store has read ahead; only the server uses it
 
 	// Leaderless is how long Self has been without a leader, in whole heartbeat intervals but at least 1 ms. It is 0 if
 	// Self has a leader or is not a member. A stalled disk doesn't count as losing the leader.

@@ -18,5 +18,5 @@
 // Node.ReadIndex first for a linearizable read. To watch keys, call [Store.NewWatches].
 //
 // To back up and restore the store, call Node.Backup and muster.RestoreFrom. To exchange it with etcd or muster's server,
-// call [Store.Export], or call [Import] and [PrepareFounding] in the function muster.RestoreOptions.Import.
+// call [Store.Export], or call [Import] and [PrepareFounding] from the callback muster.RestoreOptions.Import.
 package kv

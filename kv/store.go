@@ -26,12 +26,12 @@ type Options struct {
 
 	// BlobFiles makes this member keep values of 1 KiB or more in separate files, which needs less CPU time and fewer
 	// disk writes. It is store format 2 of the server, and uses a feature that is experimental in Pebble, the storage
-	// engine. Members may differ in it, and may change it at any start.
+	// engine. Each member may use its own setting, and change it at any start.
 	BlobFiles bool
 }
 
-// Store is the key-value store. The node calls the methods that implement interfaces of package statemachine. The
-// program may call the others from any goroutine at any time.
+// Store is the key-value store. Programs call Range, ReadTxn, Revision, Hash, NewWatches and Export, from any goroutine.
+// Only the node calls the other methods.
 type Store struct {
 	// The file "program" of a data directory records the import path and the name of this type, so neither may change.
 	store *kv.Store

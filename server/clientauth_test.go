@@ -90,7 +90,7 @@ func TestRefusedStartWithAuthorityCreatesNoDirectory(t *testing.T) {
 		TLS:    TLS{CertFile: own.Cert, KeyFile: own.Key, CAFile: ca.File},
 		Node:   muster.Config{Name: "n1", DataDir: dir, PeerListen: "127.0.0.1:0"},
 	})
-	if _, statErr := os.Stat(dir); !errors.Is(err, startup.ErrNoWay) || !errors.Is(statErr, os.ErrNotExist) {
+	if _, statErr := os.Stat(dir); !errors.Is(err, startup.ErrNoStartMode) || !errors.Is(statErr, os.ErrNotExist) {
 		t.Errorf("start: %v; the directory: %v", err, statErr)
 	}
 }

@@ -117,7 +117,7 @@ type Config struct {
 	// CacheBytes is the size of the store's cache in memory. Default: that of package kv.
 	CacheBytes int64
 	// StoreFormat is how this member stores values of 1 KiB or more. Format 2 keeps them in blob files, which needs fewer
-	// disk writes. Format 1 avoids that experimental feature of Pebble. Members may differ in it.
+	// disk writes. Format 1 avoids that experimental feature of Pebble. Each member has its own setting.
 	// Default: 2, or 1 if the data directory has a file named keeps-format-1.
 	StoreFormat int
 	// SnapshotTempDir is the directory in which snapshots for clients are prepared.

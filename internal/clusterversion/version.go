@@ -1,4 +1,4 @@
-// Package clusterversion orders the changes that the previous release would apply differently.
+// Package clusterversion defines the cluster version, which gates changes that the previous release can't apply.
 //
 // A cluster raises its version before it first uses such a change, and not before, so that it can be downgraded until
 // then. The version is stored as a required feature; see muster.Node.Require.

@@ -21,7 +21,7 @@ type Options struct {
 	Tokens        Tokens       // stores the tokens of users; nil: don't store them
 
 	// BlobFiles makes the store keep values of 1 KiB or more in blob files, which merges of its tables don't rewrite.
-	// This is store format 2. Members may differ in it: every store reads blob files, and keeps those that it already
+	// This is store format 2. Each member has its own setting: every store reads blob files, and keeps those that it already
 	// has, or gets with a snapshot, while their values are in use.
 	BlobFiles bool
 

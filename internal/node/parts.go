@@ -36,7 +36,7 @@ func (n *Node) connectParts() {
 	n.tracer = tracer{cfg.Timeline}
 
 	baseline := wire.LibraryFeatures
-	if cfg.Program == filekind.ServerProgram.Announced() { // another program may use these names for features of its own
+	if cfg.Program == filekind.ServerProgram.HelloName() { // another program may use these names for features of its own
 		baseline = slices.Concat(baseline, clusterversion.ServerBaseline)
 	}
 	n.Features = &features.Gate{

@@ -93,10 +93,10 @@ func ForceNew(dir string, opt Options) (Outcome, error) {
 	return out, cmp.Or(err, p.close())
 }
 
-// Time returns the current time, from which a restored or re-formed cluster derives its first Raft term. It
+// TimeForFirstTerm returns the current time, from which a restored or re-formed cluster derives its first term. It
 // sleeps briefly first, so that the clock advances between two recoveries even in virtual time. Otherwise the new term
 // might not exceed the terms already used.
-func Time(c clock.Clock) time.Time {
+func TimeForFirstTerm(c clock.Clock) time.Time {
 	time.Sleep(time.Millisecond)
 	return c.Now()
 }

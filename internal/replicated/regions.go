@@ -19,9 +19,9 @@ func InOtherRegion(s *cluster.Status, zone string) bool {
 	return s.Policy.VotesIn(zone) != s.Policy.VotesIn(s.Self.Zone)
 }
 
-// LessLag reports whether l is a smaller lag than o. Any lag is less than nil, and a known lag is less than an unknown
+// LagsLess reports whether l is a smaller lag than o. Any lag is less than nil, and a known lag is less than an unknown
 // one.
-func LessLag(l, o *cluster.Lag) bool {
+func LagsLess(l, o *cluster.Lag) bool {
 	switch {
 	case l == nil || o == nil:
 		return l != nil
@@ -35,7 +35,7 @@ func LessLag(l, o *cluster.Lag) bool {
 func Zones(members []cluster.MemberStatus) (zones []cluster.ZoneStatus) {
 	least := map[string]*cluster.Lag{}
 	for _, m := range members {
-		if LessLag(m.Lag, least[m.Zone]) {
+		if LagsLess(m.Lag, least[m.Zone]) {
 			least[m.Zone] = m.Lag
 		}
 	}

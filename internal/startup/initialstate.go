@@ -24,17 +24,17 @@ const (
 	StateExisting InitialState = "existing"
 )
 
-// ErrNoWay means that the configuration doesn't say how to found or join a cluster, and the data directory doesn't
+// ErrNoStartMode means that the configuration doesn't say how to found or join a cluster, and the data directory doesn't
 // belong to a member. It is returned as an ErrConfig.
-var ErrNoWay error = wording.Error(`the configuration doesn't say how to found or join a cluster; choose one of
+var ErrNoStartMode error = wording.Error(`the configuration doesn't say how to found or join a cluster; choose one of
   {--seeds}, such as a:2380,b:2380,c:2380: found a cluster together with these nodes, or join the one they are in
   {--expect} 3 and {--seeds}: found a cluster of any three nodes that meet through the seeds, or join theirs
   {--expect} 3 and {--discover}: the same, with nodes that DNS, a file or multicast finds
   {--single}: found a cluster of one, at once; others can join it
   {--join-only} and {--seeds}: join the cluster that these nodes are in, never found one`)
 
-// hasNoWay reports whether a node with the configuration nc can neither found nor join a cluster.
-func hasNoWay(nc *node.Config) bool {
+// lacksStartMode reports whether a node with the configuration nc can neither found nor join a cluster.
+func lacksStartMode(nc *node.Config) bool {
 	return nc.Mode != formation.Single && len(nc.Seeds) == 0 && len(nc.Discovery) == 0 && nc.Self.WitnessToken == ""
 }
 
@@ -46,7 +46,7 @@ func (s *starting) resolved(state *member.State) *node.Config {
 	switch {
 	case s.InitialState != StateExisting, nc.Mode == formation.JoinOnly, state.Restored != nil:
 	case state.StartedNew != "" && state.Stage != wire.InCluster:
-		if hasNoWay(&nc) && state.StartedNew == formation.Single.String() {
+		if lacksStartMode(&nc) && state.StartedNew == formation.Single.String() {
 			nc.Mode = formation.Single
 		}
 	case nc.Mode != formation.Static || len(nc.Discovery) > 0:

@@ -83,8 +83,8 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	s := &starting{Config: cfg, plainNetwork: cfg.Node.Network}
 	// A node without a data directory must be configured to found or join a cluster. Check that before creating the
 	// directory, so that a mistyped path doesn't leave a directory with a new node ID behind.
-	if _, err := s.FS.Stat(s.DataDir); errors.Is(err, os.ErrNotExist) && hasNoWay(s.resolved(&member.State{})) {
-		return nil, configError(ErrNoWay)
+	if _, err := s.FS.Stat(s.DataDir); errors.Is(err, os.ErrNotExist) && lacksStartMode(s.resolved(&member.State{})) {
+		return nil, configError(ErrNoStartMode)
 	}
 	err := ctx.Err()
 	if err != nil {
@@ -220,8 +220,8 @@ func (s *starting) accept(state *member.State) error {
 	if err != nil {
 		return err
 	}
-	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && hasNoWay(s.resolved(state)) {
-		return configError(ErrNoWay)
+	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && lacksStartMode(s.resolved(state)) {
+		return configError(ErrNoStartMode)
 	}
 	s.state = *state
 	return nil
@@ -257,10 +257,10 @@ func (s *starting) nodeConfig() node.Config {
 	if nc.DiskSpace == nil {
 		nc.DiskSpace = diskSpace(nc.Dir)
 	}
-	nc.Program = s.disk.Program().Announced()
+	nc.Program = s.disk.Program().HelloName()
 	nc.Started = s.Clock.Now()
 	if s.state.Restored != nil {
-		nc.Started = recovery.Time(s.Clock)
+		nc.Started = recovery.TimeForFirstTerm(s.Clock)
 	}
 	return nc
 }

@@ -18,7 +18,7 @@ const MinProtocol, MaxProtocol = 3, 3
 // accept the same record.
 const GenesisProtocol = 1
 
-// beforeBaseline matches the releases before 0.6.0. Nothing else in a Hello tells 0.5.0 from 0.6.0.
+// beforeBaseline matches the releases before 0.6.0. Only Hello.Version distinguishes 0.5.0 from 0.6.0.
 var beforeBaseline = regexp.MustCompile(`^0\.[0-5]\.`)
 
 // Incompatible explains why this node can't be in a cluster with the sender of h, or returns "" if it can. The text is

@@ -31,9 +31,9 @@ func (p Program) IsLibrary() bool { return p != UnknownProgram && p != ServerPro
 // IsForeign reports whether the state machine of p is known not to be a kv.Store.
 func (p Program) IsForeign() bool { return p.IsLibrary() && p != StoreProgram }
 
-// Announced returns the text by which a node names its program to peers. Nodes with different texts must not be in one
+// HelloName returns the text by which a node names its program to peers. Nodes with different texts must not be in one
 // cluster. The text is empty for a node that may join any cluster: a witness, or a program with a kv.Store.
-func (p Program) Announced() string {
+func (p Program) HelloName() string {
 	switch {
 	case p.IsForeign():
 		return "other"

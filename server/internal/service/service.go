@@ -53,8 +53,8 @@ const (
 	TraceRequest            = 't'
 )
 
-// OldCommand ends the refusal of a request that a command before release 0.6.0 may have sent. Commands don't name
-// their release, so those of their requests that still mean the same are served.
+// OldCommand is appended to the error for a request that a muster command before release 0.6.0 may have sent. Commands
+// don't name their release, so their other requests are served.
 const OldCommand = "if you use a muster command before release 0.6.0, replace it with that of release " + muster.Version
 
 // Service is one feature of the server. All fields are optional.
@@ -209,7 +209,7 @@ func (m *Member) Why() (reasons []event.Reason) {
 	return reasons
 }
 
-// AdviseElection returns reasons. If the cluster has no leader, it replaces their advice; see [diagnose.AfterElection].
+// AdviseElection replaces the advice of each reason if the cluster has no leader; see [diagnose.AfterElection].
 func (m *Member) AdviseElection(reasons []event.Reason) []event.Reason {
 	if m.Node.Glance().Leader == 0 {
 		diagnose.AfterElection(reasons)

@@ -74,7 +74,7 @@ func parseServe(args []string, env map[string]string, etcd *containerSettings) (
 func isNewWithoutCluster(flags *serveflags.Flags) bool {
 	cfg, err := flags.ServerConfig(nil) // serve reports the error
 	_, statErr := os.Stat(cfg.Node.DataDir)
-	return err == nil && errors.Is(statErr, os.ErrNotExist) && errors.Is(cfg.Node.Validate(), startup.ErrNoWay)
+	return err == nil && errors.Is(statErr, os.ErrNotExist) && errors.Is(cfg.Node.Validate(), startup.ErrNoStartMode)
 }
 
 // ServeEtcd returns the command `muster serve --etcd-flags`.
@@ -112,7 +112,7 @@ func ServeEtcd(p *cmdline.Process) *cobra.Command {
 			if len(result.Ignored) > 0 {
 				warnings = append(warnings, "these flags of etcd have no effect: "+strings.Join(result.Ignored, " "))
 			}
-			if err = serve(cmd.Context(), p, flags, warnings); result.NoCluster != nil && errors.Is(err, startup.ErrNoWay) {
+			if err = serve(cmd.Context(), p, flags, warnings); result.NoCluster != nil && errors.Is(err, startup.ErrNoStartMode) {
 				return cmdline.Usagef("%w", result.NoCluster)
 			}
 			return explainVolume(p, err)

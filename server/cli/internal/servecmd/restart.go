@@ -55,7 +55,7 @@ func runMember(ctx context.Context, m mode, cfg server.Config, log *slog.Logger)
 func startServer(ctx context.Context, cfg server.Config, log *slog.Logger) (*server.Server, error) {
 	srv, err := server.Start(ctx, cfg)
 	switch {
-	case errors.Is(err, startup.ErrNoWay):
+	case errors.Is(err, startup.ErrNoStartMode):
 		return nil, cmdline.WithHint(err, "To try muster on this machine, run `muster demo`.")
 	case errors.Is(err, address.ErrInUse):
 		return nil, cmdline.WithHint(err, wording.Expand("Another program uses this port; perhaps this node is running already. "+

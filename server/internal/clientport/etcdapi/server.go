@@ -88,7 +88,7 @@ const (
 	minStreamWindow = 64 << 10 // the minimum of gRPC
 )
 
-// Config configures a Server. Fields are required unless they are optional or have a default.
+// Config configures a Server. A field is required unless its comment says Optional or gives a default.
 type Config struct {
 	Node   Node
 	Store  Store

@@ -291,7 +291,7 @@ func (l *Lessor) AnyExpired() (now time.Duration, expired bool) {
 }
 
 // NextExpired returns a lease that had expired by the cutoff, a time from [Lessor.AnyExpired]. If the lease isn't
-// revoked after a while, a later call returns it a second time, and sets again.
+// revoked after a while, a later call returns it a second time, with again set to true.
 func (l *Lessor) NextExpired(cutoff time.Duration) (id int64, again, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
