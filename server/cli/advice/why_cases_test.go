@@ -24,7 +24,7 @@ var whyCases = []whyCase{
 	{"seeds_differ", "two founders were given different seeds", seedsDiffer},
 	{"expect_differs", "two nodes expect a different number of founders", expectDiffers},
 	{"cluster_name_differs", "a seed belongs to a cluster of another name", clusterNameDiffers},
-	{"version_differs", "a seed has no protocol version in common with this node", versionDiffers},
+	{"version_differs", "a seed runs a release that this node is not compatible with", versionDiffers},
 	{"too_few_eligible", "fewer nodes are there than are expected", tooFewEligible},
 	{"too_many_eligible", "so many nodes are there that two clusters could come of it", tooManyEligible},
 	{"discovery_failed", "a source of addresses fails", discoveryFailed},
@@ -115,7 +115,7 @@ func clusterNameDiffers(t *testing.T) admin.WhyAnswer {
 
 func versionDiffers(t *testing.T) admin.WhyAnswer {
 	c := mustertest.New(t, mustertest.Options{})
-	newStranger(t, c, "n3", func(h *wire.Hello) { h.Protocol = 99 })
+	newStranger(t, c, "n3", func(h *wire.Hello) { h.Version = "0.5.0" })
 	c.Start("n1", "n2")
 	time.Sleep(time.Minute)
 	return askFor(t, c, "n1", "version_differs")
