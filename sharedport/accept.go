@@ -1,39 +1,37 @@
 package sharedport
 
 import (
-	"container/list"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"time"
 
+	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
 	// preambleTimeout is how long a connection may take to send its preamble and to read the reply.
 	preambleTimeout = 5 * time.Second
-	// maxPending is the maximum number of accepted connections that have not been passed to a Raft group yet.
-	maxPending = 512
-	// minPendingTime is how long a new connection has to name its Raft group before it may be evicted, once maxPending
-	// connections are pending. It is short, so that silent clients can't keep members out. It is not zero, so that
-	// members that connect simultaneously don't evict each other.
-	minPendingTime = 250 * time.Millisecond
 	// backlog is the maximum number of connections that wait for one Raft group's listener to accept them.
 	backlog = 128
 )
 
-// pendingConn is an accepted connection that has not been passed to a Raft group.
-type pendingConn struct {
-	net.Conn
-	since time.Time
+// limited returns a listener like l that limits the connections which no Raft group has accepted yet. At the limit, a
+// new connection replaces the oldest, so that silent clients can't keep members out.
+func limited(l net.Listener) net.Listener {
+	// The connections of a network without sockets don't count against the file descriptors of the process.
+	pool := cmp.Or(descriptors.Process.For(l), descriptors.New(func() int { return math.MaxInt32 }))
+	return pool.Listen(l, descriptors.Stranger)
 }
 
 // accept accepts connections until the port is closed.
 func (p *Port) accept() {
 	var pause time.Duration
-	for p.waitForRoom() {
+	for !p.isClosed() {
 		c, err := p.listener.Accept()
 		if err == nil {
 			pause = 0
@@ -58,65 +56,34 @@ func (p *Port) accept() {
 	}
 }
 
-// waitForRoom waits until fewer than maxPending connections are pending, and closes the oldest if necessary. It
-// returns false if the port is closed.
-func (p *Port) waitForRoom() bool {
-	for !p.isClosed() {
-		p.mu.Lock()
-		if p.pending.Len() < maxPending {
-			p.mu.Unlock()
-			return true
-		}
-		oldest := p.pending.Front().Value.(*pendingConn)
-		left := minPendingTime - time.Since(oldest.since)
-		var expired <-chan time.Time
-		if left > 0 {
-			expired = time.After(left)
-		} else {
-			// Evict the oldest connection by setting its deadline in the past. Unlike Close, that does no harm if a
-			// Raft group is just about to accept the connection.
-			_ = oldest.SetDeadline(time.Unix(1, 0))
-		}
-		p.mu.Unlock()
-		select {
-		case <-p.routed:
-		case <-expired:
-		case <-p.closed:
-		}
-	}
-	return false
-}
-
 // addPending starts a goroutine that passes c to its Raft group or refuses it.
 func (p *Port) addPending(c net.Conn) {
-	now := time.Now()
-	err := c.SetDeadline(now.Add(preambleTimeout))
+	err := c.SetDeadline(time.Now().Add(preambleTimeout))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil || p.isClosed() {
 		c.Close()
 		return
 	}
-	e := p.pending.PushBack(&pendingConn{c, now})
+	p.pending[c] = true
 	p.wg.Go(func() {
-		if !p.route(c, e) {
+		if !p.route(c) {
 			c.Close()
 			p.mu.Lock()
-			p.pending.Remove(e)
+			delete(p.pending, c)
 			p.mu.Unlock()
 		}
-		wait.Notify(p.routed)
 	})
 }
 
 // route reads the Raft group's name from c's preamble, moves c to that group's accept backlog, and reports whether it
-// succeeded. A refused dialler is told why. e is c's element in p.pending.
-func (p *Port) route(c net.Conn, e *list.Element) bool {
+// succeeded. A refused dialler is told why.
+func (p *Port) route(c net.Conn) bool {
 	group, err := readPreamble(c)
 	other, isOther := errors.AsType[protocolError](err)
 	switch {
 	case err == nil:
-		s := p.enqueue(group, c, e)
+		s := p.enqueue(group, c)
 		if s == statusAccepted {
 			return true
 		}
@@ -134,7 +101,7 @@ func (p *Port) route(c net.Conn, e *list.Element) bool {
 }
 
 // enqueue tries to move c from p.pending to the group's accept backlog. On success, Accept later replies to the dialer.
-func (p *Port) enqueue(group string, c net.Conn, e *list.Element) status {
+func (p *Port) enqueue(group string, c net.Conn) status {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := p.groups[group]
@@ -143,7 +110,7 @@ func (p *Port) enqueue(group string, c net.Conn, e *list.Element) status {
 	}
 	select {
 	case l.backlog <- c:
-		p.pending.Remove(e)
+		delete(p.pending, c)
 		return statusAccepted
 	default:
 		return statusBusy

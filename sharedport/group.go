@@ -131,11 +131,9 @@ func (l *listener) Accept() (net.Conn, error) {
 				c.Close()
 				continue
 			}
-			if counted, ok := c.(*descriptors.Conn); ok { // the node counts the connection from now on
-				counted.Slot.Release()
-				return counted.Conn, nil
-			}
-			return c, nil
+			counted := c.(*descriptors.Conn)
+			counted.Slot.Release() // the node counts the connection from now on
+			return counted.Conn, nil
 		}
 	}
 }

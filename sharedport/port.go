@@ -2,7 +2,6 @@ package sharedport
 
 import (
 	"cmp"
-	"container/list"
 	"errors"
 	"fmt"
 	"io"
@@ -10,7 +9,6 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/socket"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/internal/warnings"
@@ -24,13 +22,12 @@ type Port struct {
 	addr      string // requested, with the port that the listener has got
 
 	acceptErrs chan error    // unbuffered; see accept
-	routed     chan struct{} // capacity 1: a connection has left pending
 	closed     chan struct{} // closed with mu held
 	wg         sync.WaitGroup
 
 	mu      sync.Mutex
 	groups  map[string]*listener // by name
-	pending list.List            // of *pendingConn, oldest first
+	pending map[net.Conn]bool    // accepted, but not passed to a group yet
 	redials map[string]*redial   // by address
 }
 
@@ -53,13 +50,13 @@ func ListenOn(network muster.Network, addr string) (*Port, error) {
 	}
 	p := &Port{
 		network:    network,
-		listener:   descriptors.Process.Listen(l, descriptors.Stranger),
+		listener:   limited(l),
 		requested:  addr,
 		addr:       addr,
 		acceptErrs: make(chan error),
-		routed:     make(chan struct{}, 1),
 		closed:     make(chan struct{}),
 		groups:     map[string]*listener{},
+		pending:    map[net.Conn]bool{},
 		redials:    map[string]*redial{},
 	}
 	if _, port, err := net.SplitHostPort(l.Addr().String()); err == nil {
@@ -114,8 +111,8 @@ func (p *Port) shutDown() error {
 	for _, l := range p.groups {
 		open = append(open, l)
 	}
-	for e := p.pending.Front(); e != nil; e = e.Next() {
-		open = append(open, e.Value.(*pendingConn))
+	for c := range p.pending {
+		open = append(open, c)
 	}
 	p.mu.Unlock()
 	for _, c := range open {

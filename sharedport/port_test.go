@@ -179,6 +179,7 @@ func TestDialEndsWithItsContext(t *testing.T) {
 }
 
 func TestSilentClientsAreLimitedAndKeepNoMemberOut(t *testing.T) {
+	const maxPending, minPendingTime = 512, 250 * time.Millisecond // as in package descriptors
 	synctest.Test(t, func(t *testing.T) {
 		p := openInMemory(t)
 		serve(p, "g")
@@ -194,7 +195,7 @@ func TestSilentClientsAreLimitedAndKeepNoMemberOut(t *testing.T) {
 			synctest.Wait()
 		}
 		p.mu.Lock()
-		if n := p.pending.Len(); n != maxPending {
+		if n := len(p.pending); n != maxPending {
 			t.Errorf("%d connections are pending, want %d", n, maxPending)
 		}
 		p.mu.Unlock()
@@ -343,8 +344,8 @@ func TestConcurrentClose(t *testing.T) {
 			wg.Go(func() { p.Close() })
 			wg.Go(func() { p.Close() })
 			wg.Wait()
-			if len(p.groups) != 0 || p.pending.Len() != 0 {
-				t.Fatalf("%d groups and %d connections remain", len(p.groups), p.pending.Len())
+			if len(p.groups) != 0 || len(p.pending) != 0 {
+				t.Fatalf("%d groups and %d connections remain", len(p.groups), len(p.pending))
 			}
 		}
 	})
