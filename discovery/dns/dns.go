@@ -64,7 +64,7 @@ var _ discovery.Provider = (*Provider)(nil)
 func (p *Provider) Find(ctx context.Context, _ string, report func([]string, error)) {
 	r := p.Resolver
 	if r == nil {
-		r = resolverUntil(ctx)
+		r = newResolver()
 	}
 	pace := look.Pace(p.Pace).WithDefaults(look.Pace{Min: time.Second, Max: 30 * time.Second})
 	pace.Repeat(ctx, report, func(ctx context.Context) ([]string, error) {

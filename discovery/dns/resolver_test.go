@@ -20,7 +20,7 @@ func TestSilentServer(t *testing.T) {
 			}
 			defer silent.Close()
 			ctx, cancel := context.WithCancel(t.Context())
-			r := resolverUntil(ctx)
+			r := newResolver()
 			dial := r.Dial
 			r.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
 				return dial(ctx, "udp", silent.LocalAddr().String())
@@ -44,7 +44,7 @@ func TestSilentServer(t *testing.T) {
 	}
 }
 
-// TestDefaultResolver: by default a lookup ends with Find's context.
+// TestDefaultResolver: a connection of the default resolver is closed when its lookup is canceled.
 func TestDefaultResolver(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	l, err := net.ListenPacket("udp4", "127.0.0.1:0")
@@ -52,7 +52,7 @@ func TestDefaultResolver(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	c, err := resolverUntil(ctx).Dial(t.Context(), "udp", l.LocalAddr().String())
+	c, err := newResolver().Dial(ctx, "udp", l.LocalAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
