@@ -10,13 +10,13 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/discovery/static"
+	"github.com/musterhq/muster/discovery/file"
 )
 
 // TestExpectIsChecked: which combinations of Expect, Seeds, Discovery, Single and
 // JoinOnly are valid, and what the error says about the others.
 func TestExpectIsChecked(t *testing.T) {
-	seeds, found := []string{"a:1", "b:1"}, []discovery.Provider{&static.Provider{}}
+	seeds, found := []string{"a:1", "b:1"}, []discovery.Provider{&file.Provider{}}
 	for _, c := range []struct {
 		cfg  muster.Config
 		want string // "" : it is right

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/discovery/static"
+	"github.com/musterhq/muster/discovery/dns"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/statemachine"
@@ -65,7 +65,7 @@ func invalidFields(file string) []invalidValues {
 			[]string{}, []string{"a"}, []string{"a:00"}, []string{"a:1", "a:1"}, []string{"\xff:1"}, []string{tooLong + ":1"},
 		}},
 		{"Expect", seeded, []any{-1, 1, 33}},
-		{"Discovery", nil, []any{[]discovery.Provider{nil}, []discovery.Provider{(*static.Provider)(nil)}}},
+		{"Discovery", nil, []any{[]discovery.Provider{nil}, []discovery.Provider{(*dns.Provider)(nil)}}},
 		{"Single", settings{"Seeds": []string{"a:1"}}, []any{true}},
 		{"JoinOnly", nil, []any{true}},
 		{"HeartbeatInterval", nil, []any{-time.Second, 100, time.Hour + 1, int64(math.MaxInt64 / 5), int64(math.MaxInt64)}},
