@@ -81,10 +81,6 @@ func TestOrdinalsNeedNotStartAtZero(t *testing.T) {
 			t.Errorf("%s: got %+v, %v; want %+v", members, got, err, want)
 		}
 	}
-	f.oldRole = true
-	if got, err := p.api.ordinals(t.Context(), "db"); err == nil {
-		t.Errorf("got %+v from the scale, which would make db-2 surplus", got)
-	}
 }
 
 func TestWrongEtcdFlagIsNamedAsInEtcd(t *testing.T) {
@@ -116,7 +112,7 @@ type fakeAPI struct {
 	down     bool
 	replicas int
 	start    int
-	oldRole  bool // allows only the scale and the Secret
+	noPods   bool // the Role forbids reading pods
 	failure  int  // the status of all responses before recovery
 	recovery time.Time
 	secret   secret
@@ -130,9 +126,7 @@ func (f *fakeAPI) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("down")
 	case time.Now().Before(f.recovery):
 		w.WriteHeader(f.failure)
-	case strings.HasSuffix(r.URL.Path, "/scale"):
-		fmt.Fprintf(w, `{"spec": {"replicas": %d}}`, f.replicas)
-	case f.oldRole && !strings.Contains(r.URL.Path, "/secrets/"):
+	case f.noPods && strings.Contains(r.URL.Path, "/pods/"):
 		w.WriteHeader(http.StatusForbidden)
 	case strings.HasSuffix(r.URL.Path, "/statefulsets/db"):
 		fmt.Fprintf(w, `{"spec": {"replicas": %d, "ordinals": {"start": %d}}}`, f.replicas, f.start)
