@@ -92,7 +92,7 @@ const (
 func awaitJob(
 	ctx context.Context, p *cmdline.Process, s *client.Session, request uint64, job func(backups.Status) backups.Job,
 ) (backups.Status, error) {
-	reader, progress := backups.Client{Admin: s.Reader()}, p.NewStepProgress()
+	reader, progress := backups.Client{Admin: s.Reader()}, p.NewProgress()
 	for responded, writable := time.Now(), time.Now(); ; {
 		st, err := s.WithTimeout(ctx, reader.Status)
 		switch {

@@ -74,7 +74,7 @@ func writeWhole(file string, write func(part string) error) error {
 func saveSnapshotFile(
 	ctx context.Context, p *cmdline.Process, s snapshot.Store, file string, f snapshot.Format, note snapshot.Note,
 ) (size int64, err error) {
-	step := p.NewStepProgress()
+	step := p.NewProgress()
 	opt := snapshot.SaveOptions{Format: f, Note: note, Prepared: func(n, _ int64) { size = n }}
 	opt.Progress = func(percent int) { step("preparing the snapshot: %d %%", percent) }
 	if file == "-" {

@@ -38,7 +38,7 @@ func (b *Source) Newest() archive.Point {
 // Read calls restore, which reads the backup files. If a running cluster deletes a listed file meanwhile, Read lists
 // the files again, and repeats the call.
 func (b *Source) Read(ctx context.Context, restore func(archive.ReadOptions) error) error {
-	progress := b.Process.NewStepProgress()
+	progress := b.Process.NewProgress()
 	opt := archive.ReadOptions{Keys: b.Keys, Progress: func(percent int) { progress("reading the backup: %d %%", percent) }}
 	opt.ReaderAhead = b.clockLead
 	err := restore(opt)

@@ -203,7 +203,7 @@ func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch str
 			return err
 		}
 	}
-	progress := u.proc.NewStepProgress()
+	progress := u.proc.NewProgress()
 	u.options.Progress = func(keys int64) { progress("comparing: %d keys", keys) }
 	return u.source.WithStore(ctx, u.options.Prefix, func(earlier *kv.Store, point restorePoint) (err error) {
 		u.report.restorePoint = point
@@ -214,7 +214,7 @@ func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch str
 
 // apply writes the planned changes, and records the result in u.report. obstacle is the error from checkRoom.
 func (u *undoRun) apply(ctx context.Context, obstacle error) error {
-	progress, total := u.proc.NewStepProgress(), u.plan.Counts.Writes()
+	progress, total := u.proc.NewProgress(), u.plan.Counts.Writes()
 	var missed int64 // number of keys that were not written, and that a repeated command would offer to write
 	result, err := u.plan.Apply(ctx, undo.ApplyOptions{
 		// Print the starting revision now, in case the process is killed before it prints the result.

@@ -97,7 +97,7 @@ func (v *verification) readFiles(
 	files := slices.DeleteFunc(slices.Concat(b.Series.Fulls, b.Series.Changes), func(f archive.File) bool {
 		return health[f.Name] != archive.Unchecked
 	})
-	causes, progress := make([]error, len(files)), b.Process.NewStepProgress()
+	causes, progress := make([]error, len(files)), b.Process.NewProgress()
 	group, reading := errgroup.WithContext(ctx)
 	group.SetLimit(8)
 	for i := 0; i < len(files) && reading.Err() == nil; i++ {

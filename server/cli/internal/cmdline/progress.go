@@ -34,21 +34,15 @@ func (p *Process) ShowElapsed(activity string) (stop func()) {
 	}
 }
 
-// NewProgress returns a function that prints a line to standard error, at most once a
-// second. It prints nothing in the first second.
-func (p *Process) NewProgress() func(format string, args ...any) { return p.newProgress(true) }
-
-// NewStepProgress is like NewProgress, but doesn't print the same line twice in a row. It is for work that
-// may take hours.
-func (p *Process) NewStepProgress() func(format string, args ...any) { return p.newProgress(false) }
-
-func (p *Process) newProgress(repeat bool) func(format string, args ...any) {
+// NewProgress returns a function that prints a line to standard error, at most once a second. It prints nothing in the
+// first second, and doesn't print the same line twice in a row.
+func (p *Process) NewProgress() func(format string, args ...any) {
 	printed, last := time.Now(), ""
 	return func(format string, args ...any) {
 		if time.Since(printed) < time.Second {
 			return
 		}
-		if line := fmt.Sprintf(format, args...); repeat || line != last {
+		if line := fmt.Sprintf(format, args...); line != last {
 			printed, last = time.Now(), line
 			progressShown.Store(true)
 			Printf(p.Err, "%s\n", line)
