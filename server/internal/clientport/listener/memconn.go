@@ -62,15 +62,16 @@ type pipe struct {
 
 // end is the state of the reader or the writer of a pipe.
 type end struct {
-	closed  bool
-	expired bool        // the deadline has passed
-	timer   *time.Timer // sets expired; nil unless a deadline in the future was set
+	closed   bool
+	deadline time.Time   // zero: none
+	timer    *time.Timer // wakes the blocked calls at the deadline
 }
+
+func (e *end) expired() bool { return !e.deadline.IsZero() && time.Until(e.deadline) <= 0 }
 
 func (e *end) stopTimer() {
 	if e.timer != nil {
 		e.timer.Stop()
-		e.timer = nil
 	}
 }
 
@@ -87,7 +88,7 @@ func (p *pipe) read(b []byte) (int, error) {
 		switch {
 		case p.reader.closed:
 			return 0, net.ErrClosed
-		case p.reader.expired:
+		case p.reader.expired():
 			return 0, os.ErrDeadlineExceeded
 		case p.buf.Len() > 0 || len(b) == 0:
 			p.changed.Broadcast()
@@ -106,7 +107,7 @@ func (p *pipe) write(b []byte) (n int, err error) {
 		switch {
 		case p.writer.closed:
 			return n, net.ErrClosed
-		case p.writer.expired:
+		case p.writer.expired():
 			return n, os.ErrDeadlineExceeded
 		case p.reader.closed:
 			return n, io.ErrClosedPipe
@@ -135,25 +136,12 @@ func (p *pipe) setDeadline(e *end, t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e.stopTimer()
-	e.expired = false
-	if t.IsZero() || e.closed {
-		return
-	}
-	left := time.Until(t)
-	if left <= 0 {
-		e.expired = true
-		p.changed.Broadcast()
-		return
-	}
-	var timer *time.Timer
-	timer = time.AfterFunc(left, func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		// Ignore a stale timer: the deadline may have changed while this callback waited for the lock.
-		if e.timer == timer {
-			e.expired = true
+	e.deadline = t
+	if !t.IsZero() && !e.closed {
+		e.timer = time.AfterFunc(time.Until(t), func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
 			p.changed.Broadcast()
-		}
-	})
-	e.timer = timer
+		})
+	}
 }
