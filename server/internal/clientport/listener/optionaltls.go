@@ -1,8 +1,8 @@
 package listener
 
 import (
+	"bufio"
 	"crypto/tls"
-	"io"
 	"net"
 	"time"
 )
@@ -16,31 +16,25 @@ func WithOptionalTLS(l net.Listener, config func(*tls.ClientHelloInfo) (*tls.Con
 // optionalConn is a connection that may speak TLS or plain text.
 type optionalConn struct {
 	net.Conn
-	cfg   *tls.Config
-	first []byte // the byte that decide has read, until Read returns it
+	cfg *tls.Config
+	in  *bufio.Reader // reads Conn; set by decide
 }
 
-// decide reads the first byte to detect TLS, and returns a TLS or a plain connection accordingly.
+// decide peeks at the first byte to detect TLS, and returns a TLS or a plain connection accordingly.
 func (c *optionalConn) decide() net.Conn {
 	const handshakeRecord = 0x16
-	first := make([]byte, 1)
+	c.in = bufio.NewReaderSize(c.Conn, 16) // larger reads bypass the buffer
 	_ = c.SetReadDeadline(time.Now().Add(sniffTimeout))
-	if _, err := io.ReadFull(c.Conn, first); err != nil {
+	first, err := c.in.Peek(1)
+	if err != nil {
 		c.Close() // the next Read fails
 		return c.Conn
 	}
-	if c.first = first; first[0] == handshakeRecord {
+	if first[0] == handshakeRecord {
 		return tls.Server(&offeringConn{Conn: c}, c.cfg)
 	}
 	return c
 }
 
 // Read implements net.Conn.
-func (c *optionalConn) Read(b []byte) (int, error) {
-	if len(c.first) == 0 {
-		return c.Conn.Read(b)
-	}
-	n := copy(b, c.first)
-	c.first = c.first[n:]
-	return n, nil
-}
+func (c *optionalConn) Read(b []byte) (int, error) { return c.in.Read(b) }
