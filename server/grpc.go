@@ -86,7 +86,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	for _, added := range s.custom.services {
 		g.RegisterService(added.desc, added.impl)
 	}
-	s.metrics.Calls.Register(g, route.ReadOnly, s.cfg.SlowRequest, (&slowLog{log: s.log, exempt: s.custom.hasMethod}).add)
+	s.metrics.Calls.Register(g, route.ReadOnly, s.cfg.SlowRequest, newSlowLog(s.log, s.custom.hasMethod).add)
 	return g
 }
 

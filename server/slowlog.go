@@ -3,9 +3,10 @@ package server
 import (
 	"context"
 	"log/slog"
-	"sync"
+	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc/peer"
 )
 
@@ -15,12 +16,14 @@ const slowLogInterval = time.Second
 
 // slowLog logs slow gRPC calls. It is safe for concurrent use.
 type slowLog struct {
-	log    *slog.Logger
-	exempt func(method string) bool // reports the methods that are never logged; may be nil
+	log     *slog.Logger
+	exempt  func(method string) bool // reports the methods that are never logged
+	limit   *rate.Limiter
+	omitted atomic.Int64 // slow calls since the last line
+}
 
-	mu      sync.Mutex
-	last    time.Time
-	omitted int // slow calls since last
+func newSlowLog(log *slog.Logger, exempt func(method string) bool) *slowLog {
+	return &slowLog{log: log, exempt: exempt, limit: rate.NewLimiter(rate.Every(slowLogInterval), 1)}
 }
 
 // add logs a slow call, unless another call was logged within slowLogInterval. It ignores
@@ -29,20 +32,13 @@ func (l *slowLog) add(ctx context.Context, method string, req any, took time.Dur
 	if method == "/v3lockpb.Lock/Lock" || method == "/v3electionpb.Election/Campaign" {
 		return // their purpose is to wait
 	}
-	if l.exempt != nil && l.exempt(method) {
+	if l.exempt(method) {
 		return
 	}
-	l.mu.Lock()
-	now := time.Now()
-	if now.Sub(l.last) < slowLogInterval {
-		l.omitted++
-		l.mu.Unlock()
+	if !l.limit.Allow() {
+		l.omitted.Add(1)
 		return
 	}
-	omitted := l.omitted
-	l.last, l.omitted = now, 0
-	l.mu.Unlock()
-
 	attrs := []any{"method", method, "took", took.Round(time.Millisecond)}
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
 		attrs = append(attrs, "addr", p.Addr.String())
@@ -56,7 +52,7 @@ func (l *slowLog) add(ctx context.Context, method string, req any, took time.Dur
 	if err != nil {
 		attrs = append(attrs, "err", err)
 	}
-	if omitted > 0 {
+	if omitted := l.omitted.Swap(0); omitted > 0 {
 		attrs = append(attrs, "others", omitted)
 	}
 	l.log.Warn("a request took long", attrs...)

@@ -18,7 +18,7 @@ import (
 func TestSlowRequestsAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := &logged{}
-		l := &slowLog{log: slog.New(slog.NewTextHandler(out, nil))}
+		l := newSlowLog(slog.New(slog.NewTextHandler(out, nil)), func(string) bool { return false })
 		call := func(method string, req any, takes time.Duration, err error) {
 			time.Sleep(takes)
 			l.add(t.Context(), method, req, takes, err)
