@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/timeline"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -99,16 +100,9 @@ func (t *Tracer) Service() service.Service {
 func (t *Tracer) run(ctx context.Context) {
 	var requests sync.WaitGroup
 	defer requests.Wait()
-	tick := time.NewTicker(linkInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			t.sendLinks(ctx, &requests)
-			t.finishWrites()
-		}
+	for wait.Sleep(ctx, linkInterval) == nil {
+		t.sendLinks(ctx, &requests)
+		t.finishWrites()
 	}
 }
 

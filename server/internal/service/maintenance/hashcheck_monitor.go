@@ -96,15 +96,8 @@ type stateHash struct {
 
 // Run compares the members' data until ctx ends.
 func (m *HashMonitor) Run(ctx context.Context) {
-	tick := time.NewTicker(stagger)
-	defer tick.Stop()
-	overdue := 0 // ticks for which a comparison has been due
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	overdue := 0 // rounds for which a comparison has been due
+	for wait.Sleep(ctx, stagger) == nil {
 		st := m.Node.Status()
 		rank := slices.IndexFunc(st.Members, func(x cluster.MemberStatus) bool { return x.ID == st.Self.ID })
 		alone := len(st.Members) < 2 && len(m.Why()) == 0
