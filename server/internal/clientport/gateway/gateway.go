@@ -73,9 +73,7 @@ func New(conn *grpc.ClientConn, limits Limits, intake *budget.Intake) *Gateway {
 // bytes in base64, 64-bit numbers as strings, and no fields with the value zero.
 var jsonOptions = protojson.MarshalOptions{UseProtoNames: true}
 
-func marshaler() runtime.Marshaler {
-	return &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{MarshalOptions: jsonOptions}}
-}
+func marshaler() runtime.Marshaler { return &runtime.JSONPb{MarshalOptions: jsonOptions} }
 
 // ServeHTTP implements http.Handler.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
