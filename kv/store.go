@@ -30,26 +30,27 @@ type Options struct {
 	BlobFiles bool
 }
 
-// Store is the key-value store. Programs call Range, ReadTxn, Revision, Hash, NewWatches and Export, from any goroutine.
-// Only the node calls the other methods.
+// Store is the key-value store. It implements [statemachine.Machine] and [statemachine.Verifier], whose methods only
+// the node calls. The program may call the others from any goroutine.
 type Store struct {
 	// The file "program" of a data directory records the import path and the name of this type, so neither may change.
+	machine
 	store *kv.Store
 }
 
-var (
-	_ statemachine.Machine  = (*Store)(nil)
-	_ storehooks.Preparer   = (*Store)(nil)
-	_ storehooks.Sized      = (*Store)(nil)
-	_ statemachine.Verifier = (*Store)(nil)
-	_ storehooks.Waiter     = (*Store)(nil)
-)
+// machine has the methods of the store that the node calls.
+type machine interface {
+	statemachine.Machine
+	statemachine.Verifier
+	storehooks.Preparer
+	storehooks.Sized
+	storehooks.Waiter
+}
 
 // New returns a store that is not open yet. It can be opened only once.
 func New(opt Options) *Store {
-	return &Store{kv.New(kv.Options{
-		CacheBytes: opt.CacheBytes, Logger: opt.Logger, TempDir: opt.TempDir, BlobFiles: opt.BlobFiles,
-	})}
+	store := kv.New(kv.Options{CacheBytes: opt.CacheBytes, Logger: opt.Logger, TempDir: opt.TempDir, BlobFiles: opt.BlobFiles})
+	return &Store{store, store}
 }
 
 // Range executes a range request, which must have passed [Check]. It sees one revision, and doesn't block writes. The
@@ -73,9 +74,6 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, revision int64, err error
 	return s.store.Hash(ctx)
 }
 
-// Open implements [statemachine.Machine].
-func (s *Store) Open(dir string) (applied uint64, err error) { return s.store.Open(dir) }
-
 // Apply implements [statemachine.Machine]. The result is a [Reply] for each entry that a caller on this member waits
 // for, and nil for the others.
 func (s *Store) Apply(through uint64, entries []statemachine.Entry) ([]statemachine.Result, error) {
@@ -87,38 +85,3 @@ func (s *Store) Apply(through uint64, entries []statemachine.Entry) ([]statemach
 	}
 	return results, err
 }
-
-// Checkpoint implements [statemachine.Machine].
-func (s *Store) Checkpoint(dir string) error { return s.store.Checkpoint(dir) }
-
-// Restore implements [statemachine.Machine].
-func (s *Store) Restore(dir string, through uint64) error { return s.store.Restore(dir, through) }
-
-// Close implements [statemachine.Machine].
-func (s *Store) Close() error { return s.store.Close() }
-
-// Durable implements [statemachine.Machine].
-func (s *Store) Durable() (uint64, error) { return s.store.Durable() }
-
-// Prepare does a part of the work of the next Checkpoint in advance. The node calls it.
-func (s *Store) Prepare() error { return s.store.Prepare() }
-
-// ImageBytes estimates the size of a checkpoint. settled is false if the store will soon shrink. The node calls it.
-func (s *Store) ImageBytes() (size int64, settled bool) { return s.store.ImageBytes() }
-
-// Verify implements [statemachine.Verifier].
-func (s *Store) Verify(pace func(n int) error) error { return s.store.Verify(pace) }
-
-// VerifyCheckpoint implements [statemachine.Verifier].
-func (s *Store) VerifyCheckpoint(dir string, through uint64, files []string, pace func(n int) error) error {
-	return s.store.VerifyCheckpoint(dir, through, files, pace)
-}
-
-// Damaged implements [statemachine.Verifier].
-func (s *Store) Damaged() <-chan error { return s.store.Damaged() }
-
-// WaitsForRoom returns the error of a full disk while the store waits for space, and nil otherwise. The node calls it.
-func (s *Store) WaitsForRoom() error { return s.store.WaitsForRoom() }
-
-// Interrupt ends all waits for disk space. The node calls it before Close.
-func (s *Store) Interrupt() { s.store.Interrupt() }
