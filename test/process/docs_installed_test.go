@@ -128,7 +128,7 @@ func upgradeAndLoseMajority(t *testing.T) {
 	ms := installed(t)
 	const page = "docs/operate/upgrading.md"
 	ms[0].run(section(t, page, "Before you start"))
-	ms[0].expect(section(t, page, "Go back"), "rollback to release 0.3.0 or later")
+	ms[0].expect(section(t, page, "Go back"), "rollback to release 0.6.0 or later")
 
 	serving(5, ms...)
 	each(ms[1:], "systemctl kill muster")

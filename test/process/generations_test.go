@@ -84,9 +84,6 @@ func TestTwoMembersKeepTwoCopies(t *testing.T) {
 	if out, code := muster(t, "policy", "set", "min-copies=2", "target-voters=1", "--endpoint", a.Client, longTimeout); code == 0 {
 		t.Fatalf("more copies than voters were accepted: %s", out)
 	}
-	if s, err := a.status(); err != nil || len(s.Features) > 0 {
-		t.Fatalf("after a refused setting the cluster requires %v: %v", s.Features, err)
-	}
 	a.prints("warning: min-copies is 2", "policy", "set", "min-copies=2")
 	b := newMember(t, "b", "--join-only", "--seeds", a.Peer)
 	b.start()

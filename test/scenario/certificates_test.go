@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/pki"
@@ -48,10 +47,6 @@ func (c *tokenCluster) wantRevoked(want bool, certs ...*x509.Certificate) {
 	}
 }
 
-func (c *tokenCluster) requiresRevocation() bool {
-	return c.Leader(c.t.Context()).Status().Features.Has(wire.FeatureRevocation)
-}
-
 func TestRevocationEndsAllRenewalsUnderBothAuthorities(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx, c := t.Context(), startTokenCluster(t)
@@ -63,14 +58,11 @@ func TestRevocationEndsAllRenewalsUnderBothAuthorities(t *testing.T) {
 		if thiefs.Issuer.CommonName == stolen.Issuer.CommonName {
 			t.Error("the old authority has signed the renewal")
 		}
-		if _, err := a.RevokeSerial(ctx, nil, false); !errors.Is(err, muster.ErrRefused) || c.requiresRevocation() {
-			t.Fatalf("the members can't go back although nothing was revoked: %v", err)
+		if _, err := a.RevokeSerial(ctx, nil, false); !errors.Is(err, muster.ErrRefused) {
+			t.Fatalf("a revocation without a serial number: %v", err)
 		}
 		_, err := a.RevokeSerial(ctx, owners.SerialNumber, false)
 		c.must(err)
-		if !c.requiresRevocation() {
-			t.Error("a member that ignores the revocation could still run")
-		}
 		if _, err := a.Renew(ctx, thiefs); !errors.Is(err, muster.ErrRefused) {
 			t.Errorf("renew a revoked certificate: %v", err)
 		}
@@ -189,7 +181,6 @@ func TestAnonymousCredentialsEndWithTheirAddress(t *testing.T) {
 				t.Errorf("the token %+v", known)
 			}
 		}
-		c.Until(ctx, "the cluster requires the feature", c.requiresRevocation)
 	})
 }
 
@@ -205,6 +196,5 @@ func TestFirstRevocationWorksWhileAMemberIsDown(t *testing.T) {
 		c.wantRevoked(true, stolen)
 		c.Restart("n3")
 		c.wantRevoked(true, stolen)
-		c.Until(ctx, "the cluster requires the feature", c.requiresRevocation)
 	})
 }

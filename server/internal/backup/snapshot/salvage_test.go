@@ -526,7 +526,7 @@ func TestMemberThatCannotStartIsUnfit(t *testing.T) {
 			opt := recovery.Options{FS: m.Disk()}
 			report, err := recovery.Inspect(servertest.DataDir, opt)
 			m.must(err)
-			unfit, err := snapshot.MarkUnfit(m.Context(), (*muster.Inspection)(&report))
+			unfit, err := snapshot.MarkUnfit(m.Context(), &report)
 			if err != nil || unfit != c.unfit || unfit != strings.Contains(report.Unfit, "muster snapshot save") {
 				t.Errorf("%s: unfit: %t, %q, error: %v", c.name, unfit, report.Unfit, err)
 			}
@@ -559,7 +559,7 @@ func TestForceNewReportsADamagedEndOfTheLog(t *testing.T) {
 		opt := recovery.Options{FS: m.Disk()}
 		report, err := recovery.Inspect(servertest.DataDir, opt)
 		m.must(err)
-		if unfit, err := snapshot.MarkUnfit(m.Context(), (*muster.Inspection)(&report)); err != nil || unfit || !report.LogInDoubt {
+		if unfit, err := snapshot.MarkUnfit(m.Context(), &report); err != nil || unfit || !report.LogInDoubt {
 			t.Errorf("inspection: %+v, error: %v", report, err)
 		}
 		if out, err := recovery.ForceNew(servertest.DataDir, opt); err != nil || !out.LostEnd {

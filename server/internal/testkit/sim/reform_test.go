@@ -4,7 +4,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
@@ -105,7 +104,7 @@ func (s *scene) survivor(behind *node) *node {
 		}
 		a, err1 := recovery.Inspect(dataDir, recovery.Options{FS: n.fs.Kill()})
 		b, err2 := recovery.Inspect(dataDir, recovery.Options{FS: behind.fs.Kill()})
-		if err1 != nil || err2 != nil || (*muster.Inspection)(&a).Compare((*muster.Inspection)(&b)) < 0 {
+		if err1 != nil || err2 != nil || a.Compare(&b) < 0 {
 			s.stop("%v, %v: %+v and %+v", err1, err2, a, b)
 		}
 		return n
