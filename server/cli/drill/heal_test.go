@@ -273,7 +273,7 @@ func (e *episode) survey() (s recovercmd.Survey, damaged *member) {
 	var ofDamaged *muster.Inspection
 	for _, m := range e.everyone() {
 		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: fsys.FromContext(m.Context())})
-		r := (*muster.Inspection)(&report)
+		r := &report
 		if err == nil {
 			_, err = snapshot.MarkUnfit(m.Context(), r)
 		}

@@ -75,7 +75,7 @@ func TestDrill(t *testing.T) {
 	for time.Since(start) < *duration/3 {
 		play(faults...)
 	}
-	play(fault{"switch to store format 2", (*drill).switchFormat})
+	d.switchFormat()
 	for again := true; again; again = time.Since(start) < *duration {
 		play(append(faults, format2Fault)...)
 	}
@@ -159,12 +159,12 @@ func (d *drill) downgrade(m *member) {
 }
 
 // switchFormat restarts each member with store format 2.
-func (d *drill) switchFormat(*member) {
+func (d *drill) switchFormat() {
 	d.storeFormat = 2
 	for _, m := range d.members {
-		d.awaitHealthy()
 		m.Kill()
 		d.start(m, d.muster)
+		d.awaitHealthy()
 	}
 }
 
