@@ -69,7 +69,8 @@ type RecoverOptions struct {
 	// their ID and data, and are promoted if they are in VoterZones. A paused policy is resumed.
 	Survivors []cluster.Member
 	// VoterZones are the zones that vote after the recovery. The default is the zones of the survivors' region. If
-	// those are unclear, Recover returns ErrConfig. VoterZones is ignored in a cluster that doesn't use [cluster.Policy.VoterZones].
+	// those are unclear, Recover returns ErrConfig. VoterZones is ignored in a cluster that doesn't use
+	// [cluster.Policy.VoterZones].
 	VoterZones []string
 	// Revision is an optional, application-defined number that identifies this member's committed state. Members
 	// that the recovery has excluded report this number as [cluster.Inspection.SharedRevision].

@@ -87,8 +87,8 @@ func (r *Inspection) Role() Role {
 	return 0
 }
 
-// NeedsOutdated reports whether muster.ForceNew would refuse this directory unless muster.ForceNewOptions.Outdated is set. If so,
-// r.Unfit gives the reason.
+// NeedsOutdated reports whether muster.ForceNew would refuse this directory unless muster.ForceNewOptions.Outdated is
+// set. If so, r.Unfit gives the reason.
 func (r *Inspection) NeedsOutdated() bool {
 	switch r.Unfit {
 	case wording.UnfitOutdated, wording.UnfitRolledBack, wording.UnfitDiverged, wording.UnfitDiffers:
