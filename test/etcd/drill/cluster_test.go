@@ -53,8 +53,9 @@ func newDrill(t *testing.T, seed uint64) *drill {
 		d.start(m, d.muster)
 	}
 	d.awaitHealthy()
+	// Without target-voters, a standby that is replaced with `member add` would become a fourth voter.
 	d.await("the policy is set", func(ctx context.Context) error {
-		_, err := run(ctx, d.muster, "policy", "set", "dead-after=3s", "--endpoint", d.members[0].Client)
+		_, err := run(ctx, d.muster, "policy", "set", "dead-after=3s", "target-voters=3", "--endpoint", d.members[0].Client)
 		return err
 	})
 	d.writers = startWriters(t, d.members)
