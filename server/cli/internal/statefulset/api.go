@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/network/certs"
@@ -36,6 +37,8 @@ type api struct {
 	url       string
 	namespace string
 	tokenFile string // read for each request, because the kubelet renews the token
+
+	shifted atomic.Bool // the ordinals did not start at 0 when they were last read
 }
 
 // newAPI returns a client that uses the files of the service account in dir.
@@ -77,9 +80,16 @@ func (a *api) ordinals(ctx context.Context, name string) (ordinals, error) {
 	}
 	path := "/apis/apps/v1/namespaces/" + a.namespace + "/statefulsets/" + name
 	err := a.do(ctx, http.MethodGet, path, nil, &set)
+	// Older Helm charts allow reading only the StatefulSet's /scale subresource, so fall back to that. It omits the
+	// start ordinal, so 0 is assumed. Don't fall back if the start is known to be nonzero, or the wrong members would
+	// be removed.
+	if errors.Is(err, errForbidden) && !a.shifted.Load() {
+		err = a.do(ctx, http.MethodGet, path+"/scale", nil, &set)
+	}
 	if err != nil || set.Metadata.DeletionTimestamp != "" {
 		return ordinals{}, err
 	}
+	a.shifted.Store(set.Spec.Ordinals.Start != 0)
 	return ordinals{set.Spec.Ordinals.Start, set.Spec.Replicas}, nil
 }
 
@@ -87,7 +97,7 @@ func (a *api) ordinals(ctx context.Context, name string) (ordinals, error) {
 type podState struct{ unready, terminating bool }
 
 // podState returns the state of a pod. A pod that can't be read counts as unready. But if the RBAC Role forbids reading
-// the pod, podState returns the zero value.
+// the pod, as in earlier Helm charts, podState returns the zero value.
 func (a *api) podState(ctx context.Context, name string) podState {
 	type condition struct{ Type, Status string }
 	var pod struct {

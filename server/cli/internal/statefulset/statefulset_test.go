@@ -81,6 +81,10 @@ func TestOrdinalsNeedNotStartAtZero(t *testing.T) {
 			t.Errorf("%s: got %+v, %v; want %+v", members, got, err, want)
 		}
 	}
+	f.oldRole = true
+	if got, err := p.api.ordinals(t.Context(), "db"); err == nil {
+		t.Errorf("got %+v from the scale, which would make db-2 surplus", got)
+	}
 }
 
 func TestWrongEtcdFlagIsNamedAsInEtcd(t *testing.T) {
@@ -112,7 +116,7 @@ type fakeAPI struct {
 	down     bool
 	replicas int
 	start    int
-	noPods   bool // the Role forbids reading pods
+	oldRole  bool // allows only the scale and the Secret
 	failure  int  // the status of all responses before recovery
 	recovery time.Time
 	secret   secret
@@ -126,7 +130,9 @@ func (f *fakeAPI) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("down")
 	case time.Now().Before(f.recovery):
 		w.WriteHeader(f.failure)
-	case f.noPods && strings.Contains(r.URL.Path, "/pods/"):
+	case strings.HasSuffix(r.URL.Path, "/scale"):
+		fmt.Fprintf(w, `{"spec": {"replicas": %d}}`, f.replicas)
+	case f.oldRole && !strings.Contains(r.URL.Path, "/secrets/"):
 		w.WriteHeader(http.StatusForbidden)
 	case strings.HasSuffix(r.URL.Path, "/statefulsets/db"):
 		fmt.Fprintf(w, `{"spec": {"replicas": %d, "ordinals": {"start": %d}}}`, f.replicas, f.start)

@@ -58,8 +58,8 @@ func TestHowLongAStopIsDelayed(t *testing.T) {
 		{api: fakeAPI{down: true}, members: "L"},
 		{api: fakeAPI{replicas: 3}, members: "vVL", want: quorumTime},
 		{api: fakeAPI{replicas: 3}, members: "vVL", leaderless: true, want: leaderlessTime},
-		{api: fakeAPI{replicas: 3, noPods: true}, members: "VVL"},
-		{api: fakeAPI{replicas: 3, noPods: true}, members: "vVL", want: quorumTime},
+		{api: fakeAPI{replicas: 3, oldRole: true}, members: "VVL"},
+		{api: fakeAPI{replicas: 3, oldRole: true}, members: "vVL", want: quorumTime},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start, st := time.Now(), connected(c.members)
