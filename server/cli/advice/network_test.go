@@ -122,7 +122,7 @@ var connectionAdvice = []adviceCase{
 	{"RefusedGenerationConflict", "n1", reformedAt("n1 n2"), steps{"keep one of the two clusters": rejoins("n2")}},
 	{"RefusedNewGeneration", "n1", mockMember(nil, wire.RefusedNewGeneration), steps{"start n3 with an empty": rejoins("n3")}},
 	{"RefusedClusterID", "n1", mockMember(nil, wire.RefusedClusterID), steps{"an empty data directory": rejoins("n3")}},
-	{"RefusedProtocol", "n1", mockMember(func(h *wire.Hello) { h.Protocol = 99 }, ""), steps{"run releases": starts("n3")}},
+	{"RefusedProtocol", "n1", mockMember(func(h *wire.Hello) { h.Protocol = 99 }, ""), steps{"one release at a time": starts("n3")}},
 	{"RefusedIncarnation", "n1", mockMember(nil, wire.RefusedIncarnation), steps{"start it with an empty": rejoins("n3")}},
 	{"RefusedUnknown", "n1", mockMember(nil, wire.RefusedUnknown), steps{"the seeds of this cluster": starts("n3")}},
 	{"defaultFix", "n1", mockMember(nil, wire.RefusedMalformed), steps{"run the same release": starts("n3")}},
