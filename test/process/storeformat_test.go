@@ -82,7 +82,7 @@ func TestStoreFormatsBesideTheLastRelease(t *testing.T) {
 			}
 			exchange()
 
-			// Without the flag, ms[1] follows the file in which the release has recorded format 1.
+			// Without the flag, ms[1] obeys the file keeps-format-1, which the last release has written.
 			for range 2 { // the second stop flushes what today's build has applied
 				restart(ms[0], today, format2)
 				restart(ms[1], today)

@@ -117,7 +117,7 @@ type Hello struct {
 	Origin replicated.Origin `json:"origin,omitzero"`
 
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
-	Program  string           `json:"program,omitempty"`  // see filekind.Program.Announced
+	Program  string           `json:"program,omitempty"`  // see filekind.Program.HelloName
 
 	Log      LogSummary `json:"log,omitzero"`       // of a member
 	Diverged Divergence `json:"diverged,omitempty"` // set if the sender has halted, because the members' logs differ

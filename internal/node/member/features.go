@@ -36,7 +36,7 @@ func (s State) Format() int {
 	return 2
 }
 
-// addBaseline sets the fields of s that only older programs read, if they are started on this data directory.
+// addBaseline sets the fields of s that release 0.6.0 needs after a downgrade.
 //
 // FeatureVoterZones has two effects. Release 0.6.0 tells the other members of a lost region about a recovery only if
 // it finds that feature here. And releases before 0.5.0 lack it, so they refuse the directory, which they would misread.

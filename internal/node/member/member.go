@@ -145,7 +145,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	if err := m.loadBackup(); err != nil {
 		return nil, err
 	}
-	// Save the state if a read replica has become a data node, or if an older release has written it.
+	// Save the state if a read replica has become a data node, or if the state lacks the fields of addBaseline.
 	if m.state.isMember() && (m.state.NodeRole != cfg.Self.NodeRole || !m.state.hasBaseline()) {
 		if err := m.store(m.state); err != nil {
 			return nil, err
