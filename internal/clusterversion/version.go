@@ -5,6 +5,7 @@
 package clusterversion
 
 import (
+	"regexp"
 	"strconv"
 
 	"github.com/musterhq/muster/cluster"
@@ -35,6 +36,12 @@ var releases = [Newest + 1]string{
 
 // Release returns the oldest release that can run a member of a cluster with this version.
 func (v Version) Release() string { return releases[v] }
+
+// olderReleases matches the releases before that of [Baseline].
+var olderReleases = regexp.MustCompile(`^0\.[0-5]\.`)
+
+// IsBeforeBaseline reports whether a release, such as "0.5.0", is too old to work with this build.
+func IsBeforeBaseline(release string) bool { return olderReleases.MatchString(release) }
 
 // Feature returns the feature that stands for v.
 func (v Version) Feature() cluster.Feature {

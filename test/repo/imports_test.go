@@ -46,7 +46,7 @@ var allowed = map[string]string{
 	"internal/storehooks":      "statemachine",
 	"internal/replicated":      "cluster",
 	"internal/setting":         "cluster internal/units internal/wording",
-	"internal/network":         small + "cluster pki internal/replicated internal/reach",
+	"internal/network":         small + "cluster pki internal/clusterversion internal/replicated internal/reach",
 	"internal/compare":         "cluster internal/wait internal/wording",
 	"internal/diagnose":        "cluster event internal/units internal/reasoncode internal/network/wire internal/wording internal/replicated internal/reach",
 	"internal/core":            "cluster event internal/units internal/reasoncode internal/diagnose internal/network/wire internal/setting internal/replicated internal/reach",

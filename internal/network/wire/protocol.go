@@ -3,7 +3,8 @@ package wire
 import (
 	"cmp"
 	"fmt"
-	"regexp"
+
+	"github.com/musterhq/muster/internal/clusterversion"
 )
 
 // MinProtocol and MaxProtocol are the lowest and the highest version of the protocol between members that this build
@@ -18,14 +19,13 @@ const MinProtocol, MaxProtocol = 3, 3
 // accept the same record.
 const GenesisProtocol = 1
 
-// beforeBaseline matches the releases before 0.6.0. Only Hello.Version distinguishes 0.5.0 from 0.6.0.
-var beforeBaseline = regexp.MustCompile(`^0\.[0-5]\.`)
-
 // Incompatible explains why this node can't be in a cluster with the sender of h, or returns "" if it can. The text is
 // shown on both nodes, so it calls this node by the given name.
 func (h *Hello) Incompatible(name string) string {
-	if beforeBaseline.MatchString(h.Version) {
-		return fmt.Sprintf("%s runs release %.20s, but %s accepts only 0.6.0 and later", h.Self.Name, h.Version, name)
+	// Only Hello.Version distinguishes release 0.5.0 from 0.6.0.
+	if clusterversion.IsBeforeBaseline(h.Version) {
+		return fmt.Sprintf("%s runs release %.20s, but %s accepts only %s and later",
+			h.Self.Name, h.Version, name, clusterversion.Baseline.Release())
 	}
 	if highest := max(h.Protocol, h.MaxProtocol); h.Protocol > MaxProtocol || highest < MinProtocol {
 		return fmt.Sprintf("%s runs release %.20s with protocol versions %d to %d, but %s speaks %d to %d",

@@ -6,16 +6,12 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/coreos/go-semver/semver"
-
+	"github.com/musterhq/muster/internal/clusterversion"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 )
 
-// oldestServer is the oldest release of muster's server to which the commands send requests under /v1/. An older
-// server would ignore the fields that it doesn't know, and report success.
-var oldestServer = semver.Version{Minor: 6}
-
-// checkRelease returns an error if the endpoint is a server of a release before [oldestServer], or doesn't respond.
+// checkRelease returns an error if the endpoint is a server of a release before the baseline, or doesn't respond. Such
+// a server would ignore the fields of a request that it doesn't know, and report success.
 // An endpoint that names no release, such as a program that embeds the library, passes.
 func (c *Client) checkRelease(ctx context.Context, endpoint string) error {
 	if _, ok := c.checked.Load(endpoint); ok {
@@ -32,9 +28,9 @@ func (c *Client) checkRelease(ctx context.Context, endpoint string) error {
 	defer resp.Body.Close()
 	var v etcdapi.Versions
 	_ = json.NewDecoder(resp.Body).Decode(&v) // any other response names no release
-	if release, err := semver.NewVersion(v.Muster); err == nil && release.LessThan(oldestServer) {
+	if clusterversion.IsBeforeBaseline(v.Muster) {
 		return fmt.Errorf("the member at %s runs muster %s, and this command needs %s or later; use the command of release %[2]s "+
-			"until you have upgraded the members (docs/operate/upgrading.md)", endpoint, release, oldestServer)
+			"until you have upgraded the members (docs/operate/upgrading.md)", endpoint, v.Muster, clusterversion.Baseline.Release())
 	}
 	c.checked.Store(endpoint, true)
 	return nil
