@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
-	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -80,7 +79,7 @@ func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte
 	case !v.InCluster() || peer.ClusterID != v.Status.ClusterID:
 		return declined("only members of the same cluster may ask")
 	case !n.awaitListed(ctx, peer):
-		return wire.Answer{Verdict: wire.Busy, Body: []byte(member.NotListed)}
+		return wire.Answer{Verdict: wire.Busy, Body: []byte(wire.NotListed)}
 	case peer.Self.WitnessToken != "":
 		return n.answerWitness(question)
 	}

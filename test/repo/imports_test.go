@@ -49,7 +49,7 @@ var allowed = map[string]string{
 	"internal/network":         small + "cluster pki internal/clusterversion internal/replicated internal/reach",
 	"internal/compare":         "cluster internal/wait internal/wording",
 	"internal/diagnose":        "cluster event internal/units internal/reasoncode internal/network/wire internal/wording internal/replicated internal/reach",
-	"internal/core":            "cluster event internal/units internal/reasoncode internal/diagnose internal/network/wire internal/setting internal/replicated internal/reach",
+	"internal/core":            "cluster event internal/units internal/reasoncode internal/diagnose internal/network/wire internal/setting internal/replicated internal/reach internal/wording",
 	"internal/storage":         "cluster event internal/units internal/reasoncode internal/descriptors internal/diagnose internal/network/wire internal/wording internal/wait internal/replicated",
 	"internal/node":            small + "internal/clusterversion pki cluster event statemachine discovery internal/replicated internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting internal/reach internal/storehooks",
 	"internal/recovery/repair": small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/recovery internal/storage internal/replicated",

@@ -8,6 +8,8 @@
 // [Forecast] answers what would happen without doing it. A Change is applied as a
 // whole, with joint consensus if necessary (Raft thesis, section 4.3).
 //
+// [PlanJoin] decides whether a node that asks to join is refused, waits or is added.
+//
 // # Rules
 //
 //   - The planner promotes learners until there are [Target] voters, an odd number.

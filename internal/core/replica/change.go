@@ -70,8 +70,8 @@ func (q *changes) request(token uint64, c wire.Change) {
 		return
 	}
 	if m, joins := joinOf(c); joins {
-		if wait := q.joinQueue.enqueue(m, q.queue); wait != nil {
-			q.reply(token, *wait)
+		if why := q.joinQueue.enqueue(m, q.queue).Wait(); why != nil {
+			q.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: why.Code, Reason: why.Text})
 			return
 		}
 		q.joinQueue.dequeue(m.ID)

@@ -6,17 +6,12 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/units"
 )
-
-// maxNewcomers is the number of learners that may catch up at the same time. Further
-// nodes that want to join have to wait, because the leader may have to send the whole
-// state to each of them.
-const maxNewcomers = 8
 
 // joinQueue limits how many new members catch up with a leader at the same time.
 type joinQueue struct {
@@ -46,20 +41,19 @@ const (
 	newcomerTimeouts = 5
 )
 
-// EnqueueJoin returns nil if a node that wants to join may be added now. Otherwise the
-// node waits in a queue, and EnqueueJoin returns the response for it. Nodes are added in
-// the order of their first requests.
-func (r *Replica) EnqueueJoin(m cluster.Member) *wire.ChangeReply {
+// EnqueueJoin puts a node that wants to join into the queue, unless it is there already, and returns its place. Nodes
+// are added in the order of their first requests.
+func (r *Replica) EnqueueJoin(m cluster.Member) membership.JoinTurn {
 	return r.joinQueue.enqueue(m, r.changes.queue)
 }
 
-func (j *joinQueue) enqueue(m cluster.Member, queued []change) *wire.ChangeReply {
+func (j *joinQueue) enqueue(m cluster.Member, queued []change) membership.JoinTurn {
 	pending := slices.ContainsFunc(queued, func(c change) bool {
 		added, joins := joinOf(c.c)
 		return joins && added.ID == m.ID
 	})
 	if _, is := j.membership.Member(m.ID); is || pending || j.termStart == 0 {
-		return nil
+		return membership.JoinTurn{}
 	}
 	j.prune()
 	ahead := slices.IndexFunc(j.waiting, func(q joinRequest) bool { return q.member.ID == m.ID })
@@ -75,13 +69,7 @@ func (j *joinQueue) enqueue(m cluster.Member, queued []change) *wire.ChangeReply
 			ahead--
 		}
 	}
-	newcomers := j.countNewcomers(queued, remote)
-	if newcomers+ahead < maxNewcomers {
-		return nil
-	}
-	reason := fmt.Sprintf("%d new members are catching up, which is the maximum; %d nodes that asked earlier come first",
-		max(newcomers, maxNewcomers), ahead-max(0, maxNewcomers-newcomers))
-	return &wire.ChangeReply{Status: wire.ChangePending, Code: reasoncode.RateLimited, Reason: reason}
+	return membership.JoinTurn{Newcomers: j.countNewcomers(queued, remote), Ahead: ahead}
 }
 
 // DequeueJoin removes a node from the join queue, so that an unreachable node doesn't block those behind it.
@@ -143,7 +131,7 @@ func (j *joinQueue) why(queued []change) []event.Reason {
 	j.prune()
 	newcomers := j.countNewcomers(queued, true)
 	waiting := j.waiting
-	waiting = waiting[min(len(waiting), max(0, maxNewcomers-newcomers)):] // the first ones may be added now
+	waiting = waiting[min(len(waiting), max(0, membership.MaxNewcomers-newcomers)):] // the first ones may be added now
 	if len(waiting) == 0 {
 		return nil
 	}
@@ -154,5 +142,5 @@ func (j *joinQueue) why(queued []change) []event.Reason {
 	if more := len(waiting) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
-	return []event.Reason{diagnose.JoinsWait(max(newcomers, maxNewcomers), names, maxNewcomers)}
+	return []event.Reason{diagnose.JoinsWait(max(newcomers, membership.MaxNewcomers), names, membership.MaxNewcomers)}
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/replicated"
 )
 
@@ -33,8 +34,8 @@ func (r *Replica) add(m cluster.Member) {
 // up, have not shown up, or have stopped asking.
 func TestNewcomersTakeTurns(t *testing.T) {
 	r := leading()
-	turn := func(i int) bool { return r.EnqueueJoin(newcomer(i)) == nil }
-	for i := range maxNewcomers {
+	turn := func(i int) bool { return r.EnqueueJoin(newcomer(i)).Wait() == nil }
+	for i := range membership.MaxNewcomers {
 		if !turn(i) {
 			t.Fatalf("newcomer %d has to wait", i)
 		}
@@ -42,14 +43,14 @@ func TestNewcomersTakeTurns(t *testing.T) {
 			t.Fatalf("newcomer %d lost its turn by asking again", i)
 		}
 	}
-	for i := maxNewcomers; i < 12; i++ {
-		wait := r.EnqueueJoin(newcomer(i))
+	for i := membership.MaxNewcomers; i < 12; i++ {
+		wait := r.EnqueueJoin(newcomer(i)).Wait()
 		if wait == nil || wait.Code != "rate_limited" ||
-			!strings.Contains(wait.Reason, fmt.Sprintf("%d nodes that asked earlier", i-maxNewcomers)) {
+			!strings.Contains(wait.Text, fmt.Sprintf("%d nodes that asked earlier", i-membership.MaxNewcomers)) {
 			t.Fatalf("newcomer %d: %+v", i, wait)
 		}
 	}
-	for i := range maxNewcomers {
+	for i := range membership.MaxNewcomers {
 		r.add(newcomer(i))
 	}
 	if turn(8) {

@@ -1,22 +1,26 @@
 package replica
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/musterhq/muster/internal/core/membership"
+)
 
 func TestRemoteNewcomersDontKeepAVoterFromJoining(t *testing.T) {
 	r := leading()
 	r.membership.Policy.VoterZones = []string{"east"}
-	for i := range maxNewcomers {
+	for i := range membership.MaxNewcomers {
 		r.add(newcomer(i))
 	}
-	for i := range maxNewcomers {
-		if r.EnqueueJoin(newcomer(maxNewcomers+i)) == nil {
+	for i := range membership.MaxNewcomers {
+		if r.EnqueueJoin(newcomer(membership.MaxNewcomers+i)).Wait() == nil {
 			t.Fatal("too many remote members may catch up at once")
 		}
 	}
-	near := newcomer(2 * maxNewcomers)
+	near := newcomer(2 * membership.MaxNewcomers)
 	near.Zone = "east"
-	if wait := r.EnqueueJoin(near); wait != nil {
-		t.Errorf("a node in the voter zones has to wait: %s", wait.Reason)
+	if wait := r.EnqueueJoin(near).Wait(); wait != nil {
+		t.Errorf("a node in the voter zones has to wait: %s", wait.Text)
 	}
 }
 

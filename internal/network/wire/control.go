@@ -176,6 +176,9 @@ type CommitReply struct {
 	Code    string `json:"code,omitempty"`
 }
 
+// NotListed is the reason for declining a request that only members may send.
+const NotListed = "the sender is not in this member's list of members, which may not be up to date"
+
 // Join asks a member to add a node to the cluster. It may be repeated.
 type Join struct {
 	Self      Identity `json:"self"`

@@ -29,14 +29,14 @@ func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 	case req.Require != nil:
 		reply(m.handleRequire(peer, *req.Require))
 	case req.Join != nil:
-		m.joins.handle(peer, *req.Join, func(r wire.JoinReply) { reply(wire.Response{Join: &r}) })
+		m.joins.handle(peer, *req.Join, nil, nil, func(r wire.JoinReply) { reply(wire.Response{Join: &r}) })
 	case req.Change != nil && (!m.InCluster() || peer.ClusterID != m.view.Status.ClusterID):
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member",
 			Reason: "only members of the same cluster may request changes"}})
 	case req.Change != nil && !m.view.Lists(peer):
 		// Accept changes only from listed members. Any node can claim the cluster's ID, and could otherwise add itself
 		// without approval. Tell the peer to retry, because this member may not have applied its addition yet.
-		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: NotListed}})
+		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: wire.NotListed}})
 	case req.Change != nil:
 		m.changes.request(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
 	case req.Probe != nil && req.Probe.Successor != nil && m.view.Lists(peer) && peer.Self.WitnessToken == "":
@@ -49,9 +49,6 @@ func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 		m.handleFormation(peer, req, reply)
 	}
 }
-
-// NotListed is the reason for declining the request of a peer for which [View.Lists] returns false.
-const NotListed = "the sender is not in this member's list of members, which may not be up to date"
 
 // NotMemberResponse returns the response to a request that only members of this cluster may send.
 func NotMemberResponse() wire.Response {

@@ -99,7 +99,7 @@ func (m *Member) handleRequire(peer wire.Hello, r wire.Require) wire.Response {
 	}
 	// Also accept the leader. If this member is lagging, its member list may not include the leader yet.
 	if !m.view.Lists(peer) && peer.Self.NodeID != m.view.Status.Leader {
-		return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: NotListed}}
+		return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: wire.NotListed}}
 	}
 	return m.RecordFeature(r.Feature)
 }

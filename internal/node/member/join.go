@@ -4,10 +4,10 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/replicated"
-	"github.com/musterhq/muster/internal/wording"
 )
 
 // joins handles the requests of nodes to join the cluster.
@@ -21,94 +21,54 @@ type joins struct {
 	changes   *changes
 }
 
-// handle responds to a node's request to be added. Only the leader decides; other members
-// forward the request to it.
-func (js *joins) handle(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)) {
-	leader := js.view.Status.Leader
-	pending := func(code, reason string) {
-		reply(wire.JoinReply{Status: wire.JoinPending, Code: code, Reason: reason, Leader: leader})
+// handle responds to a node's request to be added, as [membership.PlanJoin] decides. The arguments turn and probe are
+// the results of the earlier actions for this request, or nil.
+func (js *joins) handle(peer wire.Hello, j wire.Join, turn *membership.JoinTurn, probe *membership.ProbeResult, reply func(wire.JoinReply)) {
+	s := js.approvals.joinState(&js.view.Membership, j)
+	if probe != nil {
+		s.Membership = new(js.Membership()) // the view may be a tick old
 	}
-	refused := func(code, reason string) {
-		reply(wire.JoinReply{Status: wire.JoinRefused, Code: code, Reason: reason})
-	}
-	switch {
-	case !js.InCluster():
-		pending("not_a_member", "this node is in no cluster yet")
-	case j.Cluster != js.cfg.Cluster:
-		refused("cluster_name", fmt.Sprintf("this cluster is named %q, not %q", js.cfg.Cluster, j.Cluster))
-	case !j.Forwarded && j.Self.Incarnation != peer.Self.Incarnation:
-		refused("identity", "the request names a different node than its sender")
-	case j.Forwarded && !js.view.Lists(peer):
-		// A forwarded join request is made on behalf of another node, so accept it only from a member.
-		pending("not_a_member", NotListed)
-	case j.Self.NodeID != j.Self.Incarnation.NodeID():
-		refused("identity", "the node ID doesn't match the incarnation")
-	case leader == 0:
-		pending(reasoncode.NoLeader, "the cluster has no leader at the moment")
-	case leader == js.cfg.Self.NodeID:
-		js.handleAsLeader(j, reply)
-	case j.Forwarded:
-		pending("leadership_moved", "this node is no longer the leader")
-	default:
-		j.Forwarded, j.OpenPort = true, j.OpenPort || len(js.approvals.openPorts()) > 0
+	s.Leader, s.Sender, s.SenderListed = js.view.Status.Leader, peer.Self.Incarnation, js.view.Lists(peer)
+	s.Turn, s.Probe = turn, probe
+	switch action, why := membership.PlanJoin(s, j); action {
+	case membership.JoinRefuse, membership.JoinWait:
+		r := wire.JoinReply{Status: wire.JoinPending, Code: why.Code, Reason: why.Text, Leader: s.Leader}
+		if action == membership.JoinRefuse {
+			r.Status = wire.JoinRefused
+		} else if why.Code == reasoncode.NotApproved {
+			js.approvals.note(j, why)
+			r.Reason = why.WayOut
+		}
+		if probe != nil {
+			js.rep.DequeueJoin(j.Self.NodeID)
+		}
+		reply(r)
+	case membership.JoinForward:
+		j.Forwarded, j.OpenPort = true, j.OpenPort || s.OpenPort
 		js.caller.askLeader(wire.Request{Join: &j}, func(resp wire.Response, err error) {
 			if err != nil || resp.Join == nil {
-				pending("leader_unreachable", fmt.Sprintf("the leader %s did not respond: %v", js.view.Name(leader), err))
-				return
+				reason := fmt.Sprintf("the leader %s did not respond: %v", js.view.Name(s.Leader), err)
+				resp.Join = &wire.JoinReply{Status: wire.JoinPending, Code: "leader_unreachable", Reason: reason, Leader: s.Leader}
 			}
 			reply(*resp.Join)
 		})
-	}
-}
-
-// handleAsLeader handles a join request on the leader. The node is added once its turn has come, it has responded to a
-// probe, and the policy allows it to join.
-func (js *joins) handleAsLeader(j wire.Join, reply func(wire.JoinReply)) {
-	// If the node is already a member, it missed the response to its earlier join request. Respond again; the
-	// membership doesn't change.
-	if js.view.isMember(j.Self.NodeID) {
+	case membership.JoinEnqueue:
+		js.handle(peer, j, new(js.rep.EnqueueJoin(j.Self.Member(cluster.Learner))), nil, reply)
+	case membership.JoinProbe:
+		js.caller.probe(j.Self.PeerAddr, 0, CallTimeout/2, func(hello wire.Hello, err error) {
+			next := func(addr string) {
+				j.Self.PeerAddr = addr // a new member takes its announcement's place, and then corrects its address
+				js.handle(peer, j, turn, &membership.ProbeResult{Node: hello.Self, Err: err}, reply)
+			}
+			if err == nil && hello.Self.Incarnation == j.Self.Incarnation {
+				js.announced.find(j.Self, next)
+			} else {
+				next(j.Self.PeerAddr)
+			}
+		})
+	case membership.JoinAdd:
 		js.addLearner(j, reply)
-		return
 	}
-	if refusal := js.checkSameRole(j.Self); refusal != nil {
-		reply(*refusal)
-		return
-	}
-	if wait := js.rep.EnqueueJoin(j.Self.Member(cluster.Learner)); wait != nil {
-		reply(wire.JoinReply{Status: wire.JoinPending, Code: wait.Code, Reason: wait.Reason, Leader: js.cfg.Self.NodeID})
-		return
-	}
-	// Verify that the node responds at its advertised address. Both approval and the replacement of a member that has
-	// lost its disk rely on the address.
-	js.caller.probe(j.Self.PeerAddr, 0, CallTimeout/2, func(hello wire.Hello, err error) {
-		wait := &wire.JoinReply{Status: wire.JoinPending, Code: wire.CodeUnreachable, Leader: js.cfg.Self.NodeID}
-		switch {
-		case err != nil:
-			wait.Reason = fmt.Sprintf("the leader can't reach the node at its advertised address %s: %v", j.Self.PeerAddr, err)
-		case hello.Self.Incarnation != j.Self.Incarnation:
-			wait.Reason = fmt.Sprintf("another node (%s) responds at its advertised address %s", hello.Self.Name, j.Self.PeerAddr)
-		default:
-			js.announced.find(j.Self, func(addr string) {
-				j.Self.PeerAddr = addr // the new member takes the announcement's place, and then corrects its address
-				js.admit(j, reply)
-			})
-			return
-		}
-		js.rep.DequeueJoin(j.Self.NodeID)
-		reply(*wait)
-	})
-}
-
-// admit adds a node that has responded to the leader's probes, if the policy allows it. The check comes after the
-// probes, because the policy or the membership may change while they are in flight.
-func (js *joins) admit(j wire.Join, reply func(wire.JoinReply)) {
-	wait := js.approvals.check(j)
-	if wait == nil {
-		js.addLearner(j, reply)
-		return
-	}
-	js.rep.DequeueJoin(j.Self.NodeID)
-	reply(*wait)
 }
 
 func (js *joins) addLearner(j wire.Join, reply func(wire.JoinReply)) {
@@ -158,16 +118,4 @@ func (js *joins) repeatOwn() {
 		join := wire.Join{Self: js.cfg.Self, Cluster: js.cfg.Cluster, ListedOnly: js.cfg.Policy.ListedOnly}
 		js.caller.call(js.view.Addr(to), to.ID, wire.Request{Join: &join}, CallTimeout, func(wire.Response, wire.Hello, error) {})
 	}
-}
-
-// checkSameRole refuses a join in which a data member would replace a witness, or vice versa, and otherwise returns
-// nil. Without this check, forgetting --witness would copy all data to the witness's machine.
-func (js *joins) checkSameRole(node wire.Identity) *wire.JoinReply {
-	old, ok := js.view.Membership.ByName(node.Name)
-	if !ok || old.NodeRole.StoresData() == node.NodeRole.StoresData() {
-		return nil
-	}
-	reason := wording.Errorf("the member %s has the role %s, and this node has the role %s; set {--role} to %[2]s, or remove that member first",
-		old.Name, old.NodeRole, node.NodeRole)
-	return &wire.JoinReply{Status: wire.JoinRefused, Code: "node_role", Reason: reason.Error(), Leader: js.cfg.Self.NodeID}
 }

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -15,7 +13,7 @@ import (
 //
 //   - A node with an open port founds no cluster; see package formation.
 //   - A member refuses to open a port that was closed at its last start; see [Member.updateClosedPorts].
-//   - Any other member with an open port keeps running, but new nodes need approval; see [approvals.admitsUnapproved].
+//   - Any other member with an open port keeps running, but new nodes need approval; see membership.PlanJoin.
 
 // ErrConfig is muster.ErrConfig. This package returns it when the node refuses to serve a cluster at an open port.
 var ErrConfig = errors.New("configuration")
@@ -45,19 +43,6 @@ func (a *approvals) describePorts(open OpenPorts) (ports []string) {
 		ports = append(ports, "client port "+strings.Join(open.Client, ","))
 	}
 	return ports
-}
-
-// wasDropped reports whether node has the name and the address of a member that this one removed when it re-formed the
-// cluster, and that nobody has removed since. Such a node is no stranger, any more than a member that has lost its disk.
-func (a *approvals) wasDropped(all *replicated.Membership, node wire.Identity) bool {
-	var last cluster.Tombstone
-	for _, t := range all.Removed {
-		if t.Name == node.Name && t.Index >= last.Index {
-			last = t
-		}
-	}
-	addr, ok := a.state.Dropped[last.ID]
-	return ok && addr == node.PeerAddr
 }
 
 // updateClosedPorts records which ports of a member are closed. It returns [ErrConfig] if this start would open one.
