@@ -66,7 +66,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	admission = slices.Insert(admission, 0,
 		grpc.ChainUnaryInterceptor(etcdapi.Refuse, s.api.LimitWaiters), grpc.ChainStreamInterceptor(s.api.LimitStreams, etcdapi.KeepWatches))
 	checks := slices.Concat(s.audit.Around(admission), s.gate.ConfirmOptions())
-	receiving := []grpc.ServerOption{grpc.ChainStreamInterceptor(s.api.ReceiveStream, refuseAfterFirstRenewal)}
+	receiving := []grpc.ServerOption{grpc.ChainStreamInterceptor(s.api.ReceiveStream, etcdapi.RefuseAfterFirstRenewal)}
 	calls := slices.Concat(s.api.CountingOptions(s.metrics.Calls.Has), s.metrics.Calls.Options())
 	g := grpc.NewServer(slices.Concat(receiving, traces, calls, listener.TrackCalls(), checks, counting, []grpc.ServerOption{
 		grpc.Creds(listener.Credentials()),

@@ -1,4 +1,4 @@
-package server
+package etcdapi
 
 import (
 	"io"
@@ -12,10 +12,10 @@ import (
 // firstRenewalTimeout is how long a refused keep-alive stream stays open for its first request.
 const firstRenewalTimeout = 100 * time.Millisecond
 
-// refuseAfterFirstRenewal is an interceptor that waits for the client's first request before refusing a keep-alive
+// RefuseAfterFirstRenewal is an interceptor that waits for the client's first request before refusing a keep-alive
 // stream. If the stream ended sooner, the client's Send would fail with io.EOF. In etcd's Go client, KeepAliveOnce
 // would then return that error without reading the status or trying another member.
-func refuseAfterFirstRenewal(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+func RefuseAfterFirstRenewal(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if info.FullMethod != pb.Lease_LeaseKeepAlive_FullMethodName {
 		return next(srv, stream)
 	}
