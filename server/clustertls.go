@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"math"
@@ -110,14 +109,4 @@ func (s *Server) newGate() *access.Gate {
 		g.Users, g.UsersAhead = noUsers{}, noUsers{}
 	}
 	return g
-}
-
-// relayedTLS returns the original HTTP request's TLS state for a call from the JSON gateway, so that the client
-// certificate can identify the user. It returns nil for other calls. It also returns nil if the cluster's built-in CA
-// is not in use, because the gateway identifies users only by that CA's certificates.
-func (s *Server) relayedTLS(ctx context.Context) *tls.ConnectionState {
-	if call := s.gateway.Call(ctx); call != nil && s.gate != nil {
-		return call.TLS()
-	}
-	return nil
 }

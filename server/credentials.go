@@ -38,9 +38,8 @@ func (s *Server) answerCredentials(ctx context.Context, _ cluster.NodeID, _ []by
 	return s.credentialsVersion(), nil
 }
 
-// leaderAgrees reports whether this member has the same users, roles and other credentials as the leader. It returns
-// false if the leader doesn't respond.
-func (s *Server) leaderAgrees(ctx context.Context) bool {
+// LeaderAgrees implements etcdapi.Member. It returns false if the leader doesn't respond.
+func (s apiMember) LeaderAgrees(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.electionTimeout())
 	defer cancel()
 	current, err := s.node.Ask(ctx, s.node.Glance().Leader, []byte{service.CredentialsRequest})

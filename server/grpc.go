@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/listener"
@@ -49,26 +48,41 @@ func (g GRPC) http2() *http.HTTP2Config {
 	}
 }
 
+// interceptors returns everything that a gRPC call passes before its handler, in order. A unary request has been received
+// by then, within the limits on memory; see etcdapi/receive.go. Only the steps 1, 6 and 8 refuse calls of etcd's API.
+func (s *Server) interceptors() (options []grpc.ServerOption) {
+	add := func(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor) {
+		if unary != nil {
+			options = append(options, grpc.ChainUnaryInterceptor(unary))
+		}
+		if stream != nil {
+			options = append(options, grpc.ChainStreamInterceptor(stream))
+		}
+	}
+	add(nil, s.api.ReceiveStream)             // 1. Receive the messages of a stream, within the same limits.
+	add(nil, etcdapi.RefuseAfterFirstRenewal) // 2. Delay the refusal of a keep-alive stream until it has a request.
+	if s.tracer != nil {
+		options = append(options, s.tracer.Option())
+		add(s.tracer.Unary, s.tracer.Stream) // 3. Trace the call.
+	}
+	add(s.api.CountUnary, s.api.CountStream)           // 4. Count it for `muster top`.
+	add(s.metrics.Calls.Unary, s.metrics.Calls.Stream) // 5. Count it in the metrics, and log it if it is slow.
+	add(listener.TrackUnary, listener.TrackStream)     // 6. Keep its connection open, or refuse a stream for lack of descriptors.
+	if s.audit != nil {
+		add(s.audit.Unary, s.audit.Stream) // 7. Record it in the audit log.
+	}
+	add(s.api.AdmitUnary, s.api.AdmitStream) // 8. Serve it, make it wait, or refuse it; see etcdapi/admit.go.
+	if len(s.custom.services) > 0 {
+		add(s.countCustomCall, nil) // 9. Make a stopping server wait for a call of the embedding program.
+	}
+	return options
+}
+
 // newGRPC returns the server of all gRPC services.
 func (s *Server) newGRPC() *grpc.Server {
 	cfg := s.cfg.GRPC
-	var traces, counting []grpc.ServerOption
-	if s.tracer != nil {
-		traces = s.tracer.Options()
-	}
-	if len(s.custom.services) > 0 {
-		counting = append(counting, grpc.ChainUnaryInterceptor(s.countCustomCall))
-	}
-	admission := slices.Concat(s.noClusterOptions(), s.gate.Options(), s.redirect.options(), s.api.Options())
-	if !s.cfg.storesData() {
-		admission = slices.Concat(s.optionsWithoutStore(), s.gate.Options())
-	}
-	admission = slices.Insert(admission, 0,
-		grpc.ChainUnaryInterceptor(etcdapi.Refuse, s.api.LimitWaiters), grpc.ChainStreamInterceptor(s.api.LimitStreams, etcdapi.KeepWatches))
-	checks := slices.Concat(s.audit.Around(admission), s.gate.ConfirmOptions())
-	receiving := []grpc.ServerOption{grpc.ChainStreamInterceptor(s.api.ReceiveStream, etcdapi.RefuseAfterFirstRenewal)}
-	calls := slices.Concat(s.api.CountingOptions(s.metrics.Calls.Has), s.metrics.Calls.Options())
-	g := grpc.NewServer(slices.Concat(receiving, traces, calls, listener.TrackCalls(), checks, counting, []grpc.ServerOption{
+	g := grpc.NewServer(slices.Concat(s.interceptors(), s.api.Options(), []grpc.ServerOption{
+		s.api.CountUnknownMethods(s.metrics.Calls.Has),
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
@@ -90,24 +104,16 @@ func (s *Server) newGRPC() *grpc.Server {
 	return g
 }
 
-// awaitReady closes the channel s.begun when the member is ready for the first time.
+// awaitReady closes the channel s.begun when the member is ready for the first time. It then enables authentication, if
+// a root password is configured.
 func (s *Server) awaitReady(ctx context.Context) {
-	if s.node.Ready(ctx) == nil {
-		s.api.SetCaughtUp()
-		close(s.begun)
+	if s.node.Ready(ctx) != nil {
+		return
 	}
-}
-
-// hasBegun returns nil once the member has become ready for the first time, blocking if necessary. It returns an error
-// if the server stops or ctx ends first.
-func (s *Server) hasBegun(ctx context.Context) error {
-	select {
-	case <-s.begun:
-		return nil
-	case <-s.stopping.Done():
-		return muster.ErrStopped
-	case <-ctx.Done():
-		return ctx.Err()
+	s.api.SetCaughtUp()
+	close(s.begun)
+	if s.cfg.storesData() {
+		s.api.EnableAuth(ctx)
 	}
 }
 

@@ -140,7 +140,7 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 			s.serveGateway(w, r)
 		})
 	}
-	backend := consoleBackend{s.api, s.inProcess.Conn, s.gate, s.redirect}
+	backend := consoleBackend{s.api, s.inProcess.Conn}
 	page := &console.Console{API: backend, Conn: backend, Node: s.node, Store: s.store, NoKeys: s.cfg.HTTP.NoGateway}
 	page.OnRead, page.LeaseLeft = s.audit.ConsoleRead, s.leases.Left
 	page.Register(mux)

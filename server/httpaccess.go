@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/console"
+	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
@@ -138,7 +139,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 		}
 		r = r.WithContext(adminapi.WithCaller(r.Context(), s.callerOf(r)))
 	}
-	if cause := s.redirect.refusal("", req.Redirect); cause != nil {
+	if cause := s.api.WrongData("", req.Redirect); cause != nil {
 		e := admin.Error{Code: admin.CodeRefused, Message: cause.Error(), Outcome: admin.DidNotHappen}
 		adminapi.WriteJSON(w, http.StatusServiceUnavailable, e)
 		return
@@ -176,24 +177,22 @@ func (s *Server) admitCertificate(r *http.Request) error {
 // consoleBackend serves the requests of the web console's key browser. These reach the etcd API without the client's
 // certificate, so consoleBackend itself checks that the certificate is still valid.
 type consoleBackend struct {
-	console.API
+	*etcdapi.Server
 	grpc.ClientConnInterface
-	gate     *access.Gate
-	redirect *redirect
 }
 
 // ReadLocal implements console.API.
 func (b consoleBackend) ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error {
-	err := b.API.ReadLocal(ctx, read)
-	if cause := b.redirect.hasWrongData(); cause != nil {
-		err = cannotServe(cause)
+	err := b.Server.ReadLocal(ctx, read)
+	if cause := b.WrongData("", route.SendAway); cause != nil {
+		err = etcdapi.Elsewhere(cause)
 	}
-	return cmp.Or(b.gate.Confirm(ctx, route.OfRPC(pb.KV_Range_FullMethodName, nil)), err)
+	return cmp.Or(b.Gate.Confirm(ctx, route.OfRPC(pb.KV_Range_FullMethodName, nil)), err)
 }
 
 // Invoke implements grpc.ClientConnInterface.
 func (b consoleBackend) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
-	if err := b.gate.Confirm(ctx, route.OfRPC(method, req)); err != nil {
+	if err := b.Gate.Confirm(ctx, route.OfRPC(method, req)); err != nil {
 		return err
 	}
 	return b.ClientConnInterface.Invoke(ctx, method, req, resp, opts...)

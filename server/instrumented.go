@@ -52,16 +52,6 @@ func (n instrumentedNode) Ready(ctx context.Context) error {
 	return n.services.AwaitJump(ctx)
 }
 
-// checkData returns an error if this member is known to hold wrong data, or to lack acknowledged writes.
-func (n instrumentedNode) checkData() error {
-	for _, r := range n.member.Why() {
-		if r.Code == reasoncode.ConflictLogsDiffer && r.Peer != n.Status().Self.ID {
-			return errors.New("the cluster has lost acknowledged writes, and `muster why` names the member that has them")
-		}
-	}
-	return n.services.CheckData()
-}
-
 // Propose passes the command to the node, and counts failed proposals in the metrics. While backups are on, it adds a
 // timestamp to the command. The timestamp lies between the client's request and the response, so a point-in-time
 // restore has every write that was acknowledged before that time, and none that was sent after it.
@@ -123,7 +113,7 @@ func (n instrumentedNode) ReadAhead(ctx context.Context) (uint64, error) {
 
 // ignoreDifference drops [muster.ErrStateDiffers] from the result of a read index. The node returns that error only
 // after the wait has succeeded. A member whose data differs must still catch up to compare its data again, and to let
-// an operator log in and replace it. [redirect.refusal] keeps its clients from the data.
+// an operator log in and replace it. [etcdapi.Server.WrongData] keeps its clients from the data.
 func ignoreDifference(index uint64, err error) (uint64, error) {
 	if errors.Is(err, muster.ErrStateDiffers) {
 		return index, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -21,8 +22,8 @@ import (
 type redirect struct {
 	s       *Server
 	verdict atomic.Pointer[verdict]
-	due     atomic.Uint64 // the index that another member had applied maxLag ago
-	stuckAt atomic.Uint64 // the commit index, if it has not changed for maxLag although more entries wait; otherwise 0
+	due     atomic.Uint64 // the index that another member had applied MaxLag ago
+	stuckAt atomic.Uint64 // the commit index, if it has not changed for MaxLag although more entries wait; otherwise 0
 	wake    chan struct{}
 
 	// Only the method run uses the following fields.
@@ -64,9 +65,6 @@ func newRedirect(s *Server) *redirect {
 	return r
 }
 
-// maxLag returns how long a member may be behind the others before its clients are redirected to other members.
-func (r *redirect) maxLag() time.Duration { return 2 * max(r.s.services.ElectionTimeout, time.Second) }
-
 // sendsAway reports whether clients are sent to other members now.
 func (r *redirect) sendsAway() bool { return r.verdict.Load().cause != nil }
 
@@ -85,7 +83,7 @@ func isLocal(o obstacle) bool { return o.local }
 func (r *redirect) run(ctx context.Context) {
 	for {
 		cause, last := r.decide(ctx), r.verdict.Load()
-		interval := r.maxLag() / 4
+		interval := r.s.api.MaxLag() / 4
 		if cause != nil {
 			interval /= 2
 		}
@@ -120,11 +118,11 @@ func (r *redirect) decide(ctx context.Context) error {
 	if st.ClusterID.IsZero() {
 		return r.decideOutsideCluster()
 	}
-	if err := r.hasWrongData(); err != nil { // even if no other member can serve
+	if err := r.s.api.WrongData("", route.SendAway); err != nil { // even if no other member can serve
 		return err
 	}
 	r.watchCommits(st)
-	for len(r.progress) > 0 && time.Since(r.progress[0].at) >= r.maxLag() {
+	for len(r.progress) > 0 && time.Since(r.progress[0].at) >= r.s.api.MaxLag() {
 		r.due.Store(r.progress[0].index)
 		r.progress = r.progress[1:]
 	}
@@ -159,7 +157,7 @@ func (r *redirect) decide(ctx context.Context) error {
 // The report is needed because heartbeats don't tell a follower that it is behind: the leader caps their commit index
 // at the end of the follower's log.
 func (r *redirect) isIdle(st *cluster.Status) bool {
-	return st.Last == st.Applied && st.Applied == r.reported.index && time.Since(r.reported.at) < 2*r.maxLag()
+	return st.Last == st.Applied && st.Applied == r.reported.index && time.Since(r.reported.at) < 2*r.s.api.MaxLag()
 }
 
 // watchCommits notes in r.stuckAt when the commit index stops advancing.
@@ -169,7 +167,7 @@ func (r *redirect) watchCommits(st *cluster.Status) {
 		r.waiting = progress{}
 	case st.Committed != r.waiting.index:
 		r.waiting = progress{time.Now(), st.Committed}
-	case time.Since(r.waiting.at) >= r.maxLag():
+	case time.Since(r.waiting.at) >= r.s.api.MaxLag():
 		r.stuckAt.Store(st.Committed)
 		return
 	}
@@ -188,22 +186,23 @@ func askServing(ctx context.Context, m *service.Member, members []cluster.NodeID
 }
 
 // decideOutsideCluster decides whether to redirect clients while this node is founding, joining or being repaired. It
-// redirects them once the cluster has existed for maxLag. Until then, [Server.awaitCluster] limits how long calls wait.
+// redirects them once the cluster has existed for MaxLag. Until then, package etcdapi limits how long calls wait.
 func (r *redirect) decideOutsideCluster() error {
 	switch {
-	case !r.clusterExists():
+	case !clusterExists(r.s.nodeWhy()):
 		r.joining = time.Time{}
 	case r.joining.IsZero():
 		r.joining = time.Now()
-	case time.Since(r.joining) >= r.maxLag():
+	case time.Since(r.joining) >= r.s.api.MaxLag():
 		return r.s.api.NotMember()
 	}
 	return nil
 }
 
-// clusterExists reports whether this node has not joined yet, and knows that its cluster is already founded.
-func (r *redirect) clusterExists() bool {
-	return slices.ContainsFunc(r.s.nodeWhy(), func(why event.Reason) bool {
+// clusterExists reports whether a node with the given reasons to wait has not joined yet, and knows that its cluster is
+// already founded.
+func clusterExists(reasons []event.Reason) bool {
+	return slices.ContainsFunc(reasons, func(why event.Reason) bool {
 		switch why.Code {
 		case reasoncode.JoinPending, reasoncode.JoinRefused, reasoncode.NotApproved, reasoncode.RateLimited, reasoncode.RolledBack,
 			reasoncode.ClusterExists, reasoncode.ConflictTwoClusters, reasoncode.DamageNeedsQuorum, reasoncode.DamageNeedsSnapshot:

@@ -55,7 +55,6 @@ type member interface {
 	Err() error
 	PeerAddr() string
 	Authority() *muster.Authority
-	MovingToTLS() bool
 	Safeguards() cluster.Safeguards
 	Traffic() []cluster.Traffic
 	WaitingCommands() fair.Waiting
@@ -97,7 +96,6 @@ type Server struct {
 	endServices context.CancelFunc
 	unregister  func() // removes the metrics from Config.Registerer; nil without one
 
-	started   time.Time
 	begun     chan struct{}                // closed when the node is ready for the first time
 	afterStop atomic.Pointer[func() error] // see stopThen
 	leaving   atomic.Bool                  // Stop or Close was called
@@ -229,7 +227,7 @@ func newServer(
 			local: listener.ListenInMemory(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
 		},
 		cfg: cfg, authority: private.AuthorityOf(node.Authority()), store: store, callbacks: cb, tracer: tracer,
-		started: time.Now(), done: make(chan struct{}), begun: make(chan struct{}),
+		done: make(chan struct{}), begun: make(chan struct{}),
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.services = &service.Member{
@@ -241,8 +239,7 @@ func newServer(
 		s.reserve = space.NewReserve(s.services, n)
 	}
 	s.redirect, s.nodeWhy = newRedirect(s), node.Why
-	instrumented := instrumentedNode{node, cb.metrics, s.services, s.reserve}
-	s.node = instrumented
+	s.node = instrumentedNode{node, cb.metrics, s.services, s.reserve}
 	s.services.Node = dataNode{s.node}
 	s.outages = &outage.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
 	s.audit = s.newAudit()
@@ -258,22 +255,15 @@ func newServer(
 	}
 	s.intake = budget.NewIntake(cfg.waitingBytes(), debug.SetMemoryLimit(-1)/2)
 	api := etcdapi.Config{
-		Node: s.node, Store: reads, Size: store.Size, Compress: kv.Compress,
+		Node: s.node, Store: reads, Member: apiMember{s}, Guard: cb.guard, Witness: !cfg.storesData(),
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
 		Auth: auth, Leases: s.leases, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,
-		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(), Ready: s.hasBegun,
-		CheckData: instrumented.checkData, RelayedTLS: s.relayedTLS, LeaderAgrees: s.leaderAgrees,
+		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(),
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		MaxWatches: max(cfg.Limits.Watches, 0), MaxStreams: max(cfg.Limits.Streams, 0),
-		PeerScheme: cfg.peerScheme(), MovingToTLS: node.MovingToTLS,
 		Budget: s.budget, Intake: s.intake, Log: log, RangeWrites: cb.rangeWrites,
-		SnapshotNote: s.snapshotNote,
-		Relay:        s.relay, Exempt: added.hasMethod,
-		Closing: func(ctx context.Context) bool { return s.gate.Closing(ctx) },
-	}
-	if !cfg.storesData() {
-		api.Size = s.logSize
+		Relay: s.relay, Exempt: added.hasMethod, PeerScheme: cfg.peerScheme(),
 	}
 	if s.authority != nil {
 		api.Credentials = revocations{s.authority, store}
@@ -292,6 +282,7 @@ func newServer(
 		MessageBytes: s.api.MaxMessageBytes(), Elements: s.api.MaxElements(), ElementsError: s.api.ElementsError,
 	}, s.intake)
 	s.gate = s.newGate()
+	s.api.Gate = s.gate
 	s.services.Services = s.listServices(s.leases, storeQuota)
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(telemetry.MetricsSource{
@@ -392,10 +383,14 @@ func (s *Server) Ready(ctx context.Context) error {
 	if err := s.node.Ready(ctx); err != nil {
 		return err
 	}
-	if err := s.hasBegun(ctx); err != nil { // until then, the health checks say that the member has just started
-		return err
+	select {
+	case <-s.begun: // until then, the health checks say that the member has just started
+		return s.services.Guard.Check(s.node.Glance().Self)
+	case <-s.stopping.Done():
+		return muster.ErrStopped
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	return s.services.Guard.Check(s.node.Glance().Self)
 }
 
 // WaitForVoters is like [Server.Ready], but also waits until the cluster has at least the given number of voters. See

@@ -1,8 +1,6 @@
 package server
 
 import (
-	"context"
-
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -50,7 +48,6 @@ func (s *Server) listServices(leases *lessor.Keeper, storeQuota *space.StoreQuot
 		{Run: s.followUsers},
 		{Run: s.revokeAnonymous},
 		{Run: s.reviewCredentials},
-		{Run: func(ctx context.Context) { s.api.EnableAuth(ctx, s.log) }},
 		{Why: s.whyRequestsWait},
 		s.heavyClientsService(),
 		s.clientCertificatesService(),

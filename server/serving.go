@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
@@ -136,7 +137,7 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	}
 	if due := s.redirect.due.Load(); st.Applied < due {
 		err := fmt.Errorf("it has applied the log up to index %d, and another member had applied index %d more than %s ago",
-			st.Applied, due, units.Span(s.redirect.maxLag().Milliseconds()))
+			st.Applied, due, units.Span(s.api.MaxLag().Milliseconds()))
 		add(obstacle{check: checkLinearizable, err: err, local: true, unexplained: true})
 	}
 
@@ -160,6 +161,51 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 		add(obstacle{check: checkStopping, err: because("the member has stopped")})
 	}
 	return out
+}
+
+// apiMember implements etcdapi.Member. It is a type of its own so that its methods are not part of the public API.
+type apiMember struct{ *Server }
+
+// Obstacles implements etcdapi.Member. Every call of a client asks for them, so they are much cheaper than
+// [Server.obstacles], from which the field Redirect follows.
+func (s apiMember) Obstacles() etcdapi.Obstacles {
+	g, v := s.node.Glance(), s.redirect.verdict.Load()
+	o := etcdapi.Obstacles{
+		Starting: !s.isCaughtUp(), LogBehind: max(g.Committed, g.Applied) < s.redirect.due.Load(), Filling: s.reserve.WillFill(),
+		Redirect: v.cause, RedirectChanged: v.replaced,
+	}
+	if !g.ClusterID.IsZero() {
+		return o
+	}
+	reasons, silent := s.nodeWhy(), 0
+	o.ClusterExists = clusterExists(reasons)
+	for _, why := range reasons {
+		switch why.Code {
+		case reasoncode.SeedUnreachable:
+			silent++
+		case reasoncode.WaitingForCoordinator, reasoncode.WaitingForPromises, reasoncode.WaitingForAcceptance, reasoncode.CheckingTarget:
+		default:
+			return o
+		}
+	}
+	o.AllSeeds, o.MostSeeds = silent == 0, s.cfg.Node.Expect == 0 && 2*silent < len(s.cfg.Node.Seeds)
+	return o
+}
+
+// Reconsider implements etcdapi.Member.
+func (s apiMember) Reconsider() bool {
+	wait.Notify(s.redirect.wake)
+	return len(s.node.Status().Members) > 1
+}
+
+// CheckData implements etcdapi.Member.
+func (s apiMember) CheckData() error {
+	for _, r := range s.nodeWhy() {
+		if r.Code == reasoncode.ConflictLogsDiffer && r.Peer != s.node.Glance().Self {
+			return errors.New("the cluster has lost acknowledged writes, and `muster why` names the member that has them")
+		}
+	}
+	return s.services.CheckData()
 }
 
 // makesUnready reports whether clients should switch to another member because of o. The NOSPACE alarm doesn't count:

@@ -9,11 +9,11 @@ import (
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
-// snapshotNote returns the note for a snapshot of the store that is taken next.
+// SnapshotNote implements etcdapi.Member.
 //
 // A snapshot is good if a quorum has confirmed that the member is up to date, and nothing puts its data in doubt. So a
 // member with a full disk or the alarm NOSPACE, which only can't write, still saves a good one.
-func (s *Server) snapshotNote(ctx context.Context) snapshot.Note {
+func (s apiMember) SnapshotNote(ctx context.Context) snapshot.Note {
 	var doubt []string
 	if !s.confirmCurrent(ctx) {
 		doubt = append(doubt, diagnose.Unconfirmed)

@@ -4,10 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"strings"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -40,12 +37,6 @@ func (s *Server) servicesWithoutStore() []service.Service {
 	}
 }
 
-// logSize returns the size of the Raft log, which a member without a store reports as its database size.
-func (s *Server) logSize() (total, used int64) {
-	size := s.node.Status().LogBytes
-	return size, size
-}
-
 // dataNode is a node whose status lists only the members that store data. Services use it, so they send no keys to
 // the other members, and expect no work from them.
 type dataNode struct{ member }
@@ -60,27 +51,6 @@ func (s *Server) checkRequester(from cluster.NodeID, request []byte) error {
 		return fmt.Errorf("%w: a %s may ask only for the status", muster.ErrRefused, m.NodeRole)
 	}
 	return nil
-}
-
-// optionsWithoutStore returns the interceptors that refuse the gRPC calls that need the store. etcd's Go client
-// repeats such a call at its next endpoint.
-func (s *Server) optionsWithoutStore() []grpc.ServerOption {
-	serves := func(method string) bool {
-		return method == pb.Maintenance_Status_FullMethodName || strings.HasPrefix(method, "/grpc.") || s.custom.hasMethod(method)
-	}
-	unary := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		if !serves(info.FullMethod) {
-			return nil, sendAway(ctx, muster.ErrWitness)
-		}
-		return next(ctx, req)
-	}
-	stream := func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		if !serves(info.FullMethod) {
-			return cannotServe(muster.ErrWitness)
-		}
-		return next(srv, stream)
-	}
-	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
 }
 
 // refusesWithoutStore responds with an error and returns true if the HTTP request needs the store, and this member has

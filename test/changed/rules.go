@@ -66,7 +66,7 @@ var rules = []rule{
 		run:   []check{moduleTargets["test/etcd"]},
 	},
 	{ // admission, streams, leases, stopping, elections and etcd's metrics
-		code: "server/httpaccess.go server/sendaway.go server/server.go server/serving.go server/internal/clientport/access " +
+		code: "server/httpaccess.go server/redirect.go server/server.go server/serving.go server/internal/clientport/access " +
 			"server/internal/clientport/telemetry/metrics*.go server/internal/clientport/etcdapi " +
 			"server/internal/service/lessor internal/node/close.go internal/node/handover.go " +
 			"internal/core/replica/election.go internal/core/replica/failover.go internal/core/replica/transfer.go",

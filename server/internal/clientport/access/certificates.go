@@ -14,7 +14,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
@@ -309,32 +308,17 @@ func (g *Gate) Closing(ctx context.Context) bool {
 	return ok && a.(*admitted).failed.Load()
 }
 
-// Options returns the interceptors that check gRPC calls, including those of the JSON gateway.
-func (g *Gate) Options() []grpc.ServerOption {
+// RelayedTLS returns the TLS state of the HTTP request behind a call from the JSON gateway, so that its certificate can
+// identify the user. It returns nil for other calls, and without a gate: the gateway identifies users only by the
+// cluster's certificates.
+func (g *Gate) RelayedTLS(ctx context.Context) *tls.ConnectionState {
 	if g == nil {
 		return nil
 	}
-	return Interceptors(g.AdmitCall, func(_ grpc.ServerStream, err error) error { return err })
-}
-
-// Interceptors returns the interceptors that call admit before each gRPC call, and fail the call with its error. A
-// stream fails with the result of refuse for that error.
-func Interceptors(
-	admit func(ctx context.Context, method string) error, refuse func(grpc.ServerStream, error) error,
-) []grpc.ServerOption {
-	unary := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		if err := admit(ctx, info.FullMethod); err != nil {
-			return nil, err
-		}
-		return next(ctx, req)
+	if call := g.Gateway.Call(ctx); call != nil {
+		return call.TLS()
 	}
-	stream := func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		if err := admit(stream.Context(), info.FullMethod); err != nil {
-			return refuse(stream, err)
-		}
-		return next(srv, stream)
-	}
-	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
+	return nil
 }
 
 // AdmitCall returns a gRPC error unless the caller has the credentials that the method needs.

@@ -4,9 +4,6 @@ import (
 	"context"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
-
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
@@ -26,6 +23,11 @@ func (g *Gate) Confirm(ctx context.Context, rule route.Rule) error {
 	// exempt: they have either waited for a read index already, or must work without a quorum.
 	isWrite := rule.Audit == route.Change && (rule.Permission == route.ByRequest || rule.Permission == route.User)
 	return g.confirm(ctx, rule, isWrite)
+}
+
+// ConfirmWithQuorum is like [Gate.Confirm], but lets a stale member catch up whatever the rule is.
+func (g *Gate) ConfirmWithQuorum(ctx context.Context, rule route.Rule) error {
+	return g.confirm(ctx, rule, true)
 }
 
 // confirm checks the client certificate again. If needsQuorum is set, it first lets a stale member catch up.
@@ -56,55 +58,4 @@ func (g *Gate) syncIfStale(ctx context.Context) error {
 		g.synced.Store(&start)
 	}
 	return err
-}
-
-// ConfirmOptions returns interceptors that run [Gate.Confirm] on gRPC calls. They must be installed after the etcd
-// API's interceptors. A unary read is checked again after its handler returns, since it may have waited for a read
-// index.
-func (g *Gate) ConfirmOptions() []grpc.ServerOption {
-	if g == nil {
-		return nil
-	}
-	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(g.confirmUnary), grpc.ChainStreamInterceptor(g.confirmStream)}
-}
-
-func (g *Gate) confirmUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	rule := route.OfRPC(info.FullMethod, req)
-	if err := g.Confirm(ctx, rule); err != nil {
-		return nil, err
-	}
-	resp, err := next(ctx, req)
-	if rule.Audit == route.Read {
-		if err := g.Confirm(ctx, rule); err != nil {
-			return nil, err
-		}
-	}
-	return resp, err
-}
-
-func (g *Gate) confirmStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	rule := route.OfRPC(info.FullMethod, nil)
-	if err := g.Confirm(stream.Context(), rule); err != nil {
-		return err
-	}
-	if info.IsClientStream {
-		return next(srv, stream)
-	}
-	return next(srv, confirmedStream{stream, g, rule})
-}
-
-// confirmedStream checks the client certificate again when the request of a server-streaming call arrives.
-type confirmedStream struct {
-	grpc.ServerStream
-	gate *Gate
-	rule route.Rule
-}
-
-// RecvMsg implements grpc.ServerStream.
-func (s confirmedStream) RecvMsg(m any) error {
-	if err := s.ServerStream.RecvMsg(m); err != nil {
-		return err
-	}
-	r, isRange := m.(*pb.RangeRequest)
-	return s.gate.confirm(s.Context(), s.rule, isRange && !r.GetSerializable())
 }

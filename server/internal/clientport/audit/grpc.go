@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"path"
-	"slices"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,19 +13,6 @@ import (
 
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
-
-// Around wraps the permission-checking interceptors in api with two audit interceptors, and returns the combined gRPC
-// server options.
-//
-// The outer interceptor records the calls that api refuses. The inner one records all other calls, because it sees
-// large responses before api replaces them with encoded bytes.
-func (l *Log) Around(api []grpc.ServerOption) []grpc.ServerOption {
-	if l == nil {
-		return api
-	}
-	before := []grpc.ServerOption{grpc.ChainUnaryInterceptor(l.beforeChecks), grpc.ChainStreamInterceptor(l.serveStream)}
-	return slices.Concat(before, api, []grpc.ServerOption{grpc.ChainUnaryInterceptor(afterChecks)})
-}
 
 // call is a gRPC call in flight.
 type call struct {
@@ -71,7 +57,8 @@ func (c *call) record(res result, req, resp any, err error) {
 	c.log.record(e, func(r *recordBuilder) { r.describe(req, resp) })
 }
 
-func (l *Log) beforeChecks(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+// Unary is the interceptor that records the unary calls that are refused. [Handled] records the others.
+func (l *Log) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if l.cfg.Exempt(info.FullMethod) {
 		resp, err := next(ctx, req)
 		l.programCall(ctx, info.FullMethod, err)
@@ -95,13 +82,12 @@ func (l *Log) programCall(ctx context.Context, method string, err error) {
 	}
 }
 
-func afterChecks(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	resp, err := next(ctx, req)
+// Handled records a unary call whose handler has returned, unless there is no audit log.
+func Handled(ctx context.Context, req, resp any, err error) {
 	if c, ok := ctx.Value(callKey{}).(*call); ok {
 		c.handled = true
 		c.record(resultOf(err, c.class == route.Change), req, resp, err)
 	}
-	return resp, err
 }
 
 // stream writes audit records for the requests of a streaming call. It relies on responses being in request order.
@@ -117,7 +103,8 @@ type stream struct {
 
 type streamKey struct{}
 
-func (l *Log) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+// Stream is the interceptor that records the requests of streams.
+func (l *Log) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if l.cfg.Exempt(info.FullMethod) {
 		err := next(srv, ss)
 		l.programCall(ss.Context(), info.FullMethod, err)

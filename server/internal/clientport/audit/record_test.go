@@ -185,10 +185,12 @@ func BenchmarkPut(b *testing.B) {
 	ctx := peer.NewContext(b.Context(), &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 50000}})
 	req, resp := &pb.PutRequest{Key: []byte("/registry/pods/default/web-0")}, &pb.PutResponse{Header: &pb.ResponseHeader{Revision: 7}}
 	info := &grpc.UnaryServerInfo{FullMethod: pb.KV_Put_FullMethodName}
-	handler := func(context.Context, any) (any, error) { return resp, nil }
-	checks := func(ctx context.Context, req any) (any, error) { return afterChecks(ctx, req, info, handler) }
+	handler := func(ctx context.Context, req any) (any, error) {
+		Handled(ctx, req, resp, nil)
+		return resp, nil
+	}
 	b.ReportAllocs()
 	for b.Loop() {
-		l.beforeChecks(ctx, req, info, checks)
+		l.Unary(ctx, req, info, handler)
 	}
 }

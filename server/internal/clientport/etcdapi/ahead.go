@@ -25,11 +25,29 @@ func (s *Server) usersAhead() kv.AuthOutlook {
 	return s.cfg.Store.AuthOutlook(s.cfg.Node.Glance().Previewed)
 }
 
+// usersProgress changes when the store applies a command, and when it becomes able to predict the users.
+type usersProgress struct {
+	applied uint64
+	partial bool
+}
+
+func (s *Server) usersProgress() usersProgress {
+	o := s.cfg.Store.AuthOutlook(wholeLog)
+	return usersProgress{o.Applied, o.Partial}
+}
+
+// awaitUsers waits until a condition on the store's users holds, for at most the request timeout.
+func (s *Server) awaitUsers(ctx context.Context, done func() bool) error {
+	ctx, cancel := s.withRequestTimeout(ctx)
+	defer cancel()
+	return s.users.Await(ctx, func(usersProgress) bool { return done() })
+}
+
 // awaitChangesOf waits until this member has applied the committed commands that affect a user. Without the wait,
 // this member could accept a password or a permission after another member has told a client that it was removed. The
 // wait needs no quorum.
 func (s *Server) awaitChangesOf(ctx context.Context, user string) error {
-	return s.await(ctx, func() bool { return !s.usersAhead().Affects(user) })
+	return s.awaitUsers(ctx, func() bool { return !s.usersAhead().Affects(user) })
 }
 
 // usersInLog predicts the users and roles after all commands in this member's log. The last commands may be committed
@@ -44,10 +62,10 @@ func (s *Server) usersInLog(ctx context.Context) (kv.AuthOutlook, error) {
 	if !o.Partial {
 		return o, nil
 	}
-	if s.hasRootCertificate(ctx) || s.cfg.LeaderAgrees(ctx) {
+	if s.hasRootCertificate(ctx) || s.cfg.Member.LeaderAgrees(ctx) {
 		return s.cfg.Store.AuthOutlook(0), nil // the applied users
 	}
-	err := s.await(ctx, func() bool {
+	err := s.awaitUsers(ctx, func() bool {
 		o = s.cfg.Store.AuthOutlook(wholeLog)
 		return !o.Partial
 	})
@@ -76,7 +94,7 @@ func (s *Server) commonCaller(ctx context.Context, o kv.AuthOutlook) (kv.Caller,
 	revision := o.Auth.Revision()
 	o.Auth = o.Common
 	c, err := s.callerIn(ctx, o)
-	if s.cfg.Auth.JWT != nil && c.Name != "" && HasToken(ctx) && o.LogsOut(c.Name) && (c.Revision < revision || !o.Certain) {
+	if s.cfg.Auth.JWT != nil && c.Name != "" && hasToken(ctx) && o.LogsOut(c.Name) && (c.Revision < revision || !o.Certain) {
 		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 	}
 	return c, err
@@ -138,7 +156,7 @@ func (s *Server) usersFor(ctx context.Context) (kv.AuthOutlook, error) {
 	ctx, cancel := s.withRenewalDelay(ctx)
 	defer cancel()
 	if !s.cfg.Store.AuthOutlook(wholeLog).Certain { // readUsers would wait for the applier
-		if o := s.cfg.Store.AuthOutlook(0); tokenIndex(ctx) <= o.Applied && s.cfg.LeaderAgrees(ctx) {
+		if o := s.cfg.Store.AuthOutlook(0); tokenIndex(ctx) <= o.Applied && s.cfg.Member.LeaderAgrees(ctx) {
 			return s.cfg.Store.AuthOutlook(0), nil // the applied users, read after the comparison
 		}
 	}
@@ -156,69 +174,27 @@ func (s *Server) callerIn(ctx context.Context, o kv.AuthOutlook) (kv.Caller, err
 	})
 }
 
-// admitAhead waits until this member can serve a lease renewal or a login, or returns an error. It replaces admit for
-// these requests, which can be served before the committed log is applied. Their handlers check the caller, so
-// admitAhead does not.
-func (s *Server) admitAhead(ctx context.Context, rule route.Rule) error {
-	if err := s.awaitAuthAhead(ctx); err != nil || rule.Permission == route.Login {
-		return err
-	}
-	if err := s.awaitRenewals(ctx); err != nil {
-		return s.toGRPC(err)
-	}
-	if s.cfg.Store.Migration().Incomplete() {
-		return kv.ErrMigrationIncomplete
-	}
-	return nil
-}
-
-// awaitAuthAhead is like awaitAuth, but returns as soon as the command that enables authentication is committed.
-func (s *Server) awaitAuthAhead(ctx context.Context) error {
-	if !s.awaitsAuthAhead() {
-		return nil
-	}
-	ctx, cancel := s.withRequestTimeout(ctx)
-	defer cancel()
-	if o, err := s.readUsers(ctx); err == nil && o.Auth.Enabled() {
-		return nil
-	}
-	return s.awaitAuth(ctx)
-}
-
-func (s *Server) awaitsAuthAhead() bool {
-	return s.cfg.Auth.RootPassword != "" && !s.hasEnabledAuth() && !s.usersAhead().Auth.Enabled()
-}
-
 // maxRenewalDelay is how long a lease renewal waits for a member that is catching up, while another member leads.
 const maxRenewalDelay = time.Second
 
 // withRenewalDelay returns a context for a lease renewal that must wait for this member to catch up. The context is
-// canceled after maxRenewalDelay, counting only the time when another member leads. That leader keeps counting down the
-// lease's TTL, so the renewal must fail early enough for the client to try another member.
+// canceled when another member has led for maxRenewalDelay. That leader keeps counting down the lease's TTL, so the
+// renewal must fail early enough for the client to try another member.
 func (s *Server) withRenewalDelay(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
-		for led := time.Duration(0); led < maxRenewalDelay && wait.Sleep(ctx, replayPoll) == nil; {
-			if g := s.cfg.Node.Glance(); g.Leader != 0 && g.Leader != g.Self {
-				led += replayPoll
+		follows := func(m memberState) bool { return m.follows }
+		for s.state.Await(ctx, follows) == nil && wait.Sleep(ctx, maxRenewalDelay) == nil {
+			if s.memberState(false).follows {
+				return
 			}
 		}
 	}()
 	return ctx, cancel
 }
 
-// awaitRenewals waits until a member that was just started can serve a keep-alive stream.
-func (s *Server) awaitRenewals(ctx context.Context) error {
-	if s.caughtUp.Load() {
-		return nil
-	}
-	ctx, cancel := s.withRenewalDelay(ctx)
-	defer cancel()
-	return s.catchUpAhead(ctx, route.SinceJoin)
-}
-
-// catchUpAhead is like [Server.catchUp], but needs the committed entries only to be in the log, not to be applied.
+// catchUpAhead waits until this member is in the required state, or has the committed entries in its log.
 func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
 	if s.caughtUp.Load() || s.hasLog.Load() {
 		return nil
@@ -230,7 +206,7 @@ func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
 			cancel()
 		}
 	}()
-	if err := s.catchUp(ctx, required); !s.hasLog.Load() {
+	if err := s.awaitState(ctx, userLookup, route.Rule{State: required}); !s.hasLog.Load() {
 		return err
 	}
 	return nil
@@ -244,7 +220,7 @@ type UsersAhead struct{ Server *Server }
 // store can predict the users from it.
 func (u UsersAhead) KnowsUsers() bool {
 	s := u.Server
-	return (s.hasLocalState() || s.hasLog.Load() && s.usersAhead().Certain) && !s.awaitsAuthAhead()
+	return (s.hasLocalState() || s.hasLog.Load() && s.usersAhead().Certain) && !s.authPendingAhead()
 }
 
 // AuthEnabled reports whether authentication will be enabled once the committed commands are applied.
@@ -262,7 +238,7 @@ func (u UsersAhead) AwaitUsers(ctx context.Context) error {
 	if !s.isMember() {
 		return nil
 	}
-	if err := s.awaitAuthAhead(ctx); err != nil {
+	if err := s.awaitState(ctx, userLookup, route.Rule{Permission: route.Login, State: route.Predicted}); err != nil {
 		return err
 	}
 	err := s.catchUpAhead(ctx, route.Local)
@@ -281,7 +257,7 @@ func (u UsersAhead) SyncUsers(ctx context.Context) error {
 // LoggedIn is like [Server.LoggedIn], but also takes committed commands into account that are not applied yet.
 func (u UsersAhead) LoggedIn(ctx context.Context) (bool, error) {
 	s := u.Server
-	if !HasToken(ctx) {
+	if !hasToken(ctx) {
 		return false, nil
 	}
 	if err := u.AwaitUsers(ctx); err != nil {

@@ -133,7 +133,7 @@ func (s *authService) grantToken(ctx context.Context, auth *kv.Auth, user string
 	}
 	command = kv.EncodeAs(c, command)
 	index, err := s.cfg.Node.Commit(ctx, command)
-	for errors.Is(err, muster.ErrUnknownOutcome) && wait.Sleep(ctx, replayPoll) == nil { // the leader has changed
+	for errors.Is(err, muster.ErrUnknownOutcome) && wait.Sleep(ctx, wait.PollInterval) == nil { // the leader has changed
 		index, err = s.cfg.Node.Commit(ctx, command)
 	}
 	if errors.Is(err, muster.ErrTooFewCopies) {

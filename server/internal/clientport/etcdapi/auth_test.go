@@ -82,7 +82,7 @@ func TestEveryMethodHasANeed(t *testing.T) {
 		}
 	}
 	r.guard(t)
-	if err := r.api.admit(t.Context(), "/new.Service/Method", nil); !errors.Is(err, kv.ErrUserEmpty) {
+	if err := r.api.admit(r.api.newAdmission(t.Context(), unaryCall, "/new.Service/Method", nil)); !errors.Is(err, kv.ErrUserEmpty) {
 		t.Errorf("a method that is not in the table: %v", err)
 	}
 }

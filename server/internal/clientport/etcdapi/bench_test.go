@@ -64,7 +64,7 @@ func BenchmarkPutOverTCP(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(Refuse))...)
+	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(api.AdmitUnary))...)
 	api.Register(srv)
 	done := make(chan struct{})
 	go func() { defer close(done); srv.Serve(l) }()

@@ -60,7 +60,7 @@ func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 // Call it before proposing a command that needs the role root. The state machine doesn't check when root logged in, and
 // must apply commands as release 0.6.0 does, so only the proposing member can refuse the token of an old password.
 func (s *Server) confirmLogin(ctx context.Context) error {
-	if !HasToken(ctx) {
+	if !hasToken(ctx) {
 		return nil
 	}
 	return s.toGRPC(s.readIndex(ctx))
@@ -95,7 +95,7 @@ func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func
 		name = commonName(ctx)
 	}
 	if name == "" {
-		if state := s.cfg.RelayedTLS(ctx); state != nil && len(state.VerifiedChains) > 0 {
+		if state := s.Gate.RelayedTLS(ctx); state != nil && len(state.VerifiedChains) > 0 {
 			name = state.VerifiedChains[0][0].Subject.CommonName
 		}
 	}
@@ -111,7 +111,7 @@ func (s *Server) User(ctx context.Context) (name string) {
 	if !s.cfg.Store.Auth().Enabled() {
 		return ""
 	}
-	if token := LoginToken(ctx); token != "" && s.cfg.Auth.JWT == nil && s.cfg.Auth.Tokens != nil {
+	if token := loginToken(ctx); token != "" && s.cfg.Auth.JWT == nil && s.cfg.Auth.Tokens != nil {
 		name, _ = s.simpleUser(token)
 		return name
 	}
@@ -126,8 +126,8 @@ func tokenOf(md metadata.MD) []string {
 	return md.Get(rpctypes.TokenFieldNameSwagger)
 }
 
-// LoginToken returns the login token of the request in ctx, or "".
-func LoginToken(ctx context.Context) string {
+// loginToken returns the login token of the request in ctx, or "".
+func loginToken(ctx context.Context) string {
 	md, _ := metadata.FromIncomingContext(ctx)
 	if values := tokenOf(md); len(values) > 0 {
 		return strings.TrimPrefix(values[0], "Bearer ")
@@ -135,21 +135,16 @@ func LoginToken(ctx context.Context) string {
 	return ""
 }
 
-// HasToken reports whether the request in ctx carries a login token or a password.
-func HasToken(ctx context.Context) bool {
+// hasToken reports whether the request in ctx carries a login token or a password.
+func hasToken(ctx context.Context) bool {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return len(tokenOf(md)) > 0
-}
-
-// IsGoClient reports whether etcd's Go client has sent the request of ctx.
-func IsGoClient(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0
 }
 
 // hasRootCertificate reports whether a client certificate identifies the caller as root. Such a caller can't lose its
 // permissions, because root always exists while authentication is enabled.
 func (s *Server) hasRootCertificate(ctx context.Context) bool {
-	return s.cfg.Auth.ClientCertAuth && commonName(ctx) == rootName && !HasToken(ctx)
+	return s.cfg.Auth.ClientCertAuth && commonName(ctx) == rootName && !hasToken(ctx)
 }
 
 // callerByToken returns the user of a simple login token.

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,6 +20,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -219,20 +219,20 @@ func TestRequestsWaitForTheReplay(t *testing.T) {
 		{state: route.Local, committed: 8, last: 9, replayed: 9, wait: replay},
 		{state: route.SinceJoin, committed: 9, last: 9, replayed: 9, wait: leaderWait},
 		{state: route.Local, committed: 8, last: 9, replayed: 8, wait: leaderWait},
-		{state: route.SinceJoin, committed: 9, last: 9, replayed: 8, wait: 7 * time.Second, err: context.DeadlineExceeded},
+		{state: route.SinceJoin, committed: 9, last: 9, replayed: 8, wait: 7 * time.Second, err: rpctypes.ErrGRPCTimeout},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Run(t, func(t *testing.T) {
 			node := &fakeNode{status: cluster.Status{
 				ClusterID: cluster.ClusterID{7: 9}, Applied: 1, Committed: tt.committed, Last: tt.last,
 			}}
-			s, start := newServer(Config{Node: node}), time.Now()
+			s, start := newServer(Config{Node: node, Store: newRig(t).node.store}), time.Now()
 			defer time.AfterFunc(replay, func() {
 				node.statusMu.Lock()
 				defer node.statusMu.Unlock()
 				node.status.Applied = tt.replayed
 			}).Stop()
-			err := s.catchUp(t.Context(), tt.state)
-			if took := time.Since(start); !errors.Is(err, tt.err) || took < tt.wait || took > tt.wait+replayPoll {
+			err := s.awaitState(t.Context(), httpRequest, route.Rule{State: tt.state})
+			if took := time.Since(start); !errors.Is(err, tt.err) || took < tt.wait || took > tt.wait+wait.PollInterval {
 				t.Errorf("%+v: got error %v after %v", tt, err, took)
 			}
 		})

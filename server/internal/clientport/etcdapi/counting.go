@@ -26,20 +26,15 @@ import (
 // Activity returns the recorder of the per-client statistics that `muster top` shows.
 func (s *Server) Activity() *top.Recorder { return s.recorder }
 
-// CountingOptions returns the gRPC options that count all calls in the per-client statistics. They must precede every
-// interceptor that may refuse a call. exists must report whether a method is registered: gRPC runs no interceptors for
-// an unknown method, so such calls are counted separately.
-func (s *Server) CountingOptions(exists func(method string) bool) []grpc.ServerOption {
-	return []grpc.ServerOption{
-		grpc.ChainUnaryInterceptor(s.countUnary),
-		grpc.ChainStreamInterceptor(s.countStream),
-		grpc.InTapHandle(func(ctx context.Context, info *tap.Info) (context.Context, error) {
-			if !exists(info.FullMethodName) {
-				s.countInvalid(ctx, info.FullMethodName, errors.New("unknown method"))
-			}
-			return ctx, nil
-		}),
-	}
+// CountUnknownMethods returns the gRPC option that counts the calls of methods that don't exist, for which gRPC runs no
+// interceptors.
+func (s *Server) CountUnknownMethods(exists func(method string) bool) grpc.ServerOption {
+	return grpc.InTapHandle(func(ctx context.Context, info *tap.Info) (context.Context, error) {
+		if !exists(info.FullMethodName) {
+			s.countInvalid(ctx, info.FullMethodName, errors.New("unknown method"))
+		}
+		return ctx, nil
+	})
 }
 
 // counted wraps the context of a gRPC call or HTTP request, and collects data for the per-client statistics.
@@ -103,7 +98,8 @@ func (s *Server) hostOf(ctx context.Context) string {
 	return s.client(ctx).Host()
 }
 
-func (s *Server) countUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+// CountUnary is the interceptor that counts unary calls in the per-client statistics.
+func (s *Server) CountUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	c := s.newCounted(ctx, info.FullMethod)
 	resp, err := next(c, req)
 	took := time.Since(c.start)
@@ -163,7 +159,8 @@ func addError(e *top.Entry, err error) {
 	}
 }
 
-func (s *Server) countStream(srv any, inner grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+// CountStream is like [Server.CountUnary] for streams.
+func (s *Server) CountStream(srv any, inner grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	c := s.newCounted(inner.Context(), info.FullMethod)
 	stream := &countedStream{ServerStream: inner, server: s, counted: c, user: s.User(c), many: info.IsClientStream}
 	defer s.recorder.Hold(top.Client{User: stream.user, Host: c.host}, top.Action{Method: c.method}, top.Streams).Release()

@@ -17,7 +17,7 @@
 //     needs root. The state machine checks the permissions for a write when it is
 //     applied.
 //   - A member that has not caught up may not know yet that authentication is
-//     enabled. Requests for which that matters wait (see catchUp).
+//     enabled. Requests for which that matters wait (see admit.go).
 //   - A request waits for a leader or a quorum for at most
 //     [Config.RequestTimeout]. Only membership changes may wait as long as the
 //     client's deadline allows.

@@ -106,23 +106,6 @@ func (e nodeError) GRPCStatus() *status.Status { return e.status }
 
 func (e nodeError) Unwrap() error { return e.cause }
 
-// reopenError ends a stream so that its client opens a new one, after a change of permissions or a timeout. The client
-// gets the code Unavailable, after which etcd's Go client logs in again.
-type reopenError struct {
-	text  string
-	cause error
-}
-
-func (e reopenError) Error() string { return e.GRPCStatus().String() }
-
-// GRPCStatus returns the status for the client.
-func (e reopenError) GRPCStatus() *status.Status {
-	return status.Newf(codes.Unavailable, "muster: %s: %s", e.text, status.Convert(e.cause).Message())
-}
-
-// CountedCode returns the code for the metrics, in which Unavailable would raise an alert.
-func (e reopenError) CountedCode() codes.Code { return status.Code(e.cause) }
-
 // refusals maps muster's codes for a refused membership change to etcd's errors. For
 // other codes the client gets muster's own message.
 var refusals = map[string]error{

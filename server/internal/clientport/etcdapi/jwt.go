@@ -220,7 +220,7 @@ func (s *Server) jwtIsAhead(ctx context.Context, auth *kv.Auth) bool {
 	if s.cfg.Auth.JWT == nil {
 		return false
 	}
-	c, err := s.cfg.Auth.JWT.claims(LoginToken(ctx))
+	c, err := s.cfg.Auth.JWT.claims(loginToken(ctx))
 	return err == nil && c.Revision > auth.Revision() && c.outdated(auth)
 }
 

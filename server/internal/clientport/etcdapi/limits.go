@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -68,30 +67,17 @@ func (s *Server) ElementsError(req any, err error) error {
 	return status.Error(codes.InvalidArgument, wording.Sprintf("muster: %v: split the transaction, or raise {--max-request-bytes}", err))
 }
 
-// LimitStreams is an interceptor that refuses streams beyond [Config.MaxStreams].
-func (s *Server) LimitStreams(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	if s.cfg.Exempt(info.FullMethod) {
-		return next(srv, stream)
-	}
-	release, err := s.takeStream(stream.Context(), 0)
-	if err != nil {
-		return err
-	}
-	defer release()
-	return next(srv, stream)
-}
-
-// LimitWaiters is an interceptor that counts a call of Lock or Campaign as a stream, because it may wait for ever.
-func (s *Server) LimitWaiters(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	switch req.(type) {
+// limitStreams refuses a stream beyond [Config.MaxStreams]. A call of Lock or Campaign counts as a stream, because it may
+// wait for ever. release is nil for other calls.
+func (s *Server) limitStreams(a *admission) (release func(), _ error) {
+	switch a.req.(type) {
 	case *v3lockpb.LockRequest, *v3electionpb.CampaignRequest:
-		release, err := s.takeStream(ctx, copies*proto.Size(req.(proto.Message)))
-		if err != nil {
-			return nil, err
-		}
-		defer release()
+		return s.takeStream(a.ctx, copies*proto.Size(a.req.(proto.Message)))
 	}
-	return next(ctx, req)
+	if a.kind == streamCall && !a.exempt {
+		return s.takeStream(a.ctx, 0)
+	}
+	return nil, nil
 }
 
 // takeStream counts a stream that keeps the given number of bytes besides its metadata.

@@ -25,10 +25,13 @@ type maintenanceService struct {
 // Status implements etcd's Maintenance.Status. If the member knows no leader, Errors says
 // what the member is waiting for.
 func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	total, used := s.cfg.Size() // before the status, because a node stops before it closes the store
+	total, used := s.cfg.Store.Size() // before the status, because a node stops before it closes the store
 	st := s.cfg.Node.Status()
 	if st.State == "stopped" { // the store is being closed, and the status still names the last leader
 		return nil, rpctypes.ErrGRPCStopped
+	}
+	if s.cfg.Witness {
+		total, used = st.LogBytes, st.LogBytes
 	}
 	resp := &pb.StatusResponse{
 		Header:           s.header(),

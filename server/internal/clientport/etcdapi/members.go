@@ -202,7 +202,7 @@ func (s *Server) peerScheme(m cluster.Member) string {
 	switch {
 	case m.HTTPS:
 		return "https"
-	case s.cfg.MovingToTLS():
+	case s.cfg.Node.MovingToTLS():
 		return "http"
 	}
 	return s.cfg.PeerScheme

@@ -5,99 +5,15 @@ import (
 	"errors"
 	"net/http"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/crypto/bcrypt"
-	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
-// admitUnary is the admission interceptor for unary calls. It checks for a leader (if the client requires one), for the
-// caller's permission, and for space in the store.
-func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if s.cfg.Exempt(info.FullMethod) {
-		return next(ctx, req)
-	}
-	return s.requireLeaderUnary(ctx, info.FullMethod, req, func(ctx context.Context) (any, error) {
-		if err := s.admit(ctx, info.FullMethod, req); err != nil {
-			return nil, err
-		}
-		reserved, err := s.admitGrowth(ctx, req)
-		if err != nil {
-			return nil, err
-		}
-		if reserved > 0 {
-			defer s.cfg.Reserve.Done(reserved)
-		}
-		return s.handleUnary(ctx, req, next)
-	})
-}
-
-func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	if s.cfg.Exempt(info.FullMethod) {
-		return next(srv, stream)
-	}
-	admit := func() error { return s.admit(stream.Context(), info.FullMethod, nil) }
-	if err := admit(); err != nil {
-		return err
-	}
-	if route.OfRPC(info.FullMethod, nil).Permission == route.Root { // the handlers of other streams check keys
-		rechecked := &recheckedStream{stream, permission{server: s, may: (*kv.Auth).MayAdminister}}
-		if err := rechecked.check(stream.Context()); err != nil { // now, because the login token may expire before the first message
-			return err
-		}
-		stream = rechecked
-	}
-	if !info.IsClientStream {
-		return next(srv, readmittedStream{stream, admit})
-	}
-	return next(srv, stream)
-}
-
-// readmittedStream checks the caller's permission again when the request of a server-streaming call arrives. A client
-// could otherwise open the stream early, and send the request after losing the permission.
-type readmittedStream struct {
-	grpc.ServerStream
-	admit func() error
-}
-
-// RecvMsg implements grpc.ServerStream.
-func (s readmittedStream) RecvMsg(m any) error {
-	if err := s.ServerStream.RecvMsg(m); err != nil {
-		return err
-	}
-	return s.admit()
-}
-
-// admit checks that the caller is authorized to call the method. It also fails if this member is too far behind to
-// tell, or if a migration is still copying the data.
-func (s *Server) admit(ctx context.Context, method string, req any) error {
-	rule := route.OfRPC(method, req)
-	if rule.State == route.Predicted {
-		if err := s.awaitJump(ctx, rule.State); err != nil {
-			return err
-		}
-		return s.admitAhead(ctx, rule)
-	}
-	if err := s.awaitAuth(ctx); err != nil {
-		return err
-	}
-	if add, ok := req.(*pb.MemberAddRequest); ok {
-		if _, err := parsePeerURLs(add.GetPeerURLs()); err != nil {
-			return err // as in etcd, every caller gets this error
-		}
-	}
-	if err := s.catchUp(ctx, rule.State); err != nil {
-		return s.toGRPC(err)
-	}
-	if err := s.awaitJump(ctx, rule.State); err != nil {
-		return err
-	}
-	if rule.State <= route.SinceJoin && s.cfg.Store.Migration().Incomplete() {
-		return kv.ErrMigrationIncomplete
-	}
-	if rule.Permission != route.Root && rule.Permission != route.User {
+// checkPermission returns an error unless the caller of a gRPC call is root or a user, if p requires that.
+func (s *Server) checkPermission(ctx context.Context, p route.Permission) error {
+	if p != route.Root && p != route.User {
 		return nil
 	}
 	if o := s.cfg.Store.AuthOutlook(wholeLog); !o.Partial && !o.Common.Enabled() {
@@ -108,7 +24,7 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 	switch auth, c, err := s.access(ctx); {
 	case err != nil:
 		return err
-	case rule.Permission == route.Root:
+	case p == route.Root:
 		return auth.MayAdminister(c)
 	case auth.Enabled() && c == kv.Caller{}:
 		return kv.ErrUserEmpty
@@ -128,19 +44,10 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 		return nil
 	}
 	member := s.isMember()
-	if member {
-		if err := s.awaitAuth(ctx); err != nil {
-			return err
-		}
-	} else if required != route.LocalOrNoCluster {
-		return s.NotMember() // even if the node joins at this moment, because awaitAuth was skipped
-	}
-	if err := s.catchUp(ctx, required); err != nil {
-		return s.toGRPC(err)
-	}
-	if err := s.awaitJump(ctx, required); err != nil {
+	if err := s.awaitState(ctx, httpRequest, route.Rule{State: required}); err != nil {
 		return err
 	}
+	member = member && s.isMember() // a node in no cluster has not waited for authentication to be enabled
 	name, _, basic := r.BasicAuth()
 	auth, err := s.usersForPassword(ctx, name)
 	switch {

@@ -3,10 +3,10 @@ package etcdapi
 import (
 	"context"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // read performs a permission-checked read. It waits for a read index unless serializable is true, checks the caller
@@ -45,7 +45,7 @@ func (s *Server) read(
 // the store directly. The function read must check the caller's permission for each key.
 // If ReadLocal returns an error, the data that was read must be discarded.
 func (s *Server) ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error {
-	if err := s.admit(ctx, pb.KV_Range_FullMethodName, nil); err != nil {
+	if err := s.awaitState(ctx, httpRequest, route.Rule{State: route.SinceJoin}); err != nil {
 		return err
 	}
 	return s.read(ctx, true, read, func(*kv.Auth) error { return nil })

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
 
-// This file implements admission control. Under load, a request waits in these stages, in this order. Each stage is a
+// This file receives requests. Under load, a request waits in these stages, in this order. Each stage is a
 // fair queue: flows (one client's requests for one key prefix) take turns, and a flow's oldest request goes first.
 //
 //	stage              which requests                   wait for            code
@@ -37,7 +37,7 @@ import (
 // Overload is reported as etcd's "too many requests", which no client mistakes for a dead server. Stage 1
 // refuses a request that would exhaust the memory. Stages 1 and 4 refuse one that has too little time left to finish.
 // Stage 1 also enforces the limits on the elements of a request; see limits.go.
-// Between stages 1 and 2 come the checks that don't depend on the load; see Server.admitUnary.
+// Between stages 1 and 2 come the checks that don't depend on the load; see admit.go.
 
 // copies is how many copies of a request are in memory while it is served: the decoded message, and the Raft command
 // that is encoded from it.
@@ -120,17 +120,8 @@ func (s *intakeStream) RecvMsg(m any) error {
 	return cmp.Or(err, refusal)
 }
 
+// refusalKey is the context key of the error with which Server.receive has refused a unary call; see [Server.admit].
 type refusalKey struct{}
-
-// Refuse is an interceptor that fails the requests refused by Server.receive. Their messages may be unread, so they
-// must not reach a handler. Install Refuse after the metrics and audit interceptors, and before any interceptor that
-// waits.
-func Refuse(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if err, ok := ctx.Value(refusalKey{}).(error); ok {
-		return nil, err
-	}
-	return next(ctx, req)
-}
 
 // transportStream has grpc-go's internal methods for reading a message. The public API can't report a request's size
 // before receiving all of it. If a stream lacks these methods, its request is received without waiting for memory.
@@ -141,7 +132,7 @@ type transportStream interface {
 }
 
 // receive reserves memory for a request, waiting if necessary, and then reads the request into req. The inbound
-// parameter holds the reservation, and decode is gRPC's decoder. A non-nil refusal rejects the request; see [Refuse].
+// parameter holds the reservation, and decode is gRPC's decoder. A non-nil refusal rejects the request.
 func (s *Server) receive(
 	ctx context.Context, inbound *budget.Inbound, kind messageKind, decode func(any) error, req proto.Message,
 ) (refusal, err error) {
@@ -177,7 +168,7 @@ func (s *Server) receive(
 	if !inbound.Begin(s.cfg.Intake, client.Conn, min(size, s.streamWindow())) {
 		return s.overloaded(ctx, outOfMemory), nil
 	}
-	limited, cancel := s.WithHoldDeadline(ctx, "")
+	limited, cancel := withHoldDeadline(ctx)
 	defer cancel()
 	began := time.Now()
 	received, err := inbound.Reserve(limited, client.Flow("", nil), copies*size)
@@ -264,7 +255,7 @@ func (s *Server) decode(ctx context.Context, inbound *budget.Inbound, encoded []
 		}
 		// The gateway has reserved the memory for its requests. A stream decodes one message at a time.
 		if n > budget.FewElements && inbound.Begun() && s.cfg.Relay(ctx) == nil {
-			limited, cancel := s.WithHoldDeadline(ctx, "")
+			limited, cancel := withHoldDeadline(ctx)
 			defer cancel()
 			if inbound.ReserveElements(limited, s.client(ctx).Flow("", nil), n) != nil {
 				if ctx.Err() != nil {

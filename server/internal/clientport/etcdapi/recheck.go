@@ -5,25 +5,9 @@ import (
 	"context"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/kv"
 )
-
-// recheckedStream is a stream that ends when its caller loses the permission for it. It checks before each message.
-// Only one goroutine may send at a time.
-type recheckedStream struct {
-	grpc.ServerStream
-	permission
-}
-
-// SendMsg implements grpc.ServerStream.
-func (s *recheckedStream) SendMsg(m any) error {
-	if err := s.check(s.Context()); err != nil {
-		return err
-	}
-	return s.ServerStream.SendMsg(m)
-}
 
 // permission checks the caller of a stream again if a command, a migration or a snapshot has changed the users or roles.
 type permission struct {
@@ -49,7 +33,7 @@ func (p *permission) check(ctx context.Context) error {
 	c, err := p.caller(now), error(nil)
 	if p.user == "" {
 		c, _ = p.server.commonCaller(ctx, store.AuthOutlook(wholeLog)) // with an invalid token, it is anonymous
-	} else if HasToken(ctx) && !samePassword(p.checked, now, p.user) {
+	} else if hasToken(ctx) && !samePassword(p.checked, now, p.user) {
 		err = rpctypes.ErrGRPCInvalidAuthToken
 	}
 	if err == nil {

@@ -1,7 +1,6 @@
 package etcdapi
 
 import (
-	"context"
 	"sync"
 	"testing"
 	"time"
@@ -14,23 +13,14 @@ import (
 
 // A watch that requires a leader waits on a member that was just started and knows none yet. An error would end it.
 func TestWatchBeforeThereIsALeader(t *testing.T) {
-	begun := make(chan struct{})
-	r := newRig(t, func(c *Config) {
-		c.ElectionTimeout = time.Hour
-		c.Ready = func(ctx context.Context) error {
-			select {
-			case <-begun:
-				return nil
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-		}
-	})
+	member := new(fakeMember)
+	member.starting.Store(true)
+	r := newRig(t, func(c *Config) { c.ElectionTimeout, c.Member = time.Hour, member })
 	r.node.loseLeader()
 	r.api.caughtUp.Store(false)
 	r.api.firstLeaderDue = sync.OnceValue(func() time.Time { // the watch has begun to wait
 		r.node.lost.Store(false)
-		close(begun)
+		member.starting.Store(false)
 		return time.Now().Add(time.Hour)
 	})
 	c := r.client(t)
@@ -47,10 +37,9 @@ func TestWatchBeforeThereIsALeader(t *testing.T) {
 // If a member has a leader but doesn't catch up within the request timeout, the client gets an error with which
 // it tries another member. "no leader" would end its watch.
 func TestNoLeaderInTime(t *testing.T) {
-	r := newRig(t, func(c *Config) {
-		c.RequestTimeout = time.Millisecond
-		c.Ready = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
-	})
+	member := new(fakeMember)
+	member.starting.Store(true)
+	r := newRig(t, func(c *Config) { c.RequestTimeout, c.Member = time.Millisecond, member })
 	stream, err := pb.NewWatchClient(r.conn(t)).Watch(clientv3.WithRequireLeader(testContext(t)))
 	if err == nil {
 		_, err = stream.Recv()

@@ -116,6 +116,8 @@ func (n *fakeNode) Status() *cluster.Status {
 	return &st
 }
 
+func (*fakeNode) MovingToTLS() bool { return false }
+
 // loseLeader may be called during requests.
 func (n *fakeNode) loseLeader() { n.lost.Store(true) }
 
@@ -159,19 +161,17 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 		},
 	}}
 	cfg := Config{
-		Node: n, Store: store, Size: store.Size, Version: "3.7.3-test",
+		Node: n, Store: store, Version: "3.7.3-test",
 		Auth: Authentication{Tokens: tokens, BcryptCost: 4}, Leases: newFakeLeases(store),
 	}
 	for _, c := range change {
 		c(&cfg)
 	}
 	api := newServer(cfg)
-	if cfg.Ready == nil {
-		api.SetCaughtUp()
-	}
+	api.SetCaughtUp()
 	// Stop must wait for the handlers, because the store is closed next.
-	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(Refuse), grpc.StreamInterceptor(api.ReceiveStream),
-		grpc.ChainStreamInterceptor(api.LimitStreams), grpc.WaitForHandlers(true))...)
+	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(api.AdmitUnary),
+		grpc.ChainStreamInterceptor(api.ReceiveStream, api.AdmitStream), grpc.WaitForHandlers(true))...)
 	api.Register(srv)
 	r := &rig{node: n, lis: listener.ListenInMemory(1 << 20), tempDir: tempDir, api: api, srv: srv, tokens: cfg.Auth.Tokens}
 	done := make(chan struct{})

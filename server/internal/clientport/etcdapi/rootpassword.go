@@ -3,7 +3,6 @@ package etcdapi
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -29,19 +28,19 @@ func (a Authentication) hashRootPassword() []byte {
 }
 
 // EnableAuth enables authentication with [Authentication.RootPassword], unless that is empty or
-// authentication is enabled already. It retries until it succeeds or ctx ends. It must be called
-// only once, but several members may call it at the same time.
-func (s *Server) EnableAuth(ctx context.Context, log *slog.Logger) {
-	for s.cfg.Auth.RootPassword != "" && s.cfg.Ready(ctx) == nil {
+// authentication is enabled already. It retries until it succeeds or ctx ends. Call it when
+// the member is ready. Several members may call it at the same time.
+func (s *Server) EnableAuth(ctx context.Context) {
+	for s.cfg.Auth.RootPassword != "" && !wait.IsClosed(s.ending) {
 		err := s.tryEnableAuth(ctx)
 		if auth := s.cfg.Store.Auth(); auth.Enabled() { // perhaps by another member
-			close(s.authEnabled)
+			s.authEnabled.Store(true)
 			if errors.Is(s.checkPassword(ctx, auth, rootName, s.cfg.Auth.RootPassword), kv.ErrAuthFailed) {
-				log.Warn(setting.Overridden, "setting", "root password", "advice", "change it with `muster user passwd root`")
+				s.cfg.Log.Warn(setting.Overridden, "setting", "root password", "advice", "change it with `muster user passwd root`")
 			}
 			return
 		}
-		log.Warn("can't enable authentication yet; clients are refused", "err", err)
+		s.cfg.Log.Warn("can't enable authentication yet; clients are refused", "err", err)
 		if wait.Sleep(ctx, time.Second) != nil {
 			return
 		}
@@ -69,22 +68,13 @@ func (s *Server) tryEnableAuth(ctx context.Context) error {
 	return err
 }
 
-// awaitAuth waits until EnableAuth has succeeded, if a root password is configured.
-// Otherwise a client could use a new cluster without a password.
-func (s *Server) awaitAuth(ctx context.Context) error {
-	if s.cfg.Auth.RootPassword == "" || s.cfg.Store.Auth().Enabled() {
-		return nil
-	}
-	ctx, cancel := s.withRequestTimeout(ctx)
-	defer cancel()
-	select {
-	case <-s.authEnabled:
-		return nil
-	case <-s.ending:
-	case <-ctx.Done():
-	}
-	return errAuthPending
+// authPending reports whether a root password is configured, and authentication has not been enabled yet. Once
+// EnableAuth has succeeded, root may disable authentication.
+func (s *Server) authPending() bool {
+	return s.cfg.Auth.RootPassword != "" && !s.authEnabled.Load() && !s.cfg.Store.Auth().Enabled()
 }
 
-// hasEnabledAuth reports whether EnableAuth has succeeded. Root may have disabled authentication since then.
-func (s *Server) hasEnabledAuth() bool { return wait.IsClosed(s.authEnabled) }
+// authPendingAhead is like authPending, but is false as soon as the command that enables authentication is committed.
+func (s *Server) authPendingAhead() bool {
+	return s.cfg.Auth.RootPassword != "" && !s.authEnabled.Load() && !s.usersAhead().Auth.Enabled()
+}

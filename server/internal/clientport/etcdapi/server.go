@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"log/slog"
 	"math"
 	"sync"
@@ -17,9 +16,12 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
+	"github.com/musterhq/muster/server/internal/clientport/access"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 	"github.com/musterhq/muster/server/internal/service/top"
 	"github.com/musterhq/muster/statemachine"
@@ -41,6 +43,22 @@ type Node interface {
 	Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error
 	RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error
 	Transfer(ctx context.Context, to cluster.NodeID) error
+	MovingToTLS() bool
+}
+
+// Member is the server to which the API belongs.
+type Member interface {
+	// Obstacles returns what keeps this member from serving. It must not block.
+	Obstacles() Obstacles
+	// Reconsider makes the server decide at once whether to send its clients away. It returns false if the cluster has
+	// no other member.
+	Reconsider() bool
+	// LeaderAgrees reports whether the leader confirms that this member has the cluster's current users and credentials.
+	LeaderAgrees(context.Context) bool
+	// CheckData returns an error if this member is known to hold wrong data, or to lack acknowledged writes.
+	CheckData() error
+	// SnapshotNote returns the note for a snapshot that is taken next. It may wait for a quorum.
+	SnapshotNote(context.Context) snapshot.Note
 }
 
 // Store is the state machine of the node. Package kv documents its methods.
@@ -48,6 +66,7 @@ type Store interface {
 	RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error)
 	RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error
 	ReadTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error)
+	Size() (total, used int64)
 	Revision() (current, compacted int64)
 	Purged(ctx context.Context) error
 	NewWatches() *kv.Watches
@@ -93,11 +112,10 @@ type Config struct {
 	Node   Node
 	Store  Store
 	Leases Leases
-	// Size returns the size of the store on disk, and how much of it is in use, in
-	// bytes.
-	Size func() (total, used int64)
-	// Compress returns a shorter encoding of a command, or the command itself.
-	Compress func(command []byte) []byte
+	Member Member
+	Guard  *compare.Guard // of the node
+	// Witness is set if the member has no store. It then serves only Maintenance.Status.
+	Witness bool
 	// Quota limits the size of the store. Optional.
 	Quota Quota
 	// Reserve refuses puts before the disk is full. Optional.
@@ -113,16 +131,11 @@ type Config struct {
 	MinLeaseTTL int64
 	// PeerScheme is the scheme of the members' peer URLs.
 	PeerScheme string
-	// MovingToTLS is [private.Node.MovingToTLS].
-	MovingToTLS func() bool
 	// MaxRequestBytes limits one write. The default is [DefaultMaxRequestBytes].
 	MaxRequestBytes int
 	// ProgressInterval is the interval of progress notifications of watches. The
 	// default is [DefaultProgressInterval], the minimum 100 ms.
 	ProgressInterval time.Duration
-	// Ready blocks until the member has caught up with a leader for the first time since startup. Streams that
-	// require a leader wait until it returns.
-	Ready func(context.Context) error
 	// ElectionTimeout is the cluster's election timeout. Requests and streams with
 	// clientv3.WithRequireLeader end after 2.5 election timeouts without a leader.
 	ElectionTimeout time.Duration
@@ -144,49 +157,36 @@ type Config struct {
 	RangeWrites *RangeWrites
 	// Relay takes a handler's context, and returns the [Relay] that made the call, such as the JSON gateway, or nil.
 	Relay func(context.Context) Relay
-
-	// RelayedTLS returns the original client's TLS state for a call from the JSON gateway, if that client's certificate
-	// identifies a user. Otherwise it returns nil.
-	RelayedTLS func(context.Context) *tls.ConnectionState
-
 	// Exempt reports whether a gRPC method belongs to another service on the same server. Its calls need
 	// no leader and no permission.
 	Exempt func(method string) bool
-
-	// LeaderAgrees reports whether the leader confirms that this member has the cluster's current users and
-	// credentials.
-	LeaderAgrees func(context.Context) bool
-
-	// Closing reports whether the server is about to close the connection of a stream. Watch streams ask after each
-	// call of [Server.RecheckStreams].
-	Closing func(context.Context) bool
-
 	// Credentials is nil unless the cluster issues certificates.
 	Credentials Credentials
-
-	// CheckData returns an error if this member is known to hold wrong data.
-	CheckData func() error
-	// SnapshotNote returns the note for a snapshot that is taken next. It may wait for a quorum.
-	SnapshotNote func(context.Context) snapshot.Note
 }
 
 // Server implements etcd's services. Its methods may be called concurrently.
 type Server struct {
-	cfg Config
+	// Gate checks the credentials of clients, or is nil. It needs the Server's users, so it is set after [New], and
+	// before the first call.
+	Gate *access.Gate
+
+	cfg   Config
+	state wait.Polled[memberState]
+	users wait.Polled[usersProgress]
 
 	secret         string // identifies requests that the process sends to itself; see OnBehalf
 	start          startState
 	caughtUp       atomic.Bool
-	confirmed      atomic.Bool   // this member was found to have the current users; see mayUseOwnState
-	hasLog         atomic.Bool   // the log has caught up with a leader since the start, even if it is not applied
-	authEnabled    chan struct{} // closed by EnableAuth
+	confirmed      atomic.Bool // this member was found to have the current users; see Server.catchUp
+	hasLog         atomic.Bool // the log has caught up with a leader since the start, even if it is not applied
+	authEnabled    atomic.Bool // EnableAuth has succeeded
 	passwords      *budget.Slots
 	scans          *budget.Slots
 	repairs        *rate.Limiter    // see goesFirst
 	rootHash       func() []byte    // returns the hash of Authentication.RootPassword
 	firstLeaderDue func() time.Time // returns when the calls stop waiting for the first leader
 	ledCalls       ledCalls
-	ledRenewals    ledCalls                      // the keep-alive streams; see KnowsLeader
+	ledRenewals    ledCalls                      // the keep-alive streams; see knowsLeader
 	lastEvents     atomic.Pointer[encodedEvents] // sent last on any watch stream
 
 	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists
@@ -219,13 +219,14 @@ func New(cfg Config) *Server {
 		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()),
 		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),
 		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
-		passwords:      newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
+		passwords:      newPasswordSlots(), ending: make(chan struct{}),
 		scans: budget.NewProcessors(), repairs: rate.NewLimiter(1, 1),
 		refusalLines: rate.Sometimes{Interval: time.Second}, limitLines: rate.Sometimes{Interval: 10 * time.Second},
 		watchCount: budget.NewCount(cfg.MaxWatches), streamCount: budget.NewCount(cfg.MaxStreams),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
 	}
+	s.state.Read, s.users.Read = func() memberState { return s.memberState(true) }, s.usersProgress
 	s.recorder = top.NewRecorder(accountSource{s})
 	s.recheck.Store(new(make(chan struct{})))
 	return s
@@ -241,15 +242,14 @@ func (s *Server) Options() []grpc.ServerOption {
 		grpc.MaxRecvMsgSize(s.MaxMessageBytes()),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
-		grpc.ChainUnaryInterceptor(s.admitUnary),
-		grpc.ChainStreamInterceptor(s.requireLeaderStream, s.admitStream),
 	}
 }
 
 // MaxMessageBytes returns the maximum size of a message from a client.
 func (s *Server) MaxMessageBytes() int { return s.cfg.MaxRequestBytes + overheadBytes }
 
-// Register adds the services to a gRPC server made with [Server.Options] and [Refuse].
+// Register adds the services to a gRPC server that has [Server.Options], and the interceptors [Server.ReceiveStream],
+// [Server.AdmitStream] and [Server.AdmitUnary].
 func (s *Server) Register(r grpc.ServiceRegistrar) {
 	r.RegisterService(s.withIntake(pb.KV_ServiceDesc, briefCall), &kvService{Server: s})
 	r.RegisterService(s.withIntake(pb.Lease_ServiceDesc, briefCall), &leaseService{Server: s})
@@ -279,16 +279,17 @@ func (s *Server) withRequestTimeout(ctx context.Context) (context.Context, conte
 // maxResponseTime caps the margin that is left before a client's deadline, so that the response arrives in time.
 const maxResponseTime = 250 * time.Millisecond
 
-// WithHoldDeadline returns a context that limits how long a request waits for a cluster, a leader or memory. It expires
-// shortly before the client's deadline, so that the response arrives in time. Without a client deadline, only Status is
-// limited, to the request timeout: it must respond in order to explain why the node has not joined.
-func (s *Server) WithHoldDeadline(ctx context.Context, method string) (context.Context, context.CancelFunc) {
+// holdDeadline returns until when a request that has waited since the given time may wait for a cluster, a leader or
+// memory. That is shortly before the client's deadline. It returns false if the client has set none.
+func holdDeadline(ctx context.Context, since time.Time) (time.Time, bool) {
 	deadline, ok := ctx.Deadline()
-	switch {
-	case ok:
-		return context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/4, maxResponseTime)))
-	case method == pb.Maintenance_Status_FullMethodName:
-		return s.withRequestTimeout(ctx)
+	return deadline.Add(-min(deadline.Sub(since)/4, maxResponseTime)), ok
+}
+
+// withHoldDeadline returns a context that expires at the [holdDeadline] of a wait that begins now.
+func withHoldDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := holdDeadline(ctx, time.Now()); ok {
+		return context.WithDeadline(ctx, deadline)
 	}
 	return context.WithCancel(ctx)
 }

@@ -3,11 +3,12 @@ package etcdapi
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"log/slog"
 	"math"
+	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
 )
@@ -19,35 +20,15 @@ func newServer(cfg Config) *Server {
 	cfg.MinLeaseTTL = cmp.Or(cfg.MinLeaseTTL, 2)
 	cfg.ElectionTimeout = cmp.Or(cfg.ElectionTimeout, time.Second)
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	if cfg.Compress == nil {
-		cfg.Compress = func(command []byte) []byte { return command }
-	}
-	if cfg.MovingToTLS == nil {
-		cfg.MovingToTLS = func() bool { return false }
-	}
-	if cfg.Ready == nil {
-		cfg.Ready = func(context.Context) error { return nil }
+	cfg.Guard = cmp.Or(cfg.Guard, compare.NewGuard())
+	if cfg.Member == nil {
+		cfg.Member = new(fakeMember)
 	}
 	if cfg.Relay == nil {
 		cfg.Relay = noRelay
 	}
-	if cfg.RelayedTLS == nil {
-		cfg.RelayedTLS = func(context.Context) *tls.ConnectionState { return nil }
-	}
 	if cfg.Exempt == nil {
 		cfg.Exempt = func(string) bool { return false }
-	}
-	if cfg.LeaderAgrees == nil {
-		cfg.LeaderAgrees = func(context.Context) bool { return false }
-	}
-	if cfg.Closing == nil {
-		cfg.Closing = func(context.Context) bool { return false }
-	}
-	if cfg.CheckData == nil {
-		cfg.CheckData = func() error { return nil }
-	}
-	if cfg.SnapshotNote == nil {
-		cfg.SnapshotNote = func(context.Context) snapshot.Note { return snapshot.Note{} }
 	}
 	if cfg.Budget == nil {
 		cfg.Budget = budget.New(budget.DefaultLimit, cfg.Log)
@@ -62,3 +43,14 @@ func newServer(cfg Config) *Server {
 }
 
 func noRelay(context.Context) Relay { return nil }
+
+// fakeMember is a server without obstacles, except that it may be starting.
+type fakeMember struct{ starting atomic.Bool }
+
+func (m *fakeMember) Obstacles() Obstacles {
+	return Obstacles{Starting: m.starting.Load(), RedirectChanged: context.Background()}
+}
+func (*fakeMember) Reconsider() bool                           { return true }
+func (*fakeMember) LeaderAgrees(context.Context) bool          { return false }
+func (*fakeMember) CheckData() error                           { return nil }
+func (*fakeMember) SnapshotNote(context.Context) snapshot.Note { return snapshot.Note{} }

@@ -49,7 +49,7 @@ func newSnapshotLimit(bytesPerSecond int64) *rate.Limiter {
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	isSet := func(key string) bool { return len(metadata.ValueFromIncomingContext(out.Context(), key)) > 0 }
 	if !isSet(snapshot.AllowDoubtKey) {
-		if err := s.cfg.CheckData(); err != nil {
+		if err := s.cfg.Member.CheckData(); err != nil {
 			return status.Errorf(codes.FailedPrecondition, "muster: %v; take the snapshot from another member, "+
 				"or with `muster snapshot save --allow-doubtful`", err)
 		}
@@ -67,7 +67,7 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 		defer func() { <-s.snapshots }()
 		opt := snapshot.SaveOptions{Format: format, NoChecksum: format != snapshot.Etcd}
 		opt.Prepared = func(size, _ int64) { w.left = size }
-		opt.Note = s.cfg.SnapshotNote(out.Context())
+		opt.Note = s.cfg.Member.SnapshotNote(out.Context())
 		if isSet(snapshot.ProgressKey) {
 			doubt, _ := json.Marshal(opt.Note.Doubt) // strings can always be encoded
 			// SetHeader fails only if the stream has ended.

@@ -152,7 +152,7 @@ func (ws *watchStream) serve(ctx context.Context) error {
 			ws.resume(ctx, held)
 		case <-recheck:
 			recheck = *ws.recheck.Load() // sendBatch checks the permission
-			if ws.cfg.Closing(ctx) {
+			if ws.Gate.Closing(ctx) {
 				ws.sendResumePoints()
 			}
 		case <-next:

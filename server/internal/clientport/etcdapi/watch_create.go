@@ -9,8 +9,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
@@ -25,10 +23,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		counts, err = ws.takeWatch(spec.Key, spec.End)
 	}
 	if err != nil {
-		// Clients give a refused watch up for good, but may retry after the stream has ended. Only etcd's Go client is
-		// known to resume the stream's other watches too.
-		mayEnd := len(ws.watches) == 0 || IsGoClient(ctx) || ctx.Err() != nil
-		if mayEnd && status.Code(err) == codes.Unavailable || len(ws.watches) == 0 && ws.awaitNewLogin(ctx, err) {
+		if ws.endsForRetry(ctx, err) {
 			return reopenError{"can't create a watch now", err}
 		}
 		if len(ws.watches) > 0 { // if the stream is about to end, its client may create the watch after a new login
@@ -108,7 +103,7 @@ func (ws *watchStream) mayWatch(ctx context.Context, key, end []byte) error {
 	name, known := c.Name, err == nil
 	if errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) && ws.cfg.Auth.Tokens != nil {
 		var tok token
-		tok, known = ws.cfg.Auth.Tokens.use(LoginToken(ctx))
+		tok, known = ws.cfg.Auth.Tokens.use(loginToken(ctx))
 		name = tok.user
 	}
 	if _, exists := now.User(name); exists && known && name == p.user && samePassword(p.checked, now, name) {

@@ -73,7 +73,7 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 		return s.cfg.Node.Propose(ctx, cmd)
 	}
 	size := len(cmd)
-	cmd = s.cfg.Compress(cmd)
+	cmd = kv.Compress(cmd)
 	c.Cost = fair.CostOf(0, size-len(cmd)) // the node counts only the bytes that it gets
 	ops := 0
 	eachOperation(c.req, func(op any) {

@@ -47,31 +47,29 @@ func connOfCall(ctx context.Context) *conn {
 	return nil
 }
 
-// TrackCalls returns gRPC server options that mark a connection as in use while it has a call in flight. When the
-// process is short of file descriptors, they refuse long-lived streams such as watches, which would keep a descriptor
-// in use indefinitely.
-func TrackCalls() []grpc.ServerOption {
-	unary := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		if c := connOfCall(ctx); c != nil {
-			defer c.endCall(c.beginCall())
-		}
-		return next(ctx, req)
+// TrackUnary is the interceptor that marks a connection as in use while it has a unary call in flight.
+func TrackUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if c := connOfCall(ctx); c != nil {
+		defer c.endCall(c.beginCall())
 	}
-	stream := func(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		switch c := connOfCall(ss.Context()); {
-		case c == nil:
-		case info.FullMethod == "/etcdserverpb.Maintenance/Snapshot", info.FullMethod == "/etcdserverpb.KV/RangeStream":
-			defer c.endCall(c.beginCall())
-		default:
-			slot := slotOf(c)
-			if err := slot.BeginStream(); err != nil {
-				return status.Error(codes.Unavailable, err.Error())
-			}
-			defer slot.EndStream()
+	return next(ctx, req)
+}
+
+// TrackStream is like [TrackUnary] for streams. When the process is short of file descriptors, it refuses long-lived
+// streams such as watches, which would keep a descriptor in use indefinitely.
+func TrackStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	switch c := connOfCall(ss.Context()); {
+	case c == nil:
+	case info.FullMethod == "/etcdserverpb.Maintenance/Snapshot", info.FullMethod == "/etcdserverpb.KV/RangeStream":
+		defer c.endCall(c.beginCall())
+	default:
+		slot := slotOf(c)
+		if err := slot.BeginStream(); err != nil {
+			return status.Error(codes.Unavailable, err.Error())
 		}
-		return next(srv, ss)
+		defer slot.EndStream()
 	}
-	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
+	return next(srv, ss)
 }
 
 // beginCall marks c as in use by a call that ends by itself. Pass the result to endCall.
@@ -94,7 +92,7 @@ func WithSlot(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, slotKey{}, slotOf(c))
 }
 
-// TrackRequests wraps an HTTP handler to mark a connection as in use during each request, like [TrackCalls].
+// TrackRequests wraps an HTTP handler to mark a connection as in use during each request, like [TrackUnary].
 func TrackRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		slot, _ := r.Context().Value(slotKey{}).(*descriptors.Slot)

@@ -121,12 +121,8 @@ func requestType(service, method string) string {
 	return ""
 }
 
-// Options returns the options by which a gRPC server counts its calls.
-func (c *Calls) Options() []grpc.ServerOption {
-	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(c.unary), grpc.ChainStreamInterceptor(c.stream)}
-}
-
-func (c *Calls) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+// Unary is the interceptor that counts unary calls.
+func (c *Calls) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	m := c.methods[info.FullMethod]
 	if m == nil {
 		return next(ctx, req)
@@ -153,7 +149,8 @@ func (c *Calls) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	return resp, err
 }
 
-func (c *Calls) stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+// Stream is the interceptor that counts streams and their messages.
+func (c *Calls) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	m := c.methods[info.FullMethod]
 	if m == nil {
 		return next(srv, s)

@@ -16,19 +16,15 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// Options returns the options with which a gRPC server traces its calls.
-func (t *Tracer) Options() []grpc.ServerOption {
-	return []grpc.ServerOption{
-		grpc.StatsHandler(otelgrpc.NewServerHandler(
-			otelgrpc.WithTracerProvider(t.provider),
-			otelgrpc.WithMeterProvider(noop.NewMeterProvider()),
-			otelgrpc.WithPropagators(propagation.TraceContext{}),
-			// Don't trace invalid method names: the method becomes the span's name, and a client may send any bytes.
-			otelgrpc.WithFilter(func(i *stats.RPCTagInfo) bool { return sanitize(i.FullMethodName) == i.FullMethodName }),
-		)),
-		grpc.ChainUnaryInterceptor(t.unary),
-		grpc.ChainStreamInterceptor(t.stream),
-	}
+// Option returns the option with which a gRPC server starts a span for each call.
+func (t *Tracer) Option() grpc.ServerOption {
+	return grpc.StatsHandler(otelgrpc.NewServerHandler(
+		otelgrpc.WithTracerProvider(t.provider),
+		otelgrpc.WithMeterProvider(noop.NewMeterProvider()),
+		otelgrpc.WithPropagators(propagation.TraceContext{}),
+		// Don't trace invalid method names: the method becomes the span's name, and a client may send any bytes.
+		otelgrpc.WithFilter(func(i *stats.RPCTagInfo) bool { return sanitize(i.FullMethodName) == i.FullMethodName }),
+	))
 }
 
 // ForwardHeaders returns a handler that copies the trace context of an HTTP request to the
@@ -54,7 +50,8 @@ func Outgoing(ctx context.Context) context.Context {
 	return ctx
 }
 
-func (t *Tracer) unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+// Unary is the interceptor that adds etcd's span for the request to the trace of a unary call.
+func (t *Tracer) Unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if !sampled(ctx) {
 		return next(ctx, req)
 	}
@@ -71,7 +68,8 @@ func (t *Tracer) unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, ne
 	return resp, err
 }
 
-func (t *Tracer) stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+// Stream is like [Tracer.Unary] for the requests of a stream.
+func (t *Tracer) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if !sampled(s.Context()) {
 		return next(srv, s)
 	}

@@ -1,0 +1,310 @@
+package etcdapi
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/clientport/route"
+)
+
+// This file has every reason for which this member refuses a call or makes it wait, except an overload (receive.go).
+// [Server.admit] runs before the handler, and [Server.review] after it. A request in JSON becomes a gRPC call, and so
+// passes both. refusal.go words the result for each kind of client.
+
+// admit returns nil if the handler of a gRPC call may run. The caller must call [admission.end] in any case.
+func (s *Server) admit(a *admission) (err error) {
+	// 1. A request that was refused while it was received may be unread, so no later step may look at it.
+	if refusal, ok := a.ctx.Value(refusalKey{}).(error); ok {
+		return refusal
+	}
+
+	// 2. The number of streams is limited. A call that waits for a lock or an election counts as one.
+	if a.releaseStream, err = s.limitStreams(a); err != nil {
+		return err
+	}
+
+	// 3. A node in no cluster has no users, so it checks passwords only after it has joined. It checks certificates now,
+	// so that a stranger doesn't wait, and doesn't learn what the node waits for.
+	if !s.isMember() && !s.cfg.Witness && !a.needsNoCluster() {
+		err := s.Gate.AdmitCall(a.ctx, a.method)
+		hasPassword := a.method == pb.Auth_Authenticate_FullMethodName || hasToken(a.ctx)
+		if a.unknownCaller = err != nil; a.unknownCaller && !hasPassword && !errors.Is(err, muster.ErrNotMember) {
+			return err
+		}
+	}
+
+	// 4. The call waits until this member can serve it.
+	if err := s.await(a); err != nil {
+		return err
+	}
+
+	// 5. The caller needs the method's permission.
+	if err := s.authorize(a); err != nil {
+		return err
+	}
+
+	// 6. A write needs room in the store's quota and on the disk.
+	if !a.exempt {
+		a.reserved, err = s.admitGrowth(a.ctx, a.req)
+	}
+	return err
+}
+
+// decision is what happens to a request next. The zero value serves it.
+type decision struct {
+	wait time.Duration // if positive, the request waits until the member's state changes, at most this long
+	err  error         // otherwise, if not nil, the request is refused; an [elsewhere] sends it to another member
+
+	checkCaller bool // the gate checks the caller's certificate or password
+	catchUp     bool // the member asks the leader whether its state is current; see [Server.catchUp]
+}
+
+// decide returns what happens to the request a while this member is in the state m. It doesn't block. [Server.await]
+// carries the decision out, and calls decide again until the request is served or refused.
+//
+// All limits count from the same moment, a.since, so the waits don't add up.
+func (s *Server) decide(m *memberState, a *admission) decision {
+	waited, state := time.Since(a.since), a.rule.State
+	timeLeft := s.cfg.RequestTimeout - waited
+
+	switch {
+	// 1. A witness has no store.
+	case s.cfg.Witness:
+		if a.isRPC() && !a.needsNoCluster() && a.method != pb.Maintenance_Status_FullMethodName {
+			return decision{err: elsewhere{muster.ErrWitness}}
+		}
+
+	// 2. A node in no cluster serves only requests about itself. An empty store never means that there are no users.
+	case !m.inCluster && !a.isRPC():
+		if state != route.LocalOrNoCluster {
+			return decision{err: s.NotMember()}
+		}
+		return decision{}
+	case !m.inCluster && !a.needsNoCluster():
+		left, retry := s.clusterWait(m, a)
+		if left = min(left, s.holdLeft(a)); left > 0 && m.Redirect == nil && !m.stopping {
+			return decision{wait: left}
+		}
+		if a.method != pb.Maintenance_Status_FullMethodName { // its response says what the node waits for
+			return decision{err: s.noCluster(a, retry)}
+		}
+
+	// 3. If the node has joined while the call waited, the call also waits for the first leader.
+	case a.joined && m.Starting && !m.stopping:
+		if left := min(2*s.cfg.ElectionTimeout-waited, s.holdLeft(a)); left > 0 {
+			return decision{wait: left}
+		}
+	}
+
+	// 4. The gate comes next, because the errors below tell the caller about this member.
+	if a.isRPC() && !a.callerChecked {
+		return decision{checkCaller: true}
+	}
+	if a.exempt || s.cfg.Witness {
+		return decision{}
+	}
+
+	// 5. Wrong data is never served, even if no other member can serve.
+	if cause := s.WrongData(a.method, a.rule.Redirect); cause != nil {
+		return decision{err: elsewhere{cause}}
+	}
+
+	// 6. While this member can't serve and another one can, its clients are sent away. A write can't be sent away once
+	// it is proposed. So a unary call first waits for that verdict if the member is still catching up after its start,
+	// or if its disk is about to fill.
+	switch maxLag := s.MaxLag(); {
+	case m.keeps(a.rule.Redirect):
+	case m.Redirect != nil:
+		return decision{err: elsewhere{m.Redirect}}
+	case a.kind == streamCall:
+		if a.rule.Redirect == route.KeepWithData && m.joining { // a lease could expire before there is a verdict
+			return decision{err: elsewhere{errJoining}}
+		}
+	case m.Starting && !m.stopping && (m.hasLeader || m.joining) && waited < a.share(2*maxLag):
+		return decision{wait: a.share(2*maxLag) - waited}
+	case m.Filling && waited < maxLag/4 && s.cfg.Member.Reconsider():
+		return decision{wait: maxLag/4 - waited}
+	}
+
+	// 7. A client may require a leader.
+	switch election := s.cfg.ElectionTimeout; {
+	case !a.needsLeader:
+	case m.disconnected && waited < 3*election:
+		// The member has not given up on its leader yet. A write that is forwarded now would have an unknown outcome.
+		// After the wait it fails with "no leader", which the client can safely retry on another member.
+		return decision{wait: 3*election - waited}
+	case !m.hasLeader && !(a.isRenewal() && m.knowsLeader):
+		// When a leader crashes, its clients reconnect while the election is in progress. "No leader" would end their
+		// watches for good, and make Kubernetes list all objects again. All calls share the end of this wait, so later
+		// ones fail at once if the cluster has no quorum.
+		left := min(timeLeft, s.holdLeft(a))
+		switch {
+		case m.inCluster && !m.caughtUp:
+			left = min(left, time.Until(s.firstLeaderDue()))
+		case !m.electing:
+			left = 0
+		}
+		return decision{wait: left, err: rpctypes.ErrGRPCNoLeader}
+	case a.kind == streamCall && !a.isRenewal() && m.Starting: // renewals don't wait for the applier
+		if m.stopping {
+			return decision{err: rpctypes.ErrGRPCStopped}
+		}
+		return decision{wait: timeLeft, err: rpctypes.ErrGRPCTimeout}
+	}
+
+	// 8. With a configured root password, authentication must be enabled first. Otherwise a client could use a new
+	// cluster without a password.
+	if state == route.Predicted && m.authPendingAhead || state != route.Predicted && m.authPending {
+		if m.stopping {
+			return decision{err: errAuthPending}
+		}
+		return decision{wait: timeLeft, err: errAuthPending}
+	}
+
+	// 9. The member must have caught up as far as the rule requires. Otherwise it may not know that authentication is
+	// enabled, or that a user has lost a permission.
+	switch {
+	case a.caughtUp, state == route.AnyState, !m.inCluster:
+	case state == route.Latest, state == route.LatestOrRefusing:
+		return decision{catchUp: true}
+	case m.caughtUp:
+	case state == route.Predicted:
+		if a.rule.Permission != route.Login && !s.hasLog.Load() { // a login reads the users itself
+			return decision{catchUp: true}
+		}
+	case state == route.Local, state == route.LocalOrNoCluster:
+		if !m.hasLocalState {
+			return decision{wait: timeLeft, err: rpctypes.ErrGRPCTimeout}
+		}
+	case state == route.SinceStart, s.start.empty:
+		return decision{catchUp: true}
+	// The remaining cases concern SinceJoin on a restarted member. It serves from its own state only if the leader has
+	// confirmed its users, or if it finds no leader to ask.
+	case s.confirmed.Load():
+	case !m.hasLocalState, !m.hasLeader && m.justStarted:
+		return decision{wait: timeLeft, err: rpctypes.ErrGRPCTimeout}
+	case m.hasLeader:
+		return decision{catchUp: true}
+	}
+
+	// 10. A restored cluster raises its revision first, so that no client sees a revision from before the jump. The
+	// jump is a write, so the requests with which an operator lets the cluster write again don't depend on it.
+	switch {
+	case !m.jumpDue, a.kind == userLookup, state == route.AnyState, state == route.SinceJoinOrCertificate:
+	case state == route.Local, state == route.LocalOrNoCluster:
+		// The status also serves to find out why there is no jump. Until the jump, its header has no revision.
+		if m.hasLeader && waited < leaderWait {
+			return decision{wait: leaderWait - waited}
+		}
+	case m.refusesWrites && (state == route.Latest || state == route.LatestOrRefusing):
+	default:
+		return decision{wait: timeLeft, err: kv.ErrJumpDue}
+	}
+
+	// 11. A migration must have copied all data of etcd.
+	if m.migrating && a.isRPC() && (state <= route.SinceJoin || a.isRenewal()) {
+		return decision{err: kv.ErrMigrationIncomplete}
+	}
+	return decision{}
+}
+
+// authorize returns an error unless the caller has the method's permission, and a certificate that is still valid. The
+// member may have learned of a revocation while the call waited. The handlers check the permissions for keys.
+func (s *Server) authorize(a *admission) error {
+	if add, ok := a.req.(*pb.MemberAddRequest); ok {
+		if _, err := parsePeerURLs(add.GetPeerURLs()); err != nil {
+			return err // as in etcd, every caller gets this error
+		}
+	}
+	if !a.exempt {
+		if err := s.checkPermission(a.ctx, a.rule.Permission); err != nil {
+			return err
+		}
+	}
+	if r, ok := a.req.(*pb.RangeRequest); ok && a.kind == streamCall && !r.GetSerializable() {
+		return s.Gate.ConfirmWithQuorum(a.ctx, a.rule) // a stream can't be checked after its read, as a unary call is
+	}
+	return s.Gate.Confirm(a.ctx, a.rule)
+}
+
+// WrongData returns an error if this member must not serve a request because its data is wrong. Requests that inspect
+// the member or save its data are always served. method is empty for an HTTP request.
+//
+// A member of an accidental second cluster refuses all other requests. That includes MemberList, because clients would
+// take their endpoints from it. A member whose data differs from the majority's also serves logins, which the operator
+// needs, and passes renewals of leases to the leader.
+func (s *Server) WrongData(method string, rule route.Redirect) error {
+	switch g := s.cfg.Node.Glance(); {
+	case g.Duplicate && (rule != route.Keep || method == pb.Cluster_MemberList_FullMethodName):
+		return ErrDuplicate
+	case rule == route.Keep, method == pb.Auth_Authenticate_FullMethodName, method == pb.Lease_LeaseKeepAlive_FullMethodName:
+		return nil
+	default:
+		return s.cfg.Guard.Check(g.Self)
+	}
+}
+
+// review returns the error with which a gRPC call ends, given the error of its admission or its handler. The member's
+// state may have changed while the call was served.
+func (s *Server) review(a *admission, err error) error {
+	if _, sent := errors.AsType[elsewhere](err); sent || !a.callerChecked || a.exempt {
+		return err
+	}
+	unary, rule, changes := a.kind == unaryCall, a.rule.Redirect, a.rule.Audit == route.Change
+
+	// 1. The call was canceled; see [Server.bind]. A write that may be in the log keeps its timeout error.
+	cause := context.Cause(a.ctx)
+	if moved, ok := errors.AsType[elsewhere](cause); ok {
+		return moved
+	}
+	lostLeader := errors.Is(cause, rpctypes.ErrGRPCNoLeader) && !(unary && changes)
+	if err != nil && lostLeader || a.needsLeader && errors.Is(err, rpctypes.ErrNoLeader) { // the latter is from package lockapi
+		err = rpctypes.ErrGRPCNoLeader
+	}
+
+	// 2. The data was found to be wrong. The node itself withholds the result of a write.
+	if cause := s.WrongData(a.method, rule); cause != nil && unary && (!changes || hadNoEffect(err)) {
+		return elsewhere{cause}
+	}
+
+	// 3. The server has begun to stop during a login.
+	if a.method == pb.Auth_Authenticate_FullMethodName && wait.IsClosed(s.ending) && logsInForStreams(a.ctx) {
+		return elsewhere{muster.ErrStopped}
+	}
+	if err == nil || rule == route.Keep {
+		return err
+	}
+
+	// 4. The call has failed without an effect, and this member now sends its clients away.
+	if errors.Is(err, muster.ErrDiskFull) && s.cfg.Member.Reconsider() {
+		ctx, cancel := context.WithTimeout(a.ctx, s.MaxLag()/4)
+		defer cancel()
+		_ = s.state.Await(ctx, func(m memberState) bool { return m.Redirect != nil }) // checked below
+	}
+	switch m := s.memberState(false); {
+	case !unary && rule == route.KeepWithData && m.joining && isUnavailable(err):
+		return elsewhere{errJoining} // etcd's client doesn't retry a renewal after a timeout
+	case m.Redirect == nil || !hadNoEffect(err):
+	case unary:
+		return elsewhere{m.Redirect}
+	case !m.keeps(rule):
+	case m.knowsLeader && wait.Sleep(a.ctx, goClientPause) == nil: // etcd's Go client retries a renewal without a pause
+		return elsewhere{m.Redirect} // a member that lags says "no leader" if it can't check a new login token
+	default:
+		return elsewhere{err}
+	}
+	return err
+}
+
+// hadNoEffect reports whether err shows that a request was refused before it was proposed.
+func hadNoEffect(err error) bool {
+	return errors.Is(err, muster.ErrDiskFull) || errors.Is(err, muster.ErrNotMember) ||
+		errors.Is(err, muster.ErrStateDiffers) || errors.Is(err, rpctypes.ErrGRPCNoLeader)
+}
