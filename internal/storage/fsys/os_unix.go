@@ -51,18 +51,6 @@ func usageOf(s *unix.Statfs_t) Usage {
 	}
 }
 
-// hasName reports whether any directory may still link to a file.
-func hasName(info os.FileInfo) bool {
-	stat, ok := info.Sys().(*syscall.Stat_t)
-	return !ok || stat.Nlink > 0
-}
-
-// IsHardLinked reports whether a file is known to have several names.
-func IsHardLinked(info os.FileInfo) bool {
-	s, ok := info.Sys().(*syscall.Stat_t)
-	return ok && s.Nlink > 1
-}
-
 // allocated returns the size of a file without its holes.
 func allocated(info os.FileInfo) int64 {
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {
@@ -71,15 +59,13 @@ func allocated(info os.FileInfo) int64 {
 	return info.Size()
 }
 
-func ownerOf(info os.FileInfo) Owner {
-	s := info.Sys().(*syscall.Stat_t)
-	return Owner{int(s.Uid), int(s.Gid)}
-}
-
-// inode returns the device and inode numbers of a file, and the number of its hard links.
-func inode(info os.FileInfo) (file [2]uint64, links uint64) {
-	s := info.Sys().(*syscall.Stat_t)
-	return [2]uint64{uint64(s.Dev), s.Ino}, uint64(s.Nlink) //nolint:unconvert // the types differ between systems
+func inodeOf(info os.FileInfo) inode {
+	s, ok := info.Sys().(*syscall.Stat_t)
+	if !ok {
+		return inode{}
+	}
+	//nolint:unconvert // the types differ between systems
+	return inode{true, [2]uint64{uint64(s.Dev), s.Ino}, uint64(s.Nlink), Owner{int(s.Uid), int(s.Gid)}}
 }
 
 // mayUse reports whether the permissions of a file let this process read it, and write or search it if asked.

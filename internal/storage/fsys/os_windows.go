@@ -74,18 +74,10 @@ func (osFS) Usage(name string) (Usage, error) {
 	return u, nil
 }
 
-// hasName reports whether any directory may still link to a file. On Windows, a FileInfo doesn't say.
-func hasName(os.FileInfo) bool { return true }
-
-// IsHardLinked reports whether a file is known to have several names.
-func IsHardLinked(os.FileInfo) bool { return false }
-
 func allocated(info os.FileInfo) int64 { return info.Size() }
 
 // Windows has no user IDs, so its files count as root's, and as accessible.
 
-func ownerOf(os.FileInfo) Owner { return Owner{} }
-
-func inode(os.FileInfo) ([2]uint64, uint64) { return [2]uint64{}, 1 }
+func inodeOf(os.FileInfo) inode { return inode{} }
 
 func mayUse(string, bool, bool) bool { return true }

@@ -28,6 +28,30 @@ var ErrNoAccess = fmt.Errorf("%w", fs.ErrPermission)
 // Owner is the user and the group of a file. The zero value is root.
 type Owner struct{ uid, gid int }
 
+// inode is what Unix reports about a file. On Windows, and on a file system other than [OS], it is the zero value.
+type inode struct {
+	known bool
+	id    [2]uint64 // the numbers of the device and the inode
+	links uint64
+	Owner
+}
+
+// IsHardLinked reports whether a file is known to have several names.
+func IsHardLinked(info fs.FileInfo) bool { return inodeOf(info).links > 1 }
+
+// IsForeign reports whether a file is known to belong to another user than that of this process.
+func IsForeign(info fs.FileInfo) bool {
+	return inodeOf(info).known && inodeOf(info).uid != os.Geteuid()
+}
+
+// CopyOwner gives f the user and the group of another file, if they are known.
+func CopyOwner(f *os.File, other fs.FileInfo) error {
+	if file := inodeOf(other); file.known {
+		return f.Chown(file.uid, file.gid)
+	}
+	return nil
+}
+
 // OwnerOf returns the user who runs the member in the data directory dir. For a directory that no member has used, it
 // returns the owner of dir. If dir is missing, or is empty and root's, it returns the owner of the nearest parent.
 func OwnerOf(fsys FS, dir string) Owner {
@@ -42,7 +66,7 @@ func OwnerOf(fsys FS, dir string) Owner {
 	if err != nil {
 		return Owner{}
 	}
-	return ownerOf(info)
+	return inodeOf(info).Owner
 }
 
 // existingParent returns the longest prefix of path that this process can see, and the next element of path, or "".
@@ -58,7 +82,7 @@ func existingParent(path string) (parent, next string) {
 func usedParent(path string) (parent, next string) {
 	parent, next = existingParent(path)
 	names, _ := OS.List(parent)
-	if info, err := os.Stat(parent); err == nil && next == "" && len(names) == 0 && ownerOf(info).uid == 0 {
+	if info, err := os.Stat(parent); err == nil && next == "" && len(names) == 0 && inodeOf(info).uid == 0 {
 		return filepath.Dir(parent), filepath.Base(parent)
 	}
 	return parent, next
@@ -92,9 +116,9 @@ func (o Owner) Keep(dir string, names ...string) (giveBack func()) {
 				continue
 			}
 			_ = fs.WalkDir(root.FS(), name, func(path string, _ fs.DirEntry, _ error) error {
-				if info, err := root.Lstat(path); err == nil && ownerOf(info).uid == 0 {
-					file, links := inode(info)
-					if found[file]++; info.IsDir() || found[file] == links {
+				if info, err := root.Lstat(path); err == nil && inodeOf(info).uid == 0 {
+					file := inodeOf(info)
+					if found[file.id]++; info.IsDir() || found[file.id] == file.links {
 						_ = root.Lchown(path, o.uid, o.gid)
 					}
 				}
@@ -139,11 +163,11 @@ func checkAccess(dir string, names []string, write bool) error {
 	self := Owner{os.Geteuid(), os.Getegid()}
 	check := func(path, command string) error {
 		info, err := os.Stat(path)
-		if err != nil || ownerOf(info).uid == self.uid || mayUse(path, write || info.IsDir(), info.IsDir()) {
+		if err != nil || !IsForeign(info) || mayUse(path, write || info.IsDir(), info.IsDir()) {
 			return nil //nolint:nilerr // whoever needs a missing file reports it
 		}
 		return fmt.Errorf("%w: %s belongs to user %s, but this process runs as user %s; if user %[4]s is to run the member, "+
-			"run as root: %s", ErrNoAccess, path, ownerOf(info).user(), self.user(), command)
+			"run as root: %s", ErrNoAccess, path, inodeOf(info).user(), self.user(), command)
 	}
 	install := fmt.Sprintf("install -d -m 700 -o %s -g %s ", self.user(), self.group())
 	if parent, next := existingParent(dir); next != "" {

@@ -22,7 +22,7 @@ func ShrinkRemoved(f File, stop func() bool) {
 		return
 	}
 	info, err := file.Stat()
-	if err != nil || hasName(info) {
+	if err != nil || !inodeOf(info).known || inodeOf(info).links > 0 {
 		return
 	}
 	for size := info.Size() - shrinkBytes; size > 0 && !stop(); size -= shrinkBytes {

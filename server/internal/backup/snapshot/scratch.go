@@ -75,5 +75,5 @@ func removeAbandoned(fs fsys.FS, parent string) {
 
 func isOwnDir(fs fsys.FS, path string) bool {
 	info, err := fsys.Lstat(fs, path)
-	return err == nil && info.IsDir() && isOwn(info)
+	return err == nil && info.IsDir() && !fsys.IsForeign(info)
 }

@@ -22,9 +22,3 @@ func removeAtExit(dir string) (cancel func()) {
 		_ = sh.Wait()
 	}
 }
-
-// isOwn reports whether a file belongs to the user of this process.
-func isOwn(info os.FileInfo) bool {
-	stat, ok := info.Sys().(*syscall.Stat_t)
-	return !ok || int(stat.Uid) == os.Geteuid()
-}
