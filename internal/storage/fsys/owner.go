@@ -160,34 +160,35 @@ func checkAccess(dir string, names []string, write bool) error {
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = resolved // chown -R doesn't follow a symbolic link
 	}
-	self := Owner{os.Geteuid(), os.Getegid()}
-	check := func(path, command string) error {
+	// In command, USER and GROUP stand for this process's names. They are looked up only for an error.
+	check := func(path, command, args string) error {
 		info, err := os.Stat(path)
 		if err != nil || !IsForeign(info) || mayUse(path, write || info.IsDir(), info.IsDir()) {
 			return nil //nolint:nilerr // whoever needs a missing file reports it
 		}
+		self := Owner{os.Geteuid(), os.Getegid()}
+		command = strings.NewReplacer("USER", self.user(), "GROUP", self.group()).Replace(command)
 		return fmt.Errorf("%w: %s belongs to user %s, but this process runs as user %s; if user %[4]s is to run the member, "+
-			"run as root: %s", ErrNoAccess, path, inodeOf(info).user(), self.user(), command)
+			"run as root: %s %s", ErrNoAccess, path, inodeOf(info).user(), self.user(), command, args)
 	}
-	install := fmt.Sprintf("install -d -m 700 -o %s -g %s ", self.user(), self.group())
+	const install, chown = "install -d -m 700 -o USER -g GROUP", "chown -R USER:GROUP"
 	if parent, next := existingParent(dir); next != "" {
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrPermission) {
-			return check(parent, "chmod o+x "+wording.ShellQuote(parent))
+			return check(parent, "chmod o+x", wording.ShellQuote(parent))
 		}
-		return check(parent, install+wording.ShellQuote(dir))
+		return check(parent, install, wording.ShellQuote(dir))
 	}
 	if hasOnlyOtherFiles(dir) { // such as /var/lib, for which chown -R would do harm
-		return check(dir, install+wording.ShellQuote(filepath.Join(dir, "muster"))+" # and use that as the data directory")
+		return check(dir, install, wording.ShellQuote(filepath.Join(dir, "muster"))+" # and use that as the data directory")
 	}
-	chown := fmt.Sprintf("chown -R %s:%s ", self.user(), self.group())
-	err := check(dir, chown+wording.ShellQuote(dir))
+	err := check(dir, chown, wording.ShellQuote(dir))
 	for _, name := range names {
 		path, top := filepath.Join(dir, name), dir
 		if target, err := filepath.EvalSymlinks(path); err == nil && target != path && !write {
 			path, top = target, target // such as a log on another disk
 		}
 		if err == nil {
-			err = filepath.WalkDir(path, func(path string, _ fs.DirEntry, _ error) error { return check(path, chown+wording.ShellQuote(top)) })
+			err = filepath.WalkDir(path, func(path string, _ fs.DirEntry, _ error) error { return check(path, chown, wording.ShellQuote(top)) })
 		}
 	}
 	return err
