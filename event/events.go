@@ -170,7 +170,7 @@ func (e AnnouncementWithdrawn) Text() string {
 
 // PolicyChanged reports that settings of the cluster's membership policy were changed.
 type PolicyChanged struct {
-	Settings map[string]string `json:"settings"` // new values by key of cluster.Policy; empty for the default
+	Settings map[string]string `json:"settings"` // new values by key of cluster.Policy; empty or 0 for the default
 	Why      string            `json:"why,omitempty"`
 	Index    uint64            `json:"index"`
 }
@@ -188,7 +188,8 @@ func (e PolicyChanged) Text() string {
 	}
 	var parts []string
 	for _, key := range cluster.PolicyKeys() {
-		if v, ok := e.Settings[key]; ok && v == "" {
+		var p cluster.Policy
+		if v, ok := e.Settings[key]; ok && p.Set(key, v) == nil && p.Get(key) == "" { // a duration of 0 too
 			parts = append(parts, key+" reset to its default")
 		} else if ok {
 			parts = append(parts, fmt.Sprintf("%s to %q", key, v))

@@ -124,3 +124,16 @@ func TestMinCopiesMayExceedTheMembers(t *testing.T) {
 		}
 	})
 }
+
+func TestPolicyReportsWhatIsInEffect(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		addr, stop := alone(t, "n1", t.TempDir())
+		defer stop()
+		o := backupUser{t, addr}
+		o.try(cmdline.ExitOK, "policy set remove-after=1h", `remove-after to "1h"`)
+		o.try(cmdline.ExitOK, "policy set remove-after=0 dead-after=0s leader-zones=0",
+			"remove-after reset to its default", "dead-after reset to its default", `leader-zones to "0"`)
+		o.try(cmdline.ExitOK, "policy", "default: 24h", "default: 3, or less while the cluster has fewer members")
+	})
+}

@@ -65,7 +65,7 @@ share them. ` + "`muster policy set`" + ` changes them while the cluster runs.
 					value = "default: " + settings[key].def
 				}
 				if key == "floor" && policy.Settings[key] == "" && policy.Size > 0 {
-					value = fmt.Sprintf("default: %d, the size of this cluster", policy.Size)
+					value = fmt.Sprintf("default: %d, or less while the cluster has fewer members", policy.Size)
 				}
 				rows = append(rows, []string{key, value})
 			}
@@ -82,8 +82,8 @@ func policySetCommand(p *cmdline.Process) *cobra.Command {
 		Use:   "set KEY=VALUE...",
 		Short: "Change the rules by which the cluster changes its members automatically",
 		Long: `Change settings of the policy. If one of them is wrong, none is changed. An empty
-value restores the default. ` + "`muster plan --if 'set KEY=VALUE'`" + ` shows the effect
-without changing anything.
+value, or a duration of 0, restores the default. ` + "`muster plan --if 'set KEY=VALUE'`" + `
+shows the effect without changing anything.
 
 ` + settingsHelp(),
 		Example: "  muster policy set target-voters=3\n  muster policy set dead-after=2m remove-after=never\n  muster policy set floor=",
