@@ -36,15 +36,19 @@ func ReadToken(path string) (string, error) {
 	return token, nil
 }
 
-// TokenFileWarning returns a warning if all users of this machine may read the cluster token file at path, and
+// TokenFileWarning returns a warning if all users of this machine may read the file at path, which holds token, and
 // otherwise "". Access for a group is normal: that is how a service or a pod gets the file.
-func TokenFileWarning(path string) string {
+func TokenFileWarning(path, token string) string {
 	info, err := os.Stat(path)
 	if err != nil || !info.Mode().IsRegular() || info.Mode()&0o004 == 0 || runtime.GOOS == "windows" {
 		return ""
 	}
-	return fmt.Sprintf("other users can read the cluster token file %s (mode %04o), and whoever has the token is root of the cluster; "+
-		"run `chmod o-rwx %[1]s`", path, info.Mode().Perm())
+	kind, risk := "cluster", "is root of the cluster"
+	if t, _ := muster.ParseToken(token); t.Witness.Addr != "" {
+		kind, risk = "witness", "can pose as the witness"
+	}
+	return fmt.Sprintf("other users can read the %s token file %s (mode %04o), and whoever has the token %s; run `chmod o-rwx %[2]s`",
+		kind, path, info.Mode().Perm(), risk)
 }
 
 // DecodeToken is like [ReadToken] for an open file.

@@ -52,13 +52,13 @@ func (t *clusterToken) load(flags *pflag.FlagSet, env map[string]string, hasCert
 	case flags.Changed("token-file"):
 		t.source = "--token-file"
 		token, err = config.ReadToken(t.file)
-		t.warning = config.TokenFileWarning(t.file)
+		t.warning = config.TokenFileWarning(t.file, token)
 	case hasCertificates:
 		return nil
 	case env["MUSTER_TOKEN_FILE"] != "":
 		t.source = "MUSTER_TOKEN_FILE"
 		token, err = config.ReadToken(env[t.source])
-		t.warning = config.TokenFileWarning(env[t.source])
+		t.warning = config.TokenFileWarning(env[t.source], token)
 	case env["MUSTER_TOKEN"] != "":
 		t.source = "MUSTER_TOKEN"
 		token, err = config.CheckToken(env[t.source])

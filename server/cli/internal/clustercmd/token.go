@@ -158,7 +158,7 @@ func tokenAddCommand(p *cmdline.Process) *cobra.Command {
 			token, err = config.DecodeToken(p.In)
 		} else {
 			token, err = config.ReadToken(args[0])
-			if warning := config.TokenFileWarning(args[0]); err == nil && warning != "" {
+			if warning := config.TokenFileWarning(args[0], token); err == nil && warning != "" {
 				cmdline.Printf(p.Err, "warning: %s\n", warning)
 			}
 		}

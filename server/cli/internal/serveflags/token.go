@@ -70,7 +70,7 @@ func (f *Flags) applyToken(cfg *server.Config) (err error) {
 	if direct != "" && fromFile == "" {
 		private.Options(&cfg.Node).TokenSource = config.Source(f.set, "token")
 	}
-	if w := config.TokenFileWarning(f.tokenFile); w != "" && cfg.Node.Logger != nil {
+	if w := config.TokenFileWarning(f.tokenFile, fromFile); w != "" && cfg.Node.Logger != nil {
 		cfg.Node.Logger.Warn(w)
 	}
 	return f.applyWitnessToken(&cfg.Node)
