@@ -50,3 +50,28 @@ func TestExportChecksItsDirectoryBeforeItReadsTheBackups(t *testing.T) {
 		backupUser{t, nobody(t)}.try(cmdline.ExitFailed, "backup export "+filepath.Join(missing, "x.db"), missing)
 	})
 }
+
+// After the loss of a machine, the operator's profile may name a token file that no longer exists.
+func TestCommandsWithoutAClusterReadNoCredentials(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		_, in := newRestoreInputs(t)
+		dir := t.TempDir()
+		env := []string{"MUSTER_TOKEN_FILE=" + filepath.Join(dir, "missing")}
+		for _, args := range [][]string{
+			{"backup", "list", "--from", in.target},
+			{"backup", "verify", "--from", in.target},
+			{"backup", "log", "--all", "--from", in.target},
+			{"backup", "diff", "newest", "now", "--from", in.target},
+			{"backup", "export", filepath.Join(dir, "a.db"), "--from", in.target},
+			{"snapshot", "save", filepath.Join(dir, "b.db"), "--data-dir", in.member},
+		} {
+			if code, _, stderr := runMuster(env, args...); code != cmdline.ExitOK {
+				t.Errorf("%v: exit %d: %s", args, code, stderr)
+			}
+		}
+		if code, _, stderr := runMuster(env, "backup", "list", "--endpoint", nobody(t)); code != cmdline.ExitUsage {
+			t.Errorf("without --from: exit %d: %s", code, stderr)
+		}
+	})
+}

@@ -39,8 +39,8 @@ func longCommand(p *cmdline.Process, cmd *cobra.Command, run client.SessionFunc)
 
 // sourceCommand is like longCommand, for a command that reads backups. With --from, it runs without a cluster.
 func sourceCommand(source *Source, cmd *cobra.Command, run client.SessionFunc) *cobra.Command {
+	client.LocalWith(cmd, "from")
 	return longCommand(source.Process, cmd, func(ctx context.Context, s *client.Session, args []string) error {
-		s.Local = source.Direct()
 		if err := source.Parse(); err != nil {
 			return err
 		}

@@ -63,7 +63,7 @@ beside FILE, where it needs up to five times the size of all keys and values.`,
 		}
 		stopped.Format = format
 		defer p.ShowElapsed("saving")()
-		switch s.Local = cmd.Flags().Changed("data-dir"); {
+		switch {
 		case s.Local && cmd.Flags().Changed("endpoint"):
 			return cmdline.Usagef("--data-dir and --endpoint can't be used together")
 		case s.Local:
@@ -81,6 +81,7 @@ beside FILE, where it needs up to five times the size of all keys and values.`,
 	cmd.Flags().BoolVar(&allowDoubt, "allow-doubtful", false,
 		"save the snapshot even if it may lack writes or have wrong data, and then exit with 8")
 	cmd.Flags().StringVar(&dir, "data-dir", "", "read this data directory of a stopped member, even if it is damaged")
+	client.LocalWith(cmd, "data-dir")
 	cmd.Flags().BoolVar(&stopped.SkipLost, "skip-lost-entries", false,
 		"with --data-dir: also apply the log entries after a lost one, although their results may then differ")
 	return cmd

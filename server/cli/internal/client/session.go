@@ -51,6 +51,14 @@ func ServerCommand(p *cmdline.Process, cmd *cobra.Command, run SessionFunc) *cob
 	return Command(p, cmd, NeedsServer(run))
 }
 
+const localFlag = "local-flag"
+
+// LocalWith declares that cmd contacts no cluster if the named flag is set. The command then reads no credentials,
+// and must not use the session's client.
+func LocalWith(cmd *cobra.Command, flag string) {
+	cmd.Annotations = map[string]string{localFlag: flag}
+}
+
 // CommandWith is like Command, but takes a client whose flags are already registered.
 func CommandWith(p *cmdline.Process, c *Client, cmd *cobra.Command, run SessionFunc) *cobra.Command {
 	s := &Session{Client: c, Printer: cmdline.NewPrinter(p.Out, cmd.Flags())}
@@ -59,8 +67,10 @@ func CommandWith(p *cmdline.Process, c *Client, cmd *cobra.Command, run SessionF
 	cmd.Flags().BoolVar(&s.hex, "hex", false, "print keys and values in hexadecimal")
 	cmd.Flag("write-out").Hidden, cmd.Flag("hex").Hidden = true, true
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := s.Complete(cmd.Flags(), p.Env, p.In, p.Err); err != nil {
-			return err
+		if s.Local = cmd.Flags().Changed(cmd.Annotations[localFlag]); !s.Local {
+			if err := s.Complete(cmd.Flags(), p.Env, p.In, p.Err); err != nil {
+				return err
+			}
 		}
 		if cmd.Flags().Changed("output") && s.Style != OwnStyle {
 			return cmdline.Usagef("--output and --write-out can't be used together")
