@@ -25,7 +25,7 @@ func TestRestoreSaysWhatIsMissing(t *testing.T) {
 		if o.decode(cmdline.ExitOK, restore(), &first); first.BackupsEnd.Before(before) || first.BackupsEnd.After(time.Now()) {
 			t.Errorf("the backups end at %v, but one was taken just after %v", first.BackupsEnd, before)
 		}
-		o.try(cmdline.ExitOK, restore(), "any later writes are missing")
+		o.try(cmdline.ExitOK, restore(), "any later writes are missing", "With systemd")
 		if o.decode(cmdline.ExitOK, restore()+" --at-revision 2", &second); !second.BackupsEnd.IsZero() {
 			t.Errorf("first restore %+v, second %+v", first, second)
 		}

@@ -57,6 +57,7 @@ func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
   muster serve --join-only --cluster %s --seeds PEER-ADDRESS-OF-%s
 `, r.ClusterID, wording.ShellQuote(r.Cluster), strings.ToUpper(r.Name))
 	}
+	fmt.Fprintln(w, "With systemd, put these settings into /etc/muster/muster.yaml, and start the service instead.")
 	if r.Authority {
 		fmt.Fprintln(w, "\nThe old cluster had a cluster token: add --token-file FILE on every node.")
 		return

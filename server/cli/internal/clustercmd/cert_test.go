@@ -13,3 +13,13 @@ func TestCertClientKeepsTheAuthorityOutOfBrowsers(t *testing.T) {
 		t.Error(out.String())
 	}
 }
+
+// A certificate is usually issued on a member, and used elsewhere.
+func TestCertClientPointsOutALoopbackAddress(t *testing.T) {
+	for endpoint, want := range map[string]bool{"https://127.0.0.1:2379": true, "https://[::1]:2379": true, "https://n1:2379": false} {
+		var out strings.Builder
+		if filesOf("ann", ".").printUsage(&out, endpoint); strings.Contains(out.String(), "On another machine") != want {
+			t.Errorf("%s: %s", endpoint, &out)
+		}
+	}
+}
