@@ -106,7 +106,7 @@ func (d *diffRun) load(ctx context.Context, side *diffSide, use func() error) (e
 			return err
 		}
 	}
-	return d.source.WithStore(ctx, opt.Prefix, func(store *kv.Store, point restorePoint) error {
+	return d.source.WithStore(ctx, opt.Prefix, func(store *kv.Store, point RestorePoint) error {
 		side.Revision, side.Time, side.state = point.Revision, point.Time, undo.StateOf(store, opt)
 		d.missing = append(d.missing, point.Missing...)
 		return use()

@@ -70,14 +70,14 @@ times the size of all keys and values.`,
 type exportResult struct {
 	File  string `json:"file"`
 	Bytes int64  `json:"bytes"`
-	restorePoint
+	RestorePoint
 }
 
 // export writes the restore point that source selects to result.File as a snapshot, and fills in the rest of result.
 func export(ctx context.Context, p *cmdline.Process, source *Source, result *exportResult) error {
 	defer p.ShowElapsed("saving")()
-	return source.WithStore(ctx, nil, func(store *kv.Store, point restorePoint) error {
-		result.restorePoint = point
+	return source.WithStore(ctx, nil, func(store *kv.Store, point RestorePoint) error {
+		result.RestorePoint = point
 		endsEncrypted, err := source.Series.EndsEncrypted(ctx, source.Target, source.Keys != nil)
 		if err != nil {
 			return err

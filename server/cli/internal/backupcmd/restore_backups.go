@@ -18,7 +18,7 @@ import (
 // BackupResult is the result of `muster restore --from`.
 type BackupResult struct {
 	restore.Result
-	restorePoint
+	RestorePoint
 	Command string `json:"command"` // restores the same state on another machine
 
 	// BackupsEnd is the time up to which the backups have all writes. It is set only if the user selected no time or
@@ -53,7 +53,7 @@ func (c *restoreCall) fromBackups(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.restorePoint = b.RestorePoint(*r.FromBackups)
+	r.RestorePoint = b.RestorePoint(*r.FromBackups)
 	r.Command = c.command(r.Extracted)
 	if len(b.MomentFlags()) == 0 {
 		r.BackupsEnd = b.Newest().Time

@@ -106,7 +106,7 @@ func (b *Source) InScratch(use func(dir string) error) error {
 
 // WithStore restores the keys under prefix, as of the selected restore point, into a temporary store, and passes the
 // store to the callback. A nil prefix restores all keys along with their history.
-func (b *Source) WithStore(ctx context.Context, prefix []byte, use func(*kv.Store, restorePoint) error) error {
+func (b *Source) WithStore(ctx context.Context, prefix []byte, use func(*kv.Store, RestorePoint) error) error {
 	return b.InScratch(func(dir string) error {
 		var x archive.Extracted
 		err := b.Read(ctx, func(opt archive.ReadOptions) (err error) {
@@ -121,15 +121,15 @@ func (b *Source) WithStore(ctx context.Context, prefix []byte, use func(*kv.Stor
 	})
 }
 
-// restorePoint describes the state that a command has read from the backups.
-type restorePoint struct {
+// RestorePoint describes the state that a command has read from the backups.
+type RestorePoint struct {
 	archive.Extracted
 	At time.Time `json:"at,omitzero"` // as --at was understood
 }
 
 // RestorePoint combines the extracted state x with the backup folder's name and the requested time. It prints warnings
 // if files were damaged, or if x may differ from the requested state.
-func (b *Source) RestorePoint(x archive.Extracted) restorePoint {
+func (b *Source) RestorePoint(x archive.Extracted) RestorePoint {
 	for _, damage := range x.Skipped {
 		cmdline.Printf(b.Process.Err, "warning: %s; the state was restored from other files\n", damage)
 	}
@@ -148,11 +148,11 @@ func (b *Source) RestorePoint(x archive.Extracted) restorePoint {
 			cmdline.TimeWithUTC(x.Time.Local()), x.Revision)
 	}
 	x.Series = b.Name
-	return restorePoint{x, b.Moment.Time}
+	return RestorePoint{x, b.Moment.Time}
 }
 
 // Print prints which backups the state was read from, and its time and revision.
-func (p restorePoint) Print(w io.Writer) {
+func (p RestorePoint) Print(w io.Writer) {
 	cmdline.Field(w, "series", "%s", p.Series)
 	if !p.At.IsZero() {
 		cmdline.Field(w, "time", "%s", cmdline.TimeWithUTC(p.At))

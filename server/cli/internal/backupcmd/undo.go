@@ -205,8 +205,8 @@ func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch str
 	}
 	progress := u.proc.NewProgress()
 	u.options.Progress = func(keys int64) { progress("comparing: %d keys", keys) }
-	return u.source.WithStore(ctx, u.options.Prefix, func(earlier *kv.Store, point restorePoint) (err error) {
-		u.report.restorePoint = point
+	return u.source.WithStore(ctx, u.options.Prefix, func(earlier *kv.Store, point RestorePoint) (err error) {
+		u.report.RestorePoint = point
 		u.plan, err = undo.Compare(ctx, cluster, earlier, filepath.Join(scratch, "plan"), u.options)
 		return err
 	})

@@ -17,7 +17,7 @@ import (
 
 // UndoReport is the JSON output of `muster backup undo`, without the list "keys".
 type UndoReport struct {
-	restorePoint
+	RestorePoint
 	Compared     int64        `json:"compared_revision"`
 	Plan         undo.Counts  `json:"plan"`
 	Obstacle     string       `json:"obstacle,omitempty"`     // why not all keys can be written
