@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/testkit/generated"
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -167,21 +168,9 @@ func markdown(section []messages.Message) string {
 	return b.String()
 }
 
-// word matches text that stays on one line: a word, or a command with its punctuation.
-var word = regexp.MustCompile("(`[^`]*`|\\S)+")
-
-// wrapItem returns a template as a nested list item, wrapped at 100 columns.
+// wrapItem returns a template as a nested list item.
 func wrapItem(template string) string {
-	var b strings.Builder
-	line := "  -"
-	for _, w := range word.FindAllString(fact.ReplaceAllStringFunc(template, italic), -1) {
-		if len(line)+1+len(w) > 100 {
-			b.WriteString(line + "\n")
-			line = "   "
-		}
-		line += " " + w
-	}
-	return b.String() + line + "\n"
+	return generated.Wrap("  - ", "    ", fact.ReplaceAllStringFunc(template, italic))
 }
 
 var fact = regexp.MustCompile(`\{[^}]+\}`)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -151,21 +150,18 @@ func commandSection(cmd *cobra.Command, common *pflag.FlagSet, shared map[string
 	return text + "\n" + items
 }
 
-var wrappedLine = regexp.MustCompile(`(.{1,96})[ \n]`)
-
 // flagNames returns a sentence that lists the names after the label, or "" if there are none.
 func flagNames(label string, names []string) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return wrappedLine.ReplaceAllString(label+" "+generated.Code(names...)+".\n", "$1\n")
+	return generated.Wrap("", "", label+" "+generated.Code(names...)+".")
 }
 
 // flagItem describes a flag as an item of a list. Many descriptions are too long for a table.
 func flagItem(f *pflag.Flag) string {
 	words := strings.Join(strings.Fields(strings.TrimSpace(flagSyntax(f))+": "+flagMeaning(f)), " ")
-	lines := strings.TrimSpace(wrappedLine.ReplaceAllString(words+"\n", "$1\n  "))
-	return "- " + strings.ReplaceAll(lines, "\n  - ", "\n  \\- ") + "\n"
+	return strings.ReplaceAll(generated.Wrap("- ", "  ", words), "\n  - ", "\n  \\- ")
 }
 
 func flagSyntax(f *pflag.Flag) string {

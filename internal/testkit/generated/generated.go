@@ -4,6 +4,7 @@ package generated
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -44,6 +45,21 @@ func moduleRoot(t *testing.T) string {
 	}
 	t.Fatalf("found no go.mod: %v", err)
 	return ""
+}
+
+// word matches text that stays on one line: a word, or a code span with its punctuation.
+var word = regexp.MustCompile("(`[^`]*`|\\S)+")
+
+// Wrap returns text as a paragraph of at most 100 columns. first is the prefix of the first line, rest that of the others.
+func Wrap(first, rest, text string) string {
+	lines, line, space := "", first, ""
+	for _, w := range word.FindAllString(text, -1) {
+		if space != "" && len(line)+1+len(w) > 100 {
+			lines, line, space = lines+line+"\n", rest, ""
+		}
+		line, space = line+space+w, " "
+	}
+	return lines + line + "\n"
 }
 
 // Header returns the first lines of a table in Markdown.

@@ -1,7 +1,6 @@
 package backupcmd
 
 import (
-	"regexp"
 	"testing"
 
 	"github.com/spf13/pflag"
@@ -12,7 +11,6 @@ import (
 func TestListOfSettingsIsGenerated(t *testing.T) {
 	var names []string
 	newSettingsFlags(new(pflag.FlagSet)).flags.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
-	list := "The settings are " + generated.Code(names...) + ".\n"
-	list = regexp.MustCompile(`(.{1,100})[ \n]`).ReplaceAllString(list, "$1\n")
+	list := generated.Wrap("", "", "The settings are "+generated.Code(names...)+".")
 	generated.Block(t, "docs/reference/settings.md", "backups", list)
 }

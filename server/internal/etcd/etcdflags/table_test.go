@@ -2,7 +2,6 @@ package etcdflags
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -30,7 +29,10 @@ func TestListOfFlagsIsGenerated(t *testing.T) {
 		".\n\nThese flags configure `--discovery-endpoints`, as in etcd: " + strings.Join(discovery, ", ") +
 		".\n\nThese flags are always on, and muster warns if they are false: " + strings.Join(always, ", ") +
 		".\n\nThese flags are accepted and have no effect: " + strings.Join(without, ", ") + ".\n"
-	wrapped := regexp.MustCompile(`(.{1,100})[ \n]`).ReplaceAllString(lists, "$1\n")
+	var wrapped string
+	for line := range strings.Lines(lists) {
+		wrapped += generated.Wrap("", "", line)
+	}
 	table := generated.Header("etcd", "`muster serve`") + strings.Join(changed, "")
 	generated.Block(t, "docs/reference/etcd-flags.md", "flags", table+wrapped)
 }
