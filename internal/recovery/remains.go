@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// The code in remains*.go reads a data directory that may be damaged, and reconstructs the member's state from the
-// intact files.
+// This file and the other remains*.go files read a data directory that may be damaged, and reconstruct the member's
+// state from the intact files.
 //
 // Most facts are stored twice. An entry is in the log, and in the state machine or a snapshot. The membership
 // is in the snapshot's manifest and its copy, and in a copy saved at shutdown. The identity and the state

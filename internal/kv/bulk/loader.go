@@ -12,10 +12,10 @@ import (
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
-// The code in loader*.go builds the database of a store from a backup or from a file in etcd's format; see kv.Load and
-// kv.Import.
+// This file and the other loader*.go files build the database of a store from a backup or from a file in etcd's format;
+// see kv.Load and kv.Import.
 //
-// It looks nothing up in the database, so its time is nearly proportional to the size of the input.
+// The loader looks nothing up in the database, so its time is nearly proportional to the size of the input.
 // A backup takes three steps, and each writes one set of tables:
 //
 //  1. The versions of the full backup arrive sorted, and are written as they come.

@@ -17,8 +17,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// The code in versions*.go lists the key versions of a store in the order of their revisions, as etcd's format needs
-// them. The store has them in the order of their keys, and its event log begins only at the compacted revision.
+// This file and the other versions*.go files list the key versions of a store in the order of their revisions, as
+// etcd's format needs them. The store has them in the order of their keys, and its event log begins only at the
+// compacted revision.
 //
 // The code scans the store twice, and uses at most a third of the free disk space. It uses the first of these
 // methods for which there is room:

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
-// The code in intact*.go copies the intact data of a damaged database to a new one, and determines what was lost.
+// This file and the other intact*.go files copy the intact data of a damaged database to a new one, and determine what
+// was lost.
 //
 // Pebble aborts a read at the first damaged block, so this code merges the tables itself, block by block. A table's
 // index gives the key range of a lost block. The store's event log and key index then show which key versions were in

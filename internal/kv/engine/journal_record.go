@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/kv/journal"
 )
 
-// The code in journal*.go stores the backup journal, the list of changes that are not backed up yet, in Pebble; see
-// package journal.
+// This file and the other journal*.go files store the backup journal, the list of changes that are not backed up yet,
+// in Pebble; see package journal.
 //
 // The entries of one Apply call form one record, whose key has the Seq of the last entry. Members divide the log into
 // Apply calls differently, so their records differ, but their entries don't. A record is a format byte, the journal's

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
-// The code in view*.go reads keys as of one revision, and executes etcd's range requests. While a command is applied,
-// it also sees the changes that are not written to the database yet.
+// This file and the other view*.go files read keys as of one revision, and execute etcd's range requests. While a
+// command is applied, they also see the changes that are not written to the database yet.
 
 // View reads a database as of one revision. In the applier it also sees the
 // uncommitted changes of the current Apply call. Only one goroutine may use a view.

@@ -25,7 +25,7 @@ type Config struct {
 	Expect  int      // number of founders, for formation.Dynamic
 	Nonce   []byte   // 16 random bytes
 	Version string   // version of the program, shown to peers
-	Program string   // see filekind.Program.Announced
+	Program string   // see filekind.Program.HelloName
 	Tokens  [][]byte // peers must prove that they have one of them, and this node proves the first; may be empty
 
 	Existing, HasHostName bool     // see formation.Config

@@ -26,8 +26,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
-// The code in source*.go reads a backed-up state for a command. The command's flags select a series, which is the
-// folder with the backups of one cluster, and a moment, which is the time or revision to restore.
+// This file and the other source*.go files read a backed-up state for a command. The command's flags select a series,
+// which is the folder with the backups of one cluster, and a moment, which is the time or revision to restore.
 
 // identityVariable is the environment variable that names a file of private keys if --identity is not given.
 const identityVariable = "MUSTER_BACKUP_IDENTITY"

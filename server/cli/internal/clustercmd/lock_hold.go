@@ -18,7 +18,8 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/client"
 )
 
-// The code in lock*.go holds a distributed lock for `muster lock`, and ends a command when the lock is lost.
+// This file and the other lock*.go files hold a distributed lock for `muster lock`, and end a command when the lock is
+// lost.
 //
 // The locks are those of etcd's package concurrency: each client writes a key below the lock's name with its
 // own lease, and the oldest key holds the lock. That package is not used, because it notices neither a

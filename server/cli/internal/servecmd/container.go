@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/server/internal/etcd/etcdflags"
 )
 
-// The code in container*.go lets muster's container image replace the images of etcd and of Bitnami. It translates
-// their command lines and environment variables, and finds the member that runs in a container.
+// This file and the other container*.go files let muster's container image replace the images of etcd and of Bitnami.
+// They translate their command lines and environment variables, and find the member that runs in a container.
 
 const (
 	// home is the working directory and the volume of the image.

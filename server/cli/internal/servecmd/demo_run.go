@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// The code in demo*.go runs a whole cluster in one process, to try muster out. Its members are ordinary servers.
-// Commands on standard input stop, start and wipe them, and send them requests.
+// This file and the other demo*.go files run a whole cluster in one process, to try muster out. Its members are
+// ordinary servers. Commands on standard input stop, start and wipe them, and send them requests.
 
 // readyTime is how long a demo with [demoOptions.ExitWhenReady] waits for its members to
 // become ready.

@@ -21,8 +21,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// The code in salvage*.go saves the newest intact state in the data directory of a stopped member as a snapshot file,
-// and reports what is missing. It changes nothing in the directory.
+// This file and the other salvage*.go files save the newest intact state in the data directory of a stopped member as a
+// snapshot file, and report what is missing. They change nothing in the directory.
 //
 // The store, each snapshot and the empty state are starting points, from which the log is applied as far as it is
 // intact. If the log can be applied to its end from an intact starting point, nothing is missing. Otherwise Salvage

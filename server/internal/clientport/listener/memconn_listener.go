@@ -5,9 +5,10 @@ import (
 	"net"
 )
 
-// The code in memconn*.go provides buffered in-memory connections for clients in the server's own process.
+// This file and the other memconn*.go files provide buffered in-memory connections for clients in the server's own
+// process.
 //
-// It replaces gRPC's bufconn, where a cleared deadline can still fire and make all later reads fail. That would break
+// They replace gRPC's bufconn, where a cleared deadline can still fire and make all later reads fail. That would break
 // net/http's Hijack, which always sets and then clears a deadline.
 
 // MemoryAddress is the address of every listener, and of both ends of every connection.

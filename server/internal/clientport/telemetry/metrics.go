@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/kv"
 )
 
-// The code in metrics*.go counts what the server does, and serves the numbers to Prometheus, together with those of its
-// node.
+// This file and the other metrics*.go files count what the server does, and serve the numbers to Prometheus, together
+// with those of its node.
 //
 // Metrics whose names begin with etcd_ and grpc_ mean the same as in etcd, so that
 // dashboards and alerts for etcd work. Metrics that etcd does not have begin with

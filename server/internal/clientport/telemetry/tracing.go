@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// The code in tracing*.go sends OpenTelemetry traces of requests to a collector.
+// This file and the other tracing*.go files send OpenTelemetry traces of requests to a collector.
 //
 // Sampling, and the two outer spans of a request, are the same as in etcd. The spans
 // inside them show the request's way through the cluster; docs/operate/load/tracing.md lists them.

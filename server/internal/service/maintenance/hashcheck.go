@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// The code in hashcheck*.go detects diverged stores by exchanging hashes between members. It relies on package compare
-// to choose which members to query and to decide which have diverged.
+// This file and the other hashcheck*.go files detect diverged stores by exchanging hashes between members. They rely on
+// package compare to choose which members to query and to decide which have diverged.
 
 // request asks another member for the hash of its keys.
 type request struct {
