@@ -34,6 +34,7 @@ archives:
     files:
       - {src: LICENSE, info: *info}
       - {src: "./*.md", info: *info}
+      # The archive has no Go source, so the links from the pages to source files are dead there.
       - {src: docs, info: *info}
       - {src: bench/README.md, info: *info}
       - {src: contrib/etcd, info: *info}

@@ -48,6 +48,7 @@ type size struct {
 func parse(args []string) (settings, error) {
 	var s settings
 	f := flag.NewFlagSet("bench-groups", flag.ContinueOnError)
+	// On 2 cores, the groups of 500@1s often fail to form.
 	sizes := f.String("groups", "100,200,400,600@500ms", "numbers of groups, each optionally with a heartbeat interval instead of 100ms")
 	f.IntVar(&s.starts, "starts", 64, "how many groups form at once, per 100ms of the heartbeat interval")
 	f.IntVar(&s.writers, "writers", 1, "how many callers write to each group at once, at its leader")

@@ -34,6 +34,9 @@ import (
 // StallLimit returns the time after which a write of the log counts as stalled. It is
 // the election timeout, but at least a second, so that a short election timeout doesn't
 // turn every slow fsync into an election.
+//
+// If each sync takes 300 ms, one write, probably one that starts a log segment, can exceed the default limit on two
+// members at once, and leave the cluster without a leader for seconds.
 func StallLimit(electionTimeout time.Duration) time.Duration {
 	return max(electionTimeout, time.Second)
 }

@@ -32,6 +32,7 @@ var differences = []difference{
 		reason:   "As with slow syncs, but the new member needs seconds, and so also rejects watches and lease renewals.",
 	},
 	{
+		// That the cold cache is the cause was inferred, and not measured.
 		scenario: `^write-burst-slow-reads$`,
 		measure:  `^alerts after the recovery: etcdGRPCRequestsSlow$`,
 		than:     etcd,

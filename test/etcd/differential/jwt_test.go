@@ -7,6 +7,9 @@ import (
 
 // TestJWT compares authentication with JWTs, for each type of signing key. In the last case
 // the members can only verify tokens.
+//
+// With -seeds 2000, HS256 fails on several seeds, mostly because muster and etcd return different errors for a token
+// that names a wrong revision.
 func TestJWT(t *testing.T) {
 	t.Parallel()
 	for _, method := range []string{"RS256", "PS384", "ES512", "EdDSA", "HS256", "ES256 checked"} {

@@ -1,4 +1,5 @@
 {{/* The flags from .Values.config and .Values.backup. Kubernetes would expand $(NAME) in them, so each $ is doubled. */}}
+{{- /* The checks in this file repeat those of `muster serve`, so a change of a flag's rules must be made in both places. */}}
 {{- define "muster.flags" -}}
 {{- $reserved := list "name" "cluster" "data-dir" "statefulset" "zone-label" "single" "seeds" "expect" "discover" "join-only" "join-token-file" "token" "token-file" "statefulset-token" "listen" "listen-metrics" "advertise" "peer-listen" "peer-advertise" "auto-tls" "tls-cert" "tls-key" "tls-ca" "tls-client-auth" "peer-tls-cert" "peer-tls-key" "peer-tls-ca" "etcd-flags" "root-password-file" -}}
 {{- $flags := include "muster.backupFlags" . | fromYaml }}

@@ -36,6 +36,8 @@ func Status(p *cmdline.Process) *cobra.Command {
 	})
 }
 
+// printStatus prints the output of `muster status`. It doesn't show that a member's data differs, or that an alarm or a
+// full disk refuses writes; `muster why` does.
 func printStatus(w io.Writer, st admin.ClusterStatus) {
 	leader := "none"
 	if st.Leader != 0 {

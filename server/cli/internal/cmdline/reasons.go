@@ -84,6 +84,8 @@ var token = regexp.MustCompile("`[^`]*`|[^\\s`]*[^\\s`,;:.]|(?s:.)")
 
 // alike reports whether the text x of reason a and the text y of reason b differ only in the name, ID and address of
 // the members that the reasons are about. It compares token by token, because a name such as "a" is also a word.
+//
+// Comparing texts is fragile, but event.Reason has no field that identifies its template.
 func alike(a, b event.Reason, x, y string) bool {
 	words := func(s string) []string { return token.FindAllString(strings.ReplaceAll(s, "`", " "), -1) }
 	return slices.EqualFunc(words(x), words(y), func(p, q string) bool {

@@ -98,6 +98,7 @@ func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []st
 	}
 	c.CompleteAsOf = best.CompleteAsOf
 	if best.Endpoint == "" {
+		// If backups are on, the store is rebuilt twice: here, and in compareBackups.
 		best.Revision = snapshot.CommittedRevision(ctx, &best.Inspection)
 	}
 	if !bumpGiven && c.MayLoseWrites() {
@@ -116,6 +117,7 @@ func (c *quorumCall) run(ctx context.Context, p *cmdline.Process, endpoints []st
 		c.Backups.Print(p.Err)
 	}
 	if c.cluster == "" && !c.yes {
+		// The preview ends with an error line and a nonzero exit code, so that no script takes it for a recovery.
 		return cmdline.WithHint(cmdline.Usagef("nothing was changed, because the change was not confirmed"),
 			fmt.Sprintf("It would re-form the cluster from %s.\n%sTo confirm, add --cluster %s",
 				best.Name, c.loss()+c.policyChanges()+c.missingVotes()+c.compareByHand(), wording.ShellQuote(best.Cluster)))

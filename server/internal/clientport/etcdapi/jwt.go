@@ -174,6 +174,8 @@ func passwordID(auth *kv.Auth, user string) string {
 
 // outdated reports whether the user's password in auth may differ from the one at the login. The revision decides only
 // for a token without a password ID, because a restore sets the revision back.
+//
+// So, as in etcd, a token from another signer that names a later revision survives a new password.
 func (c loginClaims) outdated(auth *kv.Auth) bool {
 	if c.passwordID == "" {
 		return auth.Predates(c.Caller)

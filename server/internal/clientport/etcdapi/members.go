@@ -56,6 +56,7 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 	}
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
+	// While min-copies blocks the log, this call waits until its deadline, although the leader already admits the node.
 	a, err := s.cfg.Node.Announce(ctx, urls, r.IsLearner)
 	if err != nil {
 		return nil, s.toGRPC(err)

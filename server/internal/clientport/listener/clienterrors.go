@@ -34,6 +34,8 @@ func newClientErrors(cfg Config) clientErrors {
 // handshakeFailed logs why a TLS handshake failed. It ignores connections without TLS,
 // timeouts and disconnects: a client that connects and sends nothing is usually the probe
 // of a load balancer.
+//
+// A connection reset is still logged, which is probably why etcdctl with several endpoints sometimes causes a warning.
 func (e *clientErrors) handshakeFailed(c net.Conn, err error) {
 	secure, ok := c.(*tls.Conn)
 	var network net.Error

@@ -23,6 +23,8 @@ type HashSchedule struct {
 
 // HashService returns the service that compares the members' data. If monitor is true, it runs a [HashMonitor] in the
 // background. Either way, it answers other members' comparison requests.
+//
+// If no member runs the monitor or a scheduled check, a leader whose data is corrupt keeps leading.
 func HashService(m *service.Member, monitor bool, check HashSchedule) service.Service {
 	x := &HashMonitor{Node: m.Node, Store: m.Store, Size: m.Store.Used, Guard: m.Guard, Log: m.Log}
 	started := time.Now()
