@@ -77,8 +77,8 @@ type blobReader struct {
 	fetcher  blob.ValueFetcher
 }
 
-// NewBlobReader returns a reader for the database in dir, which has the manifest m. The caller must close it.
-func (e *Engine) NewBlobReader(dir string, m Manifest) *blobReader {
+// newBlobReader returns a reader for the database in dir, which has the manifest m. The caller must close it.
+func (e *Engine) newBlobReader(dir string, m Manifest) *blobReader {
 	r := &blobReader{e: e, dir: dir, manifest: m}
 	files := newBlobLookup(r, nil, blob.FileMapping.Lookup)
 	r.fetcher.Init(files, files, block.NoReadEnv)

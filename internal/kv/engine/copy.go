@@ -244,7 +244,7 @@ func (c *copier) scan(t *copiedTable, visit func(pebble.InternalKey, pebble.Lazy
 	defer closeQuietly(file)
 	var buffers block.BufferPool // without it, Pebble allocates memory for each block
 	opt := sstable.IterOptions{ReaderProvider: sstable.MakeTrivialReaderProvider(file.Reader)}
-	opt.Env.Block.BufferPool, opt.BlobContext = &buffers, c.e.NewBlobReader(c.from, c.original).For(t.tableInfo)
+	opt.Env.Block.BufferPool, opt.BlobContext = &buffers, c.e.newBlobReader(c.from, c.original).For(t.tableInfo)
 	defer buffers.Release()
 	if t.SmallestSeqNum == t.LargestSeqNum { // only the manifest has the sequence number of an ingested table
 		opt.Transforms.SyntheticSeqNum = sstable.SyntheticSeqNum(t.LargestSeqNum)

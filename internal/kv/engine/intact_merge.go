@@ -28,10 +28,10 @@ func (s *salvager) findTables(path string) ([]*cursor, error) {
 	if listErr != nil {
 		s.lose(everything, listErr) // a table may be missing
 	}
-	s.blobs = s.engine.NewBlobReader(path, manifest)
+	s.blobs = s.engine.newBlobReader(path, manifest)
 	var tables []*cursor
 	complete := listErr == nil
-	for _, t := range manifest.Tables() {
+	for _, t := range manifest.sortedTables() {
 		name := t.Name()
 		i := slices.Index(names, name)
 		if i < 0 && listErr != nil {

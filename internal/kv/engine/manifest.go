@@ -74,8 +74,8 @@ func fileName(number uint64, suffix string) string { return fmt.Sprintf("%06d%s"
 
 func newManifest() Manifest { return Manifest{map[uint64]tableInfo{}, map[uint64]blobInfo{}} }
 
-// Tables returns the tables, sorted by number.
-func (m Manifest) Tables() []tableInfo {
+// sortedTables returns the tables, sorted by number.
+func (m Manifest) sortedTables() []tableInfo {
 	return slices.SortedFunc(maps.Values(m.tables), func(a, b tableInfo) int { return cmp.Compare(a.number, b.number) })
 }
 
@@ -242,7 +242,7 @@ func (m Manifest) write(fs vfs.FS, dir string, next uint64) error {
 	comparer, last := mvcc.NewComparer().Name, pebble.SeqNum(0)
 	add(tagComparator, uint64(len(comparer)))
 	edit = append(edit, comparer...)
-	for _, t := range m.Tables() {
+	for _, t := range m.sortedTables() {
 		add(tagNewFile4, t.level, t.number, t.size)
 		for _, key := range []pebble.InternalKey{t.Smallest, t.Largest} {
 			add(uint64(key.Size()))

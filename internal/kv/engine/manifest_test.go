@@ -149,7 +149,7 @@ func FuzzParseManifest(f *testing.F) {
 		b, _ = encodeManifest(t, b)
 		m, err := parseManifest(b)
 		cannotWrite := func(t tableInfo) bool { return t.file != t.number || t.references == nil && t.referenceDepth > 0 }
-		if err != nil || slices.ContainsFunc(m.Tables(), cannotWrite) {
+		if err != nil || slices.ContainsFunc(m.sortedTables(), cannotWrite) {
 			return
 		}
 		e := New(Options{FS: vfs.NewMem()})
