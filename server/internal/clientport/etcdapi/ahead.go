@@ -81,8 +81,8 @@ func (s *Server) access(ctx context.Context) (*kv.Auth, kv.Caller, error) {
 	}
 	o, err := s.usersInLog(ctx)
 	// Identify the caller again if users or roles are about to change, or have changed since the call of s.caller.
-	// Otherwise c would have an old auth revision, and a permitted request would be refused.
-	if err == nil && (o.Changes || c.Name != "" && c.Revision != o.Common.Revision()) {
+	// Otherwise c would have an old auth revision or no name, and a permitted request would be refused.
+	if err == nil && (o.Changes || o.Common.Enabled() && c.Revision != o.Common.Revision()) {
 		c, err = s.commonCaller(ctx, o)
 	}
 	return o.Common, c, s.toGRPC(err)

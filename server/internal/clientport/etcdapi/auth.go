@@ -58,8 +58,9 @@ func (s *authService) readAuth(ctx context.Context) (*kv.Auth, kv.Caller, error)
 	if err := s.readIndex(ctx); err != nil {
 		return nil, kv.Caller{}, s.toGRPC(err)
 	}
+	auth := s.cfg.Store.Auth() // first, because a caller has no name until authentication is enabled
 	c, err := s.caller(ctx)
-	return s.cfg.Store.Auth(), c, s.toGRPC(err)
+	return auth, c, s.toGRPC(err)
 }
 
 // readAuthAsRoot is readAuth for requests that only root may send.

@@ -340,10 +340,10 @@ func TestReadIsTakenBack(t *testing.T) {
 	r.tokens.Grant("abc.1", "ann")
 	in := metadata.NewIncomingContext(ctx, metadata.Pairs("token", "abc.1"))
 	may := func(a *kv.Auth, c kv.Caller) error { return a.MayRead(c, []byte("a"), nil) }
-	if err := r.api.read(in, true, may, func(*kv.Auth) error { return nil }); err != nil {
+	if err := r.api.read(in, true, may, func(func() error) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	err := r.api.read(in, true, may, func(*kv.Auth) error {
+	err := r.api.read(in, true, may, func(func() error) error {
 		_, err := root.UserRevokeRole(ctx, "ann", "ab")
 		return err
 	})
@@ -353,7 +353,7 @@ func TestReadIsTakenBack(t *testing.T) {
 	if _, err := root.AuthDisable(ctx); err != nil {
 		t.Fatal(err)
 	}
-	err = r.api.read(ctx, true, may, func(*kv.Auth) error { _, err := root.AuthEnable(ctx); return err })
+	err = r.api.read(ctx, true, may, func(func() error) error { _, err := root.AuthEnable(ctx); return err })
 	if !errors.Is(err, kv.ErrAuthOldRevision) {
 		t.Errorf("enabled meanwhile: %v, want %v", err, kv.ErrAuthOldRevision)
 	}

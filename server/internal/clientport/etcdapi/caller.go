@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // Authentication configures how callers are identified.
@@ -88,6 +89,14 @@ func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func
 		}
 		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 	}
+	if name := s.certificateUser(ctx, md); name != "" {
+		return kv.Caller{Name: name, Revision: auth.Revision()}, nil
+	}
+	return kv.Caller{}, nil
+}
+
+// certificateUser returns the user that the client's certificate names, or "". md is the metadata of the request.
+func (s *Server) certificateUser(ctx context.Context, md metadata.MD) string {
 	name, ok := s.delegatedUser(md)
 	// Take the user name from the connection's client certificate, unless the JSON gateway has forwarded the request.
 	// The gateway's connection doesn't carry the original client's certificate.
@@ -99,10 +108,23 @@ func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func
 			name = state.VerifiedChains[0][0].Subject.CommonName
 		}
 	}
-	if name == "" {
-		return kv.Caller{}, nil
+	return name
+}
+
+// reidentify identifies the caller c again, after a change of users or roles has made its request fail with the error
+// outdated. Enabling authentication is such a change.
+//
+// A client with a login token logs in again after that error. A client with a certificate can't, and needn't: the
+// certificate names the same user as before. So reidentify returns the error outdated for all other callers.
+func (s *Server) reidentify(ctx context.Context, c kv.Caller, outdated error) (*kv.Auth, kv.Caller, error) {
+	if hasToken(ctx) {
+		return nil, c, outdated
 	}
-	return kv.Caller{Name: name, Revision: auth.Revision()}, nil
+	auth, now, err := s.access(ctx)
+	if err != nil || now.Name == "" || now == c {
+		return nil, c, outdated
+	}
+	return auth, now, s.Gate.Confirm(ctx, route.Rule{}) // the change may have revoked the certificate
 }
 
 // User returns the name of the user making the request in ctx, or "" if there is none. It doesn't wait for this member
@@ -235,10 +257,9 @@ func (s *Server) OnBehalf(ctx context.Context) context.Context {
 			out.Set(key, v...)
 		}
 	}
-	if len(tokenOf(md)) == 0 {
-		if c, err := s.appliedCaller(ctx); err == nil && c.Name != "" {
-			out.Set(delegatedUserKey, s.secret, c.Name)
-		}
+	// Pass the user on even while authentication is disabled, because it may be enabled while a lock is awaited.
+	if name := s.certificateUser(ctx, md); name != "" && len(tokenOf(md)) == 0 {
+		out.Set(delegatedUserKey, s.secret, name)
 	}
 	return forwardHost(metadata.NewOutgoingContext(ctx, out)) // etcd's client shares a watch stream among equal metadata
 }

@@ -8,9 +8,9 @@
 //
 // Rules that hold for all methods:
 //
-//   - A write is proposed at most once per request. After that, no error has the
-//     code Canceled or DeadlineExceeded, because etcd's client sends a write
-//     again when it gets one of them (see toGRPC).
+//   - A write takes effect at most once per request. After it is proposed, no
+//     error has the code Canceled or DeadlineExceeded, because etcd's client sends
+//     a write again when it gets one of them (see toGRPC).
 //   - Every response header has the cluster, member, term and revision, unless
 //     etcd leaves them out.
 //   - While authentication is enabled, a method that [route.OfRPC] does not list

@@ -54,7 +54,7 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 	}
 	var resp *pb.TxnResponse
 	mayRead := func(a *kv.Auth, c kv.Caller) error { return a.MayReadTxn(c, r) }
-	err := s.read(ctx, isSerializable(r), mayRead, func(*kv.Auth) error {
+	err := s.read(ctx, isSerializable(r), mayRead, func(func() error) error {
 		first := firstRange(r)
 		return s.fit(ctx, first.GetKey(), first.GetRangeEnd(), func(allowed int64) (_ int64, err error) {
 			resp, err = inTurn(ctx, func() (*pb.TxnResponse, error) { return s.cfg.Store.ReadTxnWithin(ctx, r, allowed) })
@@ -120,7 +120,7 @@ func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRes
 		return nil, s.toGRPC(err)
 	}
 	var resp *pb.RangeResponse
-	err := s.read(ctx, r.Serializable, mayReadRange(r), func(*kv.Auth) (err error) {
+	err := s.read(ctx, r.Serializable, mayReadRange(r), func(func() error) (err error) {
 		resp, err = s.readRange(ctx, r)
 		return err
 	})

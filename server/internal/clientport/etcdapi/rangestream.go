@@ -4,7 +4,6 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -26,7 +25,7 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 	ctx := s.newCall(out.Context(), r)
 	defer ctx.recordScan()
 	sendUncompressed(ctx)
-	return s.read(ctx, r.Serializable, mayReadRange(r), func(checked *kv.Auth) error {
+	return s.read(ctx, r.Serializable, mayReadRange(r), func(recheck func() error) error {
 		held, err := s.reserveForStream(ctx, r)
 		if err != nil {
 			return err
@@ -38,8 +37,8 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 		defer ctx.endScan()
 		return s.cfg.Store.RangeStream(ctx, r, streamedBytes, func(part *pb.RangeResponse) error {
 			ctx.endScan()
-			if permissionsChanged(checked, s.cfg.Store.Auth()) {
-				return rpctypes.ErrGRPCAuthOldRevision
+			if err := recheck(); err != nil {
+				return err
 			}
 			if part.Header != nil {
 				s.fill(part.Header)

@@ -10,10 +10,10 @@ import (
 )
 
 // read performs a permission-checked read. It waits for a read index unless serializable is true, checks the caller
-// with mayRead, and then runs the do callback with the same users and roles. If those change during the callback, read
-// fails, because the caller may have lost its permission. All errors are etcd's gRPC errors.
+// with mayRead, and then calls do. If users or roles change meanwhile, the caller may have lost its permission. So read
+// calls recheck afterwards, and do must call it before it sends anything. All errors are etcd's gRPC errors.
 func (s *Server) read(
-	ctx context.Context, serializable bool, mayRead func(*kv.Auth, kv.Caller) error, do func(checked *kv.Auth) error,
+	ctx context.Context, serializable bool, mayRead func(*kv.Auth, kv.Caller) error, do func(recheck func() error) error,
 ) error {
 	if !serializable {
 		if err := s.readIndex(ctx); err != nil {
@@ -30,15 +30,20 @@ func (s *Server) read(
 	if err := mayRead(auth, c); err != nil {
 		return s.toGRPC(err)
 	}
-	if err := do(auth); err != nil {
+	recheck := func() (err error) {
+		now := s.cfg.Store.Auth()
+		if !now.Enabled() || auth.Enabled() && auth.Revision() == now.Revision() && (c.Name == "" || c.Revision == now.Revision()) {
+			return nil
+		}
+		if auth, c, err = s.reidentify(ctx, c, rpctypes.ErrGRPCAuthOldRevision); err != nil {
+			return err
+		}
+		return mayRead(auth, c)
+	}
+	if err := do(recheck); err != nil {
 		return s.toGRPC(err)
 	}
-	now := s.cfg.Store.Auth()
-	callerChanged := c != kv.Caller{} && c.Revision != now.Revision()
-	if permissionsChanged(auth, now) || now.Enabled() && callerChanged {
-		return rpctypes.ErrGRPCAuthOldRevision
-	}
-	return nil
+	return s.toGRPC(recheck())
 }
 
 // ReadLocal calls read with the same checks as a serializable Range, for code that reads
@@ -48,12 +53,15 @@ func (s *Server) ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) e
 	if err := s.awaitState(ctx, httpRequest, route.Rule{State: route.SinceJoin}); err != nil {
 		return err
 	}
-	return s.read(ctx, true, read, func(*kv.Auth) error { return nil })
-}
-
-// permissionsChanged reports whether a permission check may be stale, given the auth state it used and the current one.
-func permissionsChanged(checked, now *kv.Auth) bool {
-	return now.Enabled() && (!checked.Enabled() || checked.Revision() != now.Revision())
+	called := false
+	once := func(auth *kv.Auth, c kv.Caller) error {
+		if called { // the check can't be repeated without the read
+			return rpctypes.ErrGRPCAuthOldRevision
+		}
+		called = true
+		return read(auth, c)
+	}
+	return s.read(ctx, true, once, func(func() error) error { return nil })
 }
 
 // readIndex waits until reads of the store are linearizable. It returns the node's errors

@@ -53,6 +53,12 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 		return none, s.toGRPC(err)
 	}
 	reply, _ := result.(kv.Reply)
+	// The command has had no effect if the users changed before it was applied.
+	if errors.Is(reply.Err, kv.ErrUserEmpty) || errors.Is(reply.Err, kv.ErrAuthOldRevision) {
+		if _, c, reply.Err = s.reidentify(ctx, c, reply.Err); reply.Err == nil {
+			return writeAs[Resp](ctx, s, c, r, encode)
+		}
+	}
 	if reply.Err != nil {
 		return none, s.toGRPC(reply.Err)
 	}
