@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
 )
 
 // This file has an administrator's changes of users and roles, which may not disturb the clients that keep their rights.
@@ -28,7 +29,7 @@ func addUser(ctx context.Context, auth pb.AuthClient, name string, prefixes ...s
 }
 
 // enableAuth adds root and the user ann, and enables authentication. A watch and a lock waiter that have started
-// before the last compaction must survive that.
+// before the last compaction must survive that, and so must the writes of a client with a certificate.
 func (r *run) enableAuth(ctx context.Context) error {
 	auth := pb.NewAuthClient(r.root.conn(r.leader()))
 	if err := cmp.Or(addUser(ctx, auth, "root"), addUser(ctx, auth, "ann", annPrefix)); err != nil {
@@ -53,7 +54,16 @@ func (r *run) enableAuth(ctx context.Context) error {
 		enableErr = r.outdateWatches(ctx)
 		r.lastOpen, _ = r.history.revisions()
 		r.say("the operator enables authentication")
-		enableErr = cmp.Or(enableErr, errorOf(auth.AuthEnable(ctx, &pb.AuthEnableRequest{})))
+		var requests errgroup.Group
+		requests.Go(func() error { return errorOf(auth.AuthEnable(ctx, &pb.AuthEnableRequest{})) })
+		for i := 0; r.root.tls != nil && i < 20; i++ { // the cluster token's certificate is root's
+			leases := pb.NewLeaseClient(r.root.conn(r.leader()))
+			requests.Go(func() error {
+				sleep(ctx, time.Duration(i)*100*time.Microsecond)
+				return errorOf(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}))
+			})
+		}
+		enableErr = cmp.Or(enableErr, requests.Wait())
 		r.root = r.newCaller("root")
 		sleep(ctx, time.Second)
 	})
