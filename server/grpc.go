@@ -19,7 +19,6 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/listener"
-	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // GRPC configures the gRPC server. The defaults are those of etcd.
@@ -100,7 +99,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	for _, added := range s.custom.services {
 		g.RegisterService(added.desc, added.impl)
 	}
-	s.metrics.Calls.Register(g, route.ReadOnly, s.cfg.SlowRequest, newSlowLog(s.log, s.custom.hasMethod).add)
+	s.metrics.Calls.Register(g, s.cfg.SlowRequest, newSlowLog(s.log, s.custom.hasMethod).add)
 	return g
 }
 

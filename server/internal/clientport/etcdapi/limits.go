@@ -6,8 +6,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -15,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/elements"
 	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // This file has the limits on one request, and on what clients keep open. A test compares them with the table in
@@ -70,11 +69,10 @@ func (s *Server) ElementsError(req any, err error) error {
 // limitStreams refuses a stream beyond [Config.MaxStreams]. A call of Lock or Campaign counts as a stream, because it may
 // wait for ever. release is nil for other calls.
 func (s *Server) limitStreams(a *admission) (release func(), _ error) {
-	switch a.req.(type) {
-	case *v3lockpb.LockRequest, *v3electionpb.CampaignRequest:
+	switch {
+	case route.WaitsForLock(a.method):
 		return s.takeStream(a.ctx, copies*proto.Size(a.req.(proto.Message)))
-	}
-	if a.kind == streamCall && !a.exempt {
+	case a.kind == streamCall && !a.exempt:
 		return s.takeStream(a.ctx, 0)
 	}
 	return nil, nil

@@ -21,10 +21,12 @@ import (
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
-// This file words and times the refusals for each kind of client. No other code asks which client has sent a call.
+// This file words and times the refusals for each kind of client. No other code asks which client has sent a call. The
+// JSON gateway passes a gRPC status on, and server/httpaccess.go converts it for the other HTTP routes.
 //
 // etcd's Go client tries its endpoints in turn, logs in before it opens a stream, and resumes its watches. It retries a
-// read after any Unavailable, but a write only after [notSent]. Other clients may do none of this, and they retry no writes.
+// read after any Unavailable, but a write only after [notSent]. Other clients retry no writes, and some, such as
+// python-etcd3, never resume a watch.
 
 // isGoClient reports whether etcd's Go client has sent the request of ctx.
 func isGoClient(ctx context.Context) bool {
@@ -109,7 +111,8 @@ func (s *Server) noCluster(a *admission, retry bool) (err error) {
 //
 // The node can't tell whether it is about to found a cluster, or is cut off from one that serves. Clients that start
 // along with a new cluster expect to wait, and don't retry writes. Clients of a running cluster must move on to their
-// next endpoint. So calls wait only briefly, unless all seeds respond and are about to found the cluster.
+// next endpoint. So calls wait only briefly, unless all seeds respond and are about to found the cluster. On etcd they
+// would wait until their deadline.
 func (s *Server) clusterWait(m *memberState, a *admission) (left time.Duration, retry bool) {
 	// seedStartTime is how long a seed that was started just before a call may take to reach this node.
 	const seedStartTime = time.Second

@@ -10,11 +10,11 @@ import (
 // etcd's Go client sends its calls to its endpoints in turn, and logs in before each attempt to open a stream. Suppose
 // that it has two endpoints and nothing else to send, and that one endpoint refuses streams. Then every login goes to
 // the endpoint that serves, and every stream to the one that refuses. The client skips only an endpoint to which it has
-// no connection.
+// no connection. No refusal can end that loop, because the refusal is what causes it.
 
 const (
 	// quietTime is how long a connection must have had no unary calls before it is closed. Closing a connection
-	// that is in use would fail the writes that are on their way.
+	// that is in use would fail the writes that are on their way. A write that is sent at the very moment still fails.
 	quietTime = 500 * time.Millisecond
 	// reconnectDelay is how long the client then can't connect again. It must be long enough for a login.
 	reconnectDelay = time.Second
@@ -27,7 +27,7 @@ type refusal struct {
 	calls int64  // conn.callsEnded at that time
 }
 
-// bypass delays the next connection from one host.
+// bypass delays the next connection from one host. There is one for the whole port, so many clients need seconds to move.
 type bypass struct {
 	host  string
 	until time.Time

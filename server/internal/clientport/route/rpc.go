@@ -99,6 +99,11 @@ func Administers(method string) bool {
 	return method == pb.Maintenance_MoveLeader_FullMethodName || method == pb.Maintenance_Downgrade_FullMethodName
 }
 
+// WaitsForLock reports whether a unary method waits for a lock or an election, which may take for ever.
+func WaitsForLock(method string) bool {
+	return method == v3lockpb.Lock_Lock_FullMethodName || method == v3electionpb.Election_Campaign_FullMethodName
+}
+
 // ReadOnly reports whether a transaction contains only ranges. As in etcd, one that contains another
 // transaction is not read-only.
 func ReadOnly(t *pb.TxnRequest) bool {

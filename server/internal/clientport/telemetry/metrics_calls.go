@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
 // Calls counts the calls of each gRPC method. The metrics are those of
@@ -25,7 +27,6 @@ type Calls struct {
 	seconds                          *prometheus.HistogramVec // nil without extensive metrics
 	requests                         *prometheus.HistogramVec
 	readonlyTxns                     Outcomes
-	isReadonly                       func(*pb.TxnRequest) bool
 
 	slowAfter time.Duration
 	slow      SlowCall
@@ -66,10 +67,9 @@ func newCalls(add promauto.Factory, requests *prometheus.HistogramVec, extensive
 }
 
 // Register creates the metrics for all methods of g. Call it once, after the services are registered and before the
-// server runs. isReadonly reports whether a transaction is read-only. Unary calls that take at least slowAfter are
-// reported to the SlowCall function; a negative slowAfter disables this.
-func (c *Calls) Register(g *grpc.Server, isReadonly func(*pb.TxnRequest) bool, slowAfter time.Duration, slow SlowCall) {
-	c.isReadonly, c.slowAfter, c.slow = isReadonly, slowAfter, slow
+// server runs. Unary calls that take at least slowAfter are reported to slow; a negative slowAfter disables this.
+func (c *Calls) Register(g *grpc.Server, slowAfter time.Duration, slow SlowCall) {
+	c.slowAfter, c.slow = slowAfter, slow
 	for service, info := range g.GetServiceInfo() {
 		for _, i := range info.Methods {
 			labels := []string{kind(i), service, i.Name}
@@ -135,10 +135,9 @@ func (c *Calls) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	if err == nil {
 		m.sent.Inc()
 	}
-	// A missed deadline is a failure, except in a wait for a lock or an election. Only Lock and Campaign return the
-	// context's error unchanged, which has the code Unknown here.
-	m.end(took, err, errors.Is(ctx.Err(), context.Canceled) || ctx.Err() != nil && status.Code(err) == codes.Unknown)
-	if t, ok := req.(*pb.TxnRequest); ok && c.isReadonly(t) {
+	// A missed deadline is a failure, except in a wait for a lock or an election.
+	m.end(took, err, errors.Is(ctx.Err(), context.Canceled) || ctx.Err() != nil && route.WaitsForLock(info.FullMethod))
+	if t, ok := req.(*pb.TxnRequest); ok && route.ReadOnly(t) {
 		c.readonlyTxns.Observe(took, err)
 	} else if m.requests != nil {
 		m.requests.Observe(took, err)
