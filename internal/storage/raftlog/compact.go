@@ -92,7 +92,7 @@ func (l *Log) releaseRemoved(segments []*segment) (err error) {
 	}
 	l.closing.Go(func() {
 		for _, s := range segments {
-			if durable && s.refs.Load() == 1 { // no read is in progress, and no new one can find s
+			if durable && s.file != nil && s.refs.Load() == 1 { // no read is in progress, and no new one can find s
 				fsys.ShrinkRemoved(s.file, l.mustFreeAtOnce)
 			}
 			s.release()

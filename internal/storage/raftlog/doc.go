@@ -8,7 +8,7 @@
 //   - [Log.Append] writes one record with one write, and syncs at most once. After
 //     a crash the record is there completely or not at all.
 //   - Synced bytes are never written again. Recovery doesn't change existing
-//     segments: it starts a new one.
+//     segments: it starts a new one, which may replace several short ones.
 //   - A segment is renamed into place once its first record is synced. So if the first
 //     record can't be read, the segment is damaged, and not just incomplete.
 //   - Before a new segment is renamed into place, the one before it is synced. The new

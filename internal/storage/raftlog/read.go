@@ -46,6 +46,10 @@ func (l *Log) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	}
 	defer r.release()
 	if err := r.readInto(out); err != nil {
+		// A segment that keeps no file open can't be read after a concurrent compaction has deleted it.
+		if !slices.Contains(l.liveSegments(), r.segments[0]) {
+			return l.Entries(lo, hi, maxSize)
+		}
 		return nil, fmt.Errorf("read raft entries [%d, %d): %w", lo, hi, err)
 	}
 	return out, nil
@@ -152,7 +156,7 @@ func (r *diskRead) readChunk(at, n int, out []*raftpb.Entry) error {
 	}
 	s := r.segments[k]
 	buf := make([]byte, last.end()-first.off)
-	if n, err := s.file.ReadAt(buf, first.off); n < len(buf) {
+	if n, err := s.readAt(buf, first.off); n < len(buf) {
 		if errors.Is(err, io.EOF) {
 			return s.corrupt(first.off+int64(n), "the file ends before entry %d does", r.first+uint64(at))
 		}

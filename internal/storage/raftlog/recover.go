@@ -69,7 +69,7 @@ func (l *Log) recover() error {
 	if l.opt.ReadOnly {
 		return nil
 	}
-	return l.continueAfter(chain[len(chain)-1], s, numbers)
+	return l.continueAfter(chain, s, numbers)
 }
 
 // listSegments returns the numbers of the segments in ascending order. It removes
@@ -134,6 +134,8 @@ func (l *Log) openChain(numbers []uint32) ([]link, error) {
 	}
 }
 
+// openSegment opens an existing segment for reading. A short segment keeps no file open: each start of the node leaves
+// one, and hundreds of them could use up the process's file descriptors.
 func (l *Log) openSegment(number uint32) (*segment, error) {
 	path := filepath.Join(l.dir, segmentName(number))
 	f, err := l.opt.FS.Open(path)
@@ -141,11 +143,14 @@ func (l *Log) openSegment(number uint32) (*segment, error) {
 		return nil, err
 	}
 	info, err := f.Stat()
-	if err != nil {
+	if err != nil || info.Size() < l.opt.SegmentBytes/8 {
 		_ = f.Close()
+		f = nil
+	}
+	if err != nil {
 		return nil, err
 	}
-	return newSegment(number, path, f, info.Size()), nil
+	return l.newSegment(number, path, f, info.Size()), nil
 }
 
 // readFirstRecord validates a segment's file header and decodes its first record. That
@@ -255,12 +260,20 @@ func (l *Log) replayRecord(seg *segment, h header, payload []byte) error {
 // and the numbers slice lists all segments on disk.
 //
 // After a failed fsync, entries may exist only in the page cache, so any that are not known to be synced are moved to
-// the new segment. If that leaves the old segment empty, it is dropped, so that restarts don't accumulate files.
-func (l *Log) continueAfter(newest link, s scanner, numbers []uint32) error {
-	x := &l.x
+// the new segment. If that leaves the old segment empty, it is dropped. The entries of short segments are moved too, so
+// that restarts don't accumulate files.
+func (l *Log) continueAfter(chain []link, s scanner, numbers []uint32) error {
+	x, newest := &l.x, chain[len(chain)-1]
 	last := x.last() // the last entry that is not copied
 	for last > x.mark.Index && x.at(last).segment == newest.seg.number && x.at(last).off >= s.synced {
 		last--
+	}
+	dropped := newest // the oldest segment that the new one may replace
+	if short := l.segmentsToMerge(chain); short != nil {
+		dropped = short[0]
+		for last > x.mark.Index && x.at(last).segment >= dropped.seg.number {
+			last--
+		}
 	}
 	copied := make([]*raftpb.Entry, x.last()-last)
 	r := diskRead{first: last + 1, locs: x.locs[last-x.mark.Index:], segments: l.segments}
@@ -269,7 +282,7 @@ func (l *Log) continueAfter(newest link, s scanner, numbers []uint32) error {
 	}
 	b := begin{prev: newest.seg.number, prevLen: s.synced, mark: x.mark, last: last}
 	if last == x.mark.Index || x.at(last).segment != newest.seg.number {
-		b.prev, b.prevLen = newest.begin.prev, newest.begin.prevLen
+		b.prev, b.prevLen = dropped.begin.prev, dropped.begin.prevLen
 	}
 	if newest.seg.number == math.MaxUint32 {
 		return fmt.Errorf("no segment number is left after %s", newest.seg.path)
@@ -285,6 +298,26 @@ func (l *Log) continueAfter(newest link, s scanner, numbers []uint32) error {
 	}
 	// Delete old segments last, once the hard state and the copied entries are durable in the new segment.
 	return l.removeUnneeded(b.prev, numbers)
+}
+
+// minMerged is the smallest number of segments that Open merges into one, so that most starts copy nothing.
+const minMerged = 8
+
+// segmentsToMerge returns the short segments at the end of chain that Open should copy into its new segment, or nil.
+// Together they have at most 1 MiB of records by default, and less on a nearly full disk, where Open must still succeed.
+func (l *Log) segmentsToMerge(chain []link) []link {
+	if len(chain) < minMerged {
+		return nil
+	}
+	disk, err := l.opt.FS.Usage(l.dir)
+	left, first := min(l.opt.SegmentBytes/64, int64(disk.Free/8)), len(chain)
+	for ; first > 0 && chain[first-1].seg.end.Load() <= left; first-- {
+		left -= chain[first-1].seg.end.Load()
+	}
+	if err != nil || len(chain)-first < minMerged {
+		return nil
+	}
+	return chain[first:]
 }
 
 // removeUnneeded removes the segments that are not part of the log. numbers lists the

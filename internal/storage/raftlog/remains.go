@@ -50,7 +50,7 @@ const (
 // ReadRemains reads as much as possible of the log in dir, skipping damaged regions. It changes no file. The caller
 // must close the result. A missing directory is treated as a log that is entirely lost.
 func ReadRemains(fs fsys.FS, dir string) (*Remains, error) {
-	r := &Remains{log: Log{dir: dir, opt: Options{FS: fs, ReadOnly: true}}}
+	r := &Remains{log: Log{dir: dir, opt: Options{FS: fs, ReadOnly: true}.withDefaults()}}
 	if err := r.read(); err != nil {
 		r.Close()
 		return nil, fmt.Errorf("read raft log: %w", err)

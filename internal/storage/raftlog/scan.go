@@ -30,7 +30,7 @@ func (s *scanner) bytes(off int64, n int) ([]byte, error) {
 			s.window = make([]byte, size)
 		}
 		s.window, s.windowOffset = s.window[:size], off
-		if got, err := s.seg.file.ReadAt(s.window, off); got < size {
+		if got, err := s.seg.readAt(s.window, off); got < size {
 			s.window = nil
 			if fsys.IsLost(err) {
 				return nil, s.seg.corrupt(off, "%v", err)

@@ -33,14 +33,15 @@ func parseSegmentName(name string) (uint32, bool) {
 type segment struct {
 	number uint32
 	path   string
-	file   fsys.File
+	fs     fsys.FS
+	file   fsys.File    // nil if each read opens the file; see Log.openSegment
 	size   atomic.Int64 // of the file, in bytes
 	end    atomic.Int64 // of the last record that belongs to the log
 	refs   atomic.Int32
 }
 
-func newSegment(number uint32, path string, f fsys.File, size int64) *segment {
-	s := &segment{number: number, path: path, file: f}
+func (l *Log) newSegment(number uint32, path string, f fsys.File, size int64) *segment {
+	s := &segment{number: number, path: path, fs: l.opt.FS, file: f}
 	s.size.Store(size)
 	s.refs.Store(1)
 	return s
@@ -49,9 +50,21 @@ func newSegment(number uint32, path string, f fsys.File, size int64) *segment {
 func (s *segment) acquire() { s.refs.Add(1) }
 
 func (s *segment) release() {
-	if s.refs.Add(-1) == 0 {
+	if s.refs.Add(-1) == 0 && s.file != nil {
 		_ = s.file.Close() // what was written has been synced, or the log has failed
 	}
+}
+
+// readAt is like [io.ReaderAt.ReadAt] on the segment's file.
+func (s *segment) readAt(b []byte, off int64) (n int, err error) {
+	f := s.file
+	if f == nil {
+		if f, err = s.fs.Open(s.path); err != nil {
+			return 0, err
+		}
+		defer f.Close()
+	}
+	return f.ReadAt(b, off)
 }
 
 func (s *segment) corrupt(off int64, format string, args ...any) error {
@@ -213,7 +226,7 @@ func (l *Log) startSegment(number uint32, seq uint64, b begin, entries []*raftpb
 		return err
 	}
 	l.limitBuffer()
-	seg := newSegment(number, path, f, end)
+	seg := l.newSegment(number, path, f, end)
 	seg.end.Store(end)
 	l.w = writer{seg: seg, start: end, off: end, synced: end, seq: seq + 1}
 	l.mu.Lock()
