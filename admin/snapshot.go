@@ -6,6 +6,8 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"os"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -15,6 +17,10 @@ import (
 
 // snapshotType is the media type of a snapshot file.
 const snapshotType = "application/octet-stream"
+
+// snapshotStall is how long the download of a snapshot may make no progress. The member keeps the snapshot on disk
+// during the download, even if it has taken a newer one.
+const snapshotStall = 5 * time.Minute
 
 // Snapshot requests the file that [Routes.Snapshot] serves, and passes it to read. The member waits for a quorum for
 // the given time, or 7 s if that is 0. Snapshot doesn't verify the file; [muster.RestoreFrom] does.
@@ -31,8 +37,9 @@ func (c *Client) ForceSnapshot(ctx context.Context, read func(io.Reader) error) 
 // [muster.Node.Backup]. No other handler of this package serves the state. Anyone who can reach this one can read all
 // of it, so put the handler behind authentication, or serve it at an address that only operators can reach.
 //
-// The member waits for a quorum as long as the parameter "timeout" says, by default 7 s. The transfer has no time
-// limit, not even the WriteTimeout of the HTTP server. After an error in the transfer, the response is aborted.
+// The member waits for a quorum as long as the parameter "timeout" says, by default 7 s. The transfer may take any
+// time, regardless of the WriteTimeout of the HTTP server. The response is aborted after an error, and if the client
+// reads nothing for five minutes.
 // With the parameter "allow_doubtful=true", the handler serves the file of [muster.Node.ForceBackup].
 func (r *Routes) Snapshot(node *muster.Node) http.Handler {
 	h := &Handler{node: node}
@@ -45,7 +52,7 @@ func (r *Routes) Snapshot(node *muster.Node) http.Handler {
 		// Backup writes to a pipe, because its last Write may outlast it, and w must not be used after this handler.
 		pipe, out := io.Pipe()
 		defer pipe.Close()
-		go func() { out.CloseWithError(backUp(node, req, out)) }()
+		go func() { out.CloseWithError(backUp(node, req, stallLimiter{out})) }()
 		file := bufio.NewReader(pipe)
 		if _, err := file.Peek(1); err != nil {
 			code, response := h.errorResponse(err)
@@ -59,6 +66,22 @@ func (r *Routes) Snapshot(node *muster.Node) http.Handler {
 			panic(http.ErrAbortHandler) // otherwise a client such as curl would take the response for complete
 		}
 	})
+}
+
+// stallLimiter is a pipe that closes if a write takes longer than snapshotStall.
+type stallLimiter struct{ pipe *io.PipeWriter }
+
+// Write implements [io.Writer].
+func (s stallLimiter) Write(b []byte) (n int, err error) {
+	for chunk := range slices.Chunk(b, 32<<10) {
+		stalled := time.AfterFunc(snapshotStall, func() { s.pipe.CloseWithError(os.ErrDeadlineExceeded) })
+		written, err := s.pipe.Write(chunk)
+		stalled.Stop()
+		if n += written; err != nil {
+			return n, err
+		}
+	}
+	return n, nil
 }
 
 // backUp calls [muster.Node.Backup], but limits the wait for a quorum.

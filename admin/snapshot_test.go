@@ -2,8 +2,11 @@ package admin_test
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -65,6 +68,51 @@ func TestSnapshotOutlastsWriteTimeoutAndIsAbortedAfterAnError(t *testing.T) {
 			if (err != nil) != crash {
 				t.Errorf("crash: %t, error: %v", crash, err)
 			}
+		}
+	})
+}
+
+// stalledResponse is the response to a client that reads nothing until resume is closed.
+type stalledResponse struct {
+	http.ResponseWriter
+	resume chan struct{}
+}
+
+func (r stalledResponse) Write(b []byte) (int, error) {
+	<-r.resume
+	return len(b), nil
+}
+
+func TestStalledDownloadKeepsNoSnapshotOnDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, routes := attached(t, nil)
+		node := c.Member("n1").Node
+		// takeSnapshot returns the number of snapshots on disk after a new one was taken.
+		takeSnapshot := func() int {
+			_, proposeErr := node.Propose(t.Context(), bytes.Repeat([]byte("x"), 100<<10))
+			_, backupErr := node.Backup(t.Context(), io.Discard)
+			time.Sleep(time.Second)
+			dirs, err := filepath.Glob(filepath.Join(c.Dir("n1"), "snapshot", "image-*"))
+			if err = errors.Join(proposeErr, backupErr, err); err != nil {
+				t.Fatal(err)
+			}
+			return len(dirs)
+		}
+		takeSnapshot()
+		response, aborted := stalledResponse{httptest.NewRecorder(), make(chan struct{})}, make(chan any)
+		go func() {
+			defer func() { aborted <- recover() }()
+			routes["n1"].Snapshot(node).ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/v1/snapshot", nil))
+		}()
+		if time.Sleep(4 * time.Minute); takeSnapshot() != 2 {
+			t.Error("the download's snapshot is gone after four minutes")
+		}
+		if time.Sleep(time.Minute); takeSnapshot() != 1 {
+			t.Error("the download's snapshot is still on disk after five minutes")
+		}
+		close(response.resume)
+		if r := <-aborted; r != http.ErrAbortHandler { //nolint:errorlint // net/http compares it in the same way
+			t.Errorf("the handler has ended with %v, want an aborted response", r)
 		}
 	})
 }

@@ -27,6 +27,9 @@ func (e *Export) Close() error { return e.reader.Close() }
 
 // Export copies everything that was applied before the call, without blocking writes. From time to time it calls
 // progress, which may be nil, with a percentage. The caller must close the result, and ctx must stay valid until then.
+//
+// The result keeps up to a few times the store's size on disk until it is closed. A program that sends it to a client
+// should therefore give up if the client stops reading.
 func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export, error) {
 	e, err := s.store.Export(ctx, etcdsnap.Note{}, progress)
 	if err != nil {

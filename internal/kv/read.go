@@ -105,10 +105,10 @@ func readView(s *Store, f func(*engine.View) error) (err error) {
 // range is returned as one part.
 //
 // Each part is read after send has returned for the previous one. So memory use is
-// limited to one part, and a slow receiver delays nothing, not even a purge. If the
-// revision is compacted between two parts, RangeStream returns [ErrCompacted], and
-// the parts sent are incomplete. A range that is not sorted by key is read
-// completely before the first part is sent.
+// limited to one part, and a slow receiver keeps no files on disk and delays nothing,
+// not even Close. If the revision is compacted between two parts, RangeStream returns
+// [ErrCompacted], and the parts sent are incomplete. A range that is not sorted by key
+// is read completely before the first part is sent.
 //
 // The receiver may keep the parts. If send returns an error, RangeStream stops and
 // returns it.

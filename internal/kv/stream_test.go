@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 )
@@ -131,5 +134,81 @@ func TestRangeStreamEnds(t *testing.T) {
 	must(t, d.Close())
 	if err := d.RangeStream(t.Context(), all(), 1, func(*pb.RangeResponse) error { return nil }); !errors.Is(err, ErrClosed) {
 		t.Errorf("closed store: %v", err)
+	}
+}
+
+// filesBytes returns the size of all tables and blob files in the store's directory, including those of a replaced
+// database and those that only an open iterator keeps.
+func (d *driver) filesBytes() (n int64) {
+	fs, dir := d.opt.FS, d.engine().Dir
+	for _, name := range append(filesIn(d, fs, dir, "*.sst"), d.blobFiles()...) {
+		info, err := fs.Stat(name)
+		must(d, err)
+		n += info.Size()
+	}
+	return n
+}
+
+// A client may stop reading for any time, as `muster get --prefix / | less` does.
+func TestPausedReadersKeepNoFiles(t *testing.T) {
+	const keys, size = 50, 20_000
+	for name, chunk := range map[string]int{"in the first part": size, "in the last part": 2 * keys * size} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := openDriver(t, Options{FS: vfs.NewMem()})
+				d.putNumbered(0, keys, size)
+				must(t, d.Prepare())
+				if n := d.filesBytes(); n < keys*size {
+					t.Fatalf("the files have only %d bytes", n)
+				}
+				watches := d.NewWatches()
+				defer watches.Close()
+				_, err := watches.Add(1, WatchSpec{Key: []byte{0}, End: []byte{0}, From: 1, PrevKV: true})
+				must(t, err)
+				_, err = watches.Next(t.Context())
+				must(t, err)
+				err = d.RangeStream(t.Context(), all(), chunk, func(*pb.RangeResponse) error {
+					d.discardNumbered(0, keys)
+					time.Sleep(10 * time.Second)
+					if n := d.filesBytes(); n > 2*size {
+						t.Errorf("%d bytes remain on disk", n)
+					}
+					return nil
+				})
+				if isComplete := chunk > size; isComplete && err != nil || !isComplete && !errors.Is(err, ErrCompacted) {
+					t.Errorf("the stream has ended with %v", err)
+				}
+			})
+		})
+	}
+}
+
+// A member may receive a snapshot while a stream is paused. The stream must not keep the replaced database on disk, and
+// must go on at its revision if the snapshot has it.
+func TestRangeStreamAcrossARestore(t *testing.T) {
+	for _, want := range []error{nil, ErrFutureRev} {
+		synctest.Test(t, func(t *testing.T) {
+			d := openDriver(t, Options{FS: vfs.NewMem()})
+			d.putNumbered(0, 10, 100)
+			d.saveImage()
+			index := d.index
+			if want != nil {
+				d.put("newer than the snapshot", "")
+			}
+			var keys int
+			err := d.RangeStream(t.Context(), all(), 1, func(part *pb.RangeResponse) error {
+				if keys += len(part.Kvs); keys == 3 {
+					must(t, d.Restore("image", index))
+					synctest.Wait()
+					if names, _ := d.opt.FS.List(d.engine().Dir); len(names) != 2 {
+						t.Errorf("the store's directory has %q, want CURRENT and one database", names)
+					}
+				}
+				return nil
+			})
+			if !errors.Is(err, want) || err == nil && keys != 10 {
+				t.Errorf("%d keys and the error %v, want %v", keys, err, want)
+			}
+		})
 	}
 }

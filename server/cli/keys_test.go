@@ -169,6 +169,9 @@ func (k *breakingKV) RangeStream(r *pb.RangeRequest, out pb.KV_RangeStreamServer
 		return errors.New("the revision is not fixed")
 	}
 	key := r.Key[0] + byte(len(r.Key)-1)
+	if key == 'y' {
+		return rpctypes.ErrGRPCCompacted
+	}
 	part := &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Key: []byte{key}}}}
 	if key == 'c' || r.Limit == 1 {
 		part.Header = &pb.ResponseHeader{}
@@ -203,6 +206,18 @@ func TestBrokenStreamsContinueWhereTheyWere(t *testing.T) {
 		s.run(cmdline.ExitFailed, "", "get a z --order descend")
 		if got, want := s.run(cmdline.ExitFailed, "", "watch k"), "PUT\nk\n10\nPUT\nk\n11\nPUT\nk\n21\n"; got != want {
 			t.Errorf("watch has printed %q, want %q", got, want)
+		}
+	})
+}
+
+func TestGetSaysThatACompactionHasCutItsListShort(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		var stderr bytes.Buffer
+		p := &cmdline.Process{Out: new(bytes.Buffer), Err: &stderr, Network: bubble.Network(t)}
+		code := run(p, []string{"get", "x", "z", "--endpoint", new(breakingKV).serve(t)})
+		if code != cmdline.ExitFailed || !strings.Contains(stderr.String(), "incomplete, because revision 9 was compacted") {
+			t.Errorf("exit %d: %s", code, &stderr)
 		}
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/kv/keyrange"
 	"github.com/musterhq/muster/internal/kv/mvcc"
@@ -15,112 +14,88 @@ import (
 
 // stream holds the state of one call of [StreamRange], which sends a range response in several messages.
 type stream struct {
-	engine *Engine
-	ctx    context.Context
-	req    *pb.RangeRequest
-	chunk  int // approximate size of a part in bytes
-	send   func(*pb.RangeResponse) error
+	req   *pb.RangeRequest
+	chunk int // approximate size of a part in bytes
 
-	span    keyrange.Span // the whole range
-	view    *View         // keeps the database of cursor open
-	cursor  *mvcc.Cursor
-	rev     int64 // the revision to read
-	current int64 // the current revision at the start, for the header
-	sent    int64 // number of keys sent
-	count   int64 // number of keys in the range; without a limit, of those found so far
-	more    bool  // there are more keys than the limit
+	rest    keyrange.Span // the keys that are not read yet
+	rev     int64         // the revision to read
+	current int64         // the current revision at the start, for the header; 0 before the first part
+	sent    int64         // number of keys in the parts so far
+	count   int64         // number of keys in the range; without a limit, of those found so far
 }
 
-// StreamRange sends the response to r in parts of about chunk bytes; see kv.Store.RangeStream. r must ask for a range, not a
-// single key, in ascending key order.
-func StreamRange(ctx context.Context, e *Engine, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) (err error) {
-	v, err := OpenView(e)
-	if err != nil {
-		return err
+// StreamRange sends the response to r in parts of about chunk bytes; see kv.Store.RangeStream. r must ask for a range,
+// not a single key, in ascending key order.
+func StreamRange(ctx context.Context, e *Engine, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error {
+	st := stream{req: r, chunk: chunk, rest: keyrange.Of(r.GetKey(), r.GetRangeEnd()), rev: r.GetRevision()}
+	for {
+		// Each part has a view of its own, which is released before the part is sent. send blocks for as long as the
+		// client doesn't read, and an open view would keep the files of deleted data on disk meanwhile.
+		v, err := OpenView(e)
+		if err != nil {
+			return err
+		}
+		part, err := st.readPart(ctx, v)
+		if err = cmp.Or(err, v.Release()); err != nil {
+			return err
+		}
+		if err := ctx.Err(); err != nil {
+			return fmt.Errorf("range stopped after %d keys: %w", st.sent, err)
+		}
+		isLast := part.Header != nil
+		if err := send(part); err != nil || isLast {
+			return err
+		}
 	}
-	span := keyrange.Of(r.GetKey(), r.GetRangeEnd())
-	st := stream{engine: e, ctx: ctx, req: r, chunk: chunk, send: send, span: span, view: v, current: v.Rev}
-	defer func() { err = cmp.Or(err, st.view.Release()) }()
-	if st.rev, err = v.ReadRevision(r.GetRevision()); err == nil && r.GetLimit() > 0 {
-		st.count, err = v.count(ctx, span, st.rev)
-	}
-	if err != nil {
-		return err
-	}
-	st.cursor = v.Scan(ctx, span, st.rev, mvcc.Detail(needsValues(r)))
-	return st.run()
 }
 
-// reopenCursor switches to a new iterator at the same key, so that a slow receiver doesn't pin obsolete memtables and
-// SSTables. It fails if the revision has been compacted, because the rest of the range may have been purged.
-func (st *stream) reopenCursor() error {
-	v, err := OpenView(st.engine)
-	if err != nil {
-		return err
+// readPart returns the next message of the response. Only the last one has a header. As in etcd, readPart fails if the
+// stream's revision has been compacted since the previous part, because the rest of the range may have been purged.
+func (st *stream) readPart(ctx context.Context, v *View) (_ *pb.RangeResponse, err error) {
+	if st.rev, err = v.ReadRevision(st.rev); err != nil {
+		return nil, err
 	}
-	switch {
-	case st.rev < v.Compacted:
-		return cmp.Or(v.Release(), rpctypes.ErrGRPCCompacted)
-	case v.Handle.Database != st.view.Handle.Database: // the restored database may have fewer keys
-		return v.Release()
+	limit, isFirst := st.req.GetLimit(), st.current == 0
+	if isFirst {
+		if st.current = v.Rev; limit > 0 {
+			if st.count, err = v.count(ctx, st.rest, st.rev); err != nil {
+				return nil, err
+			}
+		}
 	}
-	rest := keyrange.Span{From: bytes.Clone(st.cursor.Key), To: st.span.To}
-	err = st.view.Release()
-	st.view, st.cursor = v, v.Scan(st.ctx, rest, st.rev, mvcc.Detail(needsValues(st.req)))
-	if !st.cursor.Next() {
-		return cmp.Or(st.cursor.Err, errKeyVanished)
+	keys := v.Scan(ctx, st.rest, st.rev, mvcc.Detail(needsValues(st.req)))
+	ok := keys.Next()
+	if !isFirst && (!ok || !bytes.Equal(keys.Key, st.rest.From)) { // the previous part has seen this key
+		return nil, cmp.Or(keys.Err, errKeyVanished)
 	}
-	return err
-}
-
-func (st *stream) run() error {
-	part, size, limit := collector{req: st.req, memory: new(Allowance)}, 0, st.req.GetLimit()
-	for st.cursor.Next() {
+	part, size, more := collector{req: st.req, memory: new(Allowance)}, 0, false
+	for ; ok; ok = keys.Next() {
 		if size >= st.chunk {
-			if err := st.sendPart(&pb.RangeResponse{Kvs: part.kvs}); err != nil {
-				return err
-			}
-			if err := st.reopenCursor(); err != nil {
-				return err
-			}
-			part, size = collector{req: st.req, memory: new(Allowance)}, 0
+			st.rest.From = bytes.Clone(keys.Key)
+			return &pb.RangeResponse{Kvs: part.kvs}, nil
 		}
 		if limit <= 0 {
 			st.count++
 		}
-		found := &st.cursor.Change
-		if !passes(st.req, found) {
+		if !passes(st.req, &keys.Change) {
 			continue
 		}
-		if st.more = limit > 0 && st.sent == limit; st.more {
+		if more = limit > 0 && st.sent == limit; more {
 			break
 		}
 		st.sent++
-		part.keep(found)
-		size += KeyOverhead + len(found.Key)
+		part.keep(&keys.Change)
+		size += KeyOverhead + len(keys.Key)
 		if !st.req.GetKeysOnly() {
-			size += len(found.Value)
+			size += len(keys.Value)
 		}
 	}
-	if st.cursor.Err != nil {
-		return fmt.Errorf("range from %q: %w", st.span.From, st.cursor.Err)
+	if keys.Err != nil {
+		return nil, fmt.Errorf("range from %q: %w", st.req.GetKey(), keys.Err)
 	}
-	return st.sendPart(&pb.RangeResponse{
-		Header: &pb.ResponseHeader{Revision: st.current}, Kvs: part.kvs, More: st.more, Count: st.count,
-	})
+	return &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: st.current}, Kvs: part.kvs, More: more, Count: st.count}, nil
 }
 
 // KeyOverhead is the approximate size in bytes of a KeyValue in a response, not counting
 // Key and Value.
 const KeyOverhead = 32
-
-// sendPart sends one message of a streamed range. Sending may block on a slow client, so sendPart first allows the
-// store to delete compacted history. That is safe because the stream's iterator is already open, and doesn't see later
-// deletions.
-func (st *stream) sendPart(p *pb.RangeResponse) error {
-	if err := st.ctx.Err(); err != nil {
-		return fmt.Errorf("range stopped after %d keys: %w", st.sent, err)
-	}
-	st.view.Handle.DoneOpening()
-	return st.send(p)
-}

@@ -108,6 +108,9 @@ func (c *Conn) Range(ctx context.Context, req *pb.RangeRequest, handle func(part
 		return whole(req)
 	case received == 0 && req.Revision == 0 && errors.Is(err, rpctypes.ErrGRPCCompacted):
 		return c.Range(ctx, req, handle)
+	case received > 0 && errors.Is(err, rpctypes.ErrGRPCCompacted):
+		return fmt.Errorf("the list is incomplete, because revision %d was compacted while its keys were read: %w; "+
+			"run the command again, and send its output to a file if a pager or a pipe has delayed it", rest.Revision, err)
 	case received > 0 && err != nil:
 		return fmt.Errorf("the list is incomplete: %w", err)
 	}

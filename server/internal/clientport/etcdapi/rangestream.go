@@ -57,7 +57,7 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 }
 
 // reserveForStream reserves the memory that the store needs to read the messages of a RangeStream call. The memory
-// stays reserved until the stream ends, because the store holds the next value even between two messages.
+// stays reserved until the stream ends, so that no later message has to wait for it.
 func (s *Server) reserveForStream(ctx context.Context, r *pb.RangeRequest) (*budget.Reservation, error) {
 	// A range in key order needs memory for only one message at a time, which may exceed streamedBytes by one value. In
 	// any other order, the whole range must be in memory before the first message is sent.
