@@ -38,9 +38,10 @@ func (j Journal) MeasureContent(ctx context.Context) (bytes int64, err error) {
 	return bytes, err
 }
 
-// MinContent estimates a lower bound on the store's size without compacted history. It reads no files.
+// MinContent estimates a lower bound on the store's size without compacted history. It reads no files. Until the next
+// compaction, the bound is at least the last result of MeasureContent.
 func (j Journal) MinContent() (bytes int64) {
-	measure(j.s, func(d *engine.Database, m *pebble.Metrics) { bytes = minContent(d, m) })
+	measure(j.s, func(d *engine.Database, m *pebble.Metrics) { bytes = d.MinContent(m) })
 	return bytes
 }
 

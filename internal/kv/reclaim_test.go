@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kv/engine"
 	"github.com/musterhq/muster/internal/kv/etcdsnap"
+	"github.com/musterhq/muster/internal/kv/journal"
 	"github.com/musterhq/muster/internal/kv/mvcc"
 )
 
@@ -174,26 +175,54 @@ func TestSpaceComesBackAfterAMergeDuringARead(t *testing.T) {
 	}
 }
 
-// Similar versions of a key compress well in a measurement, but not in different blob files. The quota must still
-// count their real size.
+// Similar versions of a key compress well next to each other, but not in different files. The quota must count their real
+// size, whatever the backups do.
 func TestMeasurementDoesNotHideReadableVersions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := openDriver(t, Options{FS: vfs.NewMem()})
-		d.setBlobFiles(true)
-		for i := range 8 {
-			if d.putNumbered(0, 100, 2000); i == 0 {
-				d.compactAllBut(0)
-			}
-			time.Sleep(time.Second)
-			must(t, d.Reclaim(t.Context()))
-		}
-		wantTotal, wantUsed := d.Size()
-		_, err := d.Journal().MeasureContent(t.Context())
-		must(t, err)
-		if total, used := d.Size(); total < wantTotal*9/10 || used < wantUsed*9/10 {
-			t.Errorf("%d of %d bytes are in use, and before the measurement %d of %d", used, total, wantUsed, wantTotal)
-		}
-	})
+	for _, c := range []struct {
+		backups string
+		size    int
+	}{{"never on", 2000}, {"never on", 900}, {"on", 2000}, {"on", 900}, {"off again", 2000}, {"holding history", 2000}} {
+		t.Run(fmt.Sprintf("backups %s/%d bytes", c.backups, c.size), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := openDriver(t, Options{FS: vfs.NewMem()})
+				d.setBlobFiles(true)
+				if c.backups != "never on" {
+					d.setJournal(journal.Command{On: true})
+				}
+				if c.backups == "off again" {
+					d.setJournal(journal.Command{})
+				}
+				for i := range 6 {
+					if d.putNumbered(0, 100, c.size); i == 0 && c.backups != "on" {
+						d.compactAllBut(0)
+					}
+					time.Sleep(time.Second)
+					must(t, d.Prepare())
+				}
+				wantTotal, wantUsed := d.Size()
+				content, err := d.Journal().MeasureContent(t.Context())
+				must(t, err)
+				if total, used := d.Size(); total < wantTotal*9/10 || min(used, content) < wantUsed*9/10 {
+					t.Errorf("%d bytes are measured, and %d of %d are in use; before it were %d of %d", content, used, total, wantUsed, wantTotal)
+				}
+			})
+		})
+	}
+}
+
+// Requests are admitted while a large store is measured, so the result must stay known for as long as it is true.
+func TestMeasurementIsALowerBoundUntilTheNextCompaction(t *testing.T) {
+	d := newDriver(t)
+	d.setJournal(journal.Command{On: true})
+	d.putNumbered(0, 100, 500)
+	content, err := d.Journal().MeasureContent(t.Context())
+	must(t, err)
+	if d.put("more", ""); content == 0 || d.Journal().MinContent() != content {
+		t.Errorf("the lower bound is %d after a measurement of %d bytes", d.Journal().MinContent(), content)
+	}
+	if d.discardNumbered(0, 100); d.Journal().MinContent() != 0 {
+		t.Errorf("the lower bound is %d after a compaction", d.Journal().MinContent())
+	}
 }
 
 // The tombstones of earlier releases don't record a size.

@@ -90,9 +90,9 @@ func (s *Store) Size() (total, used int64) {
 // compare the total with the quota.
 func (s *Store) sizes() (total, used, held int64) {
 	measure(s, func(d *engine.Database, m *pebble.Metrics) {
-		total, used, held = int64(m.DiskSpaceUsage())+d.Unflushed.Load(), usedBytes(d, m), 0
-		// A measurement compresses the versions of a key together, so it can be far below their size in blob files.
-		content, st := max(d.ContentBound(m), minContent(d, m)), d.State.Load()
+		unflushed := d.Unflushed.Load()
+		total, used, held = int64(m.DiskSpaceUsage())+unflushed, engine.LiveBytes(m)-engine.Garbage(m)+unflushed, 0
+		content, st := max(d.ContentBound(m), d.MinContent(m)), d.State.Load()
 		if content >= used {
 			return
 		}
@@ -106,16 +106,6 @@ func (s *Store) sizes() (total, used, held int64) {
 	return total, used, held
 }
 
-// minContent estimates a lower bound on the size of d without compacted history. It returns 0 during a purge, and if
-// backups were ever on, because the size of the history is then unknown.
-func minContent(d *engine.Database, m *pebble.Metrics) int64 {
-	history, ok := d.HistoryBound(m)
-	if !ok || d.State.Load().Journal.Version > 0 {
-		return 0
-	}
-	return max(0, usedBytes(d, m)-history)
-}
-
 // measure calls f with the current database and its metrics, unless the store is not open. If a flush finishes
 // meanwhile, it calls f again with new metrics.
 func measure(s *Store, f func(*engine.Database, *pebble.Metrics)) {
@@ -123,9 +113,4 @@ func measure(s *Store, f func(*engine.Database, *pebble.Metrics)) {
 		defer h.Release()
 		h.Database.Measure(f)
 	}
-}
-
-// usedBytes returns the size of the data in d, including compacted history that is not merged away yet.
-func usedBytes(d *engine.Database, m *pebble.Metrics) int64 {
-	return engine.LiveBytes(m) - engine.Garbage(m) + d.Unflushed.Load()
 }

@@ -33,7 +33,9 @@ func (e *Engine) prunePart(ctx context.Context, d *Database, compacted int64, fr
 		return nil, err
 	}
 	defer func() { _ = e.FS.Remove(path) }() // the file is gone if it was ingested
-	next, err := mvcc.VisitRetained(d.DB, compacted, from, limit, table.Set)
+	next, err := mvcc.VisitRetained(d.DB, compacted, from, limit, func(key, value []byte, _ uint64) error {
+		return table.Set(key, value)
+	})
 	if err = cmp.Or(err, table.Close(), ctx.Err()); err != nil {
 		return nil, err
 	}

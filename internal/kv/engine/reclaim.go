@@ -135,9 +135,9 @@ func (p *purger) measureUnmerged(purgedTo int64) (*unmerged, error) {
 	return u, nil
 }
 
-// HistoryBound estimates how many bytes of the tables and blob files may belong to compacted history, at most. ok is
+// historyBound estimates how many bytes of the tables and blob files may belong to compacted history, at most. ok is
 // false if that is not known yet.
-func (d *Database) HistoryBound(m *pebble.Metrics) (n int64, ok bool) {
+func (d *Database) historyBound(m *pebble.Metrics) (n int64, ok bool) {
 	compacted := d.State.Load().Compacted
 	if compacted <= 0 {
 		return 0, true

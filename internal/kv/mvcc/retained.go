@@ -8,13 +8,13 @@ import (
 )
 
 // VisitRetained visits the Pebble records that would survive a compaction at the given revision, excluding the backup
-// journal. The callback must not retain its arguments.
+// journal. The callback must not retain its arguments. It also gets the ID of the blob file that holds the value, or 0.
 //
 // Each call covers one chunk of the database, starting at the given Pebble key. A chunk ends after about limit bytes or
 // where the first key byte changes, but never splits a key's versions. VisitRetained returns the start of the next
 // chunk, or nil at the end.
 func VisitRetained(
-	db pebble.Reader, compacted int64, from []byte, limit int, visit func(key, value []byte) error,
+	db pebble.Reader, compacted int64, from []byte, limit int, visit func(key, value []byte, blobFile uint64) error,
 ) (next []byte, err error) {
 	it, err := db.NewIter(&pebble.IterOptions{LowerBound: from})
 	if err != nil {
@@ -34,6 +34,10 @@ func VisitRetained(
 			}
 			prefix, superseded = append(prefix[:0], p...), false
 		}
+		var blobFile uint64
+		if lazy := it.LazyValue(); lazy.Fetcher != nil {
+			blobFile = uint64(lazy.Fetcher.BlobFileID)
+		}
 		value, err := it.ValueAndErr()
 		if err != nil {
 			return nil, err
@@ -41,7 +45,7 @@ func VisitRetained(
 		r, isVersion := revisionOf(key)
 		old := isVersion && r.Main < compacted
 		if !old || !superseded && len(value) > 0 {
-			if err := visit(key, value); err != nil {
+			if err := visit(key, value, blobFile); err != nil {
 				return nil, err
 			}
 			limit -= len(key) + len(value)

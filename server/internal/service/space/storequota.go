@@ -21,7 +21,6 @@ type Store interface {
 	Used() int64    // bytes
 	Written() int64 // bytes since the store was opened
 	Reclaim(ctx context.Context) error
-	Revision() (current, compacted int64)
 	Alarms() []*pb.AlarmMember
 }
 
@@ -36,8 +35,6 @@ type StoreQuota struct {
 	meter   Content
 	base    atomic.Int64 // Used minus Written at the last measurement
 	refused atomic.Int64 // cost of the last refused request, until there is room for it
-
-	content atomic.Pointer[contentSize] // nil before the first measurement of the content
 
 	mu      sync.Mutex
 	running *contentMeasurement // nil: none

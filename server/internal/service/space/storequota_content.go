@@ -23,23 +23,9 @@ type contentMeasurement struct {
 	bytes    int64 // valid when done is closed; 0 after an error
 }
 
-// contentSize is a measurement of the store's size, excluding compacted history. The compacted field is the store's
-// compaction revision when the measurement began.
-type contentSize struct{ bytes, compacted int64 }
-
 // contentHasRoom reports whether a write of the given size may fit in the quota, not counting compacted history.
 func (q *StoreQuota) contentHasRoom(cost int64) bool {
-	return q.measure()+cost < q.limit || q.minContent()+cost < q.limit && q.awaitContent()+cost < q.limit
-}
-
-// minContent returns a lower bound on the store's size, excluding compacted history. Only a compaction can reduce that
-// size, so the last measured size is such a bound until the next compaction.
-func (q *StoreQuota) minContent() int64 {
-	_, compacted := q.store.Revision()
-	if last := q.content.Load(); last != nil && last.compacted == compacted {
-		return max(last.bytes, q.meter.MinContent())
-	}
-	return q.meter.MinContent()
+	return q.measure()+cost < q.limit || q.meter.MinContent()+cost < q.limit && q.awaitContent()+cost < q.limit
 }
 
 // awaitContent returns the size of the store without compacted history, or 0 if that is not known in time.
@@ -77,18 +63,16 @@ func (q *StoreQuota) startMeasurement() *contentMeasurement {
 // size. It returns 0 if the store is closed or replaced meanwhile.
 func (q *StoreQuota) measureContent(ctx context.Context) int64 {
 	defer q.measure()
-	_, compacted := q.store.Revision()
 	bytes, _ := q.meter.MeasureContent(ctx) // a store that can't be read stops the member
-	q.content.Store(&contentSize{bytes, compacted})
 	return bytes
 }
 
 // isExceeded reports whether the store has reached its quota. Compacted history doesn't count.
 func (q *StoreQuota) isExceeded(ctx context.Context) bool {
-	if full := q.measure() >= q.limit; !full || q.minContent() >= q.limit {
+	if full := q.measure() >= q.limit; !full || q.meter.MinContent() >= q.limit {
 		return full
 	}
 	// Measure again if there was a compaction meanwhile, because an operator may just have made room. Do so only once,
 	// so that frequent compactions can't disable the quota.
-	return q.measureContent(ctx) >= q.limit && (q.minContent() >= q.limit || q.measureContent(ctx) >= q.limit)
+	return q.measureContent(ctx) >= q.limit && (q.meter.MinContent() >= q.limit || q.measureContent(ctx) >= q.limit)
 }

@@ -2,27 +2,32 @@ package space
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 )
 
-// slowBackups takes ten seconds to measure a content of this size.
-type slowBackups int64
+// slowBackups takes ten seconds to measure its content, and like the store remembers the result.
+type slowBackups struct {
+	content  int64
+	measured atomic.Int64
+}
 
-func (slowBackups) WasEverOn() bool   { return true }
-func (slowBackups) MinContent() int64 { return 0 }
+func (*slowBackups) WasEverOn() bool     { return true }
+func (b *slowBackups) MinContent() int64 { return b.measured.Load() }
 
-func (b slowBackups) MeasureContent(context.Context) (int64, error) {
+func (b *slowBackups) MeasureContent(context.Context) (int64, error) {
 	time.Sleep(10 * time.Second)
-	return int64(b), nil
+	b.measured.Store(b.content)
+	return b.content, nil
 }
 
 // Requests are admitted while a large store is measured. They must not be admitted again during each further measurement.
 func TestASlowMeasurementCountsUntilTheNextCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &measured{used: 1200}
-		q := NewStoreQuota(1000, m, slowBackups(1100))
+		backups := &slowBackups{content: 1100}
+		q := NewStoreQuota(1000, &measured{used: 1200}, backups)
 		if !q.Admit(1) {
 			t.Error("a request is refused before the content is known")
 		}
@@ -31,7 +36,7 @@ func TestASlowMeasurementCountsUntilTheNextCompaction(t *testing.T) {
 			t.Error("a request is admitted although the content exceeds the quota")
 		}
 		time.Sleep(time.Minute)
-		if m.compacted++; !q.Admit(1) {
+		if backups.measured.Store(0); !q.Admit(1) { // as after a compaction
 			t.Error("a measurement from before the compaction refuses a request")
 		}
 		time.Sleep(time.Minute)
@@ -41,18 +46,16 @@ func TestASlowMeasurementCountsUntilTheNextCompaction(t *testing.T) {
 // compactedMidway is a full store that an operator empties while its first measurement runs.
 type compactedMidway struct {
 	measured
-	calls int
+	compacted bool
 }
 
 func (*compactedMidway) MinContent() int64 { return 0 }
 
 func (s *compactedMidway) MeasureContent(context.Context) (int64, error) {
-	if s.compacted > 0 {
+	if s.compacted {
 		return 100, nil
 	}
-	if s.calls++; s.calls == 1 {
-		s.compacted = 1
-	}
+	s.compacted = true
 	return 1100, nil
 }
 

@@ -11,7 +11,6 @@ import (
 type measured struct {
 	used, after int64
 	written     int64
-	compacted   int64
 	reclaimed   int
 	alarms      []*pb.AlarmMember
 }
@@ -19,7 +18,6 @@ type measured struct {
 func (m *measured) Used() int64               { return m.used }
 func (m *measured) Written() int64            { return m.written }
 func (m *measured) Alarms() []*pb.AlarmMember { return m.alarms }
-func (m *measured) Revision() (int64, int64)  { return 1, m.compacted }
 func (m *measured) Reclaim(context.Context) error {
 	m.reclaimed++
 	m.used = m.after
