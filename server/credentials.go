@@ -59,7 +59,7 @@ func (s *Server) followUsers(ctx context.Context) {
 	for seen := s.store.Auth(); s.services.Changes.Await(ctx, wait.NoTimeout, func() bool { return s.store.Auth() != seen }); {
 		seen = s.store.Auth()
 		s.api.RecheckStreams()
-		_ = s.store.Prepare() // if it fails, the log still has the change
+		_ = s.store.Flush() // if it fails, the log still has the change
 		_ = wait.Sleep(ctx, usersInterval)
 	}
 }

@@ -6,6 +6,9 @@ import "github.com/musterhq/muster/internal/kv/engine"
 // Checkpoint right afterwards has little left to flush.
 func (s *Store) Prepare() error { return engineOf(s).Use(engineOf(s).PrepareCheckpoint) }
 
+// Flush makes everything that was applied before the call durable.
+func (s *Store) Flush() error { return engineOf(s).Use(engineOf(s).FlushPaced) }
+
 // Checkpoint implements [statemachine.Machine]. The tables in the snapshot are hard
 // links. The caller must sync the snapshot.
 func (s *Store) Checkpoint(dir string) error { return engineOf(s).Checkpoint(dir) }

@@ -89,6 +89,13 @@ func New(opt Options) *Store {
 	return s
 }
 
+// ShrinkBuffers lowers the limits on changes in memory, so that tests reach with small requests the code for very large
+// ones. It must be called before Open.
+func (s *Store) ShrinkBuffers() {
+	hubOf(s).Limits.Queue, hubOf(s).Limits.Tail = 32<<10, 16<<10
+	applierOf(s).limits.firstBatch, applierOf(s).limits.laterBatches = 4<<10, 2<<10
+}
+
 // WaitsForRoom implements [storehooks.Waiter]. It returns the disk-full error while a
 // write is waiting for disk space.
 func (s *Store) WaitsForRoom() error {

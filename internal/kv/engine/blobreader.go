@@ -144,6 +144,9 @@ func (l blobLookup[_, Number]) GetValueReader(_ context.Context, n Number) (blob
 
 // checkBlobSizes returns an error unless all blob files of m are in dir and have their sizes. When Pebble opens a
 // database, it checks that only for tables, and it panics when it later misses a blob file.
+//
+// The manifest has no checksum of a blob file. So another valid file of the same size passes this check and yields wrong
+// values, which only the comparison with other members can detect.
 func (e *Engine) checkBlobSizes(dir string, m Manifest) error {
 	for _, b := range m.blobs {
 		path := e.FS.PathJoin(dir, b.name())

@@ -68,7 +68,7 @@ func (e *Engine) separation(d *Database) pebble.ValueSeparationPolicy {
 		p.MinimumSize = math.MaxInt32
 	}
 	// Writing the values again needs time and space. Engine.mergeAll would do it once for each level.
-	passingThrough := d.scheduler.held.Load() > 0 && !d.blobs.intoLastLevel.Load()
+	passingThrough := d.scheduler.fullMerges.Load() > 0 && !d.blobs.intoLastLevel.Load()
 	if e.compactionLacksSpace() || d.load.hurried.Load() > 0 || passingThrough {
 		p.MaxBlobReferenceDepth = math.MaxInt32
 	}

@@ -38,8 +38,11 @@ type Database struct {
 	current   context.Context // canceled by retire
 	retire    context.CancelFunc
 
+	// checkpointDir is set during Engine.Checkpoint. Pebble writes a checkpoint through the database's own file system,
+	// which needs the directory to know whose syncs it may skip.
+	checkpointDir atomic.Pointer[string]
+
 	blobs                  blobState
-	checkpointDir          atomic.Pointer[string] // set during Engine.Checkpoint
 	load                   load
 	scheduler              *scheduler
 	flushPacer, mergePacer pacer

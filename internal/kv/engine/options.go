@@ -32,6 +32,7 @@ const mergeDepth = 8
 
 // maxMemTables returns the number of full memtables at which writes wait for a flush. It is four, or up to eight if they
 // fit in half of the cache. A flush makes several syncs, so on a slow disk the memtables must hold a whole burst.
+// The price is a longer wait once all are full: at 4 MB/s, Apply may pause for 15 s with eight, and for 7 s with four.
 func (e *Engine) maxMemTables() int { return int(min(max(e.CacheBytes/2/e.MemTableBytes, 4), 8)) }
 
 // pebbleOptions returns the options for database d. All databases share the cache.

@@ -12,7 +12,8 @@ import (
 var OS vfs.FS = windowsFS{vfs.Default}
 
 // windowsFS opens files for reading with package fsys. Unlike Pebble's files, these can be
-// synced, and their hard links in old snapshots can be deleted while they are open.
+// synced, and their hard links in old snapshots can be deleted while they are open. No test checks
+// whether Pebble still needs this, because the tests don't run on Windows.
 type windowsFS struct{ vfs.FS }
 
 // Open implements vfs.FS. The options have no effect on Windows.

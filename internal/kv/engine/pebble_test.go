@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -161,4 +162,34 @@ func TestPebblePanicsAtADamagedBlobFooter(t *testing.T) {
 	}()
 	it.First()
 	_, err = it.ValueAndErr()
+}
+
+func TestPebbleKeepsAtLeast64TablesOpen(t *testing.T) {
+	if n := pebble.FileCacheSize(8); n != 64 {
+		t.Errorf("with MaxOpenFiles = 8, Pebble keeps %d tables open. If that is at most 8, openPebble can use the option.", n)
+	}
+}
+
+func TestPebbleAnnouncesAMergeBeforeItReadsThePolicyForValues(t *testing.T) {
+	disk := crashfs.New()
+	createPlain(t, disk)
+	var begun atomic.Bool
+	o := plainOptions(disk.Pebble())
+	policy := o.Experimental.ValueSeparationPolicy
+	o.DisableAutomaticCompactions = true
+	o.EventListener.CompactionBegin = func(pebble.CompactionInfo) { begun.Store(true) }
+	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
+		p := policy()
+		p.Enabled = !begun.Load() // a merge without separation leaves no value in a blob file
+		return p
+	}
+	db, err := pebble.Open("db", o)
+	must(t, err)
+	defer closeQuietly(db)
+	must(t, db.Set([]byte("k"), make([]byte, SeparatedValue), pebble.NoSync))
+	must(t, db.Flush()) // the new table overlaps the first, so that the merge has to rewrite them
+	must(t, db.Compact(t.Context(), []byte("a"), []byte("z"), false))
+	if db.Metrics().BlobFiles.LiveCount != 0 {
+		t.Error("the merge has used the policy from before its event, so Engine.separation can't rely on intoLastLevel")
+	}
 }

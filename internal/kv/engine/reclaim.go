@@ -43,7 +43,8 @@ type unmerged struct {
 	newest   pebble.SeqNum // no tombstone has a higher sequence number
 }
 
-// reclaimLoop frees space after each purge, until the purger stops.
+// reclaimLoop frees space after each purge, until the purger stops. Only a compaction causes a purge, so the records of
+// revoked leases stay in the tables until the next compaction, or until further writes make Pebble merge them.
 func (p *purger) reclaimLoop() {
 	for done := int64(-1); ; {
 		purgedTo, progressed := p.progress()
@@ -75,7 +76,8 @@ func (p *purger) reclaimLoop() {
 	}
 }
 
-// reclaim frees the space of the history up to revision purgedTo, as far as that is worth the work.
+// reclaim frees the space of the history up to revision purgedTo, as far as that is worth the work. It loads the
+// properties of all tables up to three times, because the tables may change during each wait and merge.
 func (p *purger) reclaim(purgedTo int64) error {
 	e, d := p.e, p.database
 	u, err := p.measureUnmerged(purgedTo)
@@ -182,7 +184,7 @@ func (e *Engine) mergeAll(ctx context.Context, d *Database) error {
 	for _, t := range slices.Concat(levels...) {
 		newest = max(newest, t.LargestSeqNum)
 	}
-	defer d.scheduler.holdRound()()
+	defer d.scheduler.beginFullMerge()()
 	bounds := stepBounds(levels[lastLevel], d.Metrics())
 	for i := 1; i < len(bounds) && err == nil; i++ {
 		// A step merges whole tables, and so may also do the work of the next steps. Skip those. They would rewrite the

@@ -20,20 +20,20 @@ type scheduler struct {
 
 	waiting    atomic.Bool  // Pebble may have a merge to run
 	running    atomic.Int32 // number of merges
-	held       atomic.Int32 // number of callers that keep the round from ending; see holdRound
+	fullMerges atomic.Int32 // number of running calls of Engine.mergeAll
 	roundStart atomic.Int64 // result of load.age when the current round began
 }
 
 // Merging reports whether a Pebble compaction is running or pending.
 func (d *Database) Merging() bool {
-	return d.scheduler.waiting.Load() || d.scheduler.running.Load() > 0 || d.scheduler.held.Load() > 0
+	return d.scheduler.waiting.Load() || d.scheduler.running.Load() > 0 || d.scheduler.fullMerges.Load() > 0
 }
 
-// holdRound makes all merges belong to one round, until release is called.
-func (s *scheduler) holdRound() (release func()) {
-	s.held.Add(1)
+// beginFullMerge records that all tables are being merged, until end is called. The steps of a full merge are one round.
+func (s *scheduler) beginFullMerge() (end func()) {
+	s.fullMerges.Add(1)
 	return func() {
-		s.held.Add(-1)
+		s.fullMerges.Add(-1)
 		s.notify()
 	}
 }

@@ -195,7 +195,8 @@ func (r *historyReader) readKey() (err error) {
 
 // readVersions finds the events of a key range in the versions of its keys, and returns them as a chunk that reaches to
 // the current revision. For a range with few keys, this is much cheaper than scanning the event log, which has the
-// changes of all keys. readVersions returns nil if the range has too many versions.
+// changes of all keys. readVersions returns nil if the range has more than Limits.Versions versions. A watch of such a
+// range is slow to resume, even if it has missed few events.
 func (r *historyReader) readVersions() (*chunk, error) {
 	// Each batch reads the versions again. All batches together may read about as many as the event log has revisions
 	// left, so this at most doubles the work if the log turns out to be cheaper.

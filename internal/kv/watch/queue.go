@@ -31,10 +31,10 @@ const noRevision = math.MaxInt64
 
 // first returns the first skipped revision with an event that w doesn't filter out, or noRevision.
 func (s skippedEvents) first(w *watcher) int64 {
-	if w.NoPut {
+	if w.excludes(false) {
 		s.put = noRevision
 	}
-	if w.NoDelete {
+	if w.excludes(true) {
 		s.del = noRevision
 	}
 	return min(s.put, s.del)

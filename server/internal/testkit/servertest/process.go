@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"net"
-	"reflect"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -103,25 +101,11 @@ func (p *process) serverConfig() server.Config {
 	d.ClientNetwork, d.MemTableBytes = p, memTableBytes
 	d.WrapStore = func(store statemachine.Machine) statemachine.Machine {
 		if p.host.SmallBuffers {
-			shrinkBuffers(store.(*kv.Store))
+			store.(*kv.Store).ShrinkBuffers()
 		}
 		return slowStore{store.(*kv.Store), p}
 	}
 	return cfg
-}
-
-// shrinkBuffers lowers the limits of a store that is not open yet. They have no options, because only tests change them.
-func shrinkBuffers(store *kv.Store) {
-	for path, bytes := range map[string]int{
-		"hub.Limits.Queue": 32 << 10, "hub.Limits.Tail": 16 << 10,
-		"applier.limits.firstBatch": 4 << 10, "applier.limits.laterBatches": 2 << 10,
-	} {
-		field := reflect.ValueOf(store).Elem().FieldByName("parts").Elem()
-		for name := range strings.SplitSeq(path, ".") {
-			field = reflect.Indirect(field).FieldByName(name)
-		}
-		reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem().SetInt(int64(bytes))
-	}
 }
 
 // Context returns a context for a command that runs on the host while its server is stopped, such as a
