@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -72,7 +73,11 @@ func (k *Keeper) answer(ctx context.Context, _ cluster.NodeID, request []byte) (
 func (k *Keeper) ask(ctx context.Context, to cluster.NodeID, kind byte, ids []int64, size int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(leaderTimeout, k.cfg.RequestTimeout))
 	defer cancel()
-	defer k.cancelIfReplaced(to, cancel)()
+	// A request to a replaced leader may never get a response, and meanwhile the leases could expire at the new leader.
+	defer time.AfterFunc(retryInterval, func() {
+		_, _ = k.leader.AwaitChange(ctx, wait.NoTimeout, to) // or until the request has ended
+		cancel()
+	}).Stop()
 	request := append(make([]byte, 0, 2+8*len(ids)), service.LeaseRequest, kind)
 	for _, id := range ids {
 		request = appendInt(request, id)
@@ -82,23 +87,6 @@ func (k *Keeper) ask(ctx context.Context, to cluster.NodeID, kind byte, ids []in
 		err = fmt.Errorf("leases: the response of %s has %d bytes, want %d", to, len(response), size)
 	}
 	return response, err
-}
-
-// cancelIfReplaced calls cancel when this member no longer follows the given leader, unless stop is called first. A
-// request to a replaced leader may never get a response, and while it waits, the leases could expire at the new leader.
-func (k *Keeper) cancelIfReplaced(leader cluster.NodeID, cancel func()) (stop func()) {
-	stopped := make(chan struct{})
-	timer := time.AfterFunc(retryInterval, func() {
-		for k.glance().Leader == leader {
-			select {
-			case <-stopped:
-				return
-			case <-time.After(retryInterval):
-			}
-		}
-		cancel()
-	})
-	return func() { timer.Stop(); close(stopped) }
 }
 
 func (k *Keeper) askLeft(ctx context.Context, leader cluster.NodeID, id int64) (left, granted int64, o Outcome, err error) {

@@ -57,6 +57,7 @@ type Keeper struct {
 	cfg     Config
 	lessor  *Lessor
 	forward forwarder
+	leader  wait.Polled[cluster.NodeID]
 
 	askingLeft *semaphore.Weighted // see maxAskingLeft
 
@@ -73,6 +74,7 @@ type Keeper struct {
 // NewKeeper returns a Keeper, which starts working when the service from [Keeper.Service] runs.
 func NewKeeper(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, lessor: New(Options{CheckpointInterval: cfg.CheckpointInterval})}
+	k.leader.Read = func() cluster.NodeID { return k.glance().Leader }
 	k.askingLeft = semaphore.NewWeighted(maxAskingLeft)
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k

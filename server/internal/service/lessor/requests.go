@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -119,20 +120,19 @@ func (k *Keeper) retry(ctx context.Context, ask func(context.Context, cluster.Gl
 	defer context.AfterFunc(k.ctx, cancel)()
 	last := errNotLeader
 	for {
-		if g := k.glance(); g.Leader == 0 {
-			last = muster.ErrNotLeader
+		g, pause := k.glance(), retryInterval
+		if g.Leader == 0 {
+			last, pause = muster.ErrNotLeader, wait.NoTimeout
 		} else if done, err := ask(ctx, g); done {
 			return nil
 		} else if err != nil && ctx.Err() == nil {
 			last = err
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if _, err := k.leader.AwaitChange(ctx, pause, g.Leader); err != nil {
 			if errors.Is(last, muster.ErrNotLeader) {
 				return last
 			}
-			return fmt.Errorf("%w: %w", ctx.Err(), last)
+			return fmt.Errorf("%w: %w", err, last)
 		}
 	}
 }
