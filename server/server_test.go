@@ -158,6 +158,8 @@ func (n *fakeNode) setWhy(why ...event.Reason) {
 	n.why = why
 }
 
+func (n *fakeNode) RecentWhy() []event.Reason { return n.Why() }
+
 func (n *fakeNode) Why() []event.Reason {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -177,7 +177,7 @@ func (s apiMember) Obstacles() etcdapi.Obstacles {
 	if !g.ClusterID.IsZero() {
 		return o
 	}
-	reasons, silent := s.nodeWhy(), 0
+	reasons, silent := s.node.RecentWhy(), 0
 	o.ClusterExists = clusterExists(reasons)
 	for _, why := range reasons {
 		switch why.Code {

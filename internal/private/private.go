@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node"
@@ -59,6 +60,10 @@ func (n Node) CommitAll(ctx context.Context, commands [][]byte) (index uint64, e
 	index, err = n.node().CommitAll(ctx, commands)
 	return index, n.Explain(err)
 }
+
+// RecentWhy is like [muster.Node.Why] for a running node, but cheap enough for every request. The result may be a
+// heartbeat interval old, and must not be modified.
+func (n Node) RecentWhy() []event.Reason { return n.node().RecentWhy() }
 
 // WaitingCommands returns a summary of the proposals that wait for room in the log.
 func (n Node) WaitingCommands() fair.Waiting { return n.node().WaitingCommands() }

@@ -87,7 +87,7 @@ func refusedInWords(err error) error {
 // the node is waiting for.
 func (s *Server) NotMember() error {
 	why := "it is still forming or joining; `muster why` says what it waits for"
-	if rs := s.cfg.Node.Why(); len(rs) > 0 {
+	if rs := s.cfg.Node.RecentWhy(); len(rs) > 0 {
 		why = rs[0].Text
 	}
 	return nodeError{status.New(codes.Unavailable, "muster: this node is in no cluster yet: "+why), muster.ErrNotMember}

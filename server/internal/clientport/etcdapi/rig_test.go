@@ -116,6 +116,8 @@ func (n *fakeNode) Status() *cluster.Status {
 	return &st
 }
 
+func (n *fakeNode) RecentWhy() []event.Reason { return n.why }
+
 func (*fakeNode) MovingToTLS() bool { return false }
 
 // loseLeader may be called during requests.

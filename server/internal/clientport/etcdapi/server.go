@@ -37,6 +37,7 @@ type Node interface {
 	Status() *cluster.Status
 	Glance() cluster.Glance
 	Why() []event.Reason
+	RecentWhy() []event.Reason
 
 	Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error)
 	Promote(ctx context.Context, id cluster.NodeID) error
