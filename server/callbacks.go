@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"sync/atomic"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -18,6 +17,7 @@ import (
 	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 	"github.com/musterhq/muster/server/internal/service/maintenance"
+	"github.com/musterhq/muster/server/internal/service/space"
 )
 
 // firstProgramRequest is the lowest request type that the embedding program may use. The type is the first byte of a
@@ -34,15 +34,8 @@ type callbacks struct {
 	hold        *nodemember.Hold
 	rangeWrites *etcdapi.RangeWrites
 	nodeMetrics *nodemetrics.Recorder
+	reserve     *space.Reserve         // nil on a member without data
 	server      atomic.Pointer[Server] // nil until the server runs
-}
-
-// committed is called when the store has written a batch.
-func (c *callbacks) committed(took time.Duration) {
-	c.metrics.Applied(took)
-	if s := c.server.Load(); s != nil {
-		s.reserve.Applied()
-	}
 }
 
 // addTo installs the server's callbacks in cfg, wrapping any that the program has set.

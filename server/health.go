@@ -30,7 +30,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	serializable := r.URL.Query().Get("serializable") == "true"
 	if !serializable {
 		ctx, cancel := context.WithTimeout(r.Context(), measureTimeout)
-		s.reserve.Check(ctx)
+		_ = s.reserve.Check(ctx) // otherwise the last check counts
 		cancel()
 	}
 	err := s.checkHealth(r.Context(), serializable, func(o obstacle) bool {

@@ -16,17 +16,15 @@ import (
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/server/internal/clientport/telemetry"
 	"github.com/musterhq/muster/server/internal/service"
-	"github.com/musterhq/muster/server/internal/service/space"
 	"github.com/musterhq/muster/statemachine"
 )
 
-// instrumentedNode wraps a node to record metrics of proposals and reads, to let commands use the reserved disk space,
-// and to extend Why with what the server's background services, such as backups, are waiting for.
+// instrumentedNode wraps a node to record metrics of proposals and reads, and to extend Why with
+// what the server's background services, such as backups, are waiting for.
 type instrumentedNode struct {
 	member
 	metrics  *telemetry.Metrics
 	services *service.Member
-	reserve  *space.Reserve
 }
 
 // Why returns what the node and the server's background services wait for.
@@ -59,12 +57,12 @@ func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemac
 	return submit(ctx, n, n.member.Propose, n.stamp(ctx, command))
 }
 
-// Commit wraps [private.Node.Commit] with the same metrics, retries and timestamps as Propose.
+// Commit wraps [private.Node.Commit] with the same metrics and timestamps as Propose.
 func (n instrumentedNode) Commit(ctx context.Context, command []byte) (uint64, error) {
 	return submit(ctx, n, n.member.Commit, n.stamp(ctx, command))
 }
 
-// CommitAll wraps [private.Node.CommitAll] with the same metrics, retries and timestamps as Propose.
+// CommitAll wraps [private.Node.CommitAll] with the same metrics and timestamps as Propose.
 func (n instrumentedNode) CommitAll(ctx context.Context, commands [][]byte) (uint64, error) {
 	if j := n.services.Store.Journal(); j.State().On {
 		now, stamped := n.services.StampTime(ctx).UnixNano(), make([][]byte, len(commands))
@@ -83,15 +81,10 @@ func (n instrumentedNode) stamp(ctx context.Context, command []byte) []byte {
 	return command
 }
 
-// submit calls propose, and retries on a full disk while reserved space is being released. It counts a failure in the
-// metrics.
+// submit calls propose, and counts a failure in the metrics.
 func submit[C, R any](ctx context.Context, n instrumentedNode, propose func(context.Context, C) (R, error), command C) (R, error) {
-	first := time.Now()
 	result, err := propose(ctx, command)
-	for errors.Is(err, muster.ErrDiskFull) && n.reserve.AwaitRoom(ctx, first) {
-		result, err = propose(ctx, command)
-	}
-	if err != nil && !errors.Is(err, muster.ErrTooLarge) { // a command that is too large is never proposed
+	if err != nil && !errors.Is(err, muster.ErrTooLarge) && !errors.Is(err, kv.ErrNoSpace) { // those are never proposed
 		n.metrics.FailedProposals.Add(1)
 	}
 	return result, err

@@ -451,3 +451,32 @@ func TestDefragmentFreesSpaceThatIsNotNeededYet(t *testing.T) {
 		}
 	})
 }
+
+// A put with IgnoreValue is small, but the store writes the old value again.
+func TestPutsThatKeepTheirValuesLeaveTheReserve(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, func(h *servertest.Host) { h.SetCapacity(24<<20, 0) })[0]
+		client := etcdClientOf(t, c, h)
+		var puts []clientv3.Op
+		for i := range 4 {
+			if err := putRandom(t.Context(), client, fmt.Sprint("key/", i), 250_000); err != nil {
+				t.Fatal(err)
+			}
+			puts = append(puts, clientv3.OpPut(fmt.Sprint("key/", i), "", clientv3.WithIgnoreValue()))
+		}
+		time.Sleep(2 * time.Second)
+		h.SetSyncDelay(20 * time.Millisecond) // all requests arrive before the first is applied
+		errs := make([]error, 30)
+		var group sync.WaitGroup
+		for i := range errs {
+			group.Go(func() { _, errs[i] = client.Txn(t.Context()).Then(puts...).Commit() })
+		}
+		group.Wait()
+		if i := slices.IndexFunc(errs, func(err error) bool { return err != nil && !errors.Is(err, rpctypes.ErrNoSpace) }); i >= 0 {
+			t.Errorf("a transaction fails with %v", errs[i])
+		}
+		if accepted := len(slices.DeleteFunc(errs, func(err error) bool { return err != nil })); accepted == 0 || accepted > 12 {
+			t.Errorf("%d transactions of 1 MB were accepted on a disk of 24 MiB", accepted)
+		}
+	})
+}

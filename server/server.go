@@ -160,7 +160,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cb := &callbacks{metrics: m, guard: compare.NewGuard(), hold: cfg.newHold(), rangeWrites: etcdapi.NewRangeWrites(cfg.Node.Logger)}
 	store := kv.New(kv.Options{
 		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir, BlobFiles: cfg.writesBlobFiles(),
-		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,
+		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: m.Applied, OnChange: cb.changes.Notify,
 		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, MemTableBytes: private.Options(&cfg.Node).MemTableBytes,
 		MaxResponseBytes: etcdapi.MaxAppliedResponseBytes(cfg.Limits.responseBytes(), cfg.Limits.MaxResponseBytes),
 	})
@@ -176,6 +176,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.markNewCluster(cfg.fs(), &nc)
 	options := private.Options(&nc)
 	options.Server, options.Guard, options.Hold = true, cb.guard, cb.hold
+	if cfg.storesData() {
+		cb.reserve, options.Reserve = space.NewReserve(store)
+	}
 	options.OpenClientAddrs, options.OpenClientsWanted = cfg.openClientAddrs(clients)
 	if cfg.Tracing.Enabled {
 		options.Timeline = new(timeline.Timeline)
@@ -235,11 +238,12 @@ func newServer(
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(), Guard: cb.guard, Changes: &cb.changes,
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
-	if n, ok := untraced.(space.Node); ok && cfg.storesData() {
-		s.reserve = space.NewReserve(s.services, n)
+	if n, ok := untraced.(space.Node); ok && cb.reserve != nil {
+		s.reserve = cb.reserve
+		s.reserve.Attach(s.services, n)
 	}
 	s.redirect, s.nodeWhy = newRedirect(s), node.Why
-	s.node = instrumentedNode{node, cb.metrics, s.services, s.reserve}
+	s.node = instrumentedNode{node, cb.metrics, s.services}
 	s.services.Node = dataNode{s.node}
 	s.outages = &outage.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
 	s.audit = s.newAudit()

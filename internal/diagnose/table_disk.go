@@ -47,6 +47,9 @@ var (
 		"free some space there, outside the data directory, or enlarge the disk; "+
 			"or let the program delete data. If the state is in a file that never shrinks, such as bbolt's, and deleting "+
 			"is not enough, stop one member at a time and compact that file, which is in the folder \"machine\" of its data directory")
+	DiskReserveFewInodes = reason[func(name string) Reason]("disk_reserve",
+		"{name} has almost no free inodes on its disk; commands are refused unless a quorum of voters has room",
+		"each file takes an inode, whatever its size: delete files of other programs on that file system")
 	DiskReserveUnsavable = reason[func(name, available, reserve string) Reason]("disk_reserve",
 		"{name} can't take a snapshot, so its log has grown until only {available} are left on its disk; "+
 			"it keeps {reserve} to start and to take a snapshot. Commands are refused while a voter is in this state",

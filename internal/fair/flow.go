@@ -41,6 +41,7 @@ type Request struct {
 	Handler
 	Cost   time.Duration // the estimated time to apply its command, in addition to what the command's size suggests
 	Waited time.Duration // how long it has waited in queues
+	Growth int64         // the bytes that its command may add to the store; 0: the command may use the reserve of disk space
 
 	// RangeCost returns an estimated apply time to add to Cost. Unlike Cost, the estimate may change while the request
 	// waits. RangeCost may be nil. Any goroutine may call it.

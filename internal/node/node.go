@@ -45,7 +45,7 @@ type Config struct {
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
 	Room            *fsys.Room                            // makes writes wait while the disk is full
-	KeepsReserve    bool                                  // keep a reserve of disk space; false in the server, which has its own
+	Reserve         *ReserveHooks                         // nil: those for a state machine that frees space with snapshots
 	MaxCommandBytes int
 	HashInterval    time.Duration  // between two comparisons of the states; 0 or less: no comparison
 	Guard           *compare.Guard // nil unless the server compares the members itself
@@ -199,8 +199,10 @@ func Start(cfg Config) (*Node, error) {
 	n.cfg.Surroundings = n.surroundings
 	n.Clocks.Machine, _ = cfg.Disk.Machine.(statemachine.Timekeeper)
 	cfg.Disk.Snapshots.BeforeReceive = n.makeRoomToReceive
-	if cfg.KeepsReserve {
-		n.cfg.BeforeSnapshot = n.makeRoomToTake
+	if cfg.Reserve != nil {
+		n.reserve.ReserveHooks = *cfg.Reserve
+	} else if n.CheckHasData() == nil {
+		n.reserve.ReserveHooks, n.cfg.BeforeSnapshot = (&snapshotReserve{n: n}).hooks(), n.makeRoomToTake
 	}
 	m, err := n.newMember()
 	if err != nil {
@@ -222,7 +224,7 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.tracer.recordIndexes(a)
 	n.disk.waitWhenFull() // before any goroutine writes; otherwise a full disk would stop the node
-	if cfg.KeepsReserve {
+	if n.CheckHasData() == nil {
 		n.reserve.start()
 	}
 	n.discover() // before the transport starts: requests of peers read n.sources

@@ -71,7 +71,7 @@ func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err e
 		}
 		ps[i] = &proposal{cmd: cmd, term: term, early: true, done: make(chan struct{}, 1)}
 	}
-	if size, err = n.reserve.admit(ctx, size); err != nil {
+	if size, err = n.admit(ctx, nil, size); err != nil {
 		return 0, err
 	}
 	defer n.reserve.done(size)
@@ -107,13 +107,31 @@ func (n *Node) checkCommand(ctx context.Context, cmd []byte) error {
 	if len(cmd) > n.cfg.MaxCommandBytes {
 		return fmt.Errorf("%w: %d bytes, at most %d", live.ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
 	}
-	if full := n.disk.full(); full != nil {
-		return fmt.Errorf("%w: %w", live.ErrDiskFull, full)
-	}
-	if n.live.View().CutOff {
-		return errCutOff
-	}
 	return nil
+}
+
+// admit waits until the disks have room for commands of the given size, and returns an error if this member can't
+// propose them. Otherwise the caller must pass the result to reserve.done when the proposal has ended.
+func (n *Node) admit(ctx context.Context, client *fair.Request, size int64) (counted int64, err error) {
+	if counted, err = n.reserve.admit(ctx, client, size); err != nil {
+		return 0, err
+	}
+	full := n.disk.full()
+	if full != nil {
+		for first := time.Now(); full != nil && n.AwaitRoom(ctx, first); {
+			full = n.disk.full()
+		}
+	}
+	switch {
+	case full != nil:
+		err = fmt.Errorf("%w: %w", live.ErrDiskFull, full)
+	case n.live.View().CutOff:
+		err = errCutOff
+	default:
+		return counted, nil
+	}
+	n.reserve.done(counted)
+	return 0, err
 }
 
 // replicate implements both Propose (early is false) and Commit (early is true).
@@ -129,6 +147,12 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 			return nil, live.ErrOverloaded
 		}
 	}
+	// Wait for disk space before the backlog. Otherwise the commands that free space would queue behind this one.
+	counted, err := n.admit(ctx, client, int64(len(cmd)))
+	if err != nil {
+		return nil, err
+	}
+	defer n.reserve.done(counted)
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	for {
 		var share fair.Share
@@ -178,11 +202,6 @@ func (n *Node) releaseShare(client *fair.Request, share fair.Share, err error) {
 
 // proposeOnce proposes a command that has passed admission control, and waits for the result.
 func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early bool) (statemachine.Result, error) {
-	counted, err := n.reserve.admit(ctx, int64(len(cmd)))
-	if err != nil {
-		return nil, err
-	}
-	defer n.reserve.done(counted)
 	p, ok := n.spareProposals.Get().(*proposal)
 	if !ok {
 		p = &proposal{done: make(chan struct{}, 1)}

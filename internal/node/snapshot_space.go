@@ -1,18 +1,156 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
+	"sync/atomic"
 
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/units"
 )
 
-// The [reserve] keeps room for one copy of the state besides the state machine's files and the newest snapshot. Three
-// steps need that room: taking a snapshot, receiving one, and restoring the state machine from one. The functions in this
-// file make those steps take turns on a small disk, and first delete the snapshots that are no longer needed.
+// snapshotReserve adapts the [reserve] to a program's own state machine. It keeps enough disk space to start and to take
+// a snapshot, which is the only way to shorten the log. A member whose space gets tight takes its snapshots early.
+type snapshotReserve struct {
+	n *Node
+
+	// The state machine's files are measured once for each snapshot, and at each check while the disk is nearly full.
+	machineBytes atomic.Int64
+	measuredAt   atomic.Uint64 // index of that snapshot
+}
+
+func (r *snapshotReserve) hooks() ReserveHooks {
+	return ReserveHooks{
+		Interval:   diskInterval,
+		BallastDir: ballast.StartDir,
+		Needs:      r.needs,
+		Checked:    r.freeSpace,
+		Why:        r.why,
+		Growth: func(ctx context.Context, _ *fair.Request, size int64) int64 {
+			if ctx.Value(reserveKey{}) != nil {
+				return 0
+			}
+			return max(size, 1)
+		},
+		Refuse: func(_ context.Context, size int64) error {
+			return reserveError{r.n.reserve.state.Load().limiting.why(), size}
+		},
+	}
+}
+
+type reserveKey struct{}
+
+// WithReserve returns a context whose commands may use the reserve; see muster.WithReserve.
+func WithReserve(ctx context.Context) context.Context {
+	return context.WithValue(ctx, reserveKey{}, true)
+}
+
+// needs implements ReserveHooks.Needs.
+func (r *snapshotReserve) needs(s ballast.Space) ballast.Needs {
+	disk, v := r.n.cfg.Disk, r.n.live.View()
+	needs := ballast.Needs{Unsavable: member.IsUnsavable(v.SnapshotErr), Sending: r.n.streams.isSending()}
+	margin, newest := s.Margin().Bytes, disk.Snapshots.Newest()
+	if s.Free.Bytes+s.Held.Bytes < 1<<30 {
+		needs.Start = ballast.Amount{Bytes: 2*ballast.StartBytes + min(r.n.reserve.largest.Load(), margin), Inodes: ballast.StartInodes}
+	}
+	var index uint64
+	var saved int64
+	if newest != nil {
+		index, saved = newest.Index, newest.Size()
+	}
+	logged := disk.Log.Size()
+	whole := saved
+	exact := s.Free.Bytes < 8*(margin+saved+logged+r.machineBytes.Load()) // measuring is slow, so do it only on a filling disk
+	if r.measuredAt.Swap(index) != index || exact {
+		r.machineBytes.Store(r.n.machineBytes())
+	}
+	if exact {
+		saved, needs.Begun = disk.Snapshots.Space()
+		logged = disk.Log.BytesAfter(index)
+	}
+	if disk.Snapshots.Newest() != newest {
+		return r.n.reserve.measure().Needs // the same commands may have counted both in the log and in the new snapshot
+	}
+	// The size of the next snapshot is a guess: a state may keep both a command and its result. After the correction
+	// of a state that can't be saved, there must also be room for further commands.
+	growth := 2 * logged
+	if needs.Unsavable {
+		growth += logged
+	}
+	needs.Work.Bytes = max(saved+growth, disk.Snapshots.AbortedBytes())
+	// A member that falls behind receives a snapshot, which shares no files with its state, and then writes the new state
+	// beside the old one. Assume that member's disk is as large as this one, because a member that is down can't be asked.
+	if slices.ContainsFunc(v.Membership.Members, func(m cluster.Member) bool { return m.ID != v.Status.Self.ID && m.NodeRole.StoresData() }) {
+		needs.Work.Bytes = max(needs.Work.Bytes, max(whole, r.machineBytes.Load())+logged)
+	}
+	return needs
+}
+
+// freeSpace implements ReserveHooks.Checked. It begins a snapshot early enough for the commands to continue meanwhile.
+func (r *snapshotReserve) freeSpace() {
+	st := r.n.reserve.state.Load()
+	own := st.own
+	if !own.tight() {
+		return
+	}
+	// A snapshot that doesn't fit would fill the disk for nothing, so try one only while commands are refused anyway.
+	minBytes, urgent := max(own.Margin/2, own.spare()/3), own.short()
+	if own.Available < own.Needed-own.Margin && !st.limiting.short() {
+		minBytes, urgent = math.MaxInt64, false
+	}
+	r.n.call(func() { r.n.m.Snapshots.FreeSpace(minBytes, urgent) })
+}
+
+func (r *snapshotReserve) why() (out []event.Reason) {
+	st := r.n.reserve.state.Load()
+	if st != nil && st.own.short() {
+		out = append(out, st.own.why())
+	}
+	if st != nil && st.limiting.short() && st.limiting.member.ID != st.own.member.ID {
+		out = append(out, st.limiting.why())
+	}
+	return out
+}
+
+func (d diskRoom) why() event.Reason {
+	explain := diagnose.DiskReserveSnapshot
+	switch {
+	case d.FewInodes:
+		return diagnose.About(d.member.ID, "", diagnose.DiskReserveFewInodes(d.member.Name))
+	case d.Unsavable:
+		explain = diagnose.DiskReserveUnsavable
+	case d.Sending:
+		explain = diagnose.DiskReserveSending
+	}
+	return diagnose.About(d.member.ID, "", explain(d.member.Name, units.Bytes(d.Available), units.Bytes(d.Needed)))
+}
+
+// reserveError is the error of a command that would use the reserve.
+type reserveError struct {
+	why  event.Reason
+	size int64
+}
+
+func (e reserveError) Error() string {
+	return fmt.Sprintf("no disk space for a command of %s: %s; %s", units.Bytes(e.size), e.why.Text, e.why.WayOut)
+}
+
+func (reserveError) Unwrap() error { return live.ErrDiskFull }
+
+// The reserve has room for one copy of the state besides the state machine's files and the newest snapshot. Three steps
+// need that room: taking a snapshot, receiving one, and restoring the state machine from one. The functions below make
+// those steps take turns on a small disk, and first delete the snapshots that are no longer needed.
 
 // hasRoom reports whether the disk has room for the given number of bytes plus half of its margin. It returns true if
 // the free space is unknown.
@@ -37,7 +175,7 @@ func (n *Node) makeRoomToTake() error {
 	store := n.cfg.Disk.Snapshots
 	mustWait := func() bool {
 		toCome, _ := n.streams.incoming()
-		if d := n.reserve.measure(); n.hasRoom(d.Needed - d.Margin + toCome) {
+		if n.hasRoom(n.reserve.measure().Work.Bytes + toCome) {
 			return false
 		}
 		_, others := store.Space()

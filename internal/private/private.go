@@ -8,6 +8,7 @@ package private
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -67,6 +68,20 @@ func (n Node) RecentWhy() []event.Reason { return n.node().RecentWhy() }
 
 // WaitingCommands returns a summary of the proposals that wait for room in the log.
 func (n Node) WaitingCommands() fair.Waiting { return n.node().WaitingCommands() }
+
+// Disk returns the result of the node's last check of the disks. It never blocks.
+func (n Node) Disk() node.DiskState { return n.node().Disk() }
+
+// CheckDisk is [node.Node.CheckDisk].
+func (n Node) CheckDisk(ctx context.Context) error { return n.node().CheckDisk(ctx) }
+
+// ReleaseBallast is [node.Node.ReleaseBallast].
+func (n Node) ReleaseBallast(ctx context.Context) { n.node().ReleaseBallast(ctx) }
+
+// AwaitRoom is [node.Node.AwaitRoom].
+func (n Node) AwaitRoom(ctx context.Context, first time.Time) bool {
+	return n.node().AwaitRoom(ctx, first)
+}
 
 // Announce announces a new member that will be reached at one of the peer URLs, which have
 // the form scheme://host:port. It is what `etcdctl member add` does. By default, nodes join without

@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/replicated"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -54,7 +55,8 @@ type Options struct {
 	OpenClientAddrs   []string
 	OpenClientsWanted bool
 
-	Server   bool               // the node is that of a server, which has its own reserve of disk space
+	Server   bool               // the node is that of a server
+	Reserve  *node.ReserveHooks // adapt the reserve of disk space to the store
 	Guard    *compare.Guard     // keeps the node from spreading data that the server has found to be wrong
 	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
 	Hold     *member.Hold       // keeps the node from founding an empty cluster while it has backups

@@ -249,7 +249,7 @@ func (s *starting) nodeConfig() node.Config {
 	_, _ = rand.Read(nc.Nonce) // never fails: crypto/rand ends the program instead
 	nc.PeersTrusted = len(nc.Tokens) > 0 || s.PeerTLS.mutual() && !s.SharedAuthority
 	nc.AdoptClusterName = s.AdoptClusterName && s.KeepClusterName
-	nc.KeepsReserve = !s.Server && nc.Self.NodeRole.StoresData()
+	nc.Reserve = s.Reserve
 	nc.Confidential, nc.PeerHTTP = s.Confidential, s.PeerHTTP
 	nc.Hold, nc.Guard, nc.Timeline = s.Hold, s.Guard, s.Timeline
 	nc.Clock, nc.Descriptors = s.Clock, s.Descriptors

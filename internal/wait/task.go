@@ -57,14 +57,19 @@ func (t *Task) Loop(ctx context.Context) {
 // Wake requests a run of the task. It does not block.
 func (t *Task) Wake() { Notify(t.woken) }
 
-// Await requests a run, and waits until a run that began after the call has ended.
-func (t *Task) Await(ctx context.Context) error {
+// Request requests a run, and returns a channel that is closed when a run that began after the call has ended.
+func (t *Task) Request() <-chan struct{} {
 	t.mu.Lock()
 	done := t.next
 	t.mu.Unlock()
 	t.Wake()
+	return done
+}
+
+// Await is like Request, but waits for the run to end.
+func (t *Task) Await(ctx context.Context) error {
 	select {
-	case <-done:
+	case <-t.Request():
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -57,6 +58,7 @@ type smallDisks struct {
 	t         *testing.T
 	unsavable bool                     // for the members that are started next
 	foreign   map[string]*atomic.Int64 // bytes that other programs use
+	delay     sync.Map                 // how long measuring takes, by the member's name
 }
 
 func startOnSmallDisks(t *testing.T, unsavable bool, mebibytes map[string]int64) *smallDisks {
@@ -67,6 +69,9 @@ func startOnSmallDisks(t *testing.T, unsavable bool, mebibytes map[string]int64)
 		Config: func(name string, cfg *muster.Config) {
 			dir, total := cfg.DataDir, mebibytes[name]<<20
 			cfg.DiskSpace = func() (int64, int64, error) {
+				if delay, ok := c.delay.Load(name); ok {
+					time.Sleep(delay.(time.Duration))
+				}
 				used := sizeOfFiles(dir)
 				if used > total {
 					t.Errorf("%s uses %d bytes of a disk of %d", name, used, total)
@@ -205,6 +210,56 @@ func TestCommandsAreRefusedOnlyIfNoQuorumHasRoom(t *testing.T) {
 		c.want(ctx, "x", muster.ErrDiskFull)
 		c.foreign["n1"].Store(0)
 		c.want(ctx, "x", nil)
+	})
+}
+
+// Asking the voters can take a second. If commands were admitted meanwhile, they would use up the reserve.
+func TestCommandsWaitWhileAShortageIsChecked(t *testing.T) {
+	for name, want := range map[string]error{"others have room": nil, "others are short": muster.ErrDiskFull} {
+		subtestInVirtualTime(t, name, func(t *testing.T) {
+			ctx, c := t.Context(), startOnSmallDisks(t, false, map[string]int64{"n1": 64, "n2": 64, "n3": 64})
+			c.want(ctx, "x", nil)
+			n1 := c.Member("n1")
+			c.foreign["n1"].Store(61 << 20)
+			for _, name := range []string{"n2", "n3"} {
+				if c.delay.Store(name, 100*time.Millisecond); want != nil {
+					c.foreign[name].Store(61 << 20)
+				}
+			}
+			go private.NodeOf(n1.Node).CheckDisk(ctx)
+			time.Sleep(10 * time.Millisecond)
+			start := time.Now()
+			if _, err := n1.Propose(ctx, []byte("x")); !errors.Is(err, want) || time.Since(start) < 90*time.Millisecond {
+				t.Errorf("got %v after %v, want %v after the responses", err, time.Since(start), want)
+			}
+		})
+	}
+}
+
+func TestVoterThatHangsHardlyDelaysACheck(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), startOnSmallDisks(t, false, map[string]int64{"n1": 64, "n2": 64, "n3": 64})
+		c.foreign["n1"].Store(58 << 20) // so that each check asks the voters
+		c.want(ctx, "x", nil)
+		c.delay.Store("n3", 2*time.Second)
+		start := time.Now()
+		if err := private.NodeOf(c.Member("n1").Node).CheckDisk(ctx); err != nil || time.Since(start) > 300*time.Millisecond {
+			t.Errorf("got %v after %v", err, time.Since(start))
+		}
+	})
+}
+
+// Writes would stall when the leader's disk is full.
+func TestLeaderWithANearlyFullDiskStepsDown(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), startOnSmallDisks(t, false, map[string]int64{"n1": 64, "n2": 64, "n3": 64})
+		status := c.Member("n1").Status()
+		leader, _ := status.Member(status.Leader)
+		c.foreign[leader.Name].Store(61 << 20)
+		c.want(ctx, "x", nil)
+		if now := c.Member("n1").Status().Leader; now == leader.ID {
+			t.Errorf("%s still leads", leader.Name)
+		}
 	})
 }
 

@@ -68,10 +68,16 @@ type Room struct {
 // RoomReply is the response to [Room]. The sizes are in bytes.
 type RoomReply struct {
 	Available int64 `json:"available"`
-	Needed    int64 `json:"needed"`              // to start and to take a snapshot
-	Margin    int64 `json:"margin"`              // the part of Needed that is not for the snapshot
+	Needed    int64 `json:"needed"`              // the reserve
+	Margin    int64 `json:"margin"`              // the part of Needed that is for the commands in flight
 	Unsavable bool  `json:"unsavable,omitempty"` // the state machine has failed to write the last snapshot
 	Sending   bool  `json:"sending,omitempty"`   // the member is sending a snapshot, and can't delete it yet
+
+	// Release 0.6.0 ignores these fields.
+
+	Spendable int64 `json:"spendable,omitempty"`  // the part of Needed that one large command may take
+	FewInodes bool  `json:"few_inodes,omitempty"` // inodes are scarcer than bytes, and Available is lowered to match
+	Undecided bool  `json:"undecided,omitempty"`  // if the member is short, it may yet free space or be spared
 }
 
 // StateHash is the sender's state machine hash at a [HashPoint], a log index at which every member hashes its state. In

@@ -46,7 +46,6 @@ type admission struct {
 
 	// These fields hold what end releases.
 	releaseStream, stopLeaderCheck, stopRedirectCheck func()
-	reserved                                          int64
 }
 
 func (s *Server) newAdmission(ctx context.Context, kind requestKind, method string, req any) *admission {
@@ -58,14 +57,11 @@ func (s *Server) newAdmission(ctx context.Context, kind requestKind, method stri
 }
 
 // end releases what the call has held since its admission.
-func (a *admission) end(s *Server) {
+func (a *admission) end() {
 	for _, release := range [...]func(){a.stopLeaderCheck, a.stopRedirectCheck, a.releaseStream} {
 		if release != nil {
 			release()
 		}
-	}
-	if a.reserved > 0 {
-		s.cfg.Reserve.Done(a.reserved)
 	}
 }
 
@@ -157,7 +153,7 @@ func (s *Server) bind(m *memberState, a *admission) {
 // AdmitUnary is the interceptor that admits unary calls.
 func (s *Server) AdmitUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
 	a := s.newAdmission(ctx, unaryCall, info.FullMethod, req)
-	defer a.end(s)
+	defer a.end()
 	switch err = s.admit(a); {
 	case err != nil:
 	case a.exempt:
@@ -181,7 +177,7 @@ func (s *Server) AdmitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 // AdmitStream is the interceptor that admits streams.
 func (s *Server) AdmitStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	a := s.newAdmission(stream.Context(), streamCall, info.FullMethod, nil)
-	defer a.end(s)
+	defer a.end()
 	admitted := &admittedStream{ServerStream: stream, server: s, admission: a, oneRequest: !info.IsClientStream}
 	err := s.admit(a)
 	if err == nil && a.rule.Permission == route.Root && !a.exempt { // the handlers of other streams check keys

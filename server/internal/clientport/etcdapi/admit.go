@@ -50,9 +50,9 @@ func (s *Server) admit(a *admission) (err error) {
 		return err
 	}
 
-	// 6. A write needs room in the store's quota and on the disk.
+	// 6. A write needs room in the store's quota. The node checks the disks later, when the write is proposed.
 	if !a.exempt {
-		a.reserved, err = s.admitGrowth(a.ctx, a.req)
+		err = s.admitGrowth(a.ctx, a.req)
 	}
 	return err
 }

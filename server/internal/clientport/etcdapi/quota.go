@@ -1,7 +1,6 @@
 package etcdapi
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -26,44 +25,16 @@ type Quota interface {
 	Reclaim(ctx context.Context) error
 }
 
-// Reserve keeps enough space on a member's disk for deletes and compactions. space.Reserve documents its methods.
+// Reserve frees space on a member's disk. space.Reserve documents its methods.
 type Reserve interface {
-	Admit(ctx context.Context, cost int64) (bool, error)
-	Done(cost int64)
 	AwaitRoom(ctx context.Context, first time.Time) bool
 	Reclaim(ctx context.Context) error
 }
 
-// admitGrowth reserves space for a request that would grow the store, or returns an error if there is none. If the
-// amount reserved is not 0, the caller must pass it to Reserve.Done.
-func (s *Server) admitGrowth(ctx context.Context, req any) (reserved int64, err error) {
+// growthOf returns the number of bytes that a request adds to the store.
+func growthOf(req any) int64 {
 	m, _ := req.(proto.Message)
-	cost := kv.Cost(m)
-	if cost == 0 {
-		return 0, nil
-	}
-	if err := s.checkQuota(ctx, cost); err != nil || s.cfg.Reserve == nil {
-		return 0, err
-	}
-	// If the alarm NOSPACE is raised, refuse the write before proposing it. The store would refuse it too, but only
-	// after it has taken space in every member's log. Check twice, with a read index in between, in case the alarm was
-	// just disarmed through another member.
-	if s.isOutOfSpace() && s.readIndex(ctx) == nil && s.isOutOfSpace() {
-		switch r := req.(type) { // etcd validates a request before it looks at the alarms
-		case *pb.PutRequest:
-			err = kv.Check(r)
-		case *pb.TxnRequest:
-			err = kv.CheckTxn(r, s.cfg.MaxTxnOps)
-		}
-		return 0, s.toGRPC(cmp.Or(err, kv.ErrNoSpace))
-	}
-	switch ok, err := s.cfg.Reserve.Admit(ctx, cost); {
-	case err != nil:
-		return 0, s.toGRPC(err)
-	case !ok:
-		return 0, rpctypes.ErrGRPCNoSpace
-	}
-	return cost, nil
+	return kv.Cost(m)
 }
 
 // isOutOfSpace reports whether NOSPACE is the only kind of alarm raised.
@@ -72,10 +43,10 @@ func (s *Server) isOutOfSpace() bool {
 	return len(alarms) > 0 && !slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.GetAlarm() != pb.AlarmType_NOSPACE })
 }
 
-// checkQuota returns an error if writing the given number of bytes would exceed the quota. It then also raises the
-// NOSPACE alarm, which stops writes on all members. Learners outside the voter zones don't raise the alarm.
-func (s *Server) checkQuota(ctx context.Context, cost int64) error {
-	if s.cfg.Quota == nil || s.cfg.Quota.Admit(cost) {
+// admitGrowth returns an error if a request would exceed the quota. It then also raises the NOSPACE alarm, which stops
+// writes on all members. Learners outside the voter zones don't raise the alarm. Disk space is checked later, by the node.
+func (s *Server) admitGrowth(ctx context.Context, req any) error {
+	if cost := growthOf(req); cost == 0 || s.cfg.Quota == nil || s.cfg.Quota.Admit(cost) {
 		return nil
 	}
 	if st := s.cfg.Node.Status(); replicated.IsRemote(st.Policy, st.Self) {

@@ -119,7 +119,7 @@ type Config struct {
 	Witness bool
 	// Quota limits the size of the store. Optional.
 	Quota Quota
-	// Reserve refuses puts before the disk is full. Optional.
+	// Reserve frees disk space. Optional.
 	Reserve Reserve
 	// SnapshotBytesPerSecond limits the rate at which all snapshots together are sent
 	// to clients. The default is no limit.

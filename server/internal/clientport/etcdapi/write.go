@@ -48,7 +48,14 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	if len(cmd) > s.cfg.MaxRequestBytes {
 		return none, rpctypes.ErrGRPCRequestTooLarge
 	}
-	result, err := s.propose(ctx, c, cmd)
+	// If the alarm NOSPACE is raised, refuse the write before proposing it. The store would refuse it too, but only
+	// after it has taken space in every member's log. Check twice, with a read index in between, in case the alarm was
+	// just disarmed through another member.
+	growth := growthOf(r)
+	if growth > 0 && s.cfg.Reserve != nil && s.isOutOfSpace() && s.readIndex(ctx) == nil && s.isOutOfSpace() {
+		return none, rpctypes.ErrGRPCNoSpace
+	}
+	result, err := s.propose(ctx, c, cmd, growth)
 	if err != nil {
 		return none, s.toGRPC(err)
 	}
@@ -71,9 +78,9 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	return resp, nil
 }
 
-// propose proposes cmd. For a client request, it first compresses the command and records its estimated cost, which
-// the node reads through ctx.
-func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (statemachine.Result, error) {
+// propose proposes cmd. For a client request, it first compresses the command and records its estimated cost and the
+// growth of the store, which the node reads through ctx.
+func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte, growth int64) (statemachine.Result, error) {
 	c := callOf(ctx)
 	if c == nil {
 		return s.cfg.Node.Propose(ctx, cmd)
@@ -81,6 +88,7 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 	size := len(cmd)
 	cmd = kv.Compress(cmd)
 	c.Cost = fair.CostOf(0, size-len(cmd)) // the node counts only the bytes that it gets
+	c.Growth = growth
 	ops := 0
 	eachOperation(c.req, func(op any) {
 		if ops++; ops > fair.FreeOps {
@@ -90,6 +98,9 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 			size, _ := s.measure(ctx, &pb.RangeRequest{Key: put.GetKey()}) // the state machine reports any error
 			c.Cost += fair.CostOf(0, int(size))
 			c.rewrittenBytes += size
+			if growth > 0 {
+				c.Growth += size
+			}
 		}
 	})
 	w, hasRange := rangeWriteOf(c.user, c.req)

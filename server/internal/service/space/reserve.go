@@ -2,7 +2,7 @@ package space
 
 import (
 	"context"
-	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +13,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
@@ -20,83 +23,48 @@ import (
 	"github.com/musterhq/muster/server/internal/service/maintenance"
 )
 
-// The code in reserve*.go keeps enough space and inodes on a member's disk to delete keys, to compact, and to free the
-// space of the compacted history.
-//
-// A member with less than this reserve is short of space. It then asks the other voters whether they have room. If a
-// quorum of them has, the cluster goes on taking puts. Otherwise the member raises the alarm NOSPACE, which refuses
-// puts as in etcd. The member clears that alarm when there is room again.
-//
-// Other programs can take free space at any time. So a part of the reserve is held in files, the ballast. Messages and
-// the manual call them reserve files.
-
-// Node has the methods of *muster.Node that a [Reserve] needs besides those of [service.Node].
+// Node has the methods of private.Node that a [Reserve] needs besides those of [service.Node].
 type Node interface {
-	DiskSpace() (free, total int64, err error)
+	Disk() node.DiskState
+	CheckDisk(ctx context.Context) error
+	ReleaseBallast(ctx context.Context)
+	AwaitRoom(ctx context.Context, first time.Time) bool
 	TakeSnapshot(ctx context.Context) error
 	Why() []event.Reason
-	Status() *cluster.Status // unlike that of a service, it lists the members without data
 }
 
-// Reserve decides whether the disk has room for puts. It implements etcdapi.Reserve.
+// Reserve adapts the node's reserve of disk space to the store. The node measures the disks, and refuses puts if no
+// quorum has room. Reserve tells the node what deletes and compactions need (reserve_space.go), frees the space of
+// compacted history (reserve_reclaim.go), and raises the alarm NOSPACE, as etcd does, for as long as puts are refused.
 type Reserve struct {
-	m    *service.Member
-	node Node
+	store *kv.Store
+	m     *service.Member // set by Attach, as is Node
+	Node
 
-	state     atomic.Pointer[state]
-	inFlight  atomic.Int64 // cost of the requests between Admit and Done
+	alarm     atomic.Pointer[alarm]
 	reclaimed atomic.Pointer[reclaimResult]
 	requested atomic.Int64 // the compacted revision when Reclaim was last called with plenty of room
+	heldAt    atomic.Int64 // when backups last held much compacted history, in nanoseconds since 1970
 
-	snapshotRewrites atomic.Int64 // space.rewrites before the last snapshot that was requested
+	snapshotRewrites atomic.Int64 // kv.Files.Rewrites before the last snapshot that was requested
 
 	yieldBackups func(context.Context) bool // see OnShortage
 	yieldBegan   atomic.Pointer[int64]      // kv.Store.Written when the running call of yield began; nil: none
 
-	held       atomic.Pointer[amount]    // size of the ballast
-	released   atomic.Pointer[time.Time] // when ballast was last released
-	releaseAll atomic.Bool
+	// Each task has its own goroutine, so that a task that waits for the disk doesn't block the others.
+	checks, snapshots, reclaims, yields *wait.Task
 
-	// Each background task has its own goroutine, so that a task that waits for the disk doesn't block the others.
-	checks, adjustments, snapshots, reclaims, yields, transfers *wait.Task
-
-	// These fields are used only by the method check.
-	silent   map[cluster.NodeID]time.Time // since when each voter has not responded
-	failedAt time.Time                    // when the alarm last could not be raised
-
-	// These fields are used only by the method adjustBallast.
-	ballast *ballast.Ballast
-	loaded  time.Time
+	last     node.DiskState // at the end of the last run of check, which alone uses it
+	failedAt time.Time      // when check last failed to raise the alarm
 }
 
-// state is the result of one check of the member's disk space.
-type state struct {
-	space
-	written int64 // kv.Store.Written before the measurement
-
-	undecided bool           // space has just become short, and puts wait for the end of the check
-	spared    bool           // space is short, but the cluster can take puts without this member
-	roomy     cluster.NodeID // another voter that has room, or 0
-	refuses   bool           // puts are refused
-	alarmed   bool           // this member has raised the alarm because of its disk
-	disarmed  bool           // an operator has cleared that alarm before the space was free
-	heldAt    time.Time      // when backups last held much compacted history
-	lowest    amount         // the least headroom since that alarm was raised
-}
-
-// lacksRoom reports whether disk space is short, or has not recovered since this member raised the alarm NOSPACE.
-func (st *state) lacksRoom() bool {
-	return st.short() || st.alarmed && !st.disarmed && !st.recoveredFrom(st.lowest)
-}
-
-// mustReclaim reports whether the member should free disk space now, by delaying puts and using its reserve to rewrite
-// the store without compacted history.
-//
-// A member that is low on space normally skips this if the others have enough room to form a quorum, because their puts
-// would keep coming and consume the reserve. The exception is a member that recently retained compacted history for a
-// pending backup: a backup storage outage should not put it out of service.
-func (st *state) mustReclaim() bool {
-	return st.short() && (!st.spared || time.Since(st.heldAt) < reclaimRetry)
+// alarm is the state of the alarm NOSPACE for this member's disk.
+type alarm struct {
+	member   cluster.NodeID
+	refuses  bool   // this member lacks room, isn't spared, and has tried to free space
+	raised   bool   // by this member, because of its disk
+	disarmed bool   // an operator has cleared the alarm before the space was free
+	lowest   amount // the least headroom since the alarm was raised
 }
 
 const (
@@ -107,48 +75,68 @@ const (
 	stopWait = 2 * time.Second
 )
 
-// NewReserve returns a member's disk space reserve. Until the disk is first measured, the reserve admits all puts.
-func NewReserve(m *service.Member, node Node) *Reserve {
-	r := &Reserve{m: m, node: node, silent: map[cluster.NodeID]time.Time{}}
-	r.state.Store(&state{})
+// These are the responses to [service.RoomRequest], with which servers of release 0.6.0 ask for disk space.
+const (
+	hasRoom = "room"
+	isShort = "short"
+)
+
+// NewReserve returns the reserve for a store, and the hooks with which the store's node must be started.
+func NewReserve(store *kv.Store) (*Reserve, *node.ReserveHooks) {
+	r := &Reserve{store: store}
+	r.alarm.Store(&alarm{})
 	r.reclaimed.Store(&reclaimResult{})
-	r.held.Store(&amount{})
-	r.released.Store(&time.Time{})
-	r.checks = wait.NewTask(r.check, checkInterval, 2*time.Millisecond)
-	r.adjustments = wait.NewTask(r.adjustBallast, checkInterval, 10*time.Millisecond)
+	r.checks = wait.NewTask(r.check, 0, 0)
 	r.snapshots = wait.NewTask(r.snapshot, 0, 10*time.Millisecond)
 	r.reclaims = wait.NewTask(r.reclaim, 0, 10*time.Millisecond)
 	r.yields = wait.NewTask(r.yield, 0, 10*time.Millisecond)
-	r.transfers = wait.NewTask(r.stepDown, 0, 3*m.ElectionTimeout)
-	return r
+	return r, &node.ReserveHooks{
+		Interval:   checkInterval,
+		BallastDir: ballast.ServerDir,
+		Needs:      r.needs,
+		Written:    store.Written,
+		Checked:    r.checks.Wake,
+		Growth: func(_ context.Context, client *fair.Request, _ int64) int64 {
+			if client == nil {
+				return 0 // the commands of services keep the cluster running
+			}
+			return client.Growth
+		},
+		Refuse: func(ctx context.Context, _ int64) error {
+			_ = r.checks.Await(ctx) // a client that is refused should find the alarm raised
+			return kv.ErrNoSpace
+		},
+		IsShort: func(ask func([]byte) ([]byte, error)) bool {
+			response, _ := ask([]byte{service.RoomRequest}) // the next check asks again
+			return string(response) == isShort
+		},
+	}
 }
 
-// Service returns the service that keeps disk space in reserve. If r is nil, it does nothing.
+// Attach connects r to its member, once the node has started. It must precede all other calls.
+func (r *Reserve) Attach(m *service.Member, n Node) { r.m, r.Node = m, n }
+
+// Service returns the service that frees space and raises the alarm. If r is nil, it does nothing.
 func (r *Reserve) Service() service.Service {
 	if r == nil {
 		return service.Service{}
 	}
 	return service.Service{
 		Run:      r.run,
-		Requests: map[byte]muster.RequestHandler{service.RoomRequest: r.answer},
+		Requests: map[byte]muster.RequestHandler{service.RoomRequest: r.respond},
 		Why:      r.why,
 		Gauges: func(gauge service.Gauge) {
 			gauge("muster_disk_reserve_bytes", "Space that the member keeps for deletes and compactions.",
-				float64(r.state.Load().needed().Bytes))
+				float64(r.Disk().Needed().Bytes))
 		},
 	}
 }
 
 func (r *Reserve) run(ctx context.Context) {
 	var tasks sync.WaitGroup
-	for _, t := range []*wait.Task{r.adjustments, r.snapshots, r.reclaims, r.yields, r.transfers} {
+	for _, t := range []*wait.Task{r.checks, r.snapshots, r.reclaims, r.yields} {
 		tasks.Go(func() { t.Loop(ctx) })
 	}
-	tasks.Go(func() {
-		_ = r.adjustments.Await(ctx) // the ballast counts as available
-		r.checks.Wake()
-		r.checks.Loop(ctx)
-	})
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -161,13 +149,20 @@ func (r *Reserve) run(ctx context.Context) {
 	}
 }
 
+func (r *Reserve) respond(context.Context, cluster.NodeID, []byte) ([]byte, error) {
+	if d := r.Disk(); d.Short() || d.LacksRoom() {
+		return []byte(isShort), nil
+	}
+	return []byte(hasRoom), nil
+}
+
 func (r *Reserve) why() []event.Reason {
-	st := r.state.Load()
-	if !st.short() {
+	d := r.Disk()
+	if !d.Short() {
 		return nil
 	}
-	have, need := st.available(), st.needed()
-	if st.total.Bytes > 0 && have.Bytes < need.Bytes {
+	have, need := d.Available(), d.Needed()
+	if have.Bytes < need.Bytes {
 		return []event.Reason{diagnose.DiskReserve(units.Bytes(have.Bytes), r.m.DataDir, units.Bytes(need.Bytes))}
 	}
 	inodes := func(a amount) string { return units.Count(int(a.Inodes), "inode") }
@@ -175,94 +170,45 @@ func (r *Reserve) why() []event.Reason {
 }
 
 // Filling reports whether the disk is full or nearly full, and whether the store is largely to blame. For hysteresis,
-// it requires more free space if alarmed is true, meaning that the NOSPACE alarm is active. It doesn't block, and r may
-// be nil.
+// it requires more free space if alarmed is true, meaning that the NOSPACE alarm is active. r may be nil.
 func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 	if r == nil {
 		return false, false
 	}
-	st := r.state.Load()
-	want := st.margin()
+	d, files := r.Disk(), r.store.Files()
+	want, size := d.Margin(), files.Bytes+files.Unflushed
 	if alarmed {
-		want = st.fluctuation()
+		want = d.Fluctuation()
 	}
-	if st.total.Bytes == 0 || st.headroom().Bytes >= max(want.Bytes, st.storeBytes/4) {
-		return st.short(), false // inodes may be short
+	if d.Total.Bytes == 0 || d.Headroom().Bytes >= max(want.Bytes, size/4) {
+		return d.Short(), false // inodes may be short
 	}
 	// Blame the store for the lack of space if it takes up at least a third of the used bytes. Its Raft log and
 	// snapshots can account for the rest.
-	return true, 3*st.storeBytes >= st.total.Bytes-st.available().Bytes
+	return true, 3*size >= d.Total.Bytes-d.Available().Bytes
 }
 
-// Admit reports whether the store can grow by cost bytes without using the reserved disk space. It may wait for a
-// measurement of the disk, or for other requests. If it returns true, the caller must call [Reserve.Done] when the
-// request has ended. It fails only if ctx ends.
-func (r *Reserve) Admit(ctx context.Context, cost int64) (bool, error) {
-	for checked := false; ; checked = true {
-		st := r.state.Load()
-		fits := st.spared || st.total.Bytes == 0 || 2*cost <= st.available().Bytes-st.margin().Bytes/2
-		if !st.undecided && (st.refuses || !fits) {
-			if checked {
-				return false, nil
-			}
-		} else if r.take(st, cost) {
-			return true, nil
-		}
-		if err := r.awaitCheck(ctx); err != nil {
-			return false, err
-		}
+// Check checks the disks now, and updates the alarm. It fails if ctx ends or the node stops. r may be nil.
+func (r *Reserve) Check(ctx context.Context) error {
+	if r == nil {
+		return nil
 	}
-}
-
-func (r *Reserve) awaitCheck(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, r.m.RequestTimeout)
-	defer cancel()
+	if err := r.CheckDisk(ctx); err != nil {
+		return err
+	}
 	return r.checks.Await(ctx)
 }
 
-// take tries to admit a put of the given size in bytes, and reports whether it succeeded. Each disk space check allows
-// a certain number of bytes to be written before the next one. st describes the latest check; take fails if that check
-// is unfinished or its allowance is used up.
-func (r *Reserve) take(st *state, cost int64) bool {
-	before := r.inFlight.Add(cost) - cost
-	if !st.undecided && before+r.m.Store.Written()-st.written < st.allowance() {
-		return true
-	}
-	r.inFlight.Add(-cost)
-	return false
-}
+// Refuses reports whether puts are refused because this member lacks space.
+func (r *Reserve) Refuses() bool { return r != nil && r.alarm.Load().refuses }
 
-// Done records the end of a request that [Reserve.Admit] has accepted.
-func (r *Reserve) Done(cost int64) { r.inFlight.Add(-cost) }
-
-// Applied triggers a disk space check if the store has written a lot since the last one. Call it whenever the store has
-// applied commands, because puts sent to other members bypass this member's Admit. It does not block.
-func (r *Reserve) Applied() {
-	if r == nil {
-		return
-	}
-	if st := r.state.Load(); r.m.Store.Written()-st.written > st.allowance()/2 {
-		r.checks.Wake()
-	}
-}
-
-// Check measures the disk now. If space is short, it asks whether the other voters have room. It stops if ctx ends.
-func (r *Reserve) Check(ctx context.Context) {
-	if r != nil {
-		_ = r.checks.Await(ctx) // the last measurement remains valid
-	}
-}
-
-// Refuses reports whether puts are refused for lack of space.
-func (r *Reserve) Refuses() bool { return r != nil && r.state.Load().refuses }
-
-// WillFill reports whether this member's disk is nearly full and the cluster may still keep accepting puts.
+// WillFill reports whether this member's disk is nearly full and the cluster keeps accepting puts.
 func (r *Reserve) WillFill() bool {
 	if r == nil {
 		return false
 	}
-	st := r.state.Load()
-	return (st.spared || st.undecided) && st.nearlyFull()
+	d := r.Disk()
+	return d.Spared && d.NearlyFull()
 }
 
 // Unreserved returns how many of the free bytes are not part of the reserve.
@@ -270,125 +216,90 @@ func (r *Reserve) Unreserved(free int64) int64 {
 	if r == nil {
 		return free
 	}
-	st := r.state.Load()
-	return min(free, max(0, free+st.ballast.Bytes-st.needed().Bytes))
+	d := r.Disk()
+	return min(free, max(0, free+d.Held.Bytes-d.Needed().Bytes))
 }
 
-// measure measures the disk and the store. A disk that can't be measured counts as having room.
-func (r *Reserve) measure() space {
-	files := r.m.Store.Files()
-	s := space{
-		ballast:    *r.held.Load(),
-		storeBytes: files.Bytes + files.Unflushed,
-		tables:     files.Count,
-		unflushed:  files.Unflushed,
-		rewriting:  files.Rewriting,
-		rewrites:   files.Rewrites,
-	}
-	if free, total, err := r.node.DiskSpace(); err == nil {
-		s.free.Bytes, s.total.Bytes = min(free, math.MaxInt64/2), total
-	}
-	if u, err := r.m.Files().Usage(r.m.DataDir); err == nil {
-		s.free.Inodes, s.total.Inodes = int64(min(u.FreeInodes, math.MaxInt32)), int64(min(u.Inodes, math.MaxInt32))
-	}
-	return s
-}
-
-// check measures the disk, frees space if that is needed and possible, and raises or clears the alarm.
+// check acts on the node's last check of the disks. If this member is short and no quorum has room, its puts wait until
+// check has either freed enough space or decided to raise the alarm; see ballast.Needs.Undecided.
 func (r *Reserve) check(ctx context.Context) {
-	last := r.state.Load()
-	st := &state{written: r.m.Store.Written(), alarmed: last.alarmed, heldAt: last.heldAt}
-	st.disarmed = last.disarmed && last.alarmed
-	st.space = r.measure()
-	if r.backupsHold(st.margin().Bytes) {
-		st.heldAt = time.Now()
+	d, a := r.Disk(), *r.alarm.Load()
+	journal := r.store.Journal().State()
+	_, compacted := r.store.Revision()
+	if journal.Holds(compacted) && journal.Bytes > d.Margin().Bytes {
+		r.heldAt.Store(time.Now().UnixNano())
 	}
-	becameShort := st.short() && !last.refuses && !last.spared
-	if becameShort {
-		// Block puts during the steps below, which may take seconds. They could otherwise use up the reserved space.
-		r.holdPuts(st, last)
+	await := func(t *wait.Task, limit time.Duration) {
+		limited, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		_, _ = t.Await(limited), r.CheckDisk(ctx) // if the task takes longer, a later check clears the alarm
+		d = r.Disk()
 	}
-	if st.tight() && st.rewrites != r.snapshotRewrites.Load() { // the snapshot keeps tables that the store has replaced
+
+	// 1. Replace the snapshot, which keeps the tables that the store has rewritten.
+	if d.Tight() && r.store.Files().Rewrites != r.snapshotRewrites.Load() {
 		r.snapshots.Wake()
-		if becameShort {
-			r.awaitSnapshot(ctx)
-			st.written = r.m.Store.Written()
-			st.space = r.measure()
+		if d.Short() && !d.Spared && !a.refuses {
+			limit := snapshotWait
+			if len(r.m.Node.Status().Members) == 1 { // no other member admits puts meanwhile
+				limit = max(limit, r.m.RequestTimeout/2)
+			}
+			await(r.snapshots, limit)
 		}
 	}
-	if st.lowest = st.headroom(); st.alarmed {
-		st.lowest = amount{Bytes: min(st.lowest.Bytes, last.lowest.Bytes), Inodes: min(st.lowest.Inodes, last.lowest.Inodes)}
-	}
-	if (st.tight() || st.alarmed || r.reclaimIsRequested()) && r.reclaimIsDue() {
+
+	// 2. Rewrite the store without its compacted history. If the disk has filled up since the rewrite began, it may
+	// never finish without the ballast.
+	if (d.Tight() || a.raised || r.reclaimIsRequested()) && r.reclaimIsDue() {
 		r.reclaims.Wake()
 	}
-	if st.lacksRoom() {
-		st.spared, st.roomy = r.othersHaveRoom(ctx)
-		if st.mustReclaim() && st.ballast.Bytes > 0 && r.reclaimed.Load().running {
-			// The store is being rewritten to free space, and the disk has filled up since that began. Release all
-			// reserved space, or the rewrite may never finish.
-			r.releaseAll.Store(true)
-			r.adjustments.Wake()
-		}
-		r.takeFromBackups(ctx, st, last)
-	} else {
-		clear(r.silent)
+	if r.mustReclaim(d) && d.Held.Bytes > 0 && r.reclaimed.Load().running {
+		r.ReleaseBallast(ctx)
 	}
-	// While this member is freeing space, accept a few puts even though space is short. An operator may disarm NOSPACE
-	// as soon as one member is defragmented, and a slower member should not raise it again at once.
-	reclaim := r.reclaimed.Load()
-	freeing, since := reclaim.running, reclaim.written
-	if began := r.yieldBegan.Load(); began != nil && !freeing && !last.refuses {
-		freeing, since = true, *began
-	}
-	soonFreed := freeing && st.written-since < st.margin().Bytes/2 && !last.nearlyFull()
-	st.refuses = st.short() && !st.spared && !soonFreed
-	r.setAlarm(ctx, st)
-	r.state.Store(st)
-	if st.spared && st.nearlyFull() {
-		r.transfers.Wake()
-	}
-	if st.plentiful() && st.ballast.Bytes < st.ballastTarget().Bytes/4*3 {
-		_ = r.adjustments.Await(ctx) // fast writers must not outrun the ballast
-	}
-}
 
-// holdPuts blocks puts until the disk space check in progress has finished. st is that check's measurement.
-func (r *Reserve) holdPuts(st, last *state) {
-	undecided := *st
-	undecided.undecided, undecided.lowest = true, last.lowest
-	r.state.Store(&undecided)
-}
-
-// awaitSnapshot requests a Raft snapshot, which may free disk space, and waits a limited time for it. If the snapshot
-// takes longer, the disk check goes on to raise the alarm NOSPACE, and a later check clears it.
-func (r *Reserve) awaitSnapshot(ctx context.Context) {
-	limit := snapshotWait
-	if len(r.m.Node.Status().Members) == 1 { // no other member admits puts meanwhile
-		limit = max(limit, r.m.RequestTimeout/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	_ = r.snapshots.Await(ctx) // the caller measures the result
-}
-
-// setAlarm raises or clears this member's alarm NOSPACE, and updates st.alarmed.
-func (r *Reserve) setAlarm(ctx context.Context, st *state) {
-	g := r.m.Node.Glance()
+	// 3. Take back the space that backups use.
 	switch {
+	case !journal.On || r.yieldBackups == nil || !d.Short() && !d.LacksRoom():
+	case r.mustReclaim(d) && !a.refuses:
+		await(r.yields, r.m.RequestTimeout/3)
+	case journal.Holds(compacted) || d.Short() && !r.last.Short():
+		r.yields.Wake()
+	}
+
+	// 4. Raise or clear the alarm.
+	r.setAlarm(ctx, d, &a)
+	r.alarm.Store(&a)
+	r.last = d
+}
+
+// setAlarm raises or clears this member's alarm NOSPACE, and updates a.
+func (r *Reserve) setAlarm(ctx context.Context, d node.DiskState, a *alarm) {
+	g, have := r.m.Node.Glance(), d.Headroom()
+	if !a.raised {
+		a.member, a.lowest, a.disarmed = g.KnownAs(), have, false
+	}
+	a.lowest = amount{Bytes: min(a.lowest.Bytes, have.Bytes), Inodes: min(a.lowest.Inodes, have.Inodes)}
+	a.refuses = d.Short() && d.LacksRoom() && !d.Spared
+	switch raised := r.isRaised(a.member); {
 	case g.Leader == 0:
-	case st.refuses:
-		raised := maintenance.IsAlarmRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs())
-		st.alarmed, st.disarmed = true, st.disarmed || st.alarmed && !raised
+	case a.refuses:
+		a.raised, a.disarmed = true, a.disarmed || a.raised && !raised
 		if !raised && time.Since(r.failedAt) >= checkInterval {
-			r.state.Store(new(*st)) // the alarm itself may need the ballast
-			if maintenance.RaiseAlarm(ctx, r.m, pb.AlarmType_NOSPACE, g.KnownAs()); !maintenance.IsAlarmRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs()) {
+			r.alarm.Store(new(*a)) // for Refuses, because raising the alarm may take a while
+			if maintenance.RaiseAlarm(ctx, r.m, pb.AlarmType_NOSPACE, a.member); !r.isRaised(a.member) {
 				r.failedAt = time.Now()
 			}
 		}
-	case !maintenance.IsAlarmRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs()):
-		st.alarmed = false
-	case st.alarmed && (st.spared || !st.lacksRoom()):
-		st.alarmed = !maintenance.ClearAlarm(ctx, r.m, pb.AlarmType_NOSPACE, g.KnownAs())
+	case !raised:
+		a.raised = false
+	case a.raised && (d.Spared || !d.LacksRoom()):
+		a.raised = !maintenance.ClearAlarm(ctx, r.m, pb.AlarmType_NOSPACE, a.member)
 	}
+}
+
+// isRaised reports whether the store has the alarm NOSPACE for the given member.
+func (r *Reserve) isRaised(id cluster.NodeID) bool {
+	return slices.ContainsFunc(r.store.Alarms(), func(a *pb.AlarmMember) bool {
+		return a.GetAlarm() == pb.AlarmType_NOSPACE && a.GetMemberID() == uint64(id)
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
@@ -30,6 +31,7 @@ const (
 	// deleteWait limits how long the store may take to delete the tables that it has replaced.
 	deleteWait = time.Second
 	poll       = 20 * time.Millisecond
+	stuckPoll  = 250 * time.Millisecond
 )
 
 // Reclaim frees the space of compacted history. It waits until that is done, unless the disk has plenty of room. If ctx
@@ -49,10 +51,10 @@ func (r *Reserve) Reclaim(ctx context.Context) error {
 // ctx ends. It always returns an error. A member in that state can't apply the compaction that would free space.
 func (r *Reserve) awaitStuck(ctx context.Context) error {
 	for moved := time.Now(); time.Since(moved) < stuckWait; {
-		if err := wait.Sleep(ctx, releasePause); err != nil {
+		if err := wait.Sleep(ctx, stuckPoll); err != nil {
 			return err
 		}
-		if !r.state.Load().spared || !slices.ContainsFunc(r.node.Why(), diagnose.IsDiskFull) {
+		if !r.Disk().Spared || !slices.ContainsFunc(r.Why(), diagnose.IsDiskFull) {
 			moved = time.Now()
 		}
 	}
@@ -60,24 +62,23 @@ func (r *Reserve) awaitStuck(ctx context.Context) error {
 }
 
 func (r *Reserve) reclaimNow(ctx context.Context) error {
-	if err := r.checks.Await(ctx); err != nil {
+	if err := r.Check(ctx); err != nil {
 		return err
 	}
-	if r.state.Load().plentiful() {
+	if r.Disk().Plentiful() {
 		r.awaitCompaction(ctx)
-		_, compacted := r.m.Store.Revision()
+		_, compacted := r.store.Revision()
 		r.requested.Store(compacted) // a later check starts the work
 		return nil
 	}
-	if r.state.Load().nearlyFull() {
-		r.releaseAll.Store(true)
-		r.adjustments.Wake()
+	if r.Disk().NearlyFull() {
+		r.ReleaseBallast(ctx)
 	}
 	r.awaitCompaction(ctx)
 	if err := r.reclaims.Await(ctx); err != nil {
 		return err
 	}
-	if err := r.checks.Await(ctx); err != nil {
+	if err := r.Check(ctx); err != nil {
 		return err
 	}
 	return r.reclaimed.Load().err
@@ -95,8 +96,8 @@ func (r *Reserve) awaitCompaction(ctx context.Context) {
 	if r.m.Node.Glance().Leader != 0 {
 		_, _ = r.m.Node.ReadIndex(ctx) // without a quorum, the compactions that are known here are enough
 	}
-	for r.state.Load().lacksRoom() { // only then do the backups have to give up their history
-		if _, compacted := r.m.Store.Revision(); r.purgeLimit() >= compacted || wait.Sleep(ctx, poll) != nil {
+	for d := r.Disk(); d.Short() || d.LacksRoom(); d = r.Disk() { // only then do the backups have to give up their history
+		if _, compacted := r.store.Revision(); r.purgeLimit() >= compacted || wait.Sleep(ctx, poll) != nil {
 			return
 		}
 	}
@@ -104,8 +105,8 @@ func (r *Reserve) awaitCompaction(ctx context.Context) {
 
 // purgeLimit returns the revision below which history may be deleted: it is compacted, and backups don't need it.
 func (r *Reserve) purgeLimit() int64 {
-	_, compacted := r.m.Store.Revision()
-	if j := r.m.Store.Journal().State(); j.On {
+	_, compacted := r.store.Revision()
+	if j := r.store.Journal().State(); j.On {
 		return min(compacted, j.StartRevision)
 	}
 	return compacted
@@ -133,37 +134,45 @@ func (r *Reserve) reclaimIsRequested() bool {
 	return requested > max(0, r.reclaimed.Load().revision) && requested <= r.purgeLimit()
 }
 
+// mustReclaim reports whether the member should use its reserve now, to rewrite the store without compacted history.
+//
+// A member that is short of space normally doesn't if it is spared, because the puts of the others would keep coming
+// and consume the reserve. The exception is a member that recently kept compacted history for a pending backup: an
+// outage of the backup target should not put it out of service.
+func (r *Reserve) mustReclaim(d node.DiskState) bool {
+	return d.Short() && (!d.Spared || time.Since(time.Unix(0, r.heldAt.Load())) < reclaimRetry)
+}
+
 // reclaim rewrites the store's tables without the compacted history, and deletes the old tables.
 func (r *Reserve) reclaim(ctx context.Context) {
-	result := reclaimResult{revision: r.purgeLimit(), written: r.m.Store.Written(), running: true}
+	result := reclaimResult{revision: r.purgeLimit(), written: r.store.Written(), running: true}
 	r.reclaimed.Store(new(result))
 	for range reclaimAttempts {
-		if r.state.Load().mustReclaim() {
-			r.releaseAll.Store(true)
-			_ = r.adjustments.Await(ctx) // it fails only when the member stops
+		if r.mustReclaim(r.Disk()) {
+			r.ReleaseBallast(ctx)
 		}
-		if r.m.Store.Files().Rewrites != r.snapshotRewrites.Load() {
+		if r.store.Files().Rewrites != r.snapshotRewrites.Load() {
 			_ = r.snapshots.Await(ctx)
 		}
-		result.err = r.m.Store.Reclaim(ctx)
+		result.err = r.store.Reclaim(ctx)
 		_ = r.snapshots.Await(ctx)
 		if !fsys.IsFull(result.err) {
 			break
 		}
 	}
-	for end := time.Now().Add(deleteWait); r.m.Store.Files().Obsolete > 0 && time.Now().Before(end); {
+	for end := time.Now().Add(deleteWait); r.store.Files().Obsolete > 0 && time.Now().Before(end); {
 		if wait.Sleep(ctx, poll) != nil {
 			break
 		}
 	}
 	result.running, result.ended = false, time.Now()
 	r.reclaimed.Store(&result)
-	r.checks.Wake()
+	_ = r.CheckDisk(ctx) // it fails only when the member stops
 }
 
 // snapshot takes a new snapshot to free disk space: the old snapshot's hard links keep deleted SSTables on disk.
 func (r *Reserve) snapshot(ctx context.Context) {
-	defer r.snapshotRewrites.Store(r.m.Store.Files().Rewrites)
+	defer r.snapshotRewrites.Store(r.store.Files().Rewrites)
 	// Propose a command that changes nothing, because a new snapshot needs a new log index.
 	command, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 	if err == nil && r.m.Node.Glance().Leader != 0 {
@@ -171,7 +180,26 @@ func (r *Reserve) snapshot(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if err := r.node.TakeSnapshot(ctx); err != nil {
+	if err := r.TakeSnapshot(ctx); err != nil {
 		r.m.Log.Debug("no snapshot was taken to free space", "err", err)
+	}
+}
+
+// OnShortage registers a function to call when disk space is short. The function must release the space that backups
+// use on this member, and report whether they used any. OnShortage must be called before the service runs.
+func (r *Reserve) OnShortage(yield func(context.Context) bool) {
+	if r != nil {
+		r.yieldBackups = yield
+	}
+}
+
+// yield makes the backup service drop the data that it keeps on this member's disk, and frees that space.
+func (r *Reserve) yield(ctx context.Context) {
+	r.yieldBegan.Store(new(r.store.Written()))
+	defer r.yieldBegan.Store(nil)
+	// Ask the backup service to release its retained history, and wait for the space to be reclaimed. Also wait if a
+	// reclaim is due or running, because the service may have just released the history on its own.
+	if r.yieldBackups(ctx) || r.reclaimIsDue() || r.reclaimed.Load().running {
+		_ = r.reclaims.Await(ctx) // it fails only when the member stops
 	}
 }
