@@ -19,11 +19,12 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// instrumentedNode wraps a node to record metrics of proposals and reads, and to extend Why with
-// what the server's background services, such as backups, are waiting for.
+// instrumentedNode wraps a node to record metrics and traces of proposals and reads, and to extend Why with what the
+// server's background services, such as backups, are waiting for.
 type instrumentedNode struct {
 	member
 	metrics  *telemetry.Metrics
+	tracer   *telemetry.Tracer // may be nil
 	services *service.Member
 }
 
@@ -54,12 +55,12 @@ func (n instrumentedNode) Ready(ctx context.Context) error {
 // timestamp to the command. The timestamp lies between the client's request and the response, so a point-in-time
 // restore has every write that was acknowledged before that time, and none that was sent after it.
 func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
-	return submit(ctx, n, n.member.Propose, n.stamp(ctx, command))
+	return n.count(n.tracer.Propose(ctx, n.member, n.stamp(ctx, command)))
 }
 
 // Commit wraps [private.Node.Commit] with the same metrics and timestamps as Propose.
 func (n instrumentedNode) Commit(ctx context.Context, command []byte) (uint64, error) {
-	return submit(ctx, n, n.member.Commit, n.stamp(ctx, command))
+	return n.count(n.member.Commit(ctx, n.stamp(ctx, command)))
 }
 
 // CommitAll wraps [private.Node.CommitAll] with the same metrics and timestamps as Propose.
@@ -71,7 +72,7 @@ func (n instrumentedNode) CommitAll(ctx context.Context, commands [][]byte) (uin
 		}
 		commands = stamped
 	}
-	return submit(ctx, n, n.member.CommitAll, commands)
+	return n.count(n.member.CommitAll(ctx, commands))
 }
 
 func (n instrumentedNode) stamp(ctx context.Context, command []byte) []byte {
@@ -81,9 +82,8 @@ func (n instrumentedNode) stamp(ctx context.Context, command []byte) []byte {
 	return command
 }
 
-// submit calls propose, and counts a failure in the metrics.
-func submit[C, R any](ctx context.Context, n instrumentedNode, propose func(context.Context, C) (R, error), command C) (R, error) {
-	result, err := propose(ctx, command)
+// count counts a failed proposal in the metrics, and returns its arguments.
+func (n instrumentedNode) count[R any](result R, err error) (R, error) {
 	if err != nil && !errors.Is(err, muster.ErrTooLarge) && !errors.Is(err, kv.ErrNoSpace) { // those are never proposed
 		n.metrics.FailedProposals.Add(1)
 	}
@@ -94,7 +94,7 @@ func submit[C, R any](ctx context.Context, n instrumentedNode, propose func(cont
 // metrics.
 func (n instrumentedNode) ReadIndex(ctx context.Context) (uint64, error) {
 	start := time.Now()
-	i, err := ignoreDifference(n.member.ReadIndex(ctx))
+	i, err := ignoreDifference(n.tracer.ReadIndex(ctx, n.member))
 	n.metrics.ReadIndex(time.Since(start), err)
 	return i, err
 }
@@ -114,25 +114,39 @@ func ignoreDifference(index uint64, err error) (uint64, error) {
 	return index, err
 }
 
-// instrumentedStore wraps the store to record the duration of reads in the metrics.
+// instrumentedStore wraps the store to record metrics and traces of reads.
 type instrumentedStore struct {
 	*kv.Store
 	metrics *telemetry.Metrics
+	tracer  *telemetry.Tracer // may be nil
 }
 
-// RangeWithin reads from the store, and records the duration in the metrics. A read that only
-// finds out how much memory it needs is not recorded.
+// RangeWithin implements etcdapi.Store. A read that only finds out how much memory it needs is not recorded.
 func (s instrumentedStore) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
-	start := time.Now()
+	if maxBytes <= 0 {
+		return s.Store.RangeWithin(ctx, r, maxBytes)
+	}
+	start, end := time.Now(), s.tracer.ReadStore(ctx)
 	resp, err := s.Store.RangeWithin(ctx, r, maxBytes)
-	if maxBytes > 0 && !needsMemory(err) {
+	end(err)
+	if _, again := errors.AsType[*kv.SizeError](err); !again {
 		s.metrics.Ranges.Observe(time.Since(start), err)
 	}
 	return resp, err
 }
 
-// needsMemory reports whether a read has to be repeated with more memory.
-func needsMemory(err error) bool {
-	_, ok := errors.AsType[*kv.SizeError](err)
-	return ok
+// ReadTxnWithin implements etcdapi.Store.
+func (s instrumentedStore) ReadTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
+	end := s.tracer.ReadStore(ctx)
+	resp, err := s.Store.ReadTxnWithin(ctx, r, maxBytes)
+	end(err)
+	return resp, err
+}
+
+// RangeStream implements etcdapi.Store.
+func (s instrumentedStore) RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error {
+	end := s.tracer.ReadStore(ctx)
+	err := s.Store.RangeStream(ctx, r, chunk, send)
+	end(err)
+	return err
 }

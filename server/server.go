@@ -55,13 +55,9 @@ type member interface {
 	Err() error
 	PeerAddr() string
 	Authority() *muster.Authority
-	Safeguards() cluster.Safeguards
-	Traffic() []cluster.Traffic
 	WaitingCommands() fair.Waiting
-	Inspect(ctx context.Context) (muster.Inspection, error)
 	Repairs() (found, repaired uint64)
 	DiskSpace() (free, total int64, err error)
-	CommitAll(ctx context.Context, commands [][]byte) (uint64, error)
 }
 
 var _ member = private.Node{}
@@ -195,7 +191,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	var tracer *telemetry.Tracer
 	if cfg.Tracing.Enabled {
-		if tracer, err = cfg.Tracing.newTracer(ctx, node, options.Timeline, cfg.Node.Logger); err != nil {
+		if tracer, err = cfg.Tracing.newTracer(ctx, private.NodeOf(node), options.Timeline, cfg.Node.Logger); err != nil {
 			return nil, errors.Join(err, closePorts(), node.Close())
 		}
 	}
@@ -218,11 +214,6 @@ func newServer(
 	cfg Config, node member, store *kv.Store, cb *callbacks,
 	auth etcdapi.Authentication, added *custom, tracer *telemetry.Tracer, names []string,
 ) *Server {
-	var reads etcdapi.Store = instrumentedStore{store, cb.metrics}
-	untraced := node
-	if tracer != nil {
-		node, reads = tracedNode{node, tracer}, tracedStore{reads, tracer}
-	}
 	log := cfg.Node.Logger
 	s := &Server{
 		port: port{
@@ -238,12 +229,12 @@ func newServer(
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(), Guard: cb.guard, Changes: &cb.changes,
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
-	if n, ok := untraced.(space.Node); ok && cb.reserve != nil {
+	if n, ok := node.(space.Node); ok && cb.reserve != nil {
 		s.reserve = cb.reserve
 		s.reserve.Attach(s.services, n)
 	}
 	s.redirect, s.nodeWhy = newRedirect(s), node.Why
-	s.node = instrumentedNode{node, cb.metrics, s.services}
+	s.node = instrumentedNode{node, cb.metrics, tracer, s.services}
 	s.services.Node = dataNode{s.node}
 	s.outages = &outage.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
 	s.audit = s.newAudit()
@@ -259,7 +250,8 @@ func newServer(
 	}
 	s.intake = budget.NewIntake(cfg.waitingBytes(), debug.SetMemoryLimit(-1)/2)
 	api := etcdapi.Config{
-		Node: s.node, Store: reads, Member: apiMember{s}, Guard: cb.guard, Witness: !cfg.storesData(),
+		Node: s.node, Store: instrumentedStore{store, cb.metrics, tracer},
+		Member: apiMember{s}, Guard: cb.guard, Witness: !cfg.storesData(),
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
 		Auth: auth, Leases: s.leases, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,

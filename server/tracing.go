@@ -5,13 +5,10 @@ import (
 	"context"
 	"log/slog"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/timeline"
-	"github.com/musterhq/muster/server/internal/clientport/etcdapi"
 	"github.com/musterhq/muster/server/internal/clientport/telemetry"
-	"github.com/musterhq/muster/statemachine"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // Tracing configures OpenTelemetry traces of requests. Spans contain keys, but no values.
@@ -47,7 +44,7 @@ func (t Tracing) validate() error {
 
 // newTracer returns a tracer that builds spans from the node's timeline. The logger may be nil.
 func (t Tracing) newTracer(
-	ctx context.Context, node telemetry.Node, times *timeline.Timeline, log *slog.Logger,
+	ctx context.Context, node service.Node, times *timeline.Timeline, log *slog.Logger,
 ) (*telemetry.Tracer, error) {
 	log.Info("sending traces", "collector", t.address(), "sampled_per_million", t.SamplingRate)
 	return telemetry.NewTracer(ctx, telemetry.TraceConfig{
@@ -65,54 +62,4 @@ func (s *Server) onBehalf(ctx context.Context) context.Context {
 		ctx = telemetry.Outgoing(ctx)
 	}
 	return ctx
-}
-
-// tracedNode passes proposals and reads to the node through the tracer.
-type tracedNode struct {
-	member
-	tracer *telemetry.Tracer
-}
-
-// Propose implements etcdapi.Node.
-func (n tracedNode) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
-	return n.tracer.Propose(ctx, command)
-}
-
-// ReadIndex implements etcdapi.Node.
-func (n tracedNode) ReadIndex(ctx context.Context) (uint64, error) { return n.tracer.ReadIndex(ctx) }
-
-// tracedStore creates spans for reads of the store.
-type tracedStore struct {
-	etcdapi.Store
-	tracer *telemetry.Tracer
-}
-
-// RangeWithin implements etcdapi.Store.
-func (s tracedStore) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
-	if maxBytes <= 0 { // it only measures the response
-		return s.Store.RangeWithin(ctx, r, maxBytes)
-	}
-	return traceRead(ctx, s.tracer, func() (*pb.RangeResponse, error) { return s.Store.RangeWithin(ctx, r, maxBytes) })
-}
-
-// ReadTxnWithin implements etcdapi.Store.
-func (s tracedStore) ReadTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
-	return traceRead(ctx, s.tracer, func() (*pb.TxnResponse, error) { return s.Store.ReadTxnWithin(ctx, r, maxBytes) })
-}
-
-// traceRead calls read in a tracing span, and returns its results. If the error only says that the read needs more
-// memory, the span is not marked as failed.
-func traceRead[Resp any](ctx context.Context, t *telemetry.Tracer, read func() (Resp, error)) (resp Resp, err error) {
-	_ = t.ReadStore(ctx, func() error {
-		if resp, err = read(); needsMemory(err) {
-			return nil
-		}
-		return err
-	})
-	return resp, err
-}
-
-// RangeStream implements etcdapi.Store.
-func (s tracedStore) RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error {
-	return s.tracer.ReadStore(ctx, func() error { return s.Store.RangeStream(ctx, r, chunk, send) })
 }

@@ -89,20 +89,26 @@ type Service struct {
 // Gauge reports the value of a metric. labels holds alternating names and values.
 type Gauge = func(name, help string, value float64, labels ...string)
 
-// Node has the methods of *muster.Node that services use.
+// Node has the methods of a private.Node that the services, the console and the traces use. Tests implement it.
 type Node interface {
-	Proposer
+	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
+	Commit(ctx context.Context, command []byte) (index uint64, err error)
+	CommitAll(ctx context.Context, commands [][]byte) (index uint64, err error)
 	ReadIndex(ctx context.Context) (uint64, error)
+	ReadAhead(ctx context.Context) (uint64, error)
 	Ready(ctx context.Context) error
-	Status() *cluster.Status
-	Glance() cluster.Glance
-	Safeguards() cluster.Safeguards
-	ClusterTime(ctx context.Context) clock.ClusterTime
 	Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
 	Require(ctx context.Context, feature cluster.Feature) error
 	Transfer(ctx context.Context, to cluster.NodeID) error
-	Commit(ctx context.Context, command []byte) (index uint64, err error)
+
+	Status() *cluster.Status
+	Glance() cluster.Glance
+	Why() []event.Reason
+	Traffic() []cluster.Traffic
+	Safeguards() cluster.Safeguards
+	ClusterTime(ctx context.Context) clock.ClusterTime
+	Inspect(ctx context.Context) (muster.Inspection, error)
 }
 
 // Member gives services access to the cluster member on which they run. Its methods start and stop all services, and
@@ -246,13 +252,8 @@ func (m *Member) CheckMembers(ctx context.Context) (err error) {
 	return err
 }
 
-// Proposer proposes commands. *muster.Node implements it.
-type Proposer interface {
-	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
-}
-
 // Propose replicates a command of package kv. It returns the error of the node or of the store.
-func Propose(ctx context.Context, node Proposer, timeout time.Duration, command []byte) error {
+func Propose(ctx context.Context, node Node, timeout time.Duration, command []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	result, err := node.Propose(ctx, command)

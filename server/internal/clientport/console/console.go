@@ -24,10 +24,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/clientport/budget"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // API is the server of the etcd API. Package etcdapi documents its methods.
@@ -37,12 +37,6 @@ type API interface {
 	ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error
 	Account(ctx context.Context, kind budget.Kind, key, end []byte) *budget.Account
 	MaxMessageBytes() int
-}
-
-// Node is the member that serves the web console's page. Package muster documents its methods.
-type Node interface {
-	Glance() cluster.Glance
-	ReadIndex(ctx context.Context) (uint64, error)
 }
 
 // Store holds the member's keys. Package kv documents its methods.
@@ -60,7 +54,7 @@ type Store interface {
 type Console struct {
 	API    API
 	Conn   grpc.ClientConnInterface // connects to API
-	Node   Node
+	Node   service.Node
 	Store  Store
 	NoKeys bool // turns the key browser off
 

@@ -12,9 +12,8 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/timeline"
-	"github.com/musterhq/muster/statemachine"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // This file and the other tracing*.go files send OpenTelemetry traces of requests to a collector.
@@ -26,14 +25,6 @@ import (
 // MaxSamplingRate is the sampling rate at which every request is traced.
 const MaxSamplingRate = 1_000_000
 
-// Node has the methods of *muster.Node that a Tracer uses.
-type Node interface {
-	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
-	ReadIndex(ctx context.Context) (uint64, error)
-	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
-	Status() *cluster.Status
-}
-
 // TraceConfig configures a Tracer. All fields are required.
 type TraceConfig struct {
 	Address      string // of the collector; see [CheckCollectorAddress]
@@ -41,14 +32,15 @@ type TraceConfig struct {
 
 	ServiceName, InstanceID, Version string
 
-	Node     Node
+	Node     service.Node
 	Timeline *timeline.Timeline // in which Node records its steps
 	Log      *slog.Logger
 }
 
-// Tracer creates the spans of one member. Its methods are safe for concurrent use.
+// Tracer creates the spans of one member. Its methods are safe for concurrent use. Those that wrap a proposal or a read
+// may be called on nil.
 type Tracer struct {
-	node     Node
+	node     service.Node
 	timeline *timeline.Timeline
 	exporter *exporter
 	provider *sdktrace.TracerProvider

@@ -67,14 +67,14 @@ func (q *writeQueue) takeAll() []write {
 
 // Propose calls the node's Propose. For a traced request, it creates a span for the call.
 // [Tracer.run] adds the children of that span later.
-func (t *Tracer) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
-	if !sampled(ctx) {
-		return t.node.Propose(ctx, command)
+func (t *Tracer) Propose(ctx context.Context, node service.Node, command []byte) (statemachine.Result, error) {
+	if t == nil || !sampled(ctx) {
+		return node.Propose(ctx, command)
 	}
 	var req timeline.Request
 	_, span := t.tracer.Start(ctx, "propose", trace.WithAttributes(attribute.Int("muster.bytes", len(command))))
 	start := time.Now()
-	result, err := t.node.Propose(timeline.WithRequest(ctx, &req), command)
+	result, err := node.Propose(timeline.WithRequest(ctx, &req), command)
 	span.SetAttributes(t.route()...)
 	if index := req.Index.Load(); index != 0 {
 		span.SetAttributes(logIndex(index))

@@ -22,18 +22,6 @@ const (
 	maxCommitting = 64 // maximum number of resets of checkpoints in flight
 )
 
-// Node is the member on which a [Keeper] runs.
-type Node interface {
-	service.Proposer
-	Commit(ctx context.Context, command []byte) (uint64, error)
-	CommitAll(ctx context.Context, commands [][]byte) (uint64, error)
-	ReadIndex(ctx context.Context) (uint64, error)
-	ReadAhead(ctx context.Context) (uint64, error)
-	Glance() cluster.Glance
-	Status() *cluster.Status
-	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
-}
-
 // Store has the replicated leases.
 type Store interface {
 	FollowLeases(kv.LeaseFollower)
@@ -41,7 +29,7 @@ type Store interface {
 
 // Config configures a [Keeper].
 type Config struct {
-	Node               Node
+	Node               service.Node
 	Store              *kv.Store
 	RequestTimeout     time.Duration
 	CheckpointInterval time.Duration // default DefaultCheckpointInterval

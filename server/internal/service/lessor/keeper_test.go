@@ -14,11 +14,14 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/statemachine"
 )
 
 // fakeNode applies proposals to a store without delay.
 type fakeNode struct {
+	service.Node // nil; the test calls only the methods below
+
 	mu     sync.Mutex
 	store  *kv.Store
 	index  uint64

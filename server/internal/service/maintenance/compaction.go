@@ -60,7 +60,7 @@ type compactor struct {
 	period    time.Duration
 	revisions int64
 
-	node  service.Proposer
+	node  service.Node
 	store interface {
 		Revision() (current, compacted int64)
 		Migration() *migrationstate.Record

@@ -15,11 +15,14 @@ import (
 
 	"github.com/musterhq/muster/internal/kv"
 	"github.com/musterhq/muster/internal/kv/migrationstate"
+	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/statemachine"
 )
 
 // keyspace is a store and a member in the plainest form: ten revisions a minute.
 type keyspace struct {
+	service.Node // nil; the test calls only the methods below
+
 	began time.Time
 
 	mu        sync.Mutex

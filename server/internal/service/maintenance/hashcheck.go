@@ -59,17 +59,11 @@ func RespondWithHash(ctx context.Context, s HashStore, req []byte) ([]byte, erro
 	return json.Marshal(response{Hash: h.Sum, Compacted: h.Compacted})
 }
 
-// HashNode has the methods of *muster.Node that this package uses.
-type HashNode interface {
-	ReadIndex(ctx context.Context) (uint64, error)
-	Status() *cluster.Status
-	// Ask sends a request to another member, which calls [RespondWithHash] or [HashMonitor.Respond].
-	Ask(ctx context.Context, to cluster.NodeID, req []byte) ([]byte, error)
-}
-
 // KeysAt returns a function that fetches a member's key hash as of at.Revision. A lagging member gets a few seconds to
 // catch up. The hash is comparable only if the member's compacted revision equals at.Compacted.
-func KeysAt(node HashNode, at kv.KeysHash) compare.HashFunc { return keysAt(node, at, shortRetry, 0) }
+func KeysAt(node service.Node, at kv.KeysHash) compare.HashFunc {
+	return keysAt(node, at, shortRetry, 0)
+}
 
 // A lagging member is asked for its hash up to maxAttempts times, shortRetry or longRetry apart. The limit keeps one
 // member that stays behind from blocking the comparison of the others.
@@ -79,7 +73,7 @@ const (
 	longRetry   = time.Second
 )
 
-func keysAt(node HashNode, at kv.KeysHash, retry, mayPause time.Duration) compare.HashFunc {
+func keysAt(node service.Node, at kv.KeysHash, retry, mayPause time.Duration) compare.HashFunc {
 	return func(ctx context.Context, id cluster.NodeID) (uint64, bool) {
 		for range maxAttempts {
 			var r response
@@ -98,7 +92,7 @@ func keysAt(node HashNode, at kv.KeysHash, retry, mayPause time.Duration) compar
 }
 
 // ask sends req to a member and decodes the response into resp. It reports whether it succeeded.
-func ask(ctx context.Context, node HashNode, to cluster.NodeID, requestType byte, req, resp any) bool {
+func ask(ctx context.Context, node service.Node, to cluster.NodeID, requestType byte, req, resp any) bool {
 	body, _ := json.Marshal(req) // never fails for this package's requests
 	b, err := node.Ask(ctx, to, append([]byte{requestType}, body...))
 	return err == nil && json.Unmarshal(b, resp) == nil

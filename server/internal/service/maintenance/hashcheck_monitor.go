@@ -60,7 +60,7 @@ var (
 // postpone their own turn. So one member at a time does the work, and it need not be the
 // leader.
 type HashMonitor struct {
-	Node  HashNode
+	Node  service.Node
 	Store HashStore
 	Size  func() int64   // returns the size of the store in bytes
 	Guard *compare.Guard // is told which members are wrong

@@ -28,8 +28,12 @@ type condition struct {
 	hashTime       time.Duration
 }
 
+// unusedNode stands in for the methods of a node that the test never calls.
+type unusedNode struct{ service.Node }
+
 // monitored is a member with its store.
 type monitored struct {
+	unusedNode
 	HashMonitor
 	all []*monitored
 	id  cluster.NodeID
@@ -106,7 +110,7 @@ func startMonitors(t *testing.T, conditions ...condition) []*monitored {
 	all := make([]*monitored, len(conditions))
 	for i, c := range conditions {
 		m := &monitored{all: all, id: cluster.NodeID(i + 1), now: c}
-		m.Node, m.Store, m.Guard, m.Log = m, m, compare.NewGuard(), slog.New(slog.DiscardHandler)
+		m.HashMonitor.Node, m.Store, m.Guard, m.Log = m, m, compare.NewGuard(), slog.New(slog.DiscardHandler)
 		m.Size = func() int64 { return m.get().bytes }
 		all[i] = m
 	}

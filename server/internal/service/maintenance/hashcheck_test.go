@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kv"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 func members(n int) (out []cluster.MemberStatus) {
@@ -21,6 +22,8 @@ func members(n int) (out []cluster.MemberStatus) {
 
 // hashed is a member and its store, at revision 7.
 type hashed struct {
+	service.Node // nil; the test calls only the methods below
+
 	HashStore
 	members int
 	ask     func(ctx context.Context, to cluster.NodeID, req []byte) ([]byte, error)

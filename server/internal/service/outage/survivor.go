@@ -101,20 +101,12 @@ func (c *choice) accept(name string, generation uint64, begin bool) error {
 	return nil
 }
 
-// Node has the methods of *muster.Node that this service needs besides [service.Node].
-type Node interface {
-	Inspect(ctx context.Context) (muster.Inspection, error)
-	Status() *cluster.Status // includes the members without data
-	Why() []event.Reason
-	Traffic() []cluster.Traffic
-}
-
 // SurvivorService returns the service behind `muster recover quorum`. stopThen must begin to stop the node without blocking,
 // and call its argument once the data directory is closed. The server exits with the error of that call.
 //
 // If a request has the query "member=ID", the service forwards it to that member. The command needs that for a member
 // whose client port it can't reach, such as one that listens only on the loopback interface of another machine.
-func SurvivorService(m *service.Member, node Node, stopThen func(func() error)) service.Service {
+func SurvivorService(m *service.Member, node service.Node, stopThen func(func() error)) service.Service {
 	v := &survivorService{m: m, node: node, stopThen: stopThen, started: time.Now()}
 	return service.Service{
 		Routes:   map[string]adminapi.Func{"GET /v1/recover": v.get, "POST /v1/recover": v.post},
@@ -125,7 +117,7 @@ func SurvivorService(m *service.Member, node Node, stopThen func(func() error)) 
 // survivorService is the state of [SurvivorService].
 type survivorService struct {
 	m        *service.Member
-	node     Node
+	node     service.Node // unlike m.Node, its status includes the members without data
 	stopThen func(func() error)
 	started  time.Time
 	chosen   choice
@@ -253,7 +245,7 @@ func (v *survivorService) describe(ctx context.Context) (s Survivor, err error) 
 	return s, nil
 }
 
-func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
+func quorum(ctx context.Context, m *service.Member, node service.Node) Quorum {
 	// Send real requests, because the status still shows a leader and connections for some time after they are lost.
 	ctx, cancel := context.WithTimeout(ctx, min(max(m.ElectionTimeout, time.Second), 2*time.Second))
 	defer cancel()
