@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/private"
 	"github.com/musterhq/muster/internal/reasoncode"
+	"github.com/musterhq/muster/internal/storage/ballast"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -141,6 +142,10 @@ func TestCorrectedProgramRecoversFromFullDisks(t *testing.T) {
 		subtestInVirtualTime(t, name, func(t *testing.T) {
 			ctx, c := t.Context(), startOnSmallDisks(t, true, disks)
 			c.fill("n1", '+')
+			// A restart frees the reserve files that were kept for the largest append. Another program takes that space.
+			for _, name := range c.Running() {
+				c.foreign[name].Store(max(0, sizeOfFiles(filepath.Join(c.Dir(name), ballast.StartDir))-2*ballast.StartBytes))
+			}
 			c.Restart()
 			c.Ready(ctx)
 			c.want(ctx, "x", muster.ErrDiskFull)
