@@ -74,7 +74,6 @@ func versionCommand(p *cmdline.Process) *cobra.Command {
 	cmd = client.Command(p, &cobra.Command{
 		Use:   "version",
 		Short: "Show the version of this program, or with --endpoint the version of a member",
-		Args:  cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		var v struct {
 			etcdapi.Versions

@@ -51,7 +51,7 @@ func sourceCommand(source *Source, cmd *cobra.Command, run client.SessionFunc) *
 
 func offCommand(p *cmdline.Process) *cobra.Command {
 	return client.ServerCommand(p, &cobra.Command{
-		Use: "off", Short: "Stop taking backups; the files on the target stay", Args: cmdline.NoArgs,
+		Use: "off", Short: "Stop taking backups; the files on the target stay",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		return s.PrintDone(s.Backups().Off(ctx))
 	})
@@ -59,7 +59,7 @@ func offCommand(p *cmdline.Process) *cobra.Command {
 
 func dismissCommand(p *cmdline.Process) *cobra.Command {
 	return client.ServerCommand(p, &cobra.Command{
-		Use: "dismiss", Short: "Stop reporting the files that are now known to be damaged or missing", Args: cmdline.NoArgs,
+		Use: "dismiss", Short: "Stop reporting the files that are now known to be damaged or missing",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		return s.PrintDone(s.Backups().Dismiss(ctx))
 	})
@@ -77,7 +77,6 @@ If the target has backups of the cluster's name, add --ignore-backups.
 Run the command once, for any node that waits. The order is a file on the target, so a
 node that doesn't see the same target keeps waiting. It ends after an hour, or when the
 new cluster begins its backups. No backups are deleted.`,
-		Args: cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		return s.PrintDone(s.Backups().Admin.Post(ctx, "/v1/backup/start-empty", request))
 	})

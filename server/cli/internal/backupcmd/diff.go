@@ -46,7 +46,6 @@ time such as 10:04 or '5m ago', a revision, the name of a hold, newest for the n
 the backups, or now for the running cluster. With --from, now means newest.
 
 With --output json, each line is one object. The exit code is 0 also if the states differ.`,
-		Args: cmdline.Args(2, 2),
 	}
 	d := &diffRun{source: newSource(p, cmd.Flags()).WithKeys().WithScratch(), missing: []string{}}
 	cmd.Flags().StringVar(&d.prefix, "prefix", "", "compare only the keys that begin with this text")

@@ -27,7 +27,6 @@ is not encrypted. With --from, the command needs no cluster.
 FILE is written as by ` + "`muster snapshot save`" + `: its extension selects a compression, and - is
 standard output. etcdutl reads only the plain file. --temp-dir needs room for up to four
 times the size of all keys and values.`,
-		Args: cmdline.Args(1, 1),
 	}
 	source := newSource(p, cmd.Flags()).WithKeys().WithMoment().WithScratch()
 	overwrite := cmd.Flags().Bool("overwrite", false,

@@ -23,7 +23,6 @@ func holdCommand(p *cmdline.Process) *cobra.Command {
 
 By default, the command takes a full backup and holds that. With --at or --at-revision, it
 holds an earlier moment, which it first restores in a scratch directory.`,
-		Args: cmdline.Args(1, 1),
 	}
 	source := (&Source{Process: p, Flags: cmd.Flags()}).WithKeys().WithMoment().WithScratch()
 	return sourceCommand(source, cmd, func(ctx context.Context, s *client.Session, args []string) error {
@@ -79,7 +78,7 @@ func backUpForHold(ctx context.Context, p *cmdline.Process, s *client.Session, n
 
 func releaseCommand(p *cmdline.Process) *cobra.Command {
 	return client.ServerCommand(p, &cobra.Command{
-		Use: "release NAME", Short: "End a hold, so that its files can expire", Args: cmdline.Args(1, 1),
+		Use: "release NAME", Short: "End a hold, so that its files can expire",
 	}, func(ctx context.Context, s *client.Session, args []string) error {
 		return s.PrintDone(s.Backups().Release(ctx, args[0]))
 	})

@@ -29,7 +29,6 @@ restored until their grace period ends.
 
 With --from, the command needs no cluster, and shows every series on the target. It goes by
 the names of the files and the catalog; ` + "`muster backup verify`" + ` reads them.`,
-		Args: cmdline.NoArgs,
 	}
 	source := newSource(p, cmd.Flags())
 	return sourceCommand(source, cmd, func(ctx context.Context, s *client.Session, _ []string) error {

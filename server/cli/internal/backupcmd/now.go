@@ -27,7 +27,6 @@ the last full backup, that file is read back instead.
 
 If the cluster can't write, the member that responds backs up its own data, and this
 command must keep running. It exits with 8 unless a quorum confirms that data as current.`,
-		Args: cmdline.NoArgs,
 	}
 	noWait := cmd.Flags().Bool("no-wait", false, "return as soon as the backup is requested")
 	return client.ServerCommand(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {

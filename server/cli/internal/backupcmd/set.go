@@ -47,7 +47,6 @@ these flags, they refuse any S3 server but that of their environment.
 
 Using --separate-directories or --s3-path-style=false
 ` + cmdline.PreventsDowngrade + `.`,
-		Args: cmdline.NoArgs,
 	}
 	f := newSettingsFlags(cmd.Flags())
 	dryRun := cmd.Flags().Bool("dry-run", false, "show the new settings and the backups that they would delete; change nothing")

@@ -54,7 +54,6 @@ changes nothing in it. If files are damaged, it saves the newest state that is i
 and lists the revisions, log entries and keys that are missing. It exits with 8 then, and also
 if the cluster had other members, which may have later writes. It prepares the file
 beside FILE, where it needs up to five times the size of all keys and values.`,
-		Args: cmdline.Args(1, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
 		file := args[0]
 		format, err := flags.parse()

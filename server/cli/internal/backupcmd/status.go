@@ -24,7 +24,6 @@ func statusCommand(p *cmdline.Process) *cobra.Command {
 		Short: "Show the settings, the newest backup and any problems",
 		Long: `Show the settings, the newest backup and any problems. The exit code is 0 only if backups
 are on, a full backup was verified, and there is no problem.`,
-		Args: cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		st, err := s.Backups().Status(ctx)
 		if err != nil {

@@ -52,7 +52,6 @@ The members can't decrypt backups, so of encrypted files they check only the che
 
 With --from, the command does the work itself and needs no cluster. It fails if a file is damaged,
 missing or unreadable, or if there is a gap. It can't know whether the backups are overdue.`,
-		Args: cmdline.NoArgs,
 	}
 	source := newSource(p, cmd.Flags()).WithKeys().WithScratch()
 	return sourceCommand(source, cmd, func(ctx context.Context, s *client.Session, _ []string) (err error) {

@@ -29,7 +29,7 @@ type Session struct {
 type SessionFunc func(ctx context.Context, s *Session, args []string) error
 
 // Command adds the flags for connecting to a member to cmd, and makes cmd call
-// run. The context of run ends after --timeout.
+// run. The context of run ends after --timeout. If cmd.Args is nil, the arguments must match cmd.Use.
 func Command(p *cmdline.Process, cmd *cobra.Command, run SessionFunc) *cobra.Command {
 	return CommandWith(p, New(cmd.Flags(), p.Network), cmd, run)
 }
@@ -66,6 +66,9 @@ func CommandWith(p *cmdline.Process, c *Client, cmd *cobra.Command, run SessionF
 	style.VarP(cmd.Flags(), &s.Style, "write-out", "w", "print as etcdctl does: simple, json, fields or protobuf")
 	cmd.Flags().BoolVar(&s.hex, "hex", false, "print keys and values in hexadecimal")
 	cmd.Flag("write-out").Hidden, cmd.Flag("hex").Hidden = true, true
+	if cmd.Args == nil {
+		cmd.Args = cmdline.ArgsOf(cmd.Use)
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if s.Local = cmd.Flags().Changed(cmd.Annotations[localFlag]); !s.Local {
 			if err := s.Complete(cmd.Flags(), p.Env, p.In, p.Err); err != nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -17,15 +16,9 @@ import (
 
 func authClient(s *client.Session) pb.AuthClient { return pb.NewAuthClient(s.Etcd) }
 
-// smallCommand builds a simple subcommand that calls etcd's API. It derives the number of arguments from the usage
-// line, in which brackets mark optional arguments.
+// smallCommand returns a subcommand that calls etcd's API, and needs no long help.
 func smallCommand(p *cmdline.Process, use, short string, run client.SessionFunc) *cobra.Command {
-	most := strings.Count(use, " ")
-	return client.APICommand(p, &cobra.Command{
-		Use:   use,
-		Short: short,
-		Args:  cmdline.Args(most-strings.Count(use, " ["), most),
-	}, run)
+	return client.APICommand(p, &cobra.Command{Use: use, Short: short}, run)
 }
 
 // Auth returns the command `muster auth`.

@@ -97,7 +97,6 @@ its credentials. Any other certificate only renews itself.
 
 --ttl doesn't limit renewals; --max-ttl does. With --proxy the certificate stands for no user,
 as ` + "`etcd grpc-proxy`" + ` demands, and NAME only names the files.`,
-		Args: cmdline.Args(1, 1),
 	}
 	ttl := config.Duration(cmd.Flags(), "ttl", 24*time.Hour, "how long the certificate is valid, such as 12h or 7d")
 	maxTTL := config.Duration(cmd.Flags(), "max-ttl", 0,

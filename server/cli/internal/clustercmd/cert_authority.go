@@ -14,7 +14,7 @@ import (
 
 func certCACommand(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
-		Use: "ca", Short: "Print the certificate (PEM) with which clients verify the members", Args: cmdline.NoArgs,
+		Use: "ca", Short: "Print the certificate (PEM) with which clients verify the members",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		authorities, err := s.Authorities(ctx)
 		if err != nil {
@@ -26,7 +26,7 @@ func certCACommand(p *cmdline.Process) *cobra.Command {
 
 func certStatusCommand(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
-		Use: "status", Short: "Show the cluster's authorities, and whether one is being replaced", Args: cmdline.NoArgs,
+		Use: "status", Short: "Show the cluster's authorities, and whether one is being replaced",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		trust, err := s.Trust(ctx)
 		if err != nil {
@@ -60,7 +60,6 @@ func certRotateCommand(p *cmdline.Process) *cobra.Command {
 		Use:   "rotate",
 		Short: "Create a new authority; all certificates keep working",
 		Long:  "Create a new authority, which signs from now on. Clients keep working with their files.\n\n" + afterRotation,
-		Args:  cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		err := s.PrintDone(s.Rotate(ctx))
 		if err == nil && !s.JSON() {
@@ -83,7 +82,6 @@ func certRetireCommand(p *cmdline.Process) *cobra.Command {
 			"The members first ask the clients with old certificates to reconnect. The command is refused, and names\n" +
 			"the clients, if a certificate was not renewed, or a client doesn't use its renewal. It is also refused\n" +
 			"while a member can't tell, because it is down, has just started, or runs release 0.6.0.\n\n" + afterRetirement,
-		Args: cmdline.NoArgs,
 	}
 	force := cmd.Flags().Bool("force", false,
 		"after a theft: check nothing, and also lock out the clients that know only an earlier authority")

@@ -33,7 +33,6 @@ authority signs it, and is added to the authority's file. Each file is replaced 
 
 Run it from a timer, three times or more in each lifetime. If it fails, the files keep working.
 No renewal is valid after the end that --max-ttl has given the certificate.`,
-		Args: cmdline.Args(0, 1),
 	}
 	dir := cmd.Flags().String("dir", ".", "directory with the files of NAME")
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {

@@ -29,7 +29,6 @@ func certListCommand(p *cmdline.Process) *cobra.Command {
 		Use:   "list",
 		Short: "List the client certificates that have not expired",
 		Long:  "List the client certificates that have not expired. A certificate and its renewals have one line,\nwhich shows the newest.",
-		Args:  cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		list, err := s.Certificates(ctx)
 		if err != nil {

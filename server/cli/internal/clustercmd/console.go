@@ -34,7 +34,6 @@ The link works once. The session ends after --ttl, or when you press Ctrl+C. The
 BROWSER names the program that opens the link.`,
 		Example: `  muster console --token-file token
   ssh -t -L 8379:127.0.0.1:8379 m1 muster console --port 8379 --token-file /etc/muster/token`,
-		Args: cmdline.Args(0, 0),
 	}
 	var ttl time.Duration
 	config.DurationVar(cmd.Flags(), &ttl, "ttl", time.Hour, "how long the session lasts")

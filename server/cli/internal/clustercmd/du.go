@@ -28,7 +28,6 @@ the old versions and the deletions that are not compacted yet.
 
 PREFIX may be a name as this command prints it, with escapes such as \xff.`,
 		Example: "  muster du /registry/",
-		Args:    cmdline.Args(0, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
 		if limit < 0 || limit > space.MaxChildren {
 			return cmdline.Usagef("--limit %d: want a number from 0 to %d", limit, space.MaxChildren)

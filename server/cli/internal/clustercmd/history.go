@@ -45,7 +45,6 @@ func History(p *cmdline.Process) *cobra.Command {
 		Long: `List the versions and deletions of a key, newest first, back to the last compaction.
 The table shortens long values; --output json has them in full.
 ` + "`muster backup log` finds older changes in the backups.",
-		Args: cmdline.Args(1, 1),
 	}
 	diff := cmd.Flags().Bool("diff", false, "show how each version differs from the previous one")
 	limit := cmd.Flags().Int("limit", 100, "maximum number of versions; 0 for all")

@@ -114,7 +114,6 @@ func Del(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "del KEY [END]",
 		Short: "Delete a key, the keys from KEY up to END, or with --prefix all that begin with KEY",
-		Args:  cmdline.Args(1, 2),
 	}
 	request := delFlags(cmd.Flags())
 	return client.APICommand(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
@@ -161,7 +160,6 @@ func Get(p *cmdline.Process) *cobra.Command {
 		Short: "Read a key, the keys from KEY up to END, or with --prefix all that begin with KEY",
 		Example: `  muster get app/ --prefix --keys-only
   muster get config --raw > config.json`,
-		Args: cmdline.Args(1, 2),
 	}
 	request := getFlags(cmd.Flags())
 	valuesOnly := cmd.Flags().Bool("print-value-only", false, "print only the values, without escapes, each followed by a newline")

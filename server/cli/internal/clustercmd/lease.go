@@ -49,8 +49,7 @@ func Lease(p *cmdline.Process) *cobra.Command {
 
 // leaseIDCommand returns a command whose argument is the ID of a lease.
 func leaseIDCommand(p *cmdline.Process, name, short string, run func(ctx context.Context, s *client.Session, id int64) error) *cobra.Command {
-	cmd := &cobra.Command{Use: name + " ID", Short: short, Args: cmdline.Args(1, 1)}
-	return client.APICommand(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
+	return smallCommand(p, name+" ID", short, func(ctx context.Context, s *client.Session, args []string) error {
 		id, err := parseLease(args[0])
 		if err != nil {
 			return err
@@ -69,7 +68,7 @@ func leaseFields(s *client.Session, id, ttl int64) func(io.Writer) {
 
 func leaseGrantCommand(p *cmdline.Process) *cobra.Command {
 	return client.APICommand(p, &cobra.Command{
-		Use: "grant TTL", Short: "Create a lease that ends TTL seconds after its last renewal", Args: cmdline.Args(1, 1),
+		Use: "grant TTL", Short: "Create a lease that ends TTL seconds after its last renewal",
 	}, func(ctx context.Context, s *client.Session, args []string) error {
 		ttl, err := units.ParseSeconds(args[0])
 		if err != nil {
@@ -133,7 +132,7 @@ func leaseTimeToLiveCommand(p *cmdline.Process) *cobra.Command {
 
 func leaseListCommand(p *cmdline.Process) *cobra.Command {
 	return client.APICommand(p, &cobra.Command{
-		Use: "list", Short: "List the IDs of all leases", Args: cmdline.NoArgs,
+		Use: "list", Short: "List the IDs of all leases",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		r, err := pb.NewLeaseClient(s.Etcd).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 		if err != nil {

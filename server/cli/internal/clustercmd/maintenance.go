@@ -22,7 +22,6 @@ func Compact(p *cmdline.Process) *cobra.Command {
 		Short:   "Discard the history before a revision",
 		Long: `Discard the history before a revision, which can then be neither read nor watched. The current
 values stay. The output of ` + "`muster get KEY --output json`" + ` has the current revision.`,
-		Args: cmdline.Args(1, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) (err error) {
 		if req.Revision, err = strconv.ParseInt(args[0], 10, 64); err != nil || req.Revision < 0 {
 			return cmdline.Usagef("revision %q: want a number", args[0])
@@ -38,8 +37,7 @@ values stay. The output of ` + "`muster get KEY --output json`" + ` has the curr
 // Alarm returns the command `muster alarm`.
 func Alarm(p *cmdline.Process) *cobra.Command {
 	command := func(name, short string, disarm bool) *cobra.Command {
-		cmd := &cobra.Command{Use: name, Short: short, Args: cmdline.NoArgs}
-		return client.APICommand(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
+		return smallCommand(p, name, short, func(ctx context.Context, s *client.Session, _ []string) error {
 			resp, err := pb.NewMaintenanceClient(s.Etcd).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 			if err == nil && disarm {
 				resp, err = disarmAll(ctx, s, resp.GetAlarms())

@@ -27,7 +27,6 @@ func Members(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
 		Use:   "members",
 		Short: "List the members of the cluster and their addresses",
-		Args:  cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		st, err := s.Status(ctx)
 		if err != nil {

@@ -23,7 +23,6 @@ cluster token, a join token or its own certificate authority.
 The node may be started before or after the command. The policy decides whether it votes.
 ` + "`etcdctl member add`" + ` approves a node too, and also gives it a vote.`,
 		Example: "  muster approve 10.0.0.4:2380 --user root",
-		Args:    cmdline.Args(1, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
 		done, err := s.Approve(ctx, args[0])
 		if done.Warning != "" {
@@ -44,7 +43,6 @@ the policy needs them.
 
 The command is refused, with the reason, if the learner is not ready. If the setting
 target-voters allows no more voters, the learner is promoted when another voter is needed.`,
-		Args: cmdline.Args(1, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
 		return s.PrintDone(s.Promote(ctx, args[0]))
 	})
@@ -65,7 +63,6 @@ The removed node stops with exit code 3. It can only return as a new member with
 an empty data directory.
 
 ` + "`muster plan --if 'remove NAME'`" + ` shows what would happen.`,
-		Args: cmdline.Args(1, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
 		return s.PrintDone(s.Remove(ctx, args[0], *belowFloor))
 	})
@@ -85,7 +82,6 @@ the remaining members would have no quorum, or fewer voters than the minimum
 
 The node then stops with exit code 3, and its data directory can't be used again.
 To stop a node that remains a member, send SIGTERM to it instead.`,
-		Args: cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		if len(s.Endpoints) > 1 {
 			return cmdline.Usagef("leave removes one member: --endpoint must have one address, not %q", s.Endpoints)
@@ -107,7 +103,6 @@ func Transfer(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
 		Use:   "transfer [ID|NAME]",
 		Short: "Transfer leadership to another voter; by default to the most up-to-date one",
-		Args:  cmdline.Args(0, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) error {
 		return s.PrintDone(s.Transfer(ctx, strings.Join(args, "")))
 	})

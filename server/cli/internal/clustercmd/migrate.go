@@ -42,7 +42,6 @@ If etcd uses TLS, let its clients keep their certificates: besides the cluster t
 member --tls-cert and --tls-key from etcd's authority, and etcd's --trusted-ca-file as --tls-ca.
 
 ` + cmdline.WhichCommand,
-		Args: cmdline.NoArgs,
 	}
 	etcd := client.NewEtcd(cmd.Flags(), "from")
 	noWait := cmd.Flags().Bool("no-wait", false, "return at once, instead of when the snapshot is copied")
@@ -119,7 +118,6 @@ with the certificates and the authority that they have.
 
 If the migration can't be finished within --wait, etcd takes writes again and muster keeps
 following. Until then the leader continues, even if you interrupt this command.`,
-		Args: cmdline.NoArgs,
 	}
 	options := switchFlags(cmd.Flags(), "etcd", migration.DefaultTimeout)
 	config.DurationVar(cmd.Flags(), &options.LeaseGrace, "lease-grace", migration.DefaultLeaseGrace,
@@ -173,7 +171,6 @@ func abortCommand(p *cmdline.Process) *cobra.Command {
 		Long: `Stop following etcd, and let etcd take writes again if the migration has stopped them.
 muster keeps its copy and stays read-only. ` + "`muster migrate --from`" + ` continues from there.
 To use the members for something else, start them with empty data directories.`,
-		Args: cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		hint := "Check with `muster migrate status`.\n" + disarmHint
 		st, err := changeMigration(ctx, p, s, migrationChange{send: migrationClient(s).Abort, done: settled, hint: hint})

@@ -30,7 +30,6 @@ the same data. Then point the clients at etcd.
 
 Nothing else may write to etcd, and no lease may expire there. So start this command before
 etcd: it waits for etcd, and renews its leases. If it is interrupted, run it again.`,
-		Args: cmdline.NoArgs,
 	}
 	etcd, options := client.NewEtcd(cmd.Flags(), "to"), switchFlags(cmd.Flags(), "muster", time.Hour)
 	return migrationCommand(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {

@@ -101,7 +101,7 @@ func describeEtcdWrites(st migration.Status) string {
 
 func statusCommand(p *cmdline.Process) *cobra.Command {
 	return migrationCommand(p, &cobra.Command{
-		Use: "status", Short: "Show how far the cluster is behind etcd, and whether both agree", Args: cmdline.NoArgs,
+		Use: "status", Short: "Show how far the cluster is behind etcd, and whether both agree",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		st, err := migrationClient(s).Status(ctx)
 		return printMigration(s, st, err)

@@ -32,7 +32,6 @@ by commas:
   add-witness [ZONE]  a witness joins, in this zone
   set KEY=VALUE       an operator changes the policy`,
 		Example: "  muster plan\n  muster plan --if 'remove n3'\n  muster plan --if 'fail n1, add eu-west'",
-		Args:    cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		plan, err := s.Plan(ctx, assumed)
 		if err != nil {

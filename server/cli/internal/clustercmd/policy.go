@@ -51,7 +51,6 @@ func Policy(p *cmdline.Process) *cobra.Command {
 share them. ` + "`muster policy set`" + ` changes them while the cluster runs.
 
 ` + settingsHelp(),
-		Args: cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		policy, err := s.Policy(ctx)
 		if err != nil {
@@ -120,7 +119,6 @@ func Pause(p *cmdline.Process) *cobra.Command {
 demoted or removed, and leadership is not transferred to a preferred zone.
 
 New nodes still join as learners, and commands such as ` + "`muster remove`" + ` still work.`,
-		Args: cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		if because == "" {
 			return cmdline.Usagef("--because is empty: give a reason, for others who find the cluster paused")
@@ -136,7 +134,6 @@ func Resume(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
 		Use:   "resume",
 		Short: "Resume automatic changes of the members after `muster pause`",
-		Args:  cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		return s.PrintDone(s.SetPolicy(ctx, admin.PolicyEdit{Settings: map[string]string{"paused": ""}, Why: "resumed"}))
 	})

@@ -43,7 +43,6 @@ beyond a limit. Deletes always work. A limit that you leave out stays as it is.
 The history doesn't count, so a client that rewrites its keys can still fill the store. Only a
 compaction removes history: see --auto-compaction-retention of "muster serve".`,
 		Example: "  muster quota set /registry/events/ --bytes 1GiB --keys 1000000",
-		Args:    cmdline.Args(1, 1),
 	}
 	var maxKeys, maxBytes int64
 	decimal.Var(cmd.Flags(), &maxKeys, "keys", "maximum number of keys; 0 removes this limit")
@@ -71,7 +70,7 @@ compaction removes history: see --auto-compaction-retention of "muster serve".`,
 }
 
 func deleteQuota(p *cmdline.Process) *cobra.Command {
-	cmd := &cobra.Command{Use: "delete PREFIX", Short: "Delete the quota of a prefix; its keys stay", Args: cmdline.Args(1, 1)}
+	cmd := &cobra.Command{Use: "delete PREFIX", Short: "Delete the quota of a prefix; its keys stay"}
 	return client.ServerCommand(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
 		prefix, err := prefixOf(ctx, s, args)
 		if err != nil {
@@ -82,7 +81,7 @@ func deleteQuota(p *cmdline.Process) *cobra.Command {
 }
 
 func listQuotas(p *cmdline.Process) *cobra.Command {
-	cmd := &cobra.Command{Use: "list", Short: "List the quotas, and how much of each is used", Args: cmdline.NoArgs}
+	cmd := &cobra.Command{Use: "list", Short: "List the quotas, and how much of each is used"}
 	return client.ServerCommand(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
 		list, err := clientOf(s).Quotas(ctx)
 		if err != nil {

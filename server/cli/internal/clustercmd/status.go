@@ -23,7 +23,6 @@ func Status(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
 		Use:   "status",
 		Short: "Show the members of the cluster, the leader, and how up to date each member is",
-		Args:  cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		st, err := s.ClusterStatus(ctx)
 		if err != nil {

@@ -71,7 +71,6 @@ func tokenCreateCommand(p *cmdline.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Create another cluster token for a running cluster, and print it",
-		Args:  cmdline.NoArgs,
 	}
 	newToken := tokenMaker(cmd)
 	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
@@ -99,7 +98,6 @@ If you run this command again with the same name or address, it revokes the earl
 a witness has already joined with that token.
 
 The command waits until the cluster is founded and has a leader, for at most --timeout.`,
-		Args: cmdline.Args(2, 2),
 	}
 	zone := cmd.Flags().String("zone", "", "failure domain of the witness, such as its rack or data center")
 	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
@@ -151,7 +149,6 @@ func tokenAddCommand(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
 		Use:   "add FILE",
 		Short: "Make the cluster accept the cluster token in a file; - is standard input",
-		Args:  cmdline.Args(1, 1),
 	}, func(ctx context.Context, s *client.Session, args []string) (err error) {
 		var token string
 		if args[0] == "-" {
@@ -174,7 +171,7 @@ func tokenAddCommand(p *cmdline.Process) *cobra.Command {
 
 func tokenListCommand(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
-		Use: "list", Short: "List the IDs of the cluster tokens, and whether they are valid", Args: cmdline.NoArgs,
+		Use: "list", Short: "List the IDs of the cluster tokens, and whether they are valid",
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		trust, err := s.Trust(ctx)
 		if err != nil {
@@ -217,7 +214,6 @@ func tokenRevokeCommand(p *cmdline.Process) *cobra.Command {
 			"Members that have joined with the token stay, and client certificates that were issued with\n" +
 			"it stay valid. To remove a member, run `muster remove`. `muster cert list` shows which\n" +
 			"certificates were issued with the token, and `muster cert revoke` ends them.",
-		Args: cmdline.Args(1, 1),
 	}
 	force := cmd.Flags().Bool("force", false, "revoke the cluster token of this command even if it is the last valid one")
 	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {

@@ -41,7 +41,6 @@ with --output json. While authentication is enabled, it needs root.`,
 		Example: `  muster top
   muster top /registry/events/ --sort bytes
   muster top --last 5m --host 10.0.0.7`,
-		Args: cmdline.Args(0, 1),
 	}
 	var q top.Query
 	cmd.Flags().StringVar(&q.Sort, "sort", top.ByLoad, "what to sort by: "+strings.Join(top.Orders(), ", "))

@@ -35,7 +35,6 @@ A request is a get, put or del, with the flags of that command.
 
 The output begins with SUCCESS or FAILURE. The exit code is 0 in both cases.`,
 		Example: `  printf '%s\n' 'value("color") = "red"' '' 'put color "dark green"' '' 'get color' '' | muster txn`,
-		Args:    cmdline.NoArgs,
 	}
 	interactive := cmd.Flags().BoolP("interactive", "i", false, "print a prompt before each list (default: on a terminal)")
 	return client.APICommand(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {

@@ -40,6 +40,7 @@ nor repeats a change.
 
 COMMAND runs after each change, with the variables ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY,
 ETCD_WATCH_VALUE and ETCD_WATCH_REVISION. The watch ends if it fails.`,
+		Args: cobra.ArbitraryArgs, // checked below, because the environment may give the key
 	}
 	req, keys := &pb.WatchCreateRequest{}, cmdline.NewRangeFlags(cmd.Flags(), "watch")
 	cmd.Flags().Int64Var(&req.StartRevision, "rev", 0, "begin with the changes of this revision (default: the next one)")

@@ -15,7 +15,6 @@ func Why(p *cmdline.Process) *cobra.Command {
 	return client.Command(p, &cobra.Command{
 		Use:   "why",
 		Short: "Show what a node waits for, and how to end the wait",
-		Args:  cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error { return explainNode(ctx, s) })
 }
 

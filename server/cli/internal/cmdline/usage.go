@@ -2,6 +2,7 @@ package cmdline
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -22,6 +23,14 @@ func Args(least, most int) cobra.PositionalArgs {
 		}
 		return nil
 	}
+}
+
+// ArgsOf returns a validator for the positional arguments of a usage line, such as "get KEY [END]". Each word after the
+// command's name is one argument, up to the first flag. Brackets mark an optional argument.
+func ArgsOf(use string) cobra.PositionalArgs {
+	use, _, _ = strings.Cut(strings.ReplaceAll(use, " [-", " -"), " -")
+	most := strings.Count(use, " ")
+	return Args(most-strings.Count(use, " ["), most)
 }
 
 // Group returns a command that only holds other commands.

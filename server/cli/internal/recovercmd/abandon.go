@@ -29,7 +29,6 @@ been moved to other machines.
 Use the command only if you are sure that no cluster was founded that continues
 without these nodes: otherwise there will be two clusters. If a lost node returns
 after all, start it with an empty data directory.`,
-		Args: cmdline.NoArgs,
 	}, func(ctx context.Context, s *client.Session, _ []string) error {
 		if len(gone) == 0 {
 			return cmdline.Usagef("--gone is missing: name the nodes that are lost for good")

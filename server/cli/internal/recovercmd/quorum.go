@@ -63,7 +63,6 @@ their data directories. The command adds nothing to the log that the program's s
 would see, except that it raises the revision of a kv.Store.
 
 ` + backupCheckHelp,
-		Args: cmdline.NoArgs,
 	}
 	client.Command(p, cmd, func(_ context.Context, s *client.Session, _ []string) error {
 		c.session, s.Local = s, true // the errors say more than `muster why`
