@@ -23,6 +23,8 @@ type Session struct {
 	hex   bool  // print keys and values in hexadecimal
 	Etcd  *Conn // set by APICommand
 	Local bool  // the command doesn't contact the cluster, so errors are printed without `muster why`
+
+	stderr io.Writer
 }
 
 // SessionFunc carries out a command with its positional arguments.
@@ -61,7 +63,7 @@ func LocalWith(cmd *cobra.Command, flag string) {
 
 // CommandWith is like Command, but takes a client whose flags are already registered.
 func CommandWith(p *cmdline.Process, c *Client, cmd *cobra.Command, run SessionFunc) *cobra.Command {
-	s := &Session{Client: c, Printer: cmdline.NewPrinter(p.Out, cmd.Flags())}
+	s := &Session{Client: c, Printer: cmdline.NewPrinter(p.Out, cmd.Flags()), stderr: p.Err}
 	style := config.Kind[Style]{Name: "string", Parse: parseStyle}
 	style.VarP(cmd.Flags(), &s.Style, "write-out", "w", "print as etcdctl does: simple, json, fields or protobuf")
 	cmd.Flags().BoolVar(&s.hex, "hex", false, "print keys and values in hexadecimal")
@@ -119,10 +121,13 @@ func (s *Session) withReasons(ctx context.Context, err error) error {
 	return cmdline.WithHint(err, strings.TrimRight(hint.String(), "\n"))
 }
 
-// PrintDone prints what a request has changed, or returns its error.
+// PrintDone prints what a request has changed and any warning about it, or returns the request's error.
 func (s *Session) PrintDone(done admin.Done, err error) error {
 	if err != nil {
 		return err
+	}
+	if done.Warning != "" {
+		cmdline.Printf(s.stderr, "warning: %s\n", done.Warning)
 	}
 	return s.Print(done, func(w io.Writer) { cmdline.Printf(w, "%s\n", done.Done) })
 }

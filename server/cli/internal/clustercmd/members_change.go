@@ -24,11 +24,7 @@ The node may be started before or after the command. The policy decides whether 
 ` + "`etcdctl member add`" + ` approves a node too, and also gives it a vote.`,
 		Example: "  muster approve 10.0.0.4:2380 --user root",
 	}, func(ctx context.Context, s *client.Session, args []string) error {
-		done, err := s.Approve(ctx, args[0])
-		if done.Warning != "" {
-			cmdline.Printf(p.Err, "warning: %s\n", done.Warning)
-		}
-		return s.PrintDone(done, err)
+		return s.PrintDone(s.Approve(ctx, args[0]))
 	})
 }
 

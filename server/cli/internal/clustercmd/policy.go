@@ -99,11 +99,7 @@ shows the effect without changing anything.
 			}
 			edit.Settings[key] = value
 		}
-		done, err := s.SetPolicy(ctx, edit)
-		if done.Warning != "" {
-			cmdline.Printf(p.Err, "warning: %s\n", done.Warning)
-		}
-		return s.PrintDone(done, err)
+		return s.PrintDone(s.SetPolicy(ctx, edit))
 	})
 	cmd.Flags().StringVar(&because, "because", "", "reason for the change, shown in the events of the cluster")
 	return cmd
