@@ -11,6 +11,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server"
 )
 
@@ -104,8 +105,7 @@ func pingWatchdog(ctx context.Context, log *slog.Logger, alive func(context.Cont
 // disk is working, because a restart won't fix a stalled disk. The responds callback probes the event loop. The write
 // callback probes the disk, and blocks while it is stalled.
 func aliveness(responds func(context.Context) error, write func()) func(context.Context) error {
-	written := make(chan struct{}) // closed when the last write has returned
-	close(written)
+	var writes wait.Shared[error]
 	return func(ctx context.Context) error {
 		deadline, _ := ctx.Deadline()
 		half := time.Until(deadline) / 2
@@ -115,22 +115,10 @@ func aliveness(responds func(context.Context) error, write func()) func(context.
 		if err == nil || errors.Is(err, muster.ErrStopped) {
 			return nil
 		}
-		select {
-		case <-written:
-			now := make(chan struct{})
-			written = now
-			go func() {
-				defer close(now)
-				write()
-			}()
-		default: // the write of the previous check still waits
-		}
-		select {
-		case <-written:
-			return err
-		case <-time.After(half / 2):
+		if _, written := writes.Do(half/2, func() error { write(); return nil }); !written {
 			return nil
 		}
+		return err
 	}
 }
 
