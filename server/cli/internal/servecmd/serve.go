@@ -6,6 +6,7 @@ import (
 	"context"
 	"os/signal"
 	"runtime/debug"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -50,7 +51,16 @@ A flag overrides a variable, and a variable overrides the file.`,
 	flags := serveflags.New(cmd.Flags())
 	cmd.Flags().BoolVar(&helpAll, "help-all", false, "list all flags, by topic")
 	cmd.SetUsageFunc(func(c *cobra.Command) error { return serveflags.PrintUsage(c.OutOrStderr(), c.UseLine(), helpAll) })
+	// The usual defaults of the name and the data directory depend on the host name, which changes with each container.
+	node, inImage := flags.NodeConfig(), InContainer(p.Env)
+	if inImage {
+		node.DataDir = ContainerDataDir
+	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if names := etcdVariables(p.Env); inImage && len(names) > 0 {
+			return cmdline.Usagef("`muster serve` does not read %s: remove these variables, or use the command etcd",
+				strings.Join(names, ", "))
+		}
 		if helpAll {
 			return cmd.Help()
 		}
@@ -61,9 +71,13 @@ A flag overrides a variable, and a variable overrides the file.`,
 		if flags.EtcdFlags {
 			return cmdline.Usagef("--etcd-flags works only on the command line: muster serve --etcd-flags, followed by etcd's flags")
 		}
-		return serve(cmd.Context(), p, flags, warnings)
+		if inImage && node.Name == "" {
+			if stored, err := muster.Inspect(node.DataDir); err == nil { // otherwise the node is new, or serve reports the error
+				node.Name = stored.Name
+			}
+		}
+		return explainVolume(p, serve(cmd.Context(), p, flags, warnings))
 	}
-	adaptToImage(p, cmd)
 	return cmd
 }
 
