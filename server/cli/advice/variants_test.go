@@ -173,7 +173,7 @@ func (w *world) parseEtcdFlags(name string, set *pflag.FlagSet, parsed *servefla
 	}
 	result, err := etcdflags.Parse(args, env, set, func(map[string]string) {})
 	w.check(err)
-	result.Configure(parsed.NodeConfig())
+	result.Configure(&parsed.Server.Node)
 	_, err = config.Load(set, env)
 	w.check(err)
 }

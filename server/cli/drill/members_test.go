@@ -189,7 +189,7 @@ func (m *member) config() (server.Config, error) {
 		if err != nil {
 			return server.Config{}, err
 		}
-		cfg := flags.NodeConfig()
+		cfg := &flags.Server.Node
 		result.Configure(cfg)
 		cfg.Policy.AllVote, cfg.Policy.ListedOnly = true, true
 	} else if err := set.Parse(m.musterArgs()); err != nil {

@@ -64,7 +64,7 @@ type etcdStart struct {
 }
 
 // dataDir returns the absolute path of the data directory.
-func (e etcdStart) dataDir() string { return e.settings.abs(e.flags.NodeConfig().DataDir) }
+func (e etcdStart) dataDir() string { return e.settings.abs(e.flags.Server.Node.DataDir) }
 
 // parseEtcdIn changes to a working directory, and parses etcd's settings there.
 func parseEtcdIn(dir string, args []string, env map[string]string, mounted func(string) bool) (e etcdStart, err error) {
@@ -101,9 +101,9 @@ func parseEtcd(dirs, args []string, env map[string]string, mounted func(string) 
 	if err != nil || len(dirs) == 1 {
 		return e, err
 	}
-	s, relative := e.settings, e.flags.NodeConfig().DataDir
+	s, relative := e.settings, e.flags.Server.Node.DataDir
 	if relative == bitnamiData && !s.hasData(relative) { // people also set Bitnami's variables for etcd's image, which ignores them
-		relative = cmp.Or(env["ETCD_DATA_DIR"], e.flags.NodeConfig().Name+".etcd")
+		relative = cmp.Or(env["ETCD_DATA_DIR"], e.flags.Server.Node.Name+".etcd")
 	}
 	if path.IsAbs(relative) {
 		i := slices.IndexFunc(dirs, func(dir string) bool { return etcddir.HasLog(path.Join(dir, e.WALDir)) })
@@ -124,7 +124,7 @@ func parseEtcd(dirs, args []string, env map[string]string, mounted func(string) 
 	if i := slices.IndexFunc(dirs[1:], takeover.IsDirectory); i >= 0 && len(found) == 0 {
 		return e, refuseDataDirs(dirs[i+1 : i+2])
 	}
-	if len(found) == 0 && slices.Contains(dirs, home) && s.WorkDir == dirs[0] && relative == e.flags.NodeConfig().DataDir {
+	if len(found) == 0 && slices.Contains(dirs, home) && s.WorkDir == dirs[0] && relative == e.flags.Server.Node.DataDir {
 		chosen = s.volumeFor(dirs, relative)
 		_ = os.MkdirAll(chosen, 0o755) // a volume at a parent may hide the directory; parseEtcdIn reports an error
 	}

@@ -55,11 +55,11 @@ func parseServe(args []string, env map[string]string, etcd *containerSettings) (
 		err = config.FlagError(set.Parse(args))
 	} else if result, err = etcd.Parse(args, set); err == nil {
 		flags.EtcdFlags = true
-		flags.SetRootPassword(etcd.RootPassword)
-		result.Configure(flags.NodeConfig())
+		flags.Server.Auth.RootPassword = etcd.RootPassword // --root-password-file overrides it
+		result.Configure(&flags.Server.Node)
 		// As in etcd, a node may join only after `etcdctl member add`. Bitnami's image runs that command automatically,
 		// so don't require it when replacing that image.
-		flags.NodeConfig().Policy.ListedOnly = !etcd.Bitnami
+		flags.Server.Node.Policy.ListedOnly = !etcd.Bitnami
 		result.Notes = slices.Concat(etcd.Notes, result.Notes)
 	}
 	if err != nil {

@@ -28,7 +28,7 @@ const forcedFile = "force-new-cluster"
 func forceNewCluster(
 	ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, force bool,
 ) (warning string, err error) {
-	node := flags.NodeConfig()
+	node := &flags.Server.Node
 	dir := node.DataDir
 	if err := snapshot.CheckServer(ctx, dir); err != nil {
 		return "", err

@@ -52,7 +52,7 @@ A flag overrides a variable, and a variable overrides the file.`,
 	cmd.Flags().BoolVar(&helpAll, "help-all", false, "list all flags, by topic")
 	cmd.SetUsageFunc(func(c *cobra.Command) error { return serveflags.PrintUsage(c.OutOrStderr(), c.UseLine(), helpAll) })
 	// The usual defaults of the name and the data directory depend on the host name, which changes with each container.
-	node, inImage := flags.NodeConfig(), InContainer(p.Env)
+	node, inImage := &flags.Server.Node, InContainer(p.Env)
 	if inImage {
 		node.DataDir = ContainerDataDir
 	}
@@ -93,7 +93,7 @@ func serve(ctx context.Context, p *cmdline.Process, flags *serveflags.Flags, war
 		return cmdline.Usagef("%w", err)
 	}
 	log.Info("starting muster", "version", muster.Version,
-		"peer_listen", flags.NodeConfig().PeerListen, "client_listen", flags.ClientListen())
+		"peer_listen", flags.Server.Node.PeerListen, "client_listen", flags.Server.Listen)
 	for _, w := range warnings {
 		log.Warn(w)
 	}

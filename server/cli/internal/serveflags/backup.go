@@ -17,7 +17,7 @@ import (
 )
 
 func (f *Flags) registerBackup(set *pflag.FlagSet) {
-	c := &f.server.Backup
+	c := &f.Server.Backup
 	set.StringVar(&c.To, "backup-to", "",
 		"where the cluster keeps its backups: the absolute path of a directory, or s3://BUCKET/PREFIX; "+
 			"give all members the same --backup flags; removing them doesn't switch backups off")
@@ -59,7 +59,7 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 
 // virtualHosted reports whether --backup-s3-path-style is explicitly false.
 func (f *Flags) virtualHosted() bool {
-	return f.set.Changed("backup-s3-path-style") && !f.server.Backup.S3PathStyle
+	return f.set.Changed("backup-s3-path-style") && !f.Server.Backup.S3PathStyle
 }
 
 // checkBackup returns an error if a backup flag is empty, or is given without --backup-to. Package server can't check
@@ -67,12 +67,12 @@ func (f *Flags) virtualHosted() bool {
 func (f *Flags) checkBackup() error {
 	var given []string
 	f.set.Visit(func(flag *pflag.Flag) {
-		describesAllowed := len(f.server.Backup.Allow) > 0 && strings.HasPrefix(flag.Name, "backup-s3-")
+		describesAllowed := len(f.Server.Backup.Allow) > 0 && strings.HasPrefix(flag.Name, "backup-s3-")
 		if strings.HasPrefix(flag.Name, "backup-") && flag.Name != "backup-to" && flag.Name != "backup-allow" && !describesAllowed {
 			given = append(given, wording.OwnFlag(flag.Name))
 		}
 	})
-	switch c := f.server.Backup; {
+	switch c := f.Server.Backup; {
 	case f.set.Changed("backup-allow") && len(c.Allow) == 0:
 		return wording.Errorf("{--backup-allow}: the list is empty; none allows no target")
 	case c.To == "" && len(given) > 0:
@@ -105,7 +105,7 @@ func period(parse func(string) (time.Duration, error), canBeZero bool) config.Ki
 
 // AllowedTargets returns the backup locations that --backup-allow permits, for reading backups before a server runs.
 func (f *Flags) AllowedTargets() (*target.Allowlist, error) {
-	b := f.server.Backup
+	b := f.Server.Backup
 	if f.set.Changed("backup-allow") && len(b.Allow) == 0 {
 		return nil, wording.Errorf("{--backup-allow}: the list is empty")
 	}

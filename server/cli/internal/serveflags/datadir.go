@@ -20,7 +20,7 @@ const dataDirSuffix = ".muster"
 // has the data of a node with another name. The host's name has then probably changed, and the node would found an empty
 // cluster, or join its own cluster a second time. dataDir is the directory that [Flags.ServerConfig] has chosen.
 func (f *Flags) CheckHostName(dataDir string) error {
-	if f.HasName() || f.server.Node.DataDir != "" {
+	if f.HasName() || f.Server.Node.DataDir != "" {
 		return nil
 	}
 	if files, err := os.ReadDir(dataDir); len(files) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {

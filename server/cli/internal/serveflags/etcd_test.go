@@ -31,7 +31,7 @@ func parseEtcd(t *testing.T, environ []string, args ...string) (*etcdflags.Resul
 			return r, etcdConfig{}, err
 		}
 	}
-	r.Configure(f.NodeConfig())
+	r.Configure(&f.Server.Node)
 	f.EtcdFlags = true
 	cfg, err := f.ServerConfig(nil)
 	return r, etcdConfig{cfg, f}, err

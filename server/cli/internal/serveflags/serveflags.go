@@ -16,7 +16,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/discovery/spec"
 	"github.com/musterhq/muster/internal/textfile"
@@ -31,6 +30,10 @@ import (
 // Flags holds the values of the flags. Each flag can also be set by an environment
 // variable and by a key of the configuration file.
 type Flags struct {
+	// Server has the values of the flags that need no conversion; [Flags.ServerConfig] adds the others. A caller may
+	// set fields before that call, such as those that have no flag.
+	Server server.Config
+
 	LogLevel, LogFormat string
 	LogOutputs          []string
 	EtcdFlags           bool
@@ -39,7 +42,6 @@ type Flags struct {
 	ZoneLabel           string
 
 	set              *pflag.FlagSet
-	server           server.Config // complete except for the following fields
 	discover         []string
 	joinTokenFile    string
 	tokenFile        string
@@ -83,7 +85,7 @@ func New(set *pflag.FlagSet) *Flags {
 }
 
 func (f *Flags) registerIdentity(set *pflag.FlagSet) {
-	n := &f.server.Node
+	n := &f.Server.Node
 	set.StringVar(&n.Name, "name", "", "name of this node, unique in the cluster (default: the host name)")
 	set.StringVar(&n.DataDir, "data-dir", "",
 		"directory for this node's data and identity; not to be shared or copied (default: NAME.muster)")
@@ -98,7 +100,7 @@ func (f *Flags) registerIdentity(set *pflag.FlagSet) {
 }
 
 func (f *Flags) registerForming(set *pflag.FlagSet) {
-	n := &f.server.Node
+	n := &f.Server.Node
 	set.BoolVar(&n.Single, "single", false, "found a cluster of this node alone; other nodes can join it later")
 	set.StringSliceVar(&n.Seeds, "seeds", nil,
 		"peer addresses of all founding members, the same list on each of them; with --expect or --join-only, addresses of any other nodes")
@@ -117,7 +119,7 @@ func (f *Flags) registerForming(set *pflag.FlagSet) {
 }
 
 func (f *Flags) registerPeers(set *pflag.FlagSet) {
-	n, c := &f.server.Node, &f.server.Node.PeerTLS
+	n, c := &f.Server.Node, &f.Server.Node.PeerTLS
 	set.StringVar(&n.PeerListen, "peer-listen", "127.0.0.1:2380", "address to listen on for other members; separate several by commas")
 	set.StringVar(&n.PeerAdvertise, "peer-advertise", "",
 		"address at which other members can reach this one (default: the first of --peer-listen)")
@@ -141,7 +143,7 @@ func (f *Flags) registerPeers(set *pflag.FlagSet) {
 }
 
 func (f *Flags) registerClients(set *pflag.FlagSet) {
-	c, g, h := &f.server, &f.server.GRPC, &f.server.HTTP
+	c, g, h := &f.Server, &f.Server.GRPC, &f.Server.HTTP
 	set.StringVar(&c.Listen, "listen", "127.0.0.1:2379",
 		"address to listen on for clients; separate several by commas; http://HOST:PORT accepts plain text even if TLS is on; "+
 			"unix://FILE, or unixs://FILE with TLS, is a Unix socket")
@@ -169,7 +171,7 @@ func (f *Flags) registerClients(set *pflag.FlagSet) {
 }
 
 func (f *Flags) registerTLS(set *pflag.FlagSet) {
-	c := &f.server.TLS
+	c := &f.Server.TLS
 	set.StringVar(&c.CertFile, "tls-cert", "", "file with the certificate (PEM) that clients see; turns on TLS for clients")
 	set.StringVar(&c.KeyFile, "tls-key", "", "file with the private key (PEM) of --tls-cert")
 	set.StringVar(&c.CAFile, "tls-ca", "",
@@ -194,7 +196,7 @@ func (f *Flags) registerTLS(set *pflag.FlagSet) {
 }
 
 func (f *Flags) registerAuth(set *pflag.FlagSet) {
-	c := &f.server.Auth
+	c := &f.Server.Auth
 	set.StringVar(&c.Token, "auth-token", "simple",
 		"type of the login tokens that users get when they log in: simple, "+
 			"or jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=TIME with the same keys on every member")
@@ -204,7 +206,7 @@ func (f *Flags) registerAuth(set *pflag.FlagSet) {
 			"changes nothing if authentication is enabled already")
 	set.IntVar(&c.BcryptCost, "bcrypt-cost", 10,
 		"cost of password hashes, from 4 to 31; each step doubles the time to check or guess a password")
-	set.StringVar(&f.server.Audit.File, "audit-log", "",
+	set.StringVar(&f.Server.Audit.File, "audit-log", "",
 		"file to which a line of JSON is appended for each request: who did what, and the result; "+
 			"- is standard output (docs/operate/security/audit.md; default: none)")
 	set.BoolVar(&f.auditReads, "audit-reads", true, "with --audit-log, record reads too; refused reads are always recorded")
@@ -212,7 +214,7 @@ func (f *Flags) registerAuth(set *pflag.FlagSet) {
 
 // registerStore registers the key-value store's flags. Flags shared with etcd have the same meaning as in etcd.
 func (f *Flags) registerStore(set *pflag.FlagSet) {
-	l := &f.server.Limits
+	l := &f.Server.Limits
 	config.SizeVar(set, &l.QuotaBytes, "quota-backend-bytes", 0,
 		"maximum size of the store; above it, puts are refused and the alarm NOSPACE is raised (default: no limit)")
 	set.IntVar(&l.TxnOps, "max-txn-ops", 128, "maximum number of operations in a transaction")
@@ -225,10 +227,10 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 			"0 keeps everything until a client compacts it")
 	config.DurationVar(set, &f.initialRetention, "initial-auto-compaction-retention", 0,
 		"the default of --auto-compaction-retention, but only in a cluster that had this flag when it was founded, restored or imported")
-	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "",
+	set.StringVar(&f.Server.SnapshotTempDir, "snapshot-temp-dir", "",
 		"directory in which snapshots for clients are prepared; fastest with room for three times the data "+
 			"(default: inside the data directory)")
-	config.SizeVar(set, &f.server.CacheBytes, "cache-bytes", cmdline.CgroupLimit().CacheBytes(128<<20),
+	config.SizeVar(set, &f.Server.CacheBytes, "cache-bytes", cmdline.CgroupLimit().CacheBytes(128<<20),
 		"how many bytes of the store to cache in memory; the default is at most an eighth of the container's or service's memory limit")
 	config.SizeVar(set, &l.ResponseBytes, "response-memory-bytes", cmdline.ProcessLimit().ResponseBytes(),
 		"how many bytes large responses may use together until they are sent; further requests for large responses wait; "+
@@ -255,7 +257,7 @@ func parseRetention(text string) (time.Duration, error) {
 }
 
 func (f *Flags) registerTiming(set *pflag.FlagSet) {
-	n := &f.server.Node
+	n := &f.Server.Node
 	config.DurationVar(set, &n.HeartbeatInterval, "heartbeat-interval", 100*time.Millisecond, "time between the leader's heartbeats")
 	config.DurationVar(set, &n.ElectionTimeout, "election-timeout", time.Second,
 		"time without a leader before an election starts; at least five heartbeats")
@@ -263,25 +265,25 @@ func (f *Flags) registerTiming(set *pflag.FlagSet) {
 		"how many bytes the log grows between snapshots; after a snapshot, older log is deleted")
 	config.SizeVar(set, &n.SnapshotSendBytesPerSecond, "snapshot-send-rate", 0,
 		"how many bytes of a snapshot to send per second (default: no limit)")
-	set.IntVar(&f.server.StoreFormat, "store-format", 0,
+	set.IntVar(&f.Server.StoreFormat, "store-format", 0,
 		"how this member stores large values: 2 keeps them in blob files, which needs fewer disk writes; "+
 			"1 avoids that experimental feature of the storage engine (default: 2)")
 	config.DurationVar(set, &n.ScrubInterval, "scrub-interval", time.Minute,
 		"pause between two checks of all files for damage, which read up to 8 MiB per second; a negative value checks none")
-	config.DurationVar(set, &f.server.SlowRequest, "warning-unary-request-duration", 300*time.Millisecond,
+	config.DurationVar(set, &f.Server.SlowRequest, "warning-unary-request-duration", 300*time.Millisecond,
 		"log requests that take longer than this, at most one per second; a negative value logs none")
-	config.DurationVar(set, &f.server.WatchProgressInterval, "watch-progress-notify-interval", 10*time.Minute,
+	config.DurationVar(set, &f.Server.WatchProgressInterval, "watch-progress-notify-interval", 10*time.Minute,
 		"how often to send progress notifications to watches that ask for them")
-	config.DurationVar(set, &f.server.CorruptCheck.Every, "corrupt-check-time", 0,
+	config.DurationVar(set, &f.Server.CorruptCheck.Every, "corrupt-check-time", 0,
 		"how often the leader compares the members' data; it raises the alarm CORRUPT for a member that differs (default: never)")
-	set.BoolVar(&f.server.NoDataComparison, "no-data-comparison", false,
+	set.BoolVar(&f.Server.NoDataComparison, "no-data-comparison", false,
 		"don't start the background comparisons that report members whose data differs")
-	set.BoolVar(&f.server.CorruptCheck.AtStart, "initial-corrupt-check", false,
+	set.BoolVar(&f.Server.CorruptCheck.AtStart, "initial-corrupt-check", false,
 		"compare this member's data with the others' after the start")
 }
 
 func (f *Flags) registerTracing(set *pflag.FlagSet) {
-	c := &f.server.Tracing
+	c := &f.Server.Tracing
 	set.BoolVar(&c.Enabled, "enable-distributed-tracing", false, "send OpenTelemetry traces of requests to a collector")
 	set.StringVar(&c.Address, "distributed-tracing-address", "localhost:4317",
 		"address of a collector that accepts OTLP over gRPC; https://HOST:PORT uses TLS")
@@ -304,7 +306,7 @@ func (f *Flags) registerLog(set *pflag.FlagSet) {
 
 // ServerConfig returns the configuration that the flags describe.
 func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
-	cfg := f.server
+	cfg := f.Server
 	n := &cfg.Node
 	n.Logger = log
 	cfg.HTTP.NoGateway = !f.gateway
@@ -404,17 +406,8 @@ func (f *Flags) nodeRole() (cluster.NodeRole, error) {
 	return role, nil
 }
 
-// NodeConfig returns the node's configuration, so that the caller can set the fields that have no flag.
-func (f *Flags) NodeConfig() *muster.Config { return &f.server.Node }
-
-// ClientListen returns the value of --listen.
-func (f *Flags) ClientListen() string { return f.server.Listen }
-
-// SetRootPassword sets [server.Auth.RootPassword], unless --root-password-file is given.
-func (f *Flags) SetRootPassword(password string) { f.server.Auth.RootPassword = password }
-
 // HasName reports whether the node's name was set.
-func (f *Flags) HasName() bool { return f.server.Node.Name != "" }
+func (f *Flags) HasName() bool { return f.Server.Node.Name != "" }
 
 // Defaults replaces an empty name by the host name, and an empty dataDir by NAME.muster.
 func Defaults(name, dataDir string) (string, string, error) {
@@ -435,7 +428,7 @@ func Defaults(name, dataDir string) (string, string, error) {
 // configuration file has a null for name or data-dir. Releases up to 0.6.0 took the text of a null as the value, so
 // "data-dir: ~" meant the directory "~".
 func (f *Flags) checkNullDataDir(dataDir string) error {
-	name, dir := f.server.Node.Name, f.server.Node.DataDir
+	name, dir := f.Server.Node.Name, f.Server.Node.DataDir
 	var lines []string
 	if text, ok := config.NullText(f.set, "name"); ok && text != "" {
 		name, lines = text, append(lines, fmt.Sprintf("`name: %q`", text))

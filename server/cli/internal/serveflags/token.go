@@ -22,13 +22,13 @@ func (f *Flags) registerToken(set *pflag.FlagSet) {
 	set.BoolVar(&f.podToken, "statefulset-token", false,
 		"with --statefulset, take the cluster token from the Secret NAME-cluster, where the first pod creates it, "+
 			"and copy it to --token-file")
-	set.BoolVar(&f.server.Node.AllowUnauthenticated, "allow-unauthenticated", false,
+	set.BoolVar(&f.Server.Node.AllowUnauthenticated, "allow-unauthenticated", false,
 		"run without a cluster token or certificates outside loopback, so that anyone who reaches a port can join, read and write; "+
 			"http:// in --listen or --peer-listen allows that for one address")
-	set.StringSliceVar(&f.server.TLS.Names, "tls-names", nil,
+	set.StringSliceVar(&f.Server.TLS.Names, "tls-names", nil,
 		"more host names and IP addresses by which clients reach this member, such as those of a load balancer; "+
 			"for the certificate of --token-file or --auto-tls")
-	config.DurationVar(set, &f.server.Node.CertificateTTL, "cert-ttl", 0,
+	config.DurationVar(set, &f.Server.Node.CertificateTTL, "cert-ttl", 0,
 		"how long the certificates of this member are valid; they are renewed after a third of that time (default 7d)")
 }
 
