@@ -33,16 +33,12 @@ times the size of all keys and values.`,
 		"replace FILE if it exists, once the new snapshot is complete and verified")
 	return sourceCommand(source, cmd, func(ctx context.Context, s *client.Session, args []string) error {
 		result := exportResult{File: args[0]}
-		if result.File == "-" {
-			if s.Writer = p.Err; cmdline.IsTerminal(cmdline.Unchecked(p.Out)) {
-				return errTerminal
-			}
-		} else if err := checkFileName(result.File, *overwrite); err != nil {
-			return err
-		} else if _, err := os.Stat(filepath.Dir(result.File)); err != nil { // before the long work, not after it
+		if err := checkOutput(p, s.Printer, result.File, *overwrite); err != nil {
 			return err
 		}
-		warnUncompressed(p, result.File)
+		if _, err := os.Stat(filepath.Dir(result.File)); err != nil && result.File != "-" { // before the long work, not after it
+			return err
+		}
 		err := cmdline.Interruptible(ctx, func(ctx context.Context) error {
 			if err := source.Open(ctx, s); err != nil {
 				return err

@@ -112,19 +112,6 @@ func (f *formatFlags) parse() (snapshot.Format, error) {
 	return snapshot.Etcd, nil
 }
 
-// checkOutput returns an error if a snapshot may not be written to file. If file is "-", the snapshot takes standard
-// output, so checkOutput redirects out to standard error.
-func checkOutput(p *cmdline.Process, out *cmdline.Printer, file string, overwrite bool) error {
-	if file != "-" {
-		warnUncompressed(p, file)
-		return checkFileName(file, overwrite)
-	}
-	if out.Writer = p.Err; cmdline.IsTerminal(cmdline.Unchecked(p.Out)) {
-		return errTerminal
-	}
-	return nil
-}
-
 // savedFile describes a snapshot that a command has written.
 type savedFile struct {
 	File     string   `json:"file"`

@@ -14,9 +14,23 @@ import (
 	"github.com/musterhq/muster/server/internal/backup/snapshot"
 )
 
-// checkFileName checks that a snapshot may be saved under the given file name. An empty file, such as one from mktemp, may
-// be replaced even if overwrite is false.
-func checkFileName(file string, overwrite bool) error {
+// unsupportedExtensions lists the extensions of compressed formats that muster doesn't write.
+var unsupportedExtensions = []string{".7z", ".br", ".bz2", ".lz4", ".lzma", ".tbz2", ".txz", ".xz"}
+
+// checkOutput returns an error if a snapshot may not be written to file. An empty file, such as one from mktemp, may be
+// replaced even if overwrite is false. If file is "-", the snapshot takes standard output, so checkOutput redirects out
+// to standard error.
+func checkOutput(p *cmdline.Process, out *cmdline.Printer, file string, overwrite bool) error {
+	if file == "-" {
+		if out.Writer = p.Err; cmdline.IsTerminal(cmdline.Unchecked(p.Out)) {
+			return cmdline.Usagef("a snapshot can't be written to a terminal; give a file, or redirect the output")
+		}
+		return nil
+	}
+	if ext := filepath.Ext(file); slices.Contains(unsupportedExtensions, strings.ToLower(ext)) {
+		cmdline.Printf(p.Err,
+			"warning: muster doesn't write the format %s, so the file is not compressed; use .gz or .zst\n", ext)
+	}
 	switch info, err := os.Lstat(file); {
 	case file == "":
 		return cmdline.Usagef("the name of the file is empty")
@@ -28,17 +42,6 @@ func checkFileName(file string, overwrite bool) error {
 		return cmdline.Usagef("%s exists already; choose another name, or add --overwrite", file)
 	}
 	return nil
-}
-
-// unsupportedExtensions lists the extensions of compressed formats that muster doesn't write.
-var unsupportedExtensions = []string{".7z", ".br", ".bz2", ".lz4", ".lzma", ".tbz2", ".txz", ".xz"}
-
-// warnUncompressed prints a warning if the file's extension names a compression format that muster doesn't write.
-func warnUncompressed(p *cmdline.Process, file string) {
-	if ext := filepath.Ext(file); slices.Contains(unsupportedExtensions, strings.ToLower(ext)) {
-		cmdline.Printf(p.Err,
-			"warning: muster doesn't write the format %s, so the file is not compressed; use .gz or .zst\n", ext)
-	}
 }
 
 // writeWhole creates a file atomically, so that a partial file is never mistaken for a snapshot. The callback writes to
@@ -87,6 +90,3 @@ func saveSnapshotFile(
 	})
 	return size, err
 }
-
-// errTerminal is the error of a command that would write a snapshot to a terminal.
-var errTerminal = cmdline.Usagef("a snapshot can't be written to a terminal; give a file, or redirect the output")
