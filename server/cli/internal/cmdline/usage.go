@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
@@ -37,6 +38,21 @@ func ArgsOf(use string) cobra.PositionalArgs {
 func Group(name, short string, commands ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{Use: name, Short: short}
 	cmd.AddCommand(commands...)
+	return cmd
+}
+
+// OfflineCommand sets up cmd to operate on a stopped member's data directory. It adds the --data-dir and --output
+// flags, and installs the callback as the command's action.
+func OfflineCommand(p *Process, cmd *cobra.Command, run func(ctx context.Context, dir string, out *Printer) error) *cobra.Command {
+	cmd.Args = NoArgs
+	dir := cmd.Flags().String("data-dir", "", "data directory of the stopped member")
+	out := NewPrinter(p.Out, cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *dir == "" {
+			return Usagef("--data-dir is missing: it names the data directory of the stopped member")
+		}
+		return run(cmd.Context(), *dir, out)
+	}
 	return cmd
 }
 

@@ -22,7 +22,7 @@ func forceNewCommand(p *cmdline.Process) *cobra.Command {
 	var yes bool
 	var check *backupCheck
 	var cmd *cobra.Command
-	cmd = offlineCommand(p, &cobra.Command{
+	cmd = cmdline.OfflineCommand(p, &cobra.Command{
 		Use:   "force-new --data-dir DIR (--cluster NAME | --yes)",
 		Short: "Re-form the cluster from one stopped member; all other members are given up",
 		Long: `Re-form the cluster from the stopped member with this data directory, after the

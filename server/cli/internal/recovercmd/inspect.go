@@ -19,7 +19,7 @@ import (
 
 func inspectCommand(p *cmdline.Process) *cobra.Command {
 	var check *backupCheck
-	cmd := offlineCommand(p, &cobra.Command{
+	cmd := cmdline.OfflineCommand(p, &cobra.Command{
 		Use:   "inspect --data-dir DIR",
 		Short: "Show what the data directory of a stopped member contains; changes nothing",
 		Long:  "Show what the data directory of a stopped member contains. The command changes nothing.\n\n" + backupCheckHelp,

@@ -1,8 +1,6 @@
 package recovercmd
 
 import (
-	"context"
-
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/server/cli/internal/cmdline"
@@ -29,22 +27,5 @@ instead of --endpoint.
 ` + cmdline.WhichCommand,
 	}
 	cmd.AddCommand(quorumCommand(p), inspectCommand(p), forceNewCommand(p), rejoinCommand(p), writesCommand(p))
-	return cmd
-}
-
-// offlineCommand sets up cmd to operate on a stopped member's data directory. It adds the --data-dir and --output
-// flags, and installs the callback as the command's action.
-func offlineCommand(
-	p *cmdline.Process, cmd *cobra.Command, run func(ctx context.Context, dir string, out *cmdline.Printer) error,
-) *cobra.Command {
-	cmd.Args = cmdline.NoArgs
-	dir := cmd.Flags().String("data-dir", "", "data directory of the stopped member")
-	out := cmdline.NewPrinter(p.Out, cmd.Flags())
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if *dir == "" {
-			return cmdline.Usagef("--data-dir is missing: it names the data directory of the stopped member")
-		}
-		return run(cmd.Context(), *dir, out)
-	}
 	return cmd
 }

@@ -130,7 +130,7 @@ func describeZones(zones []string) string {
 }
 
 func rejoinCommand(p *cmdline.Process) *cobra.Command {
-	return offlineCommand(p, &cobra.Command{
+	return cmdline.OfflineCommand(p, &cobra.Command{
 		Use:   "rejoin --data-dir DIR",
 		Short: "Let a member that a recovery has left behind join again, and keep its old data",
 		Long: `Let a member join again that has stopped because the cluster was re-formed without its

@@ -20,7 +20,7 @@ import (
 
 func writesCommand(p *cmdline.Process) *cobra.Command {
 	var after int64
-	cmd := offlineCommand(p, &cobra.Command{
+	cmd := cmdline.OfflineCommand(p, &cobra.Command{
 		Use:   "writes --data-dir DIR [--after REVISION]",
 		Short: "List the puts and deletes of a stopped member that the re-formed cluster lacks",
 		Long: `List the puts and deletes of a stopped member that a recovery has left behind, each with
