@@ -25,18 +25,12 @@ of etcd serve together only if the command has printed the same cluster ID for t
 
 muster's files are moved to a subdirectory. The disk needs up to five times the size of all keys
 and values. If the command is interrupted, repeat it.`,
-		Args: cmdline.NoArgs,
 	}
 	var opt takeover.ExportOptions
 	flags := cmd.Flags()
-	out := cmdline.NewPrinter(p.Out, flags)
-	dir := flags.String("data-dir", "", "data directory of the stopped member")
 	members := flags.String("initial-cluster", "", "all voters as NAME=URL,... if etcd's peer URLs differ from those of the last start")
 	flags.StringVar(&opt.WALDir, "wal-dir", "", "etcd's --wal-dir (default: the value that muster was last given)")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if *dir == "" {
-			return cmdline.Usagef("--data-dir is missing: it names the data directory of the stopped member")
-		}
+	return cmdline.OfflineCommand(p, cmd, func(ctx context.Context, dir string, out *cmdline.Printer) (err error) {
 		if opt.Members, err = etcdflags.PeerURLs(*members); err != nil {
 			return cmdline.Usagef("%w", err)
 		}
@@ -46,16 +40,15 @@ and values. If the command is interrupted, repeat it.`,
 		opt.Progress = salvageProgress(p)
 		defer p.ShowElapsed("exporting")()
 		var r takeover.Exported
-		err = cmdline.Interruptible(cmd.Context(), func(ctx context.Context) (err error) {
-			r, err = takeover.Export(ctx, *dir, opt)
+		err = cmdline.Interruptible(ctx, func(ctx context.Context) (err error) {
+			r, err = takeover.Export(ctx, dir, opt)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		return out.Print(r, func(w io.Writer) { printExport(w, *dir, &r) })
-	}
-	return cmd
+		return out.Print(r, func(w io.Writer) { printExport(w, dir, &r) })
+	})
 }
 
 func printExport(w io.Writer, dir string, r *takeover.Exported) {
