@@ -70,11 +70,16 @@ func parseBuildInfo(info *debug.BuildInfo) build {
 }
 
 func versionCommand(p *cmdline.Process) *cobra.Command {
-	var cmd *cobra.Command
-	cmd = client.Command(p, &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Show the version of this program, or with --endpoint the version of a member",
-	}, func(ctx context.Context, s *client.Session, _ []string) error {
+	}
+	cmd.PreRun = func(*cobra.Command, []string) {
+		if !cmd.Flags().Changed("endpoint") {
+			p.Env = nil // a variable may name a file that this user can't read, or ask for a password
+		}
+	}
+	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
 		var v struct {
 			etcdapi.Versions
 			build
@@ -97,10 +102,4 @@ func versionCommand(p *cmdline.Process) *cobra.Command {
 			}
 		})
 	})
-	cmd.PreRun = func(*cobra.Command, []string) {
-		if !cmd.Flags().Changed("endpoint") {
-			p.Env = nil // a variable may name a file that this user can't read, or ask for a password
-		}
-	}
-	return cmd
 }

@@ -21,12 +21,7 @@ import (
 )
 
 func saveCommand(p *cmdline.Process) *cobra.Command {
-	var overwrite, allowDoubt bool
-	var dir string
-	var flags formatFlags
-	var stopped snapshot.SalvageOptions
-	var cmd *cobra.Command
-	cmd = client.Command(p, &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "save FILE",
 		Short: "Save a snapshot of a running or stopped member to a new file",
 		Long: `Save a snapshot of a running member to FILE. The snapshot has all writes that were
@@ -54,10 +49,22 @@ changes nothing in it. If files are damaged, it saves the newest state that is i
 and lists the revisions, log entries and keys that are missing. It exits with 8 then, and also
 if the cluster had other members, which may have later writes. It prepares the file
 beside FILE, where it needs up to five times the size of all keys and values.`,
-	}, func(ctx context.Context, s *client.Session, args []string) error {
+	}
+	var flags formatFlags
+	var stopped snapshot.SalvageOptions
+	flags.add(cmd)
+	overwrite := cmd.Flags().Bool("overwrite", false,
+		"replace FILE if it exists, once the new snapshot is complete and verified")
+	allowDoubt := cmd.Flags().Bool("allow-doubtful", false,
+		"save the snapshot even if it may lack writes or have wrong data, and then exit with 8")
+	dir := cmd.Flags().String("data-dir", "", "read this data directory of a stopped member, even if it is damaged")
+	client.LocalWith(cmd, "data-dir")
+	cmd.Flags().BoolVar(&stopped.SkipLost, "skip-lost-entries", false,
+		"with --data-dir: also apply the log entries after a lost one, although their results may then differ")
+	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
 		file := args[0]
 		format, err := flags.parse()
-		if err = cmp.Or(err, checkOutput(p, s.Printer, file, overwrite)); err != nil {
+		if err = cmp.Or(err, checkOutput(p, s.Printer, file, *overwrite)); err != nil {
 			return err
 		}
 		stopped.Format = format
@@ -66,24 +73,14 @@ beside FILE, where it needs up to five times the size of all keys and values.`,
 		case s.Local && cmd.Flags().Changed("endpoint"):
 			return cmdline.Usagef("--data-dir and --endpoint can't be used together")
 		case s.Local:
-			return saveStopped(context.WithoutCancel(ctx), p, s.Printer, dir, file, stopped)
+			return saveStopped(context.WithoutCancel(ctx), p, s.Printer, *dir, file, stopped)
 		case stopped.SkipLost:
 			return cmdline.Usagef("--skip-lost-entries needs --data-dir")
 		}
-		d := &snapshot.Download{Format: format, AllowDoubt: allowDoubt}
+		d := &snapshot.Download{Format: format, AllowDoubt: *allowDoubt}
 		// --timeout doesn't limit the transfer.
 		return saveRunning(context.WithoutCancel(ctx), p, s, file, d, cmd.Flags().Changed("format"))
 	})
-	flags.add(cmd)
-	cmd.Flags().BoolVar(&overwrite, "overwrite", false,
-		"replace FILE if it exists, once the new snapshot is complete and verified")
-	cmd.Flags().BoolVar(&allowDoubt, "allow-doubtful", false,
-		"save the snapshot even if it may lack writes or have wrong data, and then exit with 8")
-	cmd.Flags().StringVar(&dir, "data-dir", "", "read this data directory of a stopped member, even if it is damaged")
-	client.LocalWith(cmd, "data-dir")
-	cmd.Flags().BoolVar(&stopped.SkipLost, "skip-lost-entries", false,
-		"with --data-dir: also apply the log entries after a lost one, although their results may then differ")
-	return cmd
 }
 
 // formatFlags are the flags that select the format of a new snapshot.

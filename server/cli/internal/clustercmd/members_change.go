@@ -46,8 +46,7 @@ target-voters allows no more voters, the learner is promoted when another voter 
 
 // Remove returns the command `muster remove`.
 func Remove(p *cmdline.Process) *cobra.Command {
-	var belowFloor *bool
-	cmd := client.Command(p, &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "remove ID|NAME",
 		Short: "Remove a member from the cluster for good",
 		Long: `Remove a member from the cluster for good. The command is refused if the remaining
@@ -59,17 +58,16 @@ The removed node stops with exit code 3. It can only return as a new member with
 an empty data directory.
 
 ` + "`muster plan --if 'remove NAME'`" + ` shows what would happen.`,
-	}, func(ctx context.Context, s *client.Session, args []string) error {
+	}
+	belowFloor := belowFloorFlag(cmd)
+	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, args []string) error {
 		return s.PrintDone(s.Remove(ctx, args[0], *belowFloor))
 	})
-	belowFloor = belowFloorFlag(cmd)
-	return cmd
 }
 
 // Leave returns the command `muster leave`.
 func Leave(p *cmdline.Process) *cobra.Command {
-	var belowFloor *bool
-	cmd := client.Command(p, &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "leave",
 		Short: "Remove the member at --endpoint from its cluster for good",
 		Long: `Remove the member at --endpoint from its cluster for good. The command is refused if
@@ -78,14 +76,14 @@ the remaining members would have no quorum, or fewer voters than the minimum
 
 The node then stops with exit code 3, and its data directory can't be used again.
 To stop a node that remains a member, send SIGTERM to it instead.`,
-	}, func(ctx context.Context, s *client.Session, _ []string) error {
+	}
+	belowFloor := belowFloorFlag(cmd)
+	return client.Command(p, cmd, func(ctx context.Context, s *client.Session, _ []string) error {
 		if len(s.Endpoints) > 1 {
 			return cmdline.Usagef("leave removes one member: --endpoint must have one address, not %q", s.Endpoints)
 		}
 		return s.PrintDone(s.Leave(ctx, *belowFloor))
 	})
-	belowFloor = belowFloorFlag(cmd)
-	return cmd
 }
 
 // belowFloorFlag adds the flag --below-floor to cmd.

@@ -17,12 +17,7 @@ import (
 )
 
 func forceNewCommand(p *cmdline.Process) *cobra.Command {
-	var opt muster.RecoverOptions
-	var bump int64
-	var yes bool
-	var check *backupCheck
-	var cmd *cobra.Command
-	cmd = cmdline.OfflineCommand(p, &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "force-new --data-dir DIR (--cluster NAME | --yes)",
 		Short: "Re-form the cluster from one stopped member; all other members are given up",
 		Long: `Re-form the cluster from the stopped member with this data directory, after the
@@ -45,12 +40,21 @@ them it only shows what it would do. If it is interrupted, for example by a powe
 failure, run it again or start the member: both complete the change.
 
 ` + backupCheckHelp,
-	}, func(ctx context.Context, dir string, out *cmdline.Printer) (err error) {
+	}
+	var opt muster.RecoverOptions
+	var bump int64
+	check := newBackupCheck(p, cmd.Flags())
+	cmd.Flags().BoolVar(&opt.Outdated, "outdated", false,
+		"use this member although its disk was put back, its state differs, or the cluster was re-formed from another one; that one is given up")
+	cmd.Flags().StringVar(&opt.Cluster, "cluster", "", "name of the cluster, to confirm the change and the directory")
+	yes := cmd.Flags().Bool("yes", false, "confirm the change without the name of the cluster")
+	cmd.Flags().Int64Var(&bump, "bump-revision", 0, cmdline.BumpUsage)
+	return cmdline.OfflineCommand(p, cmd, func(ctx context.Context, dir string, out *cmdline.Printer) (err error) {
 		program := snapshot.ProgramOf(ctx, dir)
 		if opt.Command, err = bumpCommand(bump, program); err != nil {
 			return err
 		}
-		if opt.Cluster == "" && !yes {
+		if opt.Cluster == "" && !*yes {
 			return proposeForceNew(ctx, p, dir, program, check)
 		}
 		if !cmd.Flags().Changed("bump-revision") {
@@ -78,13 +82,6 @@ failure, run it again or start the member: both complete the change.
 		}{r, backups, bump}
 		return out.Print(result, func(w io.Writer) { printReformation(w, &r, &backups, bump, program) })
 	})
-	check = newBackupCheck(p, cmd.Flags())
-	cmd.Flags().BoolVar(&opt.Outdated, "outdated", false,
-		"use this member although its disk was put back, its state differs, or the cluster was re-formed from another one; that one is given up")
-	cmd.Flags().StringVar(&opt.Cluster, "cluster", "", "name of the cluster, to confirm the change and the directory")
-	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the change without the name of the cluster")
-	cmd.Flags().Int64Var(&bump, "bump-revision", 0, cmdline.BumpUsage)
-	return cmd
 }
 
 // forceNewBump returns the default of --bump-revision for the member in dir, and completes opt accordingly.

@@ -18,12 +18,13 @@ import (
 )
 
 func inspectCommand(p *cmdline.Process) *cobra.Command {
-	var check *backupCheck
-	cmd := cmdline.OfflineCommand(p, &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "inspect --data-dir DIR",
 		Short: "Show what the data directory of a stopped member contains; changes nothing",
 		Long:  "Show what the data directory of a stopped member contains. The command changes nothing.\n\n" + backupCheckHelp,
-	}, func(ctx context.Context, dir string, out *cmdline.Printer) error {
+	}
+	check := newBackupCheck(p, cmd.Flags())
+	return cmdline.OfflineCommand(p, cmd, func(ctx context.Context, dir string, out *cmdline.Printer) error {
 		r, err := inspectSurvivor(ctx, dir)
 		if err != nil {
 			return err
@@ -38,8 +39,6 @@ func inspectCommand(p *cmdline.Process) *cobra.Command {
 		}{r, backups}
 		return out.Print(result, func(w io.Writer) { printInspection(w, &r, &backups, snapshot.ProgramOf(ctx, dir)) })
 	})
-	check = newBackupCheck(p, cmd.Flags())
-	return cmd
 }
 
 func printInspection(w io.Writer, r *muster.Inspection, backups *BackupReport, program filekind.Program) {
