@@ -25,6 +25,8 @@ type snapshotStatus struct {
 	Keys      int64  `json:"keys"`      // number of keys at the revision
 	Versions  int64  `json:"versions"`  // number of versions of all keys that can be read
 	Bytes     int64  `json:"bytes"`     // size of the file
+
+	Missing []string `json:"missing"` // not nil
 }
 
 // snapshotStatusCommand returns the command `snapshot status`. With etcdutl, it returns that of etcdutl.
@@ -69,13 +71,9 @@ command says what it may lack.
 		}
 		s := snapshotStatus{
 			Hash: info.Hash.Sum, Revision: info.Revision, Compacted: info.Compacted,
-			Keys: info.Keys, Versions: info.Versions, Bytes: info.Bytes,
+			Keys: info.Keys, Versions: info.Versions, Bytes: info.Bytes, Missing: append([]string{}, info.Doubt...),
 		}
-		result := struct {
-			snapshotStatus
-			Missing []string `json:"missing"`
-		}{s, append([]string{}, info.Doubt...)}
-		return cmp.Or(out.Print(result, func(w io.Writer) { printText(w, s) }), reportDoubt(p, info.Doubt, etcdutl))
+		return cmp.Or(out.Print(s, func(w io.Writer) { printText(w, s) }), reportDoubt(p, info.Doubt, etcdutl))
 	}
 	return cmd
 }
