@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server"
 )
 
@@ -111,13 +112,11 @@ func (m *member) detach(state string) *server.Server {
 // close ends all members at once, without a transfer of leadership.
 func (c *demoCluster) close() error {
 	errs := make([]error, len(c.members))
-	var group sync.WaitGroup
-	for i, m := range c.members {
+	wait.Each(c.members, func(i int, m *member) {
 		if srv := m.detach("stopped"); srv != nil {
-			group.Go(func() { errs[i] = srv.Close() })
+			errs[i] = srv.Close()
 		}
-	}
-	group.Wait()
+	})
 	c.ports.Release()
 	return errors.Join(errs...)
 }
