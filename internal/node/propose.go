@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -318,47 +319,33 @@ func (n *Node) cancelProposal(p *proposal) {
 	}
 }
 
-// waiters holds the unfinished proposals of this node by sequence number.
+// waiters holds the unfinished proposals of this node.
 type waiters struct {
 	mu    sync.Mutex
-	first uint64      // number of list[0]
-	list  []*proposal // nil: finished, or nobody waits
-	live  int         // number of proposals in list
+	bySeq map[uint64]*proposal
 }
 
-// add adds proposals in ascending order of their sequence numbers, which must be higher
-// than all earlier ones. It skips proposals that were not assigned a sequence number.
+// add adds the proposals that were assigned a sequence number.
 func (w *waiters) add(ps []*proposal) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, p := range ps {
-		if p.seq == 0 {
-			continue
+		if p.seq != 0 {
+			w.bySeq[p.seq] = p
 		}
-		if len(w.list) == 0 {
-			w.first = p.seq
-		}
-		for w.first+uint64(len(w.list)) < p.seq {
-			w.list = append(w.list, nil)
-		}
-		w.list = append(w.list, p)
-		w.live++
 	}
 }
 
 func (w *waiters) count() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.live
+	return len(w.bySeq)
 }
 
 func (w *waiters) get(seq uint64) *proposal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if i := seq - w.first; seq >= w.first && i < uint64(len(w.list)) {
-		return w.list[i]
-	}
-	return nil
+	return w.bySeq[seq]
 }
 
 // take removes and returns the proposal with the given number, or returns nil if there is
@@ -366,23 +353,8 @@ func (w *waiters) get(seq uint64) *proposal {
 func (w *waiters) take(seq uint64) *proposal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	i := seq - w.first
-	if seq < w.first || i >= uint64(len(w.list)) || w.list[i] == nil {
-		return nil
-	}
-	p := w.list[i]
-	w.list[i] = nil
-	w.live--
-	switch {
-	case w.live == 0:
-		w.list = w.list[:0]
-	case i == 0:
-		n := 0
-		for w.list[n] == nil {
-			n++
-		}
-		w.list, w.first = w.list[n:], w.first+uint64(n)
-	}
+	p := w.bySeq[seq]
+	delete(w.bySeq, seq)
 	return p
 }
 
@@ -399,7 +371,7 @@ func (w *waiters) takeWaiter(seq uint64) member.Waiter {
 func (w *waiters) drain() []*proposal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	out := slices.DeleteFunc(w.list, func(p *proposal) bool { return p == nil })
-	w.list, w.live = nil, 0
+	out := slices.Collect(maps.Values(w.bySeq))
+	clear(w.bySeq)
 	return out
 }
