@@ -214,16 +214,6 @@ func Start(cfg Config) (*Node, error) {
 	differs := n.loadDiffers() // before anything can be read or compared
 	n.checkMachine()
 	reserveDescriptors(n.live, n.cfg.Descriptors)
-	a := &member.Applier{
-		Self:       cfg.Self.NodeID,
-		Machine:    cfg.Disk.Machine,
-		Snapshots:  cfg.Disk.Snapshots,
-		TakeWaiter: n.waiters.takeWaiter,
-	}
-	if n.captures.machine != nil {
-		a.Capture = n.captures.checkpoint
-	}
-	n.tracer.recordIndexes(a)
 	n.disk.waitWhenFull() // before any goroutine writes; otherwise a full disk would stop the node
 	if n.CheckHasData() == nil {
 		n.reserve.start()
@@ -232,7 +222,7 @@ func Start(cfg Config) (*Node, error) {
 	n.tr.Start()
 	n.live.Go(n.loop)
 	n.live.Go(n.appender)
-	n.live.Go(func() { n.applier(a) })
+	n.live.Go(n.applier)
 	n.live.Go(n.deliverEvents)
 	n.live.Go(n.keepLagSaved)
 	n.live.Go(n.warnWhileWaiting)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node/live"
-	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -356,15 +355,6 @@ func (w *waiters) take(seq uint64) *proposal {
 	p := w.bySeq[seq]
 	delete(w.bySeq, seq)
 	return p
-}
-
-// takeWaiter calls [waiters.take] and returns the proposal as a member.Waiter. It
-// returns a nil interface if there is no proposal.
-func (w *waiters) takeWaiter(seq uint64) member.Waiter {
-	if p := w.take(seq); p != nil {
-		return p
-	}
-	return nil
 }
 
 // drain removes and returns all proposals.

@@ -51,21 +51,6 @@ func recordStep(steps *timeline.Steps, entries []*raftpb.Entry, start time.Time)
 	}
 }
 
-// recordIndexes makes the applier record the log index of each traced proposal.
-func (tr *tracer) recordIndexes(a *member.Applier) {
-	if tr.timeline == nil {
-		return
-	}
-	take := a.TakeWaiter
-	a.TakeWaiter = func(seq uint64) member.Waiter {
-		w := take(seq)
-		if p, ok := w.(*proposal); ok && p.traced != nil {
-			p.traced.Index.Store(a.Through())
-		}
-		return w
-	}
-}
-
 // recordConfirmedReads records when traced reads begin to wait for the state machine. It
 // is called on the event loop.
 func (tr *tracer) recordConfirmedReads(m *member.Member, reading map[uint64]*read) {

@@ -53,7 +53,22 @@ func (n *Node) restore(snap *snapshot.Snapshot) error {
 }
 
 // applier runs the queued jobs on the state machine until the node stops.
-func (n *Node) applier(a *member.Applier) {
+func (n *Node) applier() {
+	a := &member.Applier{Self: n.cfg.Self.NodeID, Machine: n.cfg.Disk.Machine, Snapshots: n.cfg.Disk.Snapshots}
+	if n.captures.machine != nil {
+		a.Capture = n.captures.checkpoint
+	}
+	a.TakeWaiter = func(seq uint64) member.Waiter {
+		p := n.waiters.take(seq)
+		if p == nil {
+			return nil // a nil *proposal would not be a nil Waiter
+		}
+		if p.traced != nil {
+			p.traced.Index.Store(a.Through())
+		}
+		return p
+	}
+
 	// This field needs no lock: other goroutines read it only after they have seen the flag n.callbacks.applying set.
 	n.callbacks.applier = live.GoroutineID()
 	defer func() {
