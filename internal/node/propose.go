@@ -207,26 +207,20 @@ func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early b
 		p = &proposal{done: make(chan struct{}, 1)}
 	}
 	p.cmd, p.term, p.early, p.traced = cmd, term, early, n.tracer.request(ctx)
-	result, finished, err := n.submit(ctx, p)
-	// An unfinished proposal must not be reused: its late result would reach another caller.
-	if finished {
-		*p = proposal{done: p.done} // nobody uses p after Finish
-		n.spareProposals.Put(p)
-	}
-	return result, err
-}
-
-// submit passes p to the event loop and waits for its result. If finished is false, the event loop
-// or the applier may still use p.
-func (n *Node) submit(ctx context.Context, p *proposal) (_ statemachine.Result, finished bool, _ error) {
 	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, p) }) {
-		return nil, false, n.live.StoppedErr()
+		return nil, n.live.StoppedErr()
 	}
 	// The event loop, the applier or closeAll finishes the proposal, unless a stalled disk
 	// blocks them.
 	if n.callbacks.awaitRequest(ctx, p.done) {
-		return p.result, true, p.err
+		result, err := p.result, p.err
+		*p = proposal{done: p.done} // nobody uses p after Finish
+		n.spareProposals.Put(p)
+		return result, err
 	}
+	// Don't return p to the pool. The event loop or the applier may still use p, and its late result would reach
+	// another caller.
+	//
 	// Only the event loop knows whether the command has left this node, so wait for its verdict. Without a verdict
 	// the outcome is unknown.
 	var timeout time.Duration
@@ -237,11 +231,11 @@ func (n *Node) submit(ctx context.Context, p *proposal) (_ statemachine.Result, 
 	result, err := p.unfinished(timeout)
 	if err != nil && n.callbacks.inApplier() {
 		if errors.Is(err, live.ErrUnknownOutcome) {
-			return nil, false, fmt.Errorf("%w: %w", err, live.ErrInApplier)
+			return nil, fmt.Errorf("%w: %w", err, live.ErrInApplier)
 		}
-		return nil, false, live.ErrInApplier
+		return nil, live.ErrInApplier
 	}
-	return result, false, err
+	return result, err
 }
 
 // unfinished waits for p's result, and returns ErrUnknownOutcome if no result arrives
