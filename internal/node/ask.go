@@ -70,8 +70,8 @@ func (n *Node) answerResult(by cluster.NodeID, a wire.Answer) ([]byte, error) {
 }
 
 // Question implements transport.Handler.
-func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte) (a wire.Answer) {
-	n, v := (*Node)(x), x.live.View()
+func (n handler) Question(ctx context.Context, peer wire.Hello, question []byte) (a wire.Answer) {
+	v := n.live.View()
 	r := v.CheckPeer(peer, true) // check again: the peer may have been removed since it connected
 	switch {
 	case r != nil:

@@ -14,18 +14,18 @@ import (
 )
 
 // handler implements transport.Handler. Its methods are called on goroutines of the transport.
-type handler Node
+type handler struct{ *Node }
 
 // Hello implements transport.Handler.
-func (x *handler) Hello() wire.Hello {
-	h := x.live.View().Hello()
-	h.Now, h.Age = x.cfg.Clock.Now().UnixMilli(), (*Node)(x).age().Milliseconds()
+func (n handler) Hello() wire.Hello {
+	h := n.live.View().Hello()
+	h.Now, h.Age = n.cfg.Clock.Now().UnixMilli(), n.age().Milliseconds()
 	return h
 }
 
 // Check implements transport.Handler.
-func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
-	n, v := (*Node)(x), x.live.View()
+func (n handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
+	v := n.live.View()
 	peer.Younger = n.isOlderThan(peer)
 	r := v.CheckPeer(peer, inbound)
 	if v.IsNews(peer, r) {
@@ -44,29 +44,27 @@ func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 }
 
 // Messages implements transport.Handler.
-func (x *handler) Messages(peer wire.Hello, b *wire.Batch) error {
+func (n handler) Messages(peer wire.Hello, b *wire.Batch) error {
 	// Check the peer again. Since the handshake, its disk may have turned out to be rolled back, or this member may
 	// have left Raft for good. Raft must then not count the peer's votes and acknowledgements.
-	if r := x.live.View().RecheckPeer(peer); r != nil {
+	if r := n.live.View().RecheckPeer(peer); r != nil {
 		return r
 	}
-	x.in.put(func(in *inputs) { in.batches = append(in.batches, inbound{peer.Self.NodeID, b}) })
+	n.in.put(func(in *inputs) { in.batches = append(in.batches, inbound{peer.Self.NodeID, b}) })
 	if b.FromWitness {
 		// Wait for the event loop. The inbox is unbounded, so an untrusted witness could otherwise fill the memory.
-		return (*Node)(x).Alive(x.ctx)
+		return n.Alive(n.ctx)
 	}
 	return nil
 }
 
 // Unreachable implements transport.Handler.
-func (x *handler) Unreachable(id cluster.NodeID) {
-	n := (*Node)(x)
+func (n handler) Unreachable(id cluster.NodeID) {
 	n.call(func() { n.m.Unreachable(id) })
 }
 
 // Refused implements transport.Handler.
-func (x *handler) Refused(id cluster.NodeID, addr string, r *wire.Refusal) {
-	n := (*Node)(x)
+func (n handler) Refused(id cluster.NodeID, addr string, r *wire.Refusal) {
 	if r.Code.Temporary() {
 		return
 	}
@@ -75,8 +73,7 @@ func (x *handler) Refused(id cluster.NodeID, addr string, r *wire.Refusal) {
 }
 
 // Control implements transport.Handler.
-func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request) wire.Response {
-	n := (*Node)(x)
+func (n handler) Control(ctx context.Context, peer wire.Hello, req wire.Request) wire.Response {
 	if req.Reach != nil {
 		return n.answerReach(peer)
 	}
@@ -84,7 +81,7 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 		return n.reserve.respond(ctx, peer, *req.Room)
 	}
 	if req.Hash != nil && peer.Self.WitnessToken == "" {
-		return hashedNode{n}.respond(peer, *req.Hash)
+		return hashedNode{n.Node}.respond(peer, *req.Hash)
 	}
 	if req.Require != nil && peer.Self.NodeID != n.live.View().Status.Leader {
 		n.awaitListed(ctx, peer) // the peer doesn't repeat this request if it is refused

@@ -20,7 +20,7 @@ var errReplaced = fmt.Errorf("%w: its repair has just finished", live.ErrNotMemb
 func StartIdle(cfg Config, repair func(ctx context.Context, report func(event.Reason)) error) *Node {
 	cfg.Listeners = nil
 	n := newNode(cfg)
-	n.idle, n.m = true, member.NewIdle(n.cfg.Config, (*runtime)(n))
+	n.idle, n.m = true, member.NewIdle(n.cfg.Config, runtime{n})
 	n.scrubber.EmitPending()
 	n.live.Go(n.loop)
 	n.live.Go(n.deliverEvents)

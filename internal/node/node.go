@@ -178,7 +178,7 @@ func newNode(cfg Config) *Node {
 		Keyring:        cfg.Keyring,
 		Listeners:      cfg.Listeners,
 		Descriptors:    cfg.Descriptors,
-		Handler:        (*handler)(n),
+		Handler:        handler{n},
 		Logger:         n.log,
 		PeerName:       n.peerName,
 		RoundTrip:      n.roundTrip,

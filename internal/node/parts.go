@@ -23,7 +23,7 @@ import (
 
 // connectParts creates the node's components and wires them together. It starts no goroutine.
 func (n *Node) connectParts() {
-	cfg, m := &n.cfg, (*memberOnLoop)(n)
+	cfg, m := &n.cfg, memberOnLoop{n}
 	n.backlog.live, n.backlog.callbacks = n.live, &n.callbacks
 	n.backlog.committed = map[cluster.NodeID]time.Duration{}
 	n.preview = preview{live: n.live, own: cfg.Keyring}
@@ -93,31 +93,31 @@ func (n *Node) connectParts() {
 
 // memberOnLoop lets components on other goroutines, such as the scrubber, call the node's member.Member, which only the
 // event loop may use. Its methods wait for the event loop, so the event loop must not call them.
-type memberOnLoop Node
+type memberOnLoop struct{ *Node }
 
 // RecordFeature implements features.Member.
-func (x *memberOnLoop) RecordFeature(ctx context.Context, f cluster.Feature) (wire.Response, error) {
-	return onLoop(ctx, (*Node)(x), func() wire.Response { return x.m.RecordFeature(f) })
+func (n memberOnLoop) RecordFeature(ctx context.Context, f cluster.Feature) (wire.Response, error) {
+	return onLoop(ctx, n.Node, func() wire.Response { return n.m.RecordFeature(f) })
 }
 
 // RecordPeerMode implements keyring.Member.
-func (x *memberOnLoop) RecordPeerMode(mode member.PeerMode) bool {
-	ok, _ := onLoop(x.ctx, (*Node)(x), func() bool { return x.m.RecordPeerMode(mode) }) // fails only if the node stops
+func (n memberOnLoop) RecordPeerMode(mode member.PeerMode) bool {
+	ok, _ := onLoop(n.ctx, n.Node, func() bool { return n.m.RecordPeerMode(mode) }) // fails only if the node stops
 	return ok
 }
 
 // CurrentSnapshot implements scrub.Member, as do the Replace methods.
-func (x *memberOnLoop) CurrentSnapshot() (*snapshot.Snapshot, error) {
-	return onLoop(x.ctx, (*Node)(x), x.m.Snapshots.Current)
+func (n memberOnLoop) CurrentSnapshot() (*snapshot.Snapshot, error) {
+	return onLoop(n.ctx, n.Node, n.m.Snapshots.Current)
 }
 
-func (x *memberOnLoop) ReplaceDocuments() { x.await(x.m.ReplaceDocuments) }
-func (x *memberOnLoop) ReplaceSnapshot()  { x.await(x.m.Snapshots.Replace) }
-func (x *memberOnLoop) ReplaceLog()       { x.await(x.m.Snapshots.ReplaceLog) }
+func (n memberOnLoop) ReplaceDocuments() { n.await(n.m.ReplaceDocuments) }
+func (n memberOnLoop) ReplaceSnapshot()  { n.await(n.m.Snapshots.Replace) }
+func (n memberOnLoop) ReplaceLog()       { n.await(n.m.Snapshots.ReplaceLog) }
 
 // await runs the callback on the event loop, and blocks until its done function is called or the node stops.
-func (x *memberOnLoop) await(begin func(done func())) {
+func (n memberOnLoop) await(begin func(done func())) {
 	done := make(chan struct{})
-	(*Node)(x).call(func() { begin(func() { close(done) }) })
-	_, _ = live.Receive(x.ctx, x.live, done) // the caller checks whether the node has stopped
+	n.call(func() { begin(func() { close(done) }) })
+	_, _ = live.Receive(n.ctx, n.live, done) // the caller checks whether the node has stopped
 }

@@ -14,19 +14,16 @@ import (
 )
 
 // runtime implements member.Runtime. Its methods are called on the event loop.
-type runtime Node
-
-var _ member.Runtime = (*runtime)(nil)
+type runtime struct{ *Node }
 
 // Send implements member.Network.
-func (b *runtime) Send(to cluster.NodeID, batch *wire.Batch) { b.tr.Send(to, batch) }
+func (n runtime) Send(to cluster.NodeID, batch *wire.Batch) { n.tr.Send(to, batch) }
 
 // SetPeers implements member.Network.
-func (b *runtime) SetPeers(addrs map[cluster.NodeID]string) { b.tr.SetPeers(addrs) }
+func (n runtime) SetPeers(addrs map[cluster.NodeID]string) { n.tr.SetPeers(addrs) }
 
 // Call implements member.Network.
-func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done member.CallDone) {
-	n := (*Node)(b)
+func (n runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done member.CallDone) {
 	n.live.Go(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, timeout)
 		defer cancel()
@@ -38,21 +35,19 @@ func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 }
 
 // Append implements member.Workers.
-func (b *runtime) Append(j member.AppendJob) {
-	n := (*Node)(b)
+func (n runtime) Append(j member.AppendJob) {
 	if j.Received != nil {
-		b.backlog.queuedIndex.Store(j.Received.Index) // the entries up to a received snapshot are never applied
+		n.backlog.queuedIndex.Store(j.Received.Index) // the entries up to a received snapshot are never applied
 		n.preview.addSnapshot(j.Received.Index)
 	}
 	if entries := j.Append.Entries; len(entries) > 0 {
 		n.preview.addEntries(entries[0].GetIndex(), entries)
 	}
-	b.appends.put(j)
+	n.appends.put(j)
 }
 
 // Apply implements member.Workers.
-func (b *runtime) Apply(j member.ApplyJob) {
-	n := (*Node)(b)
+func (n runtime) Apply(j member.ApplyJob) {
 	n.tracer.recordCommit(j)
 	if j.Begin != nil {
 		n.preview.addStored(n.cfg.Disk.Log, j.Begin.Through, j.Begin.Opened)
@@ -62,12 +57,11 @@ func (b *runtime) Apply(j member.ApplyJob) {
 		n.finishCommits() // before the applier can finish them with its results
 		n.hashes.NoteHashPoints(j.Apply.Entries)
 	}
-	b.applies.put(j)
+	n.applies.put(j)
 }
 
 // Later implements member.Workers.
-func (b *runtime) Later(work, done func()) {
-	n := (*Node)(b)
+func (n runtime) Later(work, done func()) {
 	n.live.Go(func() {
 		work()
 		n.call(done)
@@ -75,36 +69,36 @@ func (b *runtime) Later(work, done func()) {
 }
 
 // After implements member.Workers.
-func (b *runtime) After(d time.Duration, done func()) {
-	time.AfterFunc(d, func() { (*Node)(b).call(done) })
+func (n runtime) After(d time.Duration, done func()) {
+	time.AfterFunc(d, func() { n.call(done) })
 }
 
 // Changed implements member.Watcher.
-func (b *runtime) Changed(v *member.View) {
+func (n runtime) Changed(v *member.View) {
 	// If peers must now authenticate with the cluster token, tell the keyring before publishing the view. Publishing
 	// wakes keyring.Keeper, which must already see the new rule in order to close the connections that lack the token.
-	if b.cfg.Keyring != nil && v.TokenOnly && !b.idle {
-		b.cfg.Keyring.SetExclusive()
+	if n.cfg.Keyring != nil && v.TokenOnly && !n.idle {
+		n.cfg.Keyring.SetExclusive()
 	}
 	if v.Status.Leader != 0 { // before that, the policy may be an old one from the disk
-		b.overrides.CheckPolicy(b.log, &b.cfg.Policy, &v.Membership.Policy)
+		n.overrides.CheckPolicy(n.log, &n.cfg.Policy, &v.Membership.Policy)
 	}
-	b.hashes.SetUnsavable(member.IsUnsavable(v.SnapshotErr))
-	b.live.Publish(v)
+	n.hashes.SetUnsavable(member.IsUnsavable(v.SnapshotErr))
+	n.live.Publish(v)
 }
 
 // Progress implements member.Watcher.
-func (b *runtime) Progress(applied, committed uint64) {
-	b.live.Applied.Store(applied)
-	b.live.Committed.Store(committed)
-	if b.m != nil { // nil while the member is being created
-		b.live.Last.Store(b.m.LastIndex())
+func (n runtime) Progress(applied, committed uint64) {
+	n.live.Applied.Store(applied)
+	n.live.Committed.Store(committed)
+	if n.m != nil { // nil while the member is being created
+		n.live.Last.Store(n.m.LastIndex())
 	}
 }
 
 // Dropped implements member.Watcher. It finishes the proposals that were not applied and never
 // will be.
-func (b *runtime) Dropped(d replica.Dropped) {
+func (n runtime) Dropped(d replica.Dropped) {
 	err := errRejected
 	if d.Overloaded {
 		err = live.ErrOverloaded
@@ -112,43 +106,43 @@ func (b *runtime) Dropped(d replica.Dropped) {
 		err = live.ErrTooFewCopies
 	}
 	for i := range d.Count {
-		if p := b.waiters.take(d.First + i); p != nil {
+		if p := n.waiters.take(d.First + i); p != nil {
 			p.Finish(nil, err)
 		}
 	}
 }
 
 // Unknown implements member.Watcher.
-func (b *runtime) Unknown(seq uint64) {
+func (n runtime) Unknown(seq uint64) {
 	cause := "this member has skipped to a snapshot, which may contain the command"
-	if b.m.Degraded() != nil {
+	if n.m.Degraded() != nil {
 		cause = "the command may be on fewer disks than the policy's min-copies"
 	}
-	if p := b.waiters.take(seq); p != nil {
+	if p := n.waiters.take(seq); p != nil {
 		p.Finish(nil, fmt.Errorf("%w: %s", live.ErrUnknownOutcome, cause))
 	}
 }
 
 // ReadDone implements member.Watcher.
-func (b *runtime) ReadDone(r replica.ReadDone) {
-	if x := b.reading[r.Token]; x != nil {
-		delete(b.reading, r.Token)
+func (n runtime) ReadDone(r replica.ReadDone) {
+	if x := n.reading[r.Token]; x != nil {
+		delete(n.reading, r.Token)
 		// Publish the commit index and committed keyring changes before waking the reader. Otherwise a caller of
 		// ReadAhead could miss a command or a revocation that was committed before its read.
-		b.preview.advanceCommit(b.m.HeldSnapshot())
-		b.preview.commitKeyrings()
+		n.preview.advanceCommit(n.m.HeldSnapshot())
+		n.preview.commitKeyrings()
 		x.finish(r.Index, nil)
 	}
 }
 
 // Emit implements member.Watcher.
-func (b *runtime) Emit(e event.Event) {
-	(*Node)(b).emit(e)
-	(*Node)(b).forgetRemoved(e)
+func (n runtime) Emit(e event.Event) {
+	n.emit(e)
+	n.forgetRemoved(e)
 }
 
 // Warn implements member.Watcher.
-func (b *runtime) Warn(text string, err error) { b.log.Warn(text, "err", err) }
+func (n runtime) Warn(text string, err error) { n.log.Warn(text, "err", err) }
 
 // Fail implements member.Watcher.
-func (b *runtime) Fail(err error) { b.live.Stop(err) }
+func (n runtime) Fail(err error) { n.live.Stop(err) }

@@ -37,8 +37,7 @@ type streams struct {
 const sendAttempts = 10
 
 // Stream implements member.Network.
-func (b *runtime) Stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.Message, done func(error)) {
-	n := (*Node)(b)
+func (n runtime) Stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.Message, done func(error)) {
 	n.live.Go(func() {
 		err := n.stream(to, snap, m)
 		p, _ := n.streams.progressTo(to)
@@ -101,8 +100,7 @@ func (n *Node) streamOnce(to cluster.NodeID, snap *snapshot.Snapshot, opt snapsh
 
 // Snapshot implements transport.Handler. It receives a snapshot and passes it to the member,
 // or sends one that the peer asks for.
-func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) {
-	n := (*Node)(x)
+func (n handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) {
 	if peer.Purpose == wire.ForFetch {
 		n.serveFetch(ctx, peer, conn)
 		return

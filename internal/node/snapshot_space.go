@@ -250,7 +250,7 @@ func (n *Node) newMember() (*member.Member, error) {
 			return nil, err
 		}
 	}
-	m, err := member.New(n.cfg.Config, (*runtime)(n))
+	m, err := member.New(n.cfg.Config, runtime{n})
 	if restores && fsys.IsFull(err) {
 		_ = store.Prune(1) // make room for the next start; the estimate misses files outside the machine's directory
 	}
