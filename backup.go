@@ -57,7 +57,7 @@ func (n *Node) backup(ctx context.Context, w io.Writer, force bool) (BackupInfo,
 	if err := n.node().CheckHasData(); err != nil {
 		return BackupInfo{}, err
 	}
-	saved, err := n.node().Backup(ctx, w, force, n.node().Safeguards)
+	saved, err := n.node().Backup(ctx, w, force)
 	switch {
 	case errors.Is(err, snapshot.ErrDamaged):
 		return BackupInfo{}, recovery.Classify(err)

@@ -25,10 +25,8 @@ const writeGrace = 250 * time.Millisecond
 const confirmTimeout = 5 * time.Second
 
 // Backup writes to w a snapshot of everything committed before the call, and returns a description of the file; see
-// muster.Node.Backup. With force, it is muster.Node.ForceBackup. It calls safeguards once the member has caught up.
-func (n *Node) Backup(
-	ctx context.Context, w io.Writer, force bool, safeguards func() cluster.Safeguards,
-) (*snapshot.Saved, error) {
+// muster.Node.Backup. With force, it is muster.Node.ForceBackup.
+func (n *Node) Backup(ctx context.Context, w io.Writer, force bool) (*snapshot.Saved, error) {
 	if n.callbacks.inApplier() {
 		return nil, live.ErrInApplier
 	}
@@ -36,7 +34,7 @@ func (n *Node) Backup(
 	if err != nil {
 		return nil, err
 	}
-	saved := &snapshot.Saved{Note: snapshot.Note{Doubt: doubt, Safeguards: new(safeguards())}}
+	saved := &snapshot.Saved{Note: snapshot.Note{Doubt: doubt, Safeguards: new(n.Safeguards())}}
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
