@@ -209,8 +209,8 @@ func errorText(err error) string {
 
 // serveFetch sends a snapshot to a member whose own snapshot is damaged.
 func (n *Node) serveFetch(ctx context.Context, peer wire.Hello, conn net.Conn) {
-	release := func() {}
-	defer func() { release() }()
+	serving, served := context.WithCancel(context.Background())
+	defer served()
 	err := snapshot.Serve(ctx, conn, func(index uint64) (*snapshot.Snapshot, error) {
 		// Check that the peer is a member: a snapshot holds all data, and nodes that were never admitted can connect
 		// too.
@@ -221,21 +221,17 @@ func (n *Node) serveFetch(ctx context.Context, peer wire.Hello, conn net.Conn) {
 		if err := cmp.Or(n.CheckHasData(), n.CheckState()); err != nil {
 			return nil, err
 		}
-		type held struct {
-			snap    *snapshot.Snapshot
-			release func()
-		}
-		// Wait with the node's context, not the request's. If the request were canceled during the wait, the event loop
-		// would still acquire the snapshot, and nobody would release it.
-		h, err := onLoop(n.ctx, n, func() (h held) {
-			h.snap, h.release = n.m.Snapshots.Acquire(index)
-			return h
+		snap, err := onLoop(ctx, n, func() *snapshot.Snapshot {
+			snap, release := n.m.Snapshots.Acquire(index)
+			if snap != nil {
+				context.AfterFunc(serving, release) // at once, if the request was canceled while it waited for the event loop
+			}
+			return snap
 		})
-		if h.snap == nil {
+		if snap == nil {
 			return nil, cmp.Or(err, fmt.Errorf("it has no snapshot at index %d or later yet", index))
 		}
-		release = h.release
-		return h.snap, n.cfg.Disk.Snapshots.CheckOnce(h.snap, snapshot.Until(ctx))
+		return snap, n.cfg.Disk.Snapshots.CheckOnce(snap, snapshot.Until(ctx))
 	}, snapshot.SendOptions{Limit: n.streams.limit})
 	if err == nil {
 		n.log.Info("sent a snapshot to a member whose data is damaged", "member", peer.Self.Name)
