@@ -142,9 +142,6 @@ func (k *Keeper) ForceRetire(ctx context.Context) error {
 
 // whyRotation returns a reason while the cluster has two authorities.
 func (k *Keeper) whyRotation() []event.Reason {
-	if k.Keyring == nil {
-		return nil
-	}
 	switch unrenewed, pending := k.Keyring.Rotation(); {
 	case unrenewed > 0:
 		return []event.Reason{diagnose.RotationAwaitsRenewals(unrenewed)}

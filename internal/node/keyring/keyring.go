@@ -132,6 +132,9 @@ func joinErrors(err error) string { return strings.ReplaceAll(err.Error(), "\n",
 
 // Why returns diagnostics about the tokens of this node and of witnesses, and about a rotation of the authority.
 func (k *Keeper) Why() []event.Reason {
+	if k.Keyring == nil {
+		return nil
+	}
 	return slices.Concat(k.whyOwnToken(), k.whyWitnesses(), k.whyRotation())
 }
 
@@ -140,7 +143,7 @@ func (k *Keeper) whyOwnToken() []event.Reason {
 	if r := k.waits.Load(); r != nil && (r.Code != reasoncode.TokenPending || keyring.Version() == 0) {
 		return []event.Reason{*r}
 	}
-	if keyring != nil && keyring.Verdict(keyring.Own().ID()) == trust.Unknown {
+	if keyring.Verdict(keyring.Own().ID()) == trust.Unknown {
 		return []event.Reason{diagnose.TokenUnknown(keyring.Own().ID())}
 	}
 	return nil

@@ -96,9 +96,6 @@ func (k *Keeper) trackExposed() {
 // whyWitnesses returns a reason for each witness that holds the cluster's secrets, or can't vote because of its token.
 func (k *Keeper) whyWitnesses() (out []event.Reason) {
 	v := k.Live.View()
-	if k.Keyring == nil {
-		return nil
-	}
 	if own := k.Keyring.Own(); own.IsWitnessToken() && v.InCluster() && v.Status.Leader == 0 {
 		return []event.Reason{diagnose.WitnessNotDialled(own.Witness().Addr)}
 	}
