@@ -77,11 +77,9 @@ func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restoration, erro
 		restored, err := recovery.RestoreFrom(dir, founder, r)
 		return Restoration(restored), err
 	}
-	founder.Safeguards = new(cluster.Safeguards)
-	restored, err := recovery.Restore(dir, founder, func(files string) (uint64, cluster.Features, error) {
+	restored, err := recovery.Restore(dir, founder, func(files string) (recovery.Content, error) {
 		state, err := opt.Import(files)
-		*founder.Safeguards = state.Safeguards
-		return state.Index, state.Features, err
+		return recovery.Content{Index: state.Index, Features: state.Features, Safeguards: state.Safeguards}, err
 	})
 	return Restoration(restored), err
 }

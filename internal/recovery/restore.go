@@ -37,11 +37,15 @@ type Founder struct {
 	// Seeds lists the peer addresses of all nodes in the new cluster. The node uses them if it is started with neither
 	// seeds nor discovery. It then won't found a cluster alone.
 	Seeds []string
+}
 
-	Term   uint64             // see [member.Restored]
-	Origin *replicated.Origin // read after the callback has returned; may be nil
-	// Safeguards is read like Origin, and may be nil. [RestoreFrom] takes them from the file instead.
-	Safeguards *cluster.Safeguards
+// Content describes the state machine's files that the callback of [Restore] has written.
+type Content struct {
+	Index      uint64           // the applied index; at least 2
+	Features   cluster.Features // that the new cluster requires
+	Safeguards cluster.Safeguards
+	Term       uint64 // see [member.Restored]
+	Origin     replicated.Origin
 }
 
 // check validates f for a restore to dir, and fills in the default name. Errors match ErrConfig.
@@ -82,34 +86,28 @@ type Restored struct {
 }
 
 // Restore creates a data directory from a backup, for a founder of a new cluster. The callback must write the state
-// machine's files into an empty directory. It returns their applied index (at least 2) and the features that the new
-// cluster requires.
+// machine's files into an empty directory, and describe them.
 //
 // The cluster gets a new ID, so members of the original cluster are refused. Other nodes are restored from the same
 // backup, or join with empty data directories; see [member.Restored].
 //
 // dir must be empty or missing. No node can start from it until Restore returns, at which point it is durable. Errors:
 // ErrData, ErrDisk, ErrConfig, and those of the callback.
-func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Features, error)) (Restored, error) {
+func Restore(dir string, opt Founder, write func(dir string) (Content, error)) (Restored, error) {
 	opt.Cluster = cmp.Or(opt.Cluster, "muster")
 	if err := opt.check(dir); err != nil {
 		return Restored{}, err
 	}
-	given, kept := opt.Safeguards, new(cluster.Safeguards)
-	opt.Safeguards = kept
-	out, err := assemble(dir, opt, func(files string) (uint64, cluster.Features, error) {
-		index, required, err := write(files)
-		if given != nil {
-			*kept = *given
-			kept.OtherKeyrings = trust.Related(given.Keyring, given.OtherKeyrings)
-		}
-		return index, required, err
+	out, err := assemble(dir, opt, func(files string) (Content, error) {
+		c, err := write(files)
+		c.Safeguards.OtherKeyrings = trust.Related(c.Safeguards.Keyring, c.Safeguards.OtherKeyrings)
+		return c, err
 	})
 	return out, Classify(err)
 }
 
-// assemble implements [Restore] for valid options. opt.Safeguards must not be nil.
-func assemble(dir string, opt Founder, write func(dir string) (uint64, cluster.Features, error)) (Restored, error) {
+// assemble implements [Restore] for valid options.
+func assemble(dir string, opt Founder, write func(dir string) (Content, error)) (Restored, error) {
 	out := Restored{Dir: dir, Name: opt.Name, Cluster: opt.Cluster}
 	err := datadir.Assemble(dir, datadir.Options{FS: opt.FS, Name: opt.Name}, func(d *datadir.Dir) error {
 		inc := d.Identity().Incarnation
@@ -120,11 +118,11 @@ func assemble(dir string, opt Founder, write func(dir string) (uint64, cluster.F
 		_, _ = rand.Read(nonce) // never fails
 		raw := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: opt.Cluster, Founders: []wire.Identity{self}, Nonce: nonce}.Encode()
 		out.ID, out.ClusterID = self.NodeID, wire.GenesisID(raw)
-		kept := opt.Safeguards
-		snap, err := found(d, raw, kept, write)
+		snap, c, err := found(d, raw, write)
 		if err != nil {
 			return err
 		}
+		kept := c.Safeguards
 		if kept.Keyring != "" {
 			// This is the field Restored of trust.Stored. Only the started node has a token that opens the keyrings.
 			keyrings := map[string][]string{"restored": append([]string{kept.Keyring}, kept.OtherKeyrings...)}
@@ -133,16 +131,15 @@ func assemble(dir string, opt Founder, write func(dir string) (uint64, cluster.F
 			}
 		}
 		out.Index = snap.Index
-		if out.Backup, err = member.BackupID(snap, opt.Source, *kept); err != nil {
+		if out.Backup, err = member.BackupID(snap, opt.Source, kept); err != nil {
 			return err
 		}
-		origin := *cmp.Or(opt.Origin, &replicated.Origin{})
 		return d.SaveState(member.State{
 			Durable: formation.Durable{
 				Stage: wire.InCluster, Genesis: raw, ClusterID: out.ClusterID, Founded: true, Backup: out.Backup,
 			},
 			Restored: &member.Restored{
-				Genesis: raw, Seeds: opt.Seeds, Term: opt.Term, Origin: origin,
+				Genesis: raw, Seeds: opt.Seeds, Term: c.Term, Origin: c.Origin,
 				Safeguards: kept.Voters > 0, Keyring: kept.Keyring != "",
 			},
 			Begun:    true,
@@ -176,12 +173,10 @@ func restoreSaved(dir string, opt Founder, b *snapshot.Saved) (Restored, error) 
 	if b.Term > maxRestoredIndex {
 		return Restored{}, fmt.Errorf("%w: it has the term %d", snapshot.ErrBadBackup, b.Term)
 	}
-	opt.Safeguards = cmp.Or(b.Safeguards, new(membership.Safeguards(&b.Membership)))
-	opt.Term = b.Term
+	kept := cmp.Or(b.Safeguards, new(membership.Safeguards(&b.Membership)))
+	c := Content{Index: b.Index, Features: b.Membership.Features, Safeguards: *kept, Term: b.Term}
 	opt.Cluster = cmp.Or(opt.Cluster, b.Membership.Cluster)
-	out, err := assemble(dir, opt, func(files string) (uint64, cluster.Features, error) {
-		return b.Index, b.Membership.Features, b.Extract(cmp.Or(opt.FS, fsys.OS), files)
-	})
+	out, err := assemble(dir, opt, func(files string) (Content, error) { return c, b.Extract(cmp.Or(opt.FS, fsys.OS), files) })
 	out.Doubt = strings.Join(b.Doubt, "\n")
 	return out, err
 }
@@ -197,52 +192,50 @@ func checkSafeguards(s cluster.Safeguards) error {
 	return s.Policy.Validate()
 }
 
-// found creates a new cluster by writing its first snapshot and log, and returns the snapshot. raw is the encoded
-// genesis record, which names the first member. The callback is the one passed to [Restore], and may fill in kept.
-func found(
-	d *datadir.Dir, raw []byte, kept *cluster.Safeguards, write func(string) (uint64, cluster.Features, error),
-) (*snapshot.Snapshot, error) {
+// found creates a new cluster by writing its first snapshot and log. It returns the snapshot, and the result of the
+// callback of [Restore]. raw is the encoded genesis record, which names the first member.
+func found(d *datadir.Dir, raw []byte, write func(string) (Content, error)) (_ *snapshot.Snapshot, c Content, _ error) {
 	meta, err := member.GenesisMeta(raw, wire.GenesisID(raw))
 	if err != nil {
-		return nil, err
+		return nil, c, err
 	}
 	snapshots, err := snapshot.Open(d.SnapshotPath(), d.FS())
 	if err != nil {
-		return nil, fmt.Errorf("open snapshots: %w", err)
+		return nil, c, fmt.Errorf("open snapshots: %w", err)
 	}
 	draft, err := snapshots.Draft()
 	if err != nil {
-		return nil, err
+		return nil, c, err
 	}
 	defer draft.Abort()
-	index, required, err := write(draft.Dir())
+	c, err = write(draft.Dir())
 	switch {
 	case err != nil:
-		return nil, err
-	case index <= member.GenesisIndex:
-		return nil, fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", index)
+		return nil, c, err
+	case c.Index <= member.GenesisIndex:
+		return nil, c, fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", c.Index)
 	}
-	if err := checkSafeguards(*kept); err != nil {
-		return nil, fmt.Errorf("the safeguards of the old cluster are invalid: %w", err)
+	if err := checkSafeguards(c.Safeguards); err != nil {
+		return nil, c, fmt.Errorf("the safeguards of the old cluster are invalid: %w", err)
 	}
 	for _, key := range cluster.PolicyKeys() {
-		if kept.Policy.Get(key) != "" {
-			required = wire.WithFeatures(required, wire.SettingFeatures[key])
+		if c.Safeguards.Policy.Get(key) != "" {
+			c.Features = wire.WithFeatures(c.Features, wire.SettingFeatures[key])
 		}
 	}
 	all := &meta.Membership
-	meta.Index, all.Features, all.Policy, all.Size = index, required, kept.Policy, kept.Voters
+	meta.Index, all.Features, all.Policy, all.Size = c.Index, c.Features, c.Safeguards.Policy, c.Safeguards.Voters
 	snap, err := draft.Commit(meta)
 	if err != nil {
-		return nil, err
+		return nil, c, err
 	}
 	log, err := raftlog.Open(d.LogPath(), raftlog.Options{FS: d.FS()})
 	if err != nil {
-		return nil, fmt.Errorf("open log: %w", err)
+		return nil, c, fmt.Errorf("open log: %w", err)
 	}
-	err = member.BeginLog(log, index, meta.Term, &raftpb.HardState{Term: new(meta.Term), Commit: new(index)})
+	err = member.BeginLog(log, c.Index, meta.Term, &raftpb.HardState{Term: new(meta.Term), Commit: new(c.Index)})
 	if err = cmp.Or(err, log.Close()); err != nil {
-		return nil, fmt.Errorf("begin the log: %w", err)
+		return nil, c, fmt.Errorf("begin the log: %w", err)
 	}
-	return snap, nil
+	return snap, c, nil
 }

@@ -17,14 +17,14 @@ import (
 )
 
 // imageOf writes an image of one file.
-func imageOf(fs fsys.FS, content string) func(string) (uint64, cluster.Features, error) {
-	return func(dir string) (uint64, cluster.Features, error) {
+func imageOf(fs fsys.FS, content string) func(string) (Content, error) {
+	return func(dir string) (Content, error) {
 		f, err := fs.Create(filepath.Join(dir, "file"))
 		if err != nil {
-			return 0, nil, err
+			return Content{}, err
 		}
 		_, err = io.WriteString(f, content)
-		return 9, nil, errors.Join(err, f.Close())
+		return Content{Index: 9}, errors.Join(err, f.Close())
 	}
 }
 
@@ -70,10 +70,10 @@ func TestRestore(t *testing.T) {
 	bad := crashfs.New()
 	opt.FS = bad
 	broken := errors.New("broken")
-	if _, err := Restore(path, opt, func(string) (uint64, cluster.Features, error) { return 0, nil, broken }); !errors.Is(err, broken) {
+	if _, err := Restore(path, opt, func(string) (Content, error) { return Content{}, broken }); !errors.Is(err, broken) {
 		t.Errorf("a broken image: %v", err)
 	}
-	if _, err := Restore(path, opt, func(string) (uint64, cluster.Features, error) { return 1, nil, nil }); err == nil {
+	if _, err := Restore(path, opt, func(string) (Content, error) { return Content{Index: 1}, nil }); err == nil {
 		t.Error("an image of nothing was taken")
 	}
 	if names, err := bad.List(path); !errors.Is(err, os.ErrNotExist) {

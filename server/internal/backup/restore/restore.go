@@ -196,17 +196,15 @@ func (j *job) create(ctx context.Context, id string, write func(files string) (u
 		return err
 	}
 	founder := recovery.Founder{
-		FS:         fsys.FromContext(ctx),
-		Name:       j.opt.Name,
-		Cluster:    cmp.Or(j.opt.Cluster, j.safeguards.Cluster),
-		Source:     id,
-		Seeds:      address.List(j.opt.Seeds),
-		Origin:     &j.origin,
-		Safeguards: &j.safeguards,
+		FS:      fsys.FromContext(ctx),
+		Name:    j.opt.Name,
+		Cluster: cmp.Or(j.opt.Cluster, j.safeguards.Cluster),
+		Source:  id,
+		Seeds:   address.List(j.opt.Seeds),
 	}
-	restored, err := recovery.Restore(j.dir, founder, func(files string) (uint64, cluster.Features, error) {
+	restored, err := recovery.Restore(j.dir, founder, func(files string) (recovery.Content, error) {
 		index, err := write(files)
-		return index, j.required, err
+		return recovery.Content{Index: index, Features: j.required, Safeguards: j.safeguards, Origin: j.origin}, err
 	})
 	j.result.Restoration = muster.Restoration(restored)
 	return err
