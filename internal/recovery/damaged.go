@@ -80,19 +80,18 @@ func (p *stopped) readRemains() error {
 	return nil
 }
 
-// reformDamaged records in a damaged data directory that the cluster is to be re-formed from this member.
-func (p *stopped) reformDamaged(opt member.ReformOptions) error {
-	if p.stateErr != nil {
-		repairs, err := datadir.OpenDamageTracker(p.dir)
-		if err == nil {
-			err = repairs.Found(datadir.PartState, p.stateErr)
-		}
-		if err == nil {
-			err = repairs.SetAside(datadir.PartState)
-		}
-		if err != nil {
-			return err
-		}
+// setDamagedStateAside records that the state file is damaged, and moves it to the folder "damaged". It does nothing if
+// the file is intact.
+func (p *stopped) setDamagedStateAside() error {
+	if p.stateErr == nil {
+		return nil
 	}
-	return p.held.DecideReform(p.self.NodeID, opt, p.dir)
+	repairs, err := datadir.OpenDamageTracker(p.dir)
+	if err != nil {
+		return err
+	}
+	if err := repairs.Found(datadir.PartState, p.stateErr); err != nil {
+		return err
+	}
+	return repairs.SetAside(datadir.PartState)
 }

@@ -307,15 +307,19 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 		out.Before = false // the earlier call had another command, or none
 	}
 	if !out.Before {
-		err := p.reform(member.ReformOptions{
+		if err := p.setDamagedStateAside(); err != nil {
+			return Outcome{Inspection: r}, err
+		}
+		err := p.held.DecideReform(p.self.NodeID, member.ReformOptions{
 			Now: opt.Now, Command: opt.Command, Survivors: opt.Survivors, Revision: opt.Revision, Policy: policy,
-		})
+		}, p.dir)
 		if err != nil {
 			return Outcome{Inspection: r}, err
 		}
 	}
 	index := p.held.State.Reform.Index
 	out.Kept, out.Unknown = p.held.State.Reform.Kept(), p.held.State.Reform.Unknown
+	// Reading an intact directory again appends the log entry of the decision, as it would after a crash.
 	if err := p.reread(); err != nil {
 		return Outcome{Inspection: r}, err
 	}
@@ -326,12 +330,4 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 		}
 	}
 	return out, nil
-}
-
-// reform makes this member the cluster's sole member.
-func (p *stopped) reform(opt member.ReformOptions) error {
-	if p.cause != nil {
-		return p.reformDamaged(opt)
-	}
-	return p.held.Reform(p.self.NodeID, opt, p.log, p.dir)
 }

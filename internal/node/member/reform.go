@@ -104,16 +104,8 @@ func (m *Member) logEnd() replicated.LogEnd {
 	}
 }
 
-// Reform makes the member with the given ID the only member of its cluster, to recover
-// from a lost quorum. The result is durable on return.
-func (r *Recovered) Reform(self cluster.NodeID, opt ReformOptions, log *raftlog.Log, docs StateStore) error {
-	if err := r.DecideReform(self, opt, docs); err != nil {
-		return err
-	}
-	return finishReform(log, r.State.Reform)
-}
-
-// DecideReform is like Reform, but only saves the state file. The member appends the log entry at its next start.
+// DecideReform makes the member with the given ID the only member of its cluster, to recover from a lost quorum. It
+// only saves the state file. The next call of [Recover], or the member's next start, appends the log entry.
 func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs StateStore) error {
 	m := r.Replayed.Membership
 	only, ok := m.Member(self)
