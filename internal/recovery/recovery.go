@@ -32,14 +32,10 @@ type Options struct {
 	// Outdated allows ForceNew on a member that an earlier ForceNew has excluded from the cluster. The cluster created
 	// by the earlier call is then abandoned, with all its later writes. Outdated also allows ForceNew on a member whose
 	// disk was rolled back to an older state.
-	Outdated bool
-	// Now is the wall time, from which ForceNew derives the new term. It is zero if unknown.
-	Now time.Time
-	// The remaining fields are those of muster.RecoverOptions.
-	Command    []byte
-	Survivors  []cluster.Member
-	VoterZones []string
-	Revision   int64
+	Outdated   bool
+	VoterZones []string // see muster.RecoverOptions
+
+	member.ReformOptions // ForceNew sets Policy
 }
 
 // Outcome is the result of [ForceNew]; see muster.Reformation.
@@ -291,8 +287,8 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 		return Outcome{Inspection: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory",
 			ErrUnfit, r.Cluster, name)
 	}
-	policy, err := recoveryPolicy(&r, opt)
-	if err != nil {
+	var err error
+	if opt.Policy, err = recoveryPolicy(&r, opt); err != nil {
 		return Outcome{Inspection: r}, err
 	}
 	// Open the log for writing only after all checks: doing so drops a torn record, and a refusal must change nothing.
@@ -310,10 +306,7 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 		if err := p.setDamagedStateAside(); err != nil {
 			return Outcome{Inspection: r}, err
 		}
-		err := p.held.DecideReform(p.self.NodeID, member.ReformOptions{
-			Now: opt.Now, Command: opt.Command, Survivors: opt.Survivors, Revision: opt.Revision, Policy: policy,
-		}, p.dir)
-		if err != nil {
+		if err := p.held.DecideReform(p.self.NodeID, opt.ReformOptions, p.dir); err != nil {
 			return Outcome{Inspection: r}, err
 		}
 	}
