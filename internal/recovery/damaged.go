@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -16,20 +15,6 @@ import (
 // This package doesn't repair a damaged directory, because that may need the state machine. ForceNew only records that
 // the cluster is to be re-formed. When the member next starts, it repairs the damage from its own files, and then
 // writes the log entry that re-forms the cluster.
-
-// openDamaged opens a data directory that openIntact has failed to open. It needs enough intact files to determine the
-// member's identity, last log entry and membership. Otherwise it returns the original error, with advice added.
-func openDamaged(path string, opt Options, cause error) (*stopped, error) {
-	dir, err := datadir.OpenDamaged(path, opt.FS)
-	if err != nil {
-		return nil, cause
-	}
-	p := &stopped{dir: dir, cause: cause}
-	if err := p.readRemains(); err != nil {
-		return nil, errors.Join(err, dir.Close())
-	}
-	return p, nil
-}
 
 // readRemains fills p with what can be read of a damaged data directory.
 func (p *stopped) readRemains() error {

@@ -112,23 +112,27 @@ type stopped struct {
 	damage   string // for cluster.Inspection.Damage
 }
 
+// open opens and reads a data directory. A damaged one must have enough intact files to determine the member's
+// identity, last log entry and membership. Otherwise open returns the error of the damage, with advice added.
 func open(path string, opt Options) (*stopped, error) {
-	p, err := openIntact(path, opt)
-	if IsDamage(err) {
-		return openDamaged(path, opt, err)
-	}
-	return p, err
-}
-
-func openIntact(path string, opt Options) (*stopped, error) {
-	dir, err := datadir.Open(path, datadir.Options{FS: opt.FS, Offline: true})
-	if err != nil {
-		return nil, err
-	}
-	p := &stopped{dir: dir}
-	if err := p.read(); err != nil {
+	dir, cause := datadir.Open(path, datadir.Options{FS: opt.FS, Offline: true})
+	if cause == nil {
+		p := &stopped{dir: dir}
+		if cause = p.read(); cause == nil {
+			return p, nil
+		}
 		_ = p.close()
-		return nil, err
+	}
+	if !IsDamage(cause) {
+		return nil, cause
+	}
+	dir, err := datadir.OpenDamaged(path, opt.FS)
+	if err != nil {
+		return nil, cause
+	}
+	p := &stopped{dir: dir, cause: cause}
+	if err := p.readRemains(); err != nil {
+		return nil, errors.Join(err, dir.Close())
 	}
 	return p, nil
 }
