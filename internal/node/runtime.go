@@ -88,12 +88,10 @@ func (n runtime) Changed(v *member.View) {
 }
 
 // Progress implements member.Watcher.
-func (n runtime) Progress(applied, committed uint64) {
+func (n runtime) Progress(applied, committed, last uint64) {
 	n.live.Applied.Store(applied)
 	n.live.Committed.Store(committed)
-	if n.m != nil { // nil while the member is being created
-		n.live.Last.Store(n.m.LastIndex())
-	}
+	n.live.Last.Store(last)
 }
 
 // Dropped implements member.Watcher. It finishes the proposals that were not applied and never

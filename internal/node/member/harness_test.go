@@ -176,7 +176,7 @@ func (s *still) Apply(j ApplyJob)            { s.applies = append(s.applies, j) 
 func (s *still) After(time.Duration, func()) {}
 func (s *still) Later(work, done func())     { s.later = append(s.later, work, done) }
 func (s *still) Changed(*View)               {}
-func (s *still) Progress(uint64, uint64)     {}
+func (s *still) Progress(_, _, _ uint64)     {}
 func (s *still) Unknown(uint64)              {}
 func (s *still) Dropped(replica.Dropped)     {}
 func (s *still) ReadDone(replica.ReadDone)   { s.readView = s.m.view }

@@ -179,14 +179,6 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 // Close releases the snapshots in use. It writes nothing.
 func (m *Member) Close() { m.Snapshots.close() }
 
-// LastIndex returns the index of the last log entry, or 0 outside a cluster.
-func (m *Member) LastIndex() uint64 {
-	if m.rep == nil {
-		return 0
-	}
-	return m.rep.LastIndex()
-}
-
 // UnsavedHardState returns the hard state if its commit index is not yet on disk, and nil otherwise. Saving it at
 // shutdown speeds up the next start.
 func (m *Member) UnsavedHardState() *raftpb.HardState { return m.appends.commit }
@@ -359,7 +351,8 @@ func (m *Member) ConfirmedReads(f func(token, index uint64)) { m.rep.ConfirmedRe
 //   - Evidence of conflicting logs is saved before a removal or lost entries stop the member, after which it saves
 //     no evidence.
 func (m *Member) carryOut(eff replica.Effects) (more bool) {
-	m.runtime.Progress(m.rep.Indexes())
+	applied, committed := m.rep.Indexes()
+	m.runtime.Progress(applied, committed, m.rep.LastIndex())
 	for _, o := range eff.Send {
 		m.runtime.Send(o.To, o.Batch)
 	}

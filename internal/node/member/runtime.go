@@ -51,7 +51,7 @@ type Workers interface {
 // Watcher receives a member's state changes, results and events.
 type Watcher interface {
 	Changed(*View)
-	Progress(applied, committed uint64) // called after each round of effects
+	Progress(applied, committed, last uint64) // log indexes; called after each round of effects
 	Dropped(replica.Dropped)
 	Unknown(seq uint64) // see [replica.Effects.Unknown]
 	ReadDone(replica.ReadDone)

@@ -240,7 +240,7 @@ func (m *Member) startReplica() error {
 	}
 	m.Snapshots.open(snap, release)
 	applied, committed := rep.Indexes()
-	m.runtime.Progress(applied, committed)
+	m.runtime.Progress(applied, committed, rep.LastIndex())
 	m.runtime.Apply(ApplyJob{Begin: &Start{Opened: m.disk.Opened, Through: applied}})
 	m.addrs.update()
 	return nil

@@ -191,7 +191,7 @@ func (p *process) Changed(v *member.View) {
 }
 
 // Progress implements member.Watcher.
-func (p *process) Progress(applied, committed uint64) {
+func (p *process) Progress(applied, committed, _ uint64) {
 	p.progress.applied, p.progress.committed = applied, committed
 	p.node.w.checker.progress(p, applied, committed)
 }
