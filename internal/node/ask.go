@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
-	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/internal/node/member"
 )
 
 // Ask sends a request to the Answer function of a member and returns the response; see
@@ -102,12 +102,7 @@ func (n *Node) answerWitness(question []byte) wire.Answer {
 // awaitListed reports whether the peer is a member. It waits for up to an election timeout, because
 // this member may not have applied the entry that added the peer.
 func (n *Node) awaitListed(ctx context.Context, peer wire.Hello) bool {
-	for ticks := 0; !n.live.View().Lists(peer); ticks++ {
-		if ticks == n.cfg.ElectionTicks || wait.Sleep(ctx, n.cfg.Heartbeat) != nil {
-			return false
-		}
-	}
-	return true
+	return n.live.WaitUpTo(ctx, n.live.ElectionTimeout, func(v *member.View) bool { return v.Lists(peer) }) == nil
 }
 
 // answerQuestion calls the Answer function of this node.

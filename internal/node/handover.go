@@ -38,9 +38,7 @@ func (n *Node) HandOver(ctx context.Context) {
 			continue
 		}
 		reason = reply.Reason
-		pause, cancel := context.WithTimeout(ctx, n.cfg.Heartbeat)
-		_ = n.live.Wait(pause, func(v *member.View) bool { return v.Status.Leader != leader })
-		cancel()
+		_ = n.live.WaitUpTo(ctx, n.cfg.Heartbeat, func(v *member.View) bool { return v.Status.Leader != leader })
 	}
 	if reason != "" {
 		n.log.Warn("the time to hand over before stopping is up", "reason", reason)
@@ -75,16 +73,11 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 			}
 			return err
 		}
-		try, cancel = context.WithTimeout(ctx, 2*n.live.ElectionTimeout)
-		err = n.live.Wait(try, moved)
-		cancel()
-		switch {
+		switch err := n.live.WaitUpTo(ctx, 2*n.live.ElectionTimeout, moved); {
 		case err == nil:
 			return nil
 		case ctx.Err() != nil:
 			return fmt.Errorf("%w: leadership has not moved yet: %w", live.ErrUnknownOutcome, err)
-		case try.Err() == nil:
-			return err
 		case to == 0 && n.lostLeadership(old):
 			return fmt.Errorf("%w: this member has stopped leading, and nobody else leads yet", live.ErrUnknownOutcome)
 		}

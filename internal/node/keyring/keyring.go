@@ -93,12 +93,10 @@ func (k *Keeper) follow() {
 		// Close the connections that use a revoked or expired token, since credentials are checked only in the
 		// handshake.
 		k.Transport.CloseOutdated()
-		ctx, cancel := context.WithTimeout(k.Live.Context(), checkInterval)
-		_ = k.Live.Wait(ctx, func(v *member.View) bool {
+		_ = k.Live.WaitUpTo(k.Live.Context(), checkInterval, func(v *member.View) bool {
 			return v.Membership.KeyringVersion != seen.Membership.KeyringVersion || v.TokenOnly != seen.TokenOnly ||
 				len(v.Membership.Removed) != len(seen.Membership.Removed)
 		})
-		cancel()
 	}
 	if errors.Is(context.Cause(k.Live.Context()), member.ErrRemoved) {
 		// A removed member has no use for the cluster key. If this write fails, the next start repeats it.
@@ -157,9 +155,7 @@ func (k *Keeper) Sync(ctx context.Context) error {
 	}
 	// Wait briefly for the cluster to be founded, because scripts request a certificate right after starting the nodes.
 	// If the wait times out, ReadIndex returns the error.
-	founding, cancel := context.WithTimeout(ctx, 2*k.Live.ElectionTimeout)
-	defer cancel()
-	_ = k.Live.Wait(founding, (*member.View).InCluster)
+	_ = k.Live.WaitUpTo(ctx, 2*k.Live.ElectionTimeout, (*member.View).InCluster)
 	if _, err := k.Cluster.ReadIndex(ctx); err != nil {
 		return err
 	}

@@ -82,6 +82,13 @@ func (s *State) Wait(ctx context.Context, ok func(*member.View) bool) error {
 	}
 }
 
+// WaitUpTo is like Wait, but returns [context.DeadlineExceeded] after the timeout.
+func (s *State) WaitUpTo(ctx context.Context, timeout time.Duration, ok func(*member.View) bool) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return s.Wait(ctx, ok)
+}
+
 // HasLeader reports whether the node is a member of a cluster, and knows the leader.
 func HasLeader(v *member.View) bool { return v.InCluster() && v.Status.Leader != 0 }
 
