@@ -213,7 +213,8 @@ func Start(cfg Config) (*Node, error) {
 	n.m = m
 	differs := n.loadDiffers() // before anything can be read or compared
 	n.checkMachine()
-	reserveDescriptors(n.live, n.cfg.Descriptors)
+	// Reserve file descriptors only until shutdown begins, so that shutdown can't hang waiting for a free descriptor.
+	context.AfterFunc(n.ctx, n.cfg.Descriptors.Join())
 	n.disk.waitWhenFull() // before any goroutine writes; otherwise a full disk would stop the node
 	if n.CheckHasData() == nil {
 		n.reserve.start()
@@ -226,6 +227,7 @@ func Start(cfg Config) (*Node, error) {
 	n.live.Go(n.deliverEvents)
 	n.live.Go(n.keepLagSaved)
 	n.live.Go(n.warnWhileWaiting)
+	n.live.Go(n.logDescriptors)
 	n.live.Go(func() { n.runGuard(differs) })
 	if n.hashes.Enabled() {
 		n.live.Go(func() { n.hashes.KeepSaved(n.ctx, cfg.Heartbeat) })
