@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -21,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/replicated"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // A command that is in the log must be applied, even if its caller has given up, and nothing can overtake it. So a
@@ -85,15 +85,13 @@ type backlog struct {
 	floodedPeers int                              // those whose cost in committed is above floodCost
 }
 
-const noTimeout = math.MaxInt64
-
 // caller is a Propose call that is waiting because too many commands are in flight.
 type caller struct {
 	fair.Waiter[*caller] // its cost is 0 unless it is a client's
 
 	request  *fair.Request // nil unless a client has sent the command
 	size     int           // of the command
-	timeout  time.Duration // from Since to its deadline, or noTimeout
+	timeout  time.Duration // from Since to its deadline, or wait.NoTimeout
 	admitted chan struct{}
 	share    fair.Share // set before admitted is closed
 }
@@ -147,8 +145,8 @@ func (b *backlog) longWait() time.Duration { return 3 * b.window.Time(floodTarge
 
 // noteModest is called when a light user (a client or member with few commands) sends a request. If the head of the
 // queue has waited longer than the given duration, it temporarily lowers the latency target to protect that user.
-func (b *backlog) noteModest(now time.Time, wait time.Duration) {
-	if first := b.callers.First(); first != nil && now.Sub(first.Since) > wait {
+func (b *backlog) noteModest(now time.Time, long time.Duration) {
+	if first := b.callers.First(); first != nil && now.Sub(first.Since) > long {
 		b.modestAt = now
 	}
 }
@@ -159,7 +157,7 @@ func (b *backlog) noteModest(now time.Time, wait time.Duration) {
 // Thousands of goroutines may wait here, and their stacks barely fit in 8 KiB, so the functions on this call path pass
 // large values by pointer.
 func (b *backlog) admit(ctx context.Context, r *fair.Request, size int, share *fair.Share) error {
-	since, timeout, cost := time.Now(), time.Duration(noTimeout), r.CommandCost(size)
+	since, timeout, cost := time.Now(), wait.NoTimeout, r.CommandCost(size)
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = deadline.Sub(since)
 	}
@@ -211,7 +209,7 @@ func (b *backlog) patience(c *caller, now time.Time) time.Duration {
 // await blocks until c may propose its command, and returns nil. It returns an error if c leaves the queue unadmitted.
 func (b *backlog) await(ctx context.Context, c *caller, patience time.Duration) (err error) {
 	var late <-chan time.Time
-	if c.timeout != noTimeout {
+	if c.timeout != wait.NoTimeout {
 		late = time.After(patience)
 	}
 	for stuck := b.callbacks.alarm.Load().rung; ; {
@@ -378,10 +376,7 @@ func (b *backlog) distance() (d time.Duration) {
 func (b *backlog) countCommitted(entries []*raftpb.Entry) {
 	var commands, bytes int
 	for _, e := range entries {
-		if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
-			continue
-		}
-		_ = wire.ReadCommands(e.GetData(), func(id wire.RequestID, cmd []byte) { // the applier reports a corrupt entry
+		_ = member.EachCommand(e, func(id wire.RequestID, cmd []byte) { // the applier reports a corrupt entry
 			commands, bytes = commands+1, bytes+len(cmd)
 			b.committed[id.Origin] += fair.CostOf(1, len(cmd))
 		})

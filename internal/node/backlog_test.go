@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // model is a backlog in front of a log that applies all its commands as one batch.
@@ -230,7 +231,7 @@ func TestTargetFitsTheTimeoutDuringOverload(t *testing.T) {
 		300 * time.Millisecond: 1,
 		500 * time.Millisecond: 3,
 		5 * time.Second:        usualTarget.Bases,
-		noTimeout:              usualTarget.Bases,
+		wait.NoTimeout:         usualTarget.Bases,
 	} {
 		if got := b.target(nil, timeout, now).Bases; got != want {
 			t.Errorf("timeout %v: the target has %d base times, want %d", timeout, got, want)
