@@ -25,7 +25,13 @@ type link struct {
 
 // recover loads the log and, unless it is read-only, starts a new segment.
 func (l *Log) recover() error {
-	numbers, err := l.listSegments()
+	numbers, incomplete, err := listSegments(l.opt.FS, l.dir)
+	// Delete the temporary segment files. Appends begin only after the rename, so no acknowledged data is lost.
+	for _, name := range incomplete {
+		if err == nil && !l.opt.ReadOnly {
+			err = l.removeFile(name)
+		}
+	}
 	if err != nil || len(numbers) == 0 && l.opt.ReadOnly {
 		return err
 	}
@@ -72,30 +78,20 @@ func (l *Log) recover() error {
 	return l.continueAfter(chain, s, numbers)
 }
 
-// listSegments returns the numbers of the segments in ascending order. It removes
-// segments that were not completed, and ignores all other files.
-func (l *Log) listSegments() ([]uint32, error) {
-	names, err := l.opt.FS.List(l.dir)
-	if err != nil {
-		return nil, err
-	}
-	var numbers []uint32
+// listSegments returns the numbers of the segments in dir in ascending order, and the names of the temporary files of
+// segments that were not completed. It ignores all other files.
+func listSegments(fs fsys.FS, dir string) (numbers []uint32, incomplete []string, err error) {
+	names, err := fs.List(dir)
 	for _, name := range names {
-		base, incomplete := strings.CutSuffix(name, tmpSuffix)
-		n, ok := parseSegmentName(base)
-		switch {
-		case incomplete && l.opt.ReadOnly:
-		case ok && incomplete:
-			// Delete a temporary segment file. Appends begin only after its rename, so no acknowledged data is lost.
-			if err := l.removeFile(name); err != nil {
-				return nil, err
-			}
-		case ok:
+		base, temporary := strings.CutSuffix(name, tmpSuffix)
+		if n, ok := parseSegmentName(base); ok && temporary {
+			incomplete = append(incomplete, name)
+		} else if ok {
 			numbers = append(numbers, n)
 		}
 	}
 	slices.Sort(numbers)
-	return numbers, nil
+	return numbers, incomplete, err
 }
 
 func (l *Log) removeFile(name string) error {

@@ -14,7 +14,7 @@ import (
 
 // read fills r from the segments.
 func (r *Remains) read() error {
-	numbers, err := r.log.listSegments()
+	numbers, _, err := listSegments(r.log.opt.FS, r.log.dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -65,16 +66,11 @@ func (r *Remains) Rewrite(number uint32, mark Mark, last uint64, hard *raftpb.Ha
 
 // SegmentsBefore returns the names of the segments in dir that precede the given segment, or nil if it doesn't exist.
 func SegmentsBefore(fs fsys.FS, dir string, number uint32) (before []string, err error) {
-	names, err := fs.List(dir)
-	exists := false
-	for _, name := range names {
-		n, ok := parseSegmentName(name)
-		if exists = exists || ok && n == number; ok && n < number {
-			before = append(before, name)
+	numbers, _, err := listSegments(fs, dir)
+	if at := slices.Index(numbers, number); at >= 0 {
+		for _, n := range numbers[:at] {
+			before = append(before, segmentName(n))
 		}
-	}
-	if !exists {
-		return nil, err
 	}
 	return before, err
 }

@@ -82,12 +82,7 @@ func (s *scanner) torn() bool {
 
 // NewestSegment returns the number of the newest segment in dir, or 0 if there is none. The
 // number never decreases, unless a file is lost.
-func NewestSegment(fs fsys.FS, dir string) (newest uint32, err error) {
-	names, err := fs.List(dir)
-	for _, name := range names {
-		if n, ok := parseSegmentName(name); ok {
-			newest = max(newest, n)
-		}
-	}
-	return newest, err
+func NewestSegment(fs fsys.FS, dir string) (uint32, error) {
+	numbers, _, err := listSegments(fs, dir)
+	return slices.Max(append(numbers, 0)), err
 }
