@@ -13,22 +13,16 @@ import (
 // or ctx ends.
 type HashFunc func(ctx context.Context, member cluster.NodeID) (hash uint64, ok bool)
 
-// AskAll requests every other member's hash concurrently, and compares the results with this member's own. Members that
-// don't respond within the timeout count as silent.
-func AskAll(ctx context.Context, st *cluster.Status, own uint64, timeout time.Duration, hashOf HashFunc) Verdict {
-	s := StartAll(ctx, st, hashOf)
-	defer s.Close()
-	return s.AwaitAll(own, timeout)
-}
-
-// StartAll is the first half of [AskAll], so that the caller can compute its own hash meanwhile. The caller must call Close.
+// StartAll starts requesting every other member's hash, so that the caller can compute its own meanwhile. The caller
+// must call Close.
 func StartAll(ctx context.Context, st *cluster.Status, hashOf HashFunc) *Survey {
 	s := newSurvey(ctx, st, hashOf)
 	s.ask(len(s.unasked))
 	return s
 }
 
-// AwaitAll is the second half of [AskAll].
+// AwaitAll compares this member's hash with all responses to [StartAll]. Members that don't respond within the timeout
+// count as silent.
 func (s *Survey) AwaitAll(own uint64, timeout time.Duration) Verdict {
 	return s.await(own, timeout, func(Verdict) bool { return false })
 }

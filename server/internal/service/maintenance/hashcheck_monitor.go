@@ -245,7 +245,9 @@ func (m *HashMonitor) compareState(ctx context.Context) (compare.Verdict, error)
 			ok := ask(ctx, m.Node, id, service.ComparisonRequest, monitorRequest{}, &h)
 			return uint64(h.Sum), ok && h.Index == index
 		}
-		return compare.AskAll(ctx, m.Node.Status(), uint64(own), askTimeout, hashOf), nil
+		survey := compare.StartAll(ctx, m.Node.Status(), hashOf)
+		defer survey.Close()
+		return survey.AwaitAll(uint64(own), askTimeout), nil
 	})
 }
 
