@@ -110,19 +110,65 @@ func Restore(dir string, opt Founder, write func(dir string) (Content, error)) (
 func assemble(dir string, opt Founder, write func(dir string) (Content, error)) (Restored, error) {
 	out := Restored{Dir: dir, Name: opt.Name, Cluster: opt.Cluster}
 	err := datadir.Assemble(dir, datadir.Options{FS: opt.FS, Name: opt.Name}, func(d *datadir.Dir) error {
+		// 1. Create the genesis record, which names this node as the only member. Each restore gets a new cluster ID,
+		// so no member of the original cluster takes the restored log for its own.
 		inc := d.Identity().Incarnation
 		self := wire.Identity{Incarnation: inc, NodeID: inc.NodeID(), Name: opt.Name}
-		// Each restore gets a new cluster ID, so no member of the original cluster takes the restored log for its
-		// own.
 		nonce := make([]byte, 16)
 		_, _ = rand.Read(nonce) // never fails
 		raw := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: opt.Cluster, Founders: []wire.Identity{self}, Nonce: nonce}.Encode()
 		out.ID, out.ClusterID = self.NodeID, wire.GenesisID(raw)
-		snap, c, err := found(d, raw, write)
+		meta, err := member.GenesisMeta(raw, out.ClusterID)
 		if err != nil {
 			return err
 		}
+
+		// 2. Let the callback write the files of the first snapshot.
+		snapshots, err := snapshot.Open(d.SnapshotPath(), d.FS())
+		if err != nil {
+			return fmt.Errorf("open snapshots: %w", err)
+		}
+		draft, err := snapshots.Draft()
+		if err != nil {
+			return err
+		}
+		defer draft.Abort()
+		c, err := write(draft.Dir())
+		switch {
+		case err != nil:
+			return err
+		case c.Index <= member.GenesisIndex:
+			return fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", c.Index)
+		}
+
+		// 3. Commit the snapshot with the old cluster's safeguards, and the features that these need.
 		kept := c.Safeguards
+		if err := checkSafeguards(kept); err != nil {
+			return fmt.Errorf("the safeguards of the old cluster are invalid: %w", err)
+		}
+		for _, key := range cluster.PolicyKeys() {
+			if kept.Policy.Get(key) != "" {
+				c.Features = wire.WithFeatures(c.Features, wire.SettingFeatures[key])
+			}
+		}
+		all := &meta.Membership
+		meta.Index, all.Features, all.Policy, all.Size = c.Index, c.Features, kept.Policy, kept.Voters
+		snap, err := draft.Commit(meta)
+		if err != nil {
+			return err
+		}
+
+		// 4. Begin the log after the snapshot.
+		log, err := raftlog.Open(d.LogPath(), raftlog.Options{FS: d.FS()})
+		if err != nil {
+			return fmt.Errorf("open log: %w", err)
+		}
+		err = member.BeginLog(log, c.Index, meta.Term, &raftpb.HardState{Term: new(meta.Term), Commit: new(c.Index)})
+		if err = cmp.Or(err, log.Close()); err != nil {
+			return fmt.Errorf("begin the log: %w", err)
+		}
+
+		// 5. Save the keyring and the state.
 		if kept.Keyring != "" {
 			// This is the field Restored of trust.Stored. Only the started node has a token that opens the keyrings.
 			keyrings := map[string][]string{"restored": append([]string{kept.Keyring}, kept.OtherKeyrings...)}
@@ -190,52 +236,4 @@ func checkSafeguards(s cluster.Safeguards) error {
 		return fmt.Errorf("the number of voters is %d", s.Voters)
 	}
 	return s.Policy.Validate()
-}
-
-// found creates a new cluster by writing its first snapshot and log. It returns the snapshot, and the result of the
-// callback of [Restore]. raw is the encoded genesis record, which names the first member.
-func found(d *datadir.Dir, raw []byte, write func(string) (Content, error)) (_ *snapshot.Snapshot, c Content, _ error) {
-	meta, err := member.GenesisMeta(raw, wire.GenesisID(raw))
-	if err != nil {
-		return nil, c, err
-	}
-	snapshots, err := snapshot.Open(d.SnapshotPath(), d.FS())
-	if err != nil {
-		return nil, c, fmt.Errorf("open snapshots: %w", err)
-	}
-	draft, err := snapshots.Draft()
-	if err != nil {
-		return nil, c, err
-	}
-	defer draft.Abort()
-	c, err = write(draft.Dir())
-	switch {
-	case err != nil:
-		return nil, c, err
-	case c.Index <= member.GenesisIndex:
-		return nil, c, fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", c.Index)
-	}
-	if err := checkSafeguards(c.Safeguards); err != nil {
-		return nil, c, fmt.Errorf("the safeguards of the old cluster are invalid: %w", err)
-	}
-	for _, key := range cluster.PolicyKeys() {
-		if c.Safeguards.Policy.Get(key) != "" {
-			c.Features = wire.WithFeatures(c.Features, wire.SettingFeatures[key])
-		}
-	}
-	all := &meta.Membership
-	meta.Index, all.Features, all.Policy, all.Size = c.Index, c.Features, c.Safeguards.Policy, c.Safeguards.Voters
-	snap, err := draft.Commit(meta)
-	if err != nil {
-		return nil, c, err
-	}
-	log, err := raftlog.Open(d.LogPath(), raftlog.Options{FS: d.FS()})
-	if err != nil {
-		return nil, c, fmt.Errorf("open log: %w", err)
-	}
-	err = member.BeginLog(log, c.Index, meta.Term, &raftpb.HardState{Term: new(meta.Term), Commit: new(c.Index)})
-	if err = cmp.Or(err, log.Close()); err != nil {
-		return nil, c, fmt.Errorf("begin the log: %w", err)
-	}
-	return snap, c, nil
 }
