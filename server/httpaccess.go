@@ -185,7 +185,7 @@ type consoleBackend struct {
 func (b consoleBackend) ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error {
 	err := b.Server.ReadLocal(ctx, read)
 	if cause := b.WrongData("", route.SendAway); cause != nil {
-		err = etcdapi.Elsewhere(cause)
+		err = etcdapi.RedirectError(cause)
 	}
 	return cmp.Or(b.Gate.Confirm(ctx, route.OfRPC(pb.KV_Range_FullMethodName, nil)), err)
 }

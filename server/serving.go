@@ -188,7 +188,7 @@ func (s apiMember) Obstacles() etcdapi.Obstacles {
 			return o
 		}
 	}
-	o.AllSeeds, o.MostSeeds = silent == 0, s.cfg.Node.Expect == 0 && 2*silent < len(s.cfg.Node.Seeds)
+	o.AllSeedsRespond, o.MostSeedsRespond = silent == 0, s.cfg.Node.Expect == 0 && 2*silent < len(s.cfg.Node.Seeds)
 	return o
 }
 

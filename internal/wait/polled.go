@@ -10,31 +10,27 @@ import (
 const PollInterval = 10 * time.Millisecond
 
 // Polled lets goroutines wait for a value whose changes nobody announces. One timer reads the value for all of them,
-// and wakes them only if it has changed, so the cost of waiting doesn't depend on their number.
+// and wakes them only if it has changed. So while it stays the same, the cost of waiting doesn't depend on their number.
 type Polled[T comparable] struct {
 	Read func() T // returns the current value; it must not block
 
 	mu      sync.Mutex
 	last    T
-	changed chan struct{} // closed and replaced when last changes
+	differs bool          // a waiter has seen another value than last
+	changed chan struct{} // closed by the poll that finds a change; nil while no poll is scheduled
 	waiters int
-	polling bool // poll is scheduled
 }
 
-// AwaitChange waits until the value differs from seen, the timeout expires or ctx ends. It returns the latest value,
+// AwaitChange waits until the value may differ from seen, the timeout expires or ctx ends. It returns the current value,
 // and the error of ctx. The timeout may be [NoTimeout].
 func (p *Polled[T]) AwaitChange(ctx context.Context, timeout time.Duration, seen T) (T, error) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.last != seen { // either of them may be the older one
-		if p.refresh(); p.last != seen {
-			return p.last, ctx.Err()
-		}
-	}
-	if p.waiters++; !p.polling {
-		p.polling, p.changed = true, make(chan struct{})
+	if p.changed == nil {
+		p.last, p.differs, p.changed = seen, false, make(chan struct{})
 		time.AfterFunc(PollInterval, p.poll)
 	}
+	p.waiters++
+	p.differs = p.differs || seen != p.last
 	changed := p.changed
 	p.mu.Unlock()
 	select {
@@ -44,10 +40,8 @@ func (p *Polled[T]) AwaitChange(ctx context.Context, timeout time.Duration, seen
 	}
 	p.mu.Lock()
 	p.waiters--
-	if !IsClosed(changed) { // the value may have changed since the last poll
-		p.refresh()
-	}
-	return p.last, ctx.Err()
+	p.mu.Unlock()
+	return p.Read(), ctx.Err()
 }
 
 // Await waits until done returns true, and calls it again after each change of the value. If ctx ends first, Await
@@ -64,18 +58,13 @@ func (p *Polled[T]) Await(ctx context.Context, done func(T) bool) (err error) {
 func (p *Polled[T]) poll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.polling = p.waiters > 0; p.polling {
-		p.refresh()
-		time.AfterFunc(PollInterval, p.poll)
+	if p.waiters == 0 {
+		p.changed = nil
+		return
 	}
-}
-
-// refresh reads the value, and wakes the waiters if it has changed. p.mu must be held.
-func (p *Polled[T]) refresh() {
-	v := p.Read()
-	if v != p.last && p.polling {
+	if v := p.Read(); v != p.last || p.differs {
 		close(p.changed)
-		p.changed = make(chan struct{})
+		p.last, p.differs, p.changed = v, false, make(chan struct{})
 	}
-	p.last = v
+	time.AfterFunc(PollInterval, p.poll)
 }

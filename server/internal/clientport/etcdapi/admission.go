@@ -29,7 +29,7 @@ const (
 
 // admission is the state of one request, from its arrival until it ends.
 type admission struct {
-	ctx         context.Context //nolint:containedctx // Server.bind replaces it
+	ctx         context.Context //nolint:containedctx // Server.armCancel replaces it
 	kind        requestKind
 	method      string // of a gRPC call
 	req         any    // nil for a stream whose request has not been received
@@ -41,8 +41,8 @@ type admission struct {
 	joined        bool      // the node has joined a cluster while the request waited
 	unknownCaller bool      // the gate couldn't accept the caller before the node had joined
 	callerChecked bool      // the gate has accepted the caller
-	caughtUp      bool      // Server.catchUp has succeeded
-	bound         bool      // Server.bind was called
+	askedLeader   bool      // Server.catchUp has succeeded
+	cancelArmed   bool      // Server.armCancel was called
 
 	// These fields hold what end releases.
 	releaseStream, stopLeaderCheck, stopRedirectCheck func()
@@ -71,18 +71,18 @@ func (a *admission) isRenewal() bool { return a.method == pb.Lease_LeaseKeepAliv
 // needsNoCluster reports whether the call is for health checks, reflection or a service of the embedding program.
 func (a *admission) needsNoCluster() bool { return a.exempt || strings.HasPrefix(a.method, "/grpc.") }
 
-// share returns limit, or three quarters of the client's timeout if that is less. It limits a wait after which the call
+// capWait returns limit, or three quarters of the client's timeout if that is less. It limits a wait after which the call
 // is still served.
-func (a *admission) share(limit time.Duration) time.Duration {
+func (a *admission) capWait(limit time.Duration) time.Duration {
 	if deadline, ok := a.ctx.Deadline(); ok {
 		return min(limit, deadline.Sub(a.since)/4*3)
 	}
 	return limit
 }
 
-// holdLeft returns how much longer a call may wait before it is refused, so that the refusal arrives in time. Without a
+// timeToRefuse returns how much longer a call may wait before it is refused, so that the refusal arrives in time. Without a
 // deadline, only Status is limited: it must respond in order to explain why the node has not joined.
-func (s *Server) holdLeft(a *admission) time.Duration {
+func (s *Server) timeToRefuse(a *admission) time.Duration {
 	if deadline, ok := holdDeadline(a.ctx, a.since); ok {
 		return time.Until(deadline)
 	}
@@ -108,11 +108,11 @@ func (s *Server) await(a *admission) (err error) {
 				m = s.memberState(a.needsLeader)
 			}
 		case d.catchUp:
-			s.bind(&m, a)
+			s.armCancel(&m, a)
 			err = s.toGRPC(s.catchUp(a.ctx, a.rule.State))
-			m, a.caughtUp = s.memberState(a.needsLeader), true
+			m, a.askedLeader = s.memberState(a.needsLeader), true
 		default:
-			s.bind(&m, a)
+			s.armCancel(&m, a)
 			return nil
 		}
 		if m.inCluster && !wasInCluster {
@@ -127,13 +127,13 @@ func (s *Server) awaitState(ctx context.Context, kind requestKind, rule route.Ru
 	return s.await(&admission{ctx: ctx, kind: kind, rule: rule, since: time.Now()})
 }
 
-// bind replaces the context of a call by one that is canceled when this member can no longer serve the call. That
+// armCancel replaces the context of a call by one that is canceled when this member can no longer serve the call. That
 // happens if the call requires a leader and the leader is lost, or if it is a watch and the member sends its clients away.
-func (s *Server) bind(m *memberState, a *admission) {
-	if a.bound {
+func (s *Server) armCancel(m *memberState, a *admission) {
+	if a.cancelArmed {
 		return
 	}
-	a.bound = true
+	a.cancelArmed = true
 	if a.method == pb.Watch_Watch_FullMethodName {
 		ctx, cancel := context.WithCancelCause(a.ctx)
 		stop := context.AfterFunc(m.RedirectChanged, func() { cancel(s.awaitMove(ctx)) })
@@ -169,7 +169,7 @@ func (s *Server) AdmitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 		})
 	}
 	if err = s.review(a, err); err != nil {
-		return nil, a.word(err)
+		return nil, a.clientError(err)
 	}
 	return resp, nil
 }
@@ -187,7 +187,7 @@ func (s *Server) AdmitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 	if err == nil {
 		err = next(srv, admitted)
 	}
-	return a.word(s.review(a, err))
+	return a.clientError(s.review(a, err))
 }
 
 // admittedStream is a stream that ends when it would no longer be admitted. Only one goroutine may send at a time.
@@ -209,7 +209,7 @@ func (s *admittedStream) RecvMsg(m any) error {
 		return err
 	}
 	a := s.admission
-	a.req, a.since, a.joined, a.caughtUp = m, time.Now(), false, false
+	a.req, a.since, a.joined, a.askedLeader = m, time.Now(), false, false
 	if err := s.server.await(a); err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (s *admittedStream) SendMsg(m any) error {
 	a := s.admission
 	if a.rule.Redirect == route.SendAway {
 		if cause := s.server.WrongData(a.method, route.SendAway); cause != nil {
-			return elsewhere{cause}
+			return redirectError{cause}
 		}
 	}
 	if s.root != nil {

@@ -14,9 +14,11 @@ import (
 	"github.com/musterhq/muster/server/internal/clientport/route"
 )
 
-// This file has every reason for which this member refuses a call or makes it wait, except an overload (receive.go).
-// [Server.admit] runs before the handler, and [Server.review] after it. A request in JSON becomes a gRPC call, and so
-// passes both. refusal.go words the result for each kind of client.
+// This file says why this member refuses a call or makes it wait: [Server.admit] runs before the handler, and
+// [Server.review] after it. A request in JSON becomes a gRPC call, and so passes both. refusal.go words the result for
+// each kind of client. Only an overload (receive.go) and a lack of descriptors (package listener) refuse a call earlier.
+//
+// The gate is [access.Gate]. It checks certificates and passwords on an address whose certificate comes from the cluster.
 
 // admit returns nil if the handler of a gRPC call may run. The caller must call [admission.end] in any case.
 func (s *Server) admit(a *admission) (err error) {
@@ -60,7 +62,7 @@ func (s *Server) admit(a *admission) (err error) {
 // decision is what happens to a request next. The zero value serves it.
 type decision struct {
 	wait time.Duration // if positive, the request waits until the member's state changes, at most this long
-	err  error         // otherwise, if not nil, the request is refused; an [elsewhere] sends it to another member
+	err  error         // otherwise, if not nil, the request is refused; a [redirectError] sends it to another member
 
 	checkCaller bool // the gate checks the caller's certificate or password
 	catchUp     bool // the member asks the leader whether its state is current; see [Server.catchUp]
@@ -69,16 +71,17 @@ type decision struct {
 // decide returns what happens to the request a while this member is in the state m. It doesn't block. [Server.await]
 // carries the decision out, and calls decide again until the request is served or refused.
 //
-// All limits count from the same moment, a.since, so the waits don't add up.
+// All limits count from the same moment, a.since, so the waits don't add up. decide has two side effects: step 6 may
+// ask the server to check the other members, and step 7 starts the time in which a first leader is awaited.
 func (s *Server) decide(m *memberState, a *admission) decision {
 	waited, state := time.Since(a.since), a.rule.State
 	timeLeft := s.cfg.RequestTimeout - waited
 
 	switch {
-	// 1. A witness has no store.
-	case s.cfg.Witness:
-		if a.isRPC() && !a.needsNoCluster() && a.method != pb.Maintenance_Status_FullMethodName {
-			return decision{err: elsewhere{muster.ErrWitness}}
+	// 1. A witness has no store, and so no users against which it could check an HTTP request.
+	case s.cfg.Witness && (a.isRPC() || m.inCluster):
+		if !a.needsNoCluster() && a.method != pb.Maintenance_Status_FullMethodName {
+			return decision{err: redirectError{muster.ErrWitness}}
 		}
 
 	// 2. A node in no cluster serves only requests about itself. An empty store never means that there are no users.
@@ -89,7 +92,7 @@ func (s *Server) decide(m *memberState, a *admission) decision {
 		return decision{}
 	case !m.inCluster && !a.needsNoCluster():
 		left, retry := s.clusterWait(m, a)
-		if left = min(left, s.holdLeft(a)); left > 0 && m.Redirect == nil && !m.stopping {
+		if left = min(left, s.timeToRefuse(a)); left > 0 && m.Redirect == nil && !m.stopping {
 			return decision{wait: left}
 		}
 		if a.method != pb.Maintenance_Status_FullMethodName { // its response says what the node waits for
@@ -98,7 +101,7 @@ func (s *Server) decide(m *memberState, a *admission) decision {
 
 	// 3. If the node has joined while the call waited, the call also waits for the first leader.
 	case a.joined && m.Starting && !m.stopping:
-		if left := min(2*s.cfg.ElectionTimeout-waited, s.holdLeft(a)); left > 0 {
+		if left := min(2*s.cfg.ElectionTimeout-waited, s.timeToRefuse(a)); left > 0 {
 			return decision{wait: left}
 		}
 	}
@@ -113,29 +116,31 @@ func (s *Server) decide(m *memberState, a *admission) decision {
 
 	// 5. Wrong data is never served, even if no other member can serve.
 	if cause := s.WrongData(a.method, a.rule.Redirect); cause != nil {
-		return decision{err: elsewhere{cause}}
+		return decision{err: redirectError{cause}}
 	}
 
-	// 6. While this member can't serve and another one can, its clients are sent away. A write can't be sent away once
-	// it is proposed. So a unary call first waits for that verdict if the member is still catching up after its start,
-	// or if its disk is about to fill.
+	// 6. While this member can't serve and another one can, the server sends its clients away. A write can't be sent
+	// away once it is proposed. So if the member is still catching up after its start, or its disk is about to fill, a
+	// unary call first gives the server time to decide that.
+	//
+	// Steps 6 and 7 don't apply again after the member has caught up for the call; see [Server.armCancel].
 	switch maxLag := s.MaxLag(); {
-	case m.keeps(a.rule.Redirect):
+	case a.cancelArmed, m.servesWhileRedirecting(a.rule.Redirect):
 	case m.Redirect != nil:
-		return decision{err: elsewhere{m.Redirect}}
+		return decision{err: redirectError{m.Redirect}}
 	case a.kind == streamCall:
-		if a.rule.Redirect == route.KeepWithData && m.joining { // a lease could expire before there is a verdict
-			return decision{err: elsewhere{errJoining}}
+		if a.rule.Redirect == route.KeepWithData && m.joining { // the lease could expire before the server decides
+			return decision{err: redirectError{errJoining}}
 		}
-	case m.Starting && !m.stopping && (m.hasLeader || m.joining) && waited < a.share(2*maxLag):
-		return decision{wait: a.share(2*maxLag) - waited}
+	case m.Starting && !m.stopping && (m.hasLeader || m.joining) && waited < a.capWait(2*maxLag):
+		return decision{wait: a.capWait(2*maxLag) - waited}
 	case m.Filling && waited < maxLag/4 && s.cfg.Member.Reconsider():
 		return decision{wait: maxLag/4 - waited}
 	}
 
 	// 7. A client may require a leader.
 	switch election := s.cfg.ElectionTimeout; {
-	case !a.needsLeader:
+	case a.cancelArmed, !a.needsLeader:
 	case m.disconnected && waited < 3*election:
 		// The member has not given up on its leader yet. A write that is forwarded now would have an unknown outcome.
 		// After the wait it fails with "no leader", which the client can safely retry on another member.
@@ -144,12 +149,13 @@ func (s *Server) decide(m *memberState, a *admission) decision {
 		// When a leader crashes, its clients reconnect while the election is in progress. "No leader" would end their
 		// watches for good, and make Kubernetes list all objects again. All calls share the end of this wait, so later
 		// ones fail at once if the cluster has no quorum.
-		left := min(timeLeft, s.holdLeft(a))
-		switch {
-		case m.inCluster && !m.caughtUp:
-			left = min(left, time.Until(s.firstLeaderDue()))
-		case !m.electing:
-			left = 0
+		left := min(timeLeft, s.timeToRefuse(a))
+		var firstLeader time.Duration // a member that has just started may need longer than an election takes
+		if m.inCluster && !m.caughtUp {
+			firstLeader = time.Until(s.firstLeaderDue())
+		}
+		if !m.electing {
+			left = min(left, firstLeader)
 		}
 		return decision{wait: left, err: rpctypes.ErrGRPCNoLeader}
 	case a.kind == streamCall && !a.isRenewal() && m.Starting: // renewals don't wait for the applier
@@ -168,10 +174,17 @@ func (s *Server) decide(m *memberState, a *admission) decision {
 		return decision{wait: timeLeft, err: errAuthPending}
 	}
 
+	// As in etcd, an invalid address is refused whoever the caller is, and without a quorum.
+	if add, ok := a.req.(*pb.MemberAddRequest); ok {
+		if _, err := parsePeerURLs(add.GetPeerURLs()); err != nil {
+			return decision{err: err}
+		}
+	}
+
 	// 9. The member must have caught up as far as the rule requires. Otherwise it may not know that authentication is
 	// enabled, or that a user has lost a permission.
 	switch {
-	case a.caughtUp, state == route.AnyState, !m.inCluster:
+	case a.askedLeader, state == route.AnyState, !m.inCluster:
 	case state == route.Latest, state == route.LatestOrRefusing:
 		return decision{catchUp: true}
 	case m.caughtUp:
@@ -194,12 +207,12 @@ func (s *Server) decide(m *memberState, a *admission) decision {
 		return decision{catchUp: true}
 	}
 
-	// 10. A restored cluster raises its revision first, so that no client sees a revision from before the jump. The
-	// jump is a write, so the requests with which an operator lets the cluster write again don't depend on it.
+	// 10. A restored cluster first makes its revision jump ahead, so that no client sees a revision twice. The jump is a
+	// write, so the requests with which an operator lets the cluster write again don't depend on it.
 	switch {
 	case !m.jumpDue, a.kind == userLookup, state == route.AnyState, state == route.SinceJoinOrCertificate:
 	case state == route.Local, state == route.LocalOrNoCluster:
-		// The status also serves to find out why there is no jump. Until the jump, its header has no revision.
+		// An operator needs the status to learn why the jump is delayed. Until then, its header has no revision.
 		if m.hasLeader && waited < leaderWait {
 			return decision{wait: leaderWait - waited}
 		}
@@ -218,11 +231,6 @@ func (s *Server) decide(m *memberState, a *admission) decision {
 // authorize returns an error unless the caller has the method's permission, and a certificate that is still valid. The
 // member may have learned of a revocation while the call waited. The handlers check the permissions for keys.
 func (s *Server) authorize(a *admission) error {
-	if add, ok := a.req.(*pb.MemberAddRequest); ok {
-		if _, err := parsePeerURLs(add.GetPeerURLs()); err != nil {
-			return err // as in etcd, every caller gets this error
-		}
-	}
 	if !a.exempt {
 		if err := s.checkPermission(a.ctx, a.rule.Permission); err != nil {
 			return err
@@ -254,29 +262,30 @@ func (s *Server) WrongData(method string, rule route.Redirect) error {
 // review returns the error with which a gRPC call ends, given the error of its admission or its handler. The member's
 // state may have changed while the call was served.
 func (s *Server) review(a *admission, err error) error {
-	if _, sent := errors.AsType[elsewhere](err); sent || !a.callerChecked || a.exempt {
+	if _, sent := errors.AsType[redirectError](err); sent || !a.callerChecked || a.exempt {
 		return err
 	}
 	unary, rule, changes := a.kind == unaryCall, a.rule.Redirect, a.rule.Audit == route.Change
 
-	// 1. The call was canceled; see [Server.bind]. A write that may be in the log keeps its timeout error.
+	// 1. The call was canceled; see [Server.armCancel]. A write that may be in the log keeps its timeout error.
 	cause := context.Cause(a.ctx)
-	if moved, ok := errors.AsType[elsewhere](cause); ok {
+	if moved, ok := errors.AsType[redirectError](cause); ok {
 		return moved
 	}
-	lostLeader := errors.Is(cause, rpctypes.ErrGRPCNoLeader) && !(unary && changes)
-	if err != nil && lostLeader || a.needsLeader && errors.Is(err, rpctypes.ErrNoLeader) { // the latter is from package lockapi
+	lostLeader := err != nil && errors.Is(cause, rpctypes.ErrGRPCNoLeader) && !(unary && changes)
+	if lostLeader || a.needsLeader && errors.Is(err, rpctypes.ErrNoLeader) { // Lock and Election return a client's errors
 		err = rpctypes.ErrGRPCNoLeader
 	}
 
 	// 2. The data was found to be wrong. The node itself withholds the result of a write.
 	if cause := s.WrongData(a.method, rule); cause != nil && unary && (!changes || hadNoEffect(err)) {
-		return elsewhere{cause}
+		return redirectError{cause}
 	}
 
-	// 3. The server has begun to stop during a login.
-	if a.method == pb.Auth_Authenticate_FullMethodName && wait.IsClosed(s.ending) && logsInForStreams(a.ctx) {
-		return elsewhere{muster.ErrStopped}
+	// 3. The server has begun to stop during a login. With this login token, a client would wait for the restart in order
+	// to resume its watches, and then lose them, because a restart forgets simple tokens.
+	if a.method == pb.Auth_Authenticate_FullMethodName && wait.IsClosed(s.ending) && resumesWatches(a.ctx) {
+		return redirectError{muster.ErrStopped}
 	}
 	if err == nil || rule == route.Keep {
 		return err
@@ -288,19 +297,26 @@ func (s *Server) review(a *admission, err error) error {
 		defer cancel()
 		_ = s.state.Await(ctx, func(m memberState) bool { return m.Redirect != nil }) // checked below
 	}
-	switch m := s.memberState(false); {
-	case !unary && rule == route.KeepWithData && m.joining && isUnavailable(err):
-		return elsewhere{errJoining} // etcd's client doesn't retry a renewal after a timeout
-	case m.Redirect == nil || !hadNoEffect(err):
-	case unary:
-		return elsewhere{m.Redirect}
-	case !m.keeps(rule):
-	case m.knowsLeader && wait.Sleep(a.ctx, goClientPause) == nil: // etcd's Go client retries a renewal without a pause
-		return elsewhere{m.Redirect} // a member that lags says "no leader" if it can't check a new login token
-	default:
-		return elsewhere{err}
+	m := s.memberState(false)
+	redirects := m.Redirect != nil && hadNoEffect(err)
+	if unary && redirects {
+		return redirectError{m.Redirect}
 	}
-	return err
+
+	// 5. A stream that renews leases has failed. etcd's Go client gives its leases up after a timeout, and after the "no
+	// leader" of a member that lags and so can't check a new login token.
+	switch {
+	case !a.isRenewal():
+		return err
+	case m.joining && isUnavailable(err):
+		return redirectError{errJoining}
+	case !redirects || !m.hasData:
+		return err
+	case !m.knowsLeader:
+		return redirectError{err}
+	}
+	_ = wait.Sleep(a.ctx, goClientPause) // that client retries without a pause
+	return redirectError{m.Redirect}
 }
 
 // hadNoEffect reports whether err shows that a request was refused before it was proposed.

@@ -36,15 +36,15 @@ func TestDecide(t *testing.T) {
 		{name: "healthy", method: put, change: func(*memberState) {}},
 		{name: "an administrator's change", method: remove, change: func(*memberState) {}, want: decision{catchUp: true}},
 
-		{name: "redirecting", method: put, change: redirects, want: decision{err: elsewhere{full}}},
-		{name: "redirecting", method: watch, change: redirects, want: decision{err: elsewhere{full}}},
+		{name: "redirecting", method: put, change: redirects, want: decision{err: redirectError{full}}},
+		{name: "redirecting", method: watch, change: redirects, want: decision{err: redirectError{full}}},
 		{name: "redirecting", method: renew, change: redirects},
 		{name: "redirecting", method: status, change: redirects},
 		{name: "filling", method: put, change: func(m *memberState) { m.Filling = true }, want: decision{wait: time.Second / 2}},
 		{name: "filling", method: put, change: func(m *memberState) { m.Filling = true }, waited: time.Second},
 		{
 			name: "joining", method: renew, change: func(m *memberState) { m.hasData, m.joining = false, true },
-			want: decision{err: elsewhere{errJoining}},
+			want: decision{err: redirectError{errJoining}},
 		},
 
 		{name: "starting", method: put, change: starting, waited: time.Second, want: decision{wait: 3 * time.Second}},
@@ -100,7 +100,7 @@ type countingMember struct {
 
 func (m *countingMember) Obstacles() Obstacles {
 	m.asked.Add(1)
-	return Obstacles{AllSeeds: true, RedirectChanged: context.Background()}
+	return Obstacles{AllSeedsRespond: true, RedirectChanged: context.Background()}
 }
 
 func TestWaitingCallsShareOneCheckOfTheMember(t *testing.T) {

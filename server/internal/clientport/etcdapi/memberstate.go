@@ -12,21 +12,22 @@ import (
 // Obstacles is what the server knows about this member's ability to serve, besides the state of its node and its store.
 // It must stay the same while nothing of importance happens, because each change wakes the calls that wait.
 type Obstacles struct {
-	Starting  bool // the member has not been ready since it was started
+	Starting  bool // muster.Node.Ready has not returned yet
 	LogBehind bool // its log lacks entries that another member applied more than [Server.MaxLag] ago
 	Filling   bool // its disk may be full before the server next decides whether to send clients away
 
-	// Redirect is why clients are sent to other members, or nil. RedirectChanged ends when that starts or stops.
+	// Redirect is why clients are sent to other members, or nil; its type must be comparable.
+	// RedirectChanged ends when that starts or stops.
 	Redirect        error
 	RedirectChanged context.Context //nolint:containedctx // watches wait for it
 
 	// These fields describe a node that is in no cluster.
-	ClusterExists bool // it knows that its cluster has been founded
-	AllSeeds      bool // it only waits for the seeds to found a cluster, and all of them respond
-	MostSeeds     bool // like AllSeeds, for a majority of the seeds
+	ClusterExists    bool // it knows that its cluster has been founded
+	AllSeedsRespond  bool // it only waits for the seeds to found a cluster, and all of them respond
+	MostSeedsRespond bool // like AllSeedsRespond, for a majority of the seeds
 }
 
-// memberState has the facts about this member from which [Server.decide] follows. Like [Obstacles], it holds no log
+// memberState is what [Server.decide] knows about this member. Like [Obstacles], it holds no log
 // index and no time.
 type memberState struct {
 	Obstacles
@@ -35,7 +36,7 @@ type memberState struct {
 	hasData       bool // it has applied something
 	joining       bool // the cluster exists, but the node has not received its data yet
 	hasLocalState bool // see [Server.hasLocalState]
-	caughtUp      bool // it has caught up with a leader since it was started
+	caughtUp      bool // it has applied a read index since it was started, which can precede the end of Starting
 	justStarted   bool // less than leaderWait ago
 	stopping      bool
 
@@ -55,7 +56,7 @@ type memberState struct {
 // memberState returns the current state of this member. The field disconnected is set only if withConnections is true,
 // because it needs the node's full status.
 func (s *Server) memberState(withConnections bool) memberState {
-	m := memberState{Obstacles: s.cfg.Member.Obstacles()} // before the glance, because ClusterExists is false once it has joined
+	m := memberState{Obstacles: s.cfg.Member.Obstacles()} // first, because ClusterExists turns false when the node joins
 	g := s.cfg.Node.Glance()
 	m.inCluster, m.hasData = !g.ClusterID.IsZero(), g.Applied > 0
 	m.joining = !m.inCluster && m.ClusterExists || m.inCluster && !m.hasData && g.Leader != g.Self
@@ -75,8 +76,8 @@ func (s *Server) memberState(withConnections bool) memberState {
 	return m
 }
 
-// keeps reports whether this member serves a request even while it sends its clients to other members.
-func (m *memberState) keeps(rule route.Redirect) bool {
+// servesWhileRedirecting reports whether this member serves a request even while it sends its clients to other members.
+func (m *memberState) servesWhileRedirecting(rule route.Redirect) bool {
 	switch rule {
 	case route.Keep:
 		return true

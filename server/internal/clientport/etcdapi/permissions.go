@@ -47,7 +47,6 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	if err := s.awaitState(ctx, httpRequest, route.Rule{State: required}); err != nil {
 		return err
 	}
-	member = member && s.isMember() // a node in no cluster has not waited for authentication to be enabled
 	name, _, basic := r.BasicAuth()
 	auth, err := s.usersForPassword(ctx, name)
 	switch {

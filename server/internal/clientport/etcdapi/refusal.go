@@ -50,28 +50,28 @@ var (
 	errJoining = errors.New("it has not received the cluster's data yet")
 )
 
-// elsewhere is the error of a call that has had no effect, and that its client should send to another member.
-type elsewhere struct{ cause error }
+// redirectError is the error of a call that has had no effect, and that its client should send to another member.
+type redirectError struct{ cause error }
 
-// Elsewhere returns the error that tells a client why it should use another member.
-func Elsewhere(cause error) error { return elsewhere{cause}.GRPCStatus().Err() }
+// RedirectError returns the error that tells a client why it should use another member.
+func RedirectError(cause error) error { return redirectError{cause}.GRPCStatus().Err() }
 
-func (e elsewhere) Error() string { return e.GRPCStatus().String() }
+func (e redirectError) Error() string { return e.GRPCStatus().String() }
 
 // GRPCStatus returns the status for a client that needs no special treatment.
-func (e elsewhere) GRPCStatus() *status.Status {
+func (e redirectError) GRPCStatus() *status.Status {
 	if errors.Is(e.cause, muster.ErrNotMember) || errors.Is(e.cause, rpctypes.ErrGRPCNoLeader) {
 		return status.Convert(e.cause)
 	}
 	return status.Newf(codes.Unavailable, "muster: this member can't serve now: %v; ask another endpoint", e.cause)
 }
 
-// word returns the error that the client of a call gets for err.
-func (a *admission) word(err error) error {
+// clientError returns the error that the client of a call gets for err.
+func (a *admission) clientError(err error) error {
 	if err == nil || !isGoClient(a.ctx) {
 		return err
 	}
-	if e, ok := errors.AsType[elsewhere](err); ok {
+	if e, ok := errors.AsType[redirectError](err); ok {
 		if a.kind == streamCall {
 			listener.RefusedStream(a.ctx, loginToken(a.ctx)) // it closes the connection of a client that keeps coming back
 		}
@@ -89,9 +89,8 @@ func (a *admission) word(err error) error {
 
 func isUnavailable(err error) bool { return status.Code(err) == codes.Unavailable }
 
-// logsInForStreams reports whether the client logs in before it resumes its watches. With a login token from a stopping
-// member, it would wait for the restart, and then lose the watches, because a restart forgets simple tokens.
-func logsInForStreams(ctx context.Context) bool { return isGoClient(ctx) }
+// resumesWatches reports whether the client is known to log in again and resume its watches after their stream has ended.
+func resumesWatches(ctx context.Context) bool { return isGoClient(ctx) }
 
 // noCluster returns the error of a node that is in no cluster. If retry is set, the client tries its next endpoint.
 func (s *Server) noCluster(a *admission, retry bool) (err error) {
@@ -101,7 +100,7 @@ func (s *Server) noCluster(a *admission, retry bool) (err error) {
 		err = s.NotMember()
 	}
 	if retry {
-		return elsewhere{err}
+		return redirectError{err}
 	}
 	return err
 }
@@ -117,13 +116,13 @@ func (s *Server) clusterWait(m *memberState, a *admission) (left time.Duration, 
 	// seedStartTime is how long a seed that was started just before a call may take to reach this node.
 	const seedStartTime = time.Second
 	grace, waited := s.cfg.RequestTimeout, time.Since(a.since)
-	if m.MostSeeds {
+	if m.MostSeedsRespond {
 		grace *= 4 // and no longer, because the other seeds may belong to a cluster that serves
 	}
 	p, _ := peer.FromContext(a.ctx)
 	age := listener.Age(p.LocalAddr)
 	switch {
-	case m.AllSeeds: // no other endpoint can serve yet
+	case m.AllSeedsRespond: // no other endpoint can serve yet
 		return wait.NoTimeout, false
 	case p.Addr.String() == listener.MemoryAddress && !gateway.IsRelayed(a.ctx): // the embedding program has no other endpoint
 		return wait.NoTimeout, false
@@ -147,11 +146,10 @@ func (s *Server) clusterWait(m *memberState, a *admission) (left time.Duration, 
 // awaitMove is called when this member has begun to send its clients away. It returns the error that ends a watch
 // stream, or nil if ctx ends first.
 //
-// It returns at once for etcd's Go client, which resumes its watches. For other clients it first gives this member some
-// time to recover.
+// Unless the client resumes its watches, awaitMove first gives this member some time to recover.
 func (s *Server) awaitMove(ctx context.Context) error {
 	o := s.cfg.Member.Obstacles()
-	for ; !isGoClient(ctx) && s.WrongData("", route.SendAway) == nil; o = s.cfg.Member.Obstacles() {
+	for ; !resumesWatches(ctx) && s.WrongData("", route.SendAway) == nil; o = s.cfg.Member.Obstacles() {
 		var lasted <-chan time.Time
 		if o.Redirect != nil {
 			lasted = time.After(5 * s.MaxLag())
@@ -159,21 +157,21 @@ func (s *Server) awaitMove(ctx context.Context) error {
 		select {
 		case <-o.RedirectChanged.Done():
 		case <-lasted:
-			return elsewhere{o.Redirect}
+			return redirectError{o.Redirect}
 		case <-ctx.Done():
 			return nil
 		}
 	}
 	if o.Redirect == nil {
-		return elsewhere{errors.New("it was behind the others")}
+		return redirectError{errors.New("it was behind the others")}
 	}
-	return elsewhere{o.Redirect}
+	return redirectError{o.Redirect}
 }
 
 // endsForRetry reports whether a watch that can't be created because of err ends its stream, so that the client tries
-// again. Clients give a refused watch up for good. Only etcd's Go client is known to resume the stream's other watches.
+// again. Clients give a refused watch up for good. The stream may end only if its other watches survive that.
 func (ws *watchStream) endsForRetry(ctx context.Context, err error) bool {
-	mayEnd := len(ws.watches) == 0 || isGoClient(ctx) || ctx.Err() != nil
+	mayEnd := len(ws.watches) == 0 || resumesWatches(ctx) || ctx.Err() != nil
 	return mayEnd && isUnavailable(err) || len(ws.watches) == 0 && ws.awaitNewLogin(ctx, err)
 }
 

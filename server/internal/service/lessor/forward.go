@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -75,7 +74,7 @@ func (k *Keeper) ask(ctx context.Context, to cluster.NodeID, kind byte, ids []in
 	defer cancel()
 	// A request to a replaced leader may never get a response, and meanwhile the leases could expire at the new leader.
 	defer time.AfterFunc(retryInterval, func() {
-		_, _ = k.leader.AwaitChange(ctx, wait.NoTimeout, to) // or until the request has ended
+		_ = k.leader.Await(ctx, func(leader cluster.NodeID) bool { return leader != to }) // or until the request has ended
 		cancel()
 	}).Stop()
 	request := append(make([]byte, 0, 2+8*len(ids)), service.LeaseRequest, kind)
