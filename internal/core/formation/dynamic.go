@@ -4,29 +4,31 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
 // dynamicFounders selects the cluster's founders in Dynamic mode, or returns the problems that prevent founding. If
 // this node has accepted a founding proposal, it sticks to those founders (see acceptedFounders). Otherwise, if a peer
 // has accepted one, dynamicFounders returns a problem to make this node wait.
-func (f *Formation) dynamicFounders() ([]founder, []problem) {
+func (f *Formation) dynamicFounders() ([]founder, []event.Reason) {
 	eligible := f.eligible()
 	// The accepted genesis record may have founded a cluster, so this node must not pick other founders.
 	if f.accepted != nil {
 		return f.acceptedFounders(eligible)
 	}
 	problems, accepted := f.conflictingPeers(), findAccepted(eligible)
-	switch {
+	switch n := len(f.visible(eligible)); {
 	case len(problems) > 0:
 		return nil, problems
 	case accepted != nil:
-		return nil, []problem{{kind: whyAcceptedElsewhere, peer: accepted}}
-	case len(f.visible(eligible)) >= 2*f.cfg.Expect:
+		return nil, []event.Reason{accepted.about(diagnose.WaitingForHolder(accepted.describe()))}
+	case n >= 2*f.cfg.Expect:
 		// Refuse to found with 2*Expect or more candidates: two disjoint groups could each found a cluster.
-		return nil, []problem{{kind: whyTooMany}}
+		return nil, []event.Reason{diagnose.TooManyEligible(n, f.cfg.Expect, f.listVisible(eligible, n), 2*f.cfg.Expect, n/2+1)}
 	case len(eligible)+1 < f.cfg.Expect:
-		return nil, append(f.unavailablePeers(), problem{kind: whyTooFew})
+		return nil, f.explainTooFew(eligible)
 	case f.findPeer(f.awaited) != nil:
 		// Wait even though there are enough founders: the unresponsive addresses may belong to an existing cluster.
 		return nil, f.silentPeers()
@@ -36,7 +38,7 @@ func (f *Formation) dynamicFounders() ([]founder, []problem) {
 	case picked == nil:
 		return nil, f.notMutuallyVisible(eligible)
 	case !slices.ContainsFunc(picked, func(x founder) bool { return sameIncarnation(x.id, f.cfg.Self) }):
-		return nil, []problem{{kind: whyOthersFound, peer: f.find(picked[0].addr)}}
+		return nil, []event.Reason{f.find(picked[0].addr).about(diagnose.OthersFound(names(identities(picked))))}
 	}
 	return f.checkDistinct(picked, nil)
 }
@@ -44,55 +46,54 @@ func (f *Formation) dynamicFounders() ([]founder, []problem) {
 // conflictingPeers returns a problem for each peer that blocks the founding of a new cluster. A peer blocks it if it
 // has not responded yet, expects a different number of founders, or has a pin file or other evidence of an existing
 // cluster.
-func (f *Formation) conflictingPeers() []problem {
-	var problems []problem
+func (f *Formation) conflictingPeers() []event.Reason {
+	var problems []event.Reason
 	for p := range f.allPeers() {
 		switch kind := f.problemWith(p); {
 		case p.self:
 		case p.unanswered():
 			// Wait for the result of the first Probe, because the node at this address may be a member of a cluster.
-			problems = append(problems, problem{kind: whyFirstAnswer, peer: p})
+			problems = append(problems, f.explain(whyFirstAnswer, p))
 		case kind == whyExpectDiffers, kind == whyPeerPinned, kind == whyPeerHasEvidence:
-			problems = append(problems, problem{kind: kind, peer: p})
+			problems = append(problems, f.explain(kind, p))
 		}
 	}
 	return problems
 }
 
 // silentPeers returns a problem for each unresponsive peer that founding must wait for; see [Formation.awaited].
-func (f *Formation) silentPeers() (problems []problem) {
+func (f *Formation) silentPeers() (problems []event.Reason) {
 	for p := range f.allPeers() {
 		if f.awaited(p) {
-			problems = append(problems, problem{kind: whySilent, peer: p})
+			problems = append(problems, f.explain(whySilent, p))
 		}
 	}
 	return problems
 }
 
 // notMutuallyVisible explains why too few eligible nodes can reach each other. If some peers have only just appeared,
-// it returns a whyFirstAnswer problem for each. Otherwise it returns whyNotVisible.
-func (f *Formation) notMutuallyVisible(eligible []*peer) []problem {
-	var problems []problem
+// it returns a whyFirstAnswer problem for each. Otherwise it says which nodes can't reach each other.
+func (f *Formation) notMutuallyVisible(eligible []*peer) []event.Reason {
+	var problems []event.Reason
 	for _, p := range eligible {
 		if p.sinceChange < retryTicks {
-			problems = append(problems, problem{kind: whyFirstAnswer, peer: p})
+			problems = append(problems, f.explain(whyFirstAnswer, p))
 		}
 	}
 	if len(problems) == 0 {
-		return []problem{{kind: whyNotVisible}}
+		return []event.Reason{diagnose.NotMutuallyVisible(f.cfg.Expect, f.listNotVisible(eligible))}
 	}
 	return problems
 }
 
-// unavailablePeers returns a problem for each peer that can't be a founder.
-func (f *Formation) unavailablePeers() []problem {
-	var problems []problem
+// explainTooFew explains that fewer than Config.Expect nodes are eligible, and why each of the other peers is not.
+func (f *Formation) explainTooFew(eligible []*peer) (problems []event.Reason) {
 	for p := range f.allPeers() {
 		if kind := f.problemWith(p); kind != noProblem { // never this node itself
-			problems = append(problems, problem{kind: kind, peer: p})
+			problems = append(problems, f.explain(kind, p))
 		}
 	}
-	return problems
+	return append(problems, diagnose.TooFewEligible(len(eligible)+1, f.cfg.Expect, f.listVisible(eligible, 0)))
 }
 
 func (f *Formation) selfFounder() founder { return founder{addr: f.cfg.Self.PeerAddr, id: f.cfg.Self} }
@@ -131,9 +132,9 @@ func (f *Formation) pickFounders(eligible []*peer) []founder {
 // acceptedFounders returns the founders named in this node's accepted founding
 // proposal, or the problems that make them unavailable. A founder that doesn't respond
 // is replaced by the node that now responds at its address.
-func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []problem) {
+func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []event.Reason) {
 	var founders []founder
-	var problems []problem
+	var problems []event.Reason
 	for _, old := range f.accepted.Founders {
 		if sameIncarnation(old, f.cfg.Self) {
 			founders = append(founders, f.selfFounder())
@@ -144,7 +145,7 @@ func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []problem) {
 			p = eligible[k]
 		}
 		if p == nil || p.self || f.problemWith(p) != noProblem {
-			problems = append(problems, problem{kind: whyCoFounder, peer: p, missing: old})
+			problems = append(problems, diagnose.About(old.NodeID, old.PeerAddr, f.explainCoFounder(old, p)))
 			continue
 		}
 		founders = append(founders, founder{addr: p.addr, id: p.hello.Self})
@@ -155,29 +156,21 @@ func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []problem) {
 // checkDistinct checks that no two founders share an identity, name or address, and appends any conflicts to problems.
 // If that list is then empty, it returns the founders sorted by data directory ID. Otherwise it returns only the
 // problems.
-func (f *Formation) checkDistinct(founders []founder, problems []problem) ([]founder, []problem) {
+func (f *Formation) checkDistinct(founders []founder, problems []event.Reason) ([]founder, []event.Reason) {
 	for i, x := range founders {
-		if kind, with := findConflict(x, founders[:i]); kind != noProblem {
-			problems = append(problems, problem{kind: kind, peer: f.findOrSelf(x.addr), other: f.findOrSelf(with)})
+		if why := findConflict(x, founders[:i]); why != nil {
+			why.Addr = x.addr // f.peers may lack this node's own address
+			problems = append(problems, f.find(x.addr).about(*why))
 		}
 	}
 	if len(problems) > 0 {
 		return nil, problems
 	}
 	if len(wire.FirstVoters(identities(founders))) == 0 {
-		return nil, []problem{{kind: whyNoData, names: names(identities(founders))}}
+		return nil, []event.Reason{diagnose.NoDataFounder(names(identities(founders)))}
 	}
 	slices.SortFunc(founders, func(a, b founder) int { return a.id.Incarnation.Compare(b.id.Incarnation) })
 	return founders, nil
-}
-
-// findOrSelf returns the entry of f.peers for addr. An unknown address is taken to be this
-// node's own, and yields a temporary entry that stands for this node.
-func (f *Formation) findOrSelf(addr string) *peer {
-	if p := f.find(addr); p != nil {
-		return p
-	}
-	return &peer{addr: addr, self: true}
 }
 
 // checkFounders checks the founders listed in a Prepare request in Dynamic mode. It returns
@@ -208,14 +201,14 @@ func (f *Formation) checkFounders(founders []wire.Identity) (code, why string) {
 	}
 	// The coordinator has made the following checks too, but it may not reach all the nodes that this founder
 	// reaches.
-	if k := slices.IndexFunc(f.peers, func(p peer) bool { return f.problemWith(&p) == whyExpectDiffers }); k >= 0 {
-		return codeExpect, f.explain(problem{kind: whyExpectDiffers, peer: &f.peers[k]}).Text
+	if p := f.findPeer(func(p *peer) bool { return f.problemWith(p) == whyExpectDiffers }); p != nil {
+		return codeExpect, f.explain(whyExpectDiffers, p).Text
 	}
-	if k := slices.IndexFunc(f.peers, func(p peer) bool { return f.problemWith(&p) == whyPeerPinned }); k >= 0 {
-		return codePinned, f.explain(problem{kind: whyPeerPinned, peer: &f.peers[k]}).Text
+	if p := f.findPeer(func(p *peer) bool { return f.problemWith(p) == whyPeerPinned }); p != nil {
+		return codePinned, f.explain(whyPeerPinned, p).Text
 	}
 	if p := f.findPeer(func(p *peer) bool { return f.problemWith(p) == whyPeerHasEvidence }); p != nil {
-		return codeCluster, f.explain(problem{kind: whyPeerHasEvidence, peer: p}).Text
+		return codeCluster, f.explain(whyPeerHasEvidence, p).Text
 	}
 	if p := findAccepted(eligible); p != nil {
 		return codeAcceptedElsewhere, fmt.Sprintf("%s has agreed to found a cluster with other nodes", p.describe())
@@ -224,7 +217,7 @@ func (f *Formation) checkFounders(founders []wire.Identity) (code, why string) {
 		return codeTooMany, fmt.Sprintf("%d nodes want to found a cluster of %d, which could lead to two clusters", n, f.cfg.Expect)
 	}
 	if p := f.findPeer(func(p *peer) bool { return f.awaited(p) || f.listed(p) && p.unanswered() }); p != nil {
-		return codeCluster, f.explain(problem{kind: whySilent, peer: p}).Text
+		return codeCluster, f.explain(whySilent, p).Text
 	}
 	return "", ""
 }

@@ -151,7 +151,7 @@ func (f *Formation) explainEvidence() (reasons []event.Reason) {
 		reasons = append(reasons, diagnose.About(0, e.Addr, why))
 		// Also explain the peer's refusal, because that explanation tells the operator how to fix the cause.
 		if p := f.find(e.Addr); p != nil && p.refusal != nil && !p.self {
-			reasons = append(reasons, f.explain(problem{kind: f.problemWith(p), peer: p}))
+			reasons = append(reasons, f.explain(f.problemWith(p), p))
 		}
 	}
 	return reasons

@@ -1,60 +1,41 @@
 package formation
 
-import "github.com/musterhq/muster/internal/network/wire"
+import (
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/wire"
+)
 
-// problemKind is the kind of a [problem]. [Formation.explain] has a reason for each kind.
-type problemKind int
+// problem is what prevents one peer from founding a cluster with this node. [Formation.explain] has a reason for each
+// value.
+type problem int
 
 const (
-	noProblem problemKind = iota
+	noProblem problem = iota
 	whyUnreachable
 	whyRefuses
 	whyRemoved
 	whySeedsDiffer
 	whyNameDiffers
 	whyVersion
-	whySameNode
-	whySameName
-	whySameAddress
-	whyNotASeed
-	whyOneSeed
 	whyPeerPinned
-	whyNoData
 
 	// These problems occur only in Dynamic mode.
 	whyExpectDiffers
-	whyTooMany
-	whyTooFew
 	whyFirstAnswer
 	whySilent
-	whyNotVisible
-	whyOthersFound
-	whyAcceptedElsewhere
-	whyCoFounder
 	whyJoins
 	whyPeerHasEvidence
 
 	// These problems occur only if a node was restored from a backup.
 	whyRestoreWaits
 	whyRestoreBlocked
-	whyRestoredMissing
 	whyBackupsDiffer
-	whyNoAddress
 )
-
-// problem is one thing that prevents this node from founding a cluster with
-// others.
-type problem struct {
-	kind    problemKind
-	peer    *peer         // the peer it is about; nil if it is about no single one
-	other   *peer         // for whySameNode, whySameName and whySameAddress: the other peer
-	missing wire.Identity // for whyCoFounder and whyRestoredMissing: the missing founder
-	names   string        // for whyNoData: the founders
-}
 
 // founders returns the nodes that can found a cluster now, sorted by data directory ID, or
 // the problems that prevent founding.
-func (f *Formation) founders() ([]founder, []problem) {
+func (f *Formation) founders() ([]founder, []event.Reason) {
 	switch f.cfg.Mode {
 	case Dynamic:
 		return f.dynamicFounders()
@@ -66,9 +47,9 @@ func (f *Formation) founders() ([]founder, []problem) {
 
 // staticFounders implements the founders method for Static mode, in which the founders
 // are the nodes at the seed addresses.
-func (f *Formation) staticFounders() ([]founder, []problem) {
+func (f *Formation) staticFounders() ([]founder, []event.Reason) {
 	var list []founder
-	var problems []problem
+	var problems []event.Reason
 	met, self := 0, false
 	for p := range f.allPeers() {
 		if !p.seed {
@@ -84,23 +65,22 @@ func (f *Formation) staticFounders() ([]founder, []problem) {
 		case kind != noProblem:
 			// Wait indefinitely for an unresponsive seed. It may belong to an existing cluster behind a network
 			// partition.
-			problems = append(problems, problem{kind: kind, peer: p})
+			problems = append(problems, f.explain(kind, p))
 		default:
 			list = append(list, founder{addr: p.addr, id: p.hello.Self})
 		}
 	}
 	switch {
 	case met == len(f.cfg.Seeds) && !self:
-		problems = append(problems, problem{kind: whyNotASeed})
+		problems = append(problems, diagnose.NotASeed(f.cfg.Seeds))
 	case len(f.cfg.Seeds) < 2:
-		problems = append(problems, problem{kind: whyOneSeed})
+		problems = append(problems, diagnose.OneSeed(f.cfg.Seeds))
 	}
 	return f.checkDistinct(list, problems)
 }
 
-// problemWith returns the kind of the problem that prevents peer p from
-// founding a cluster with this node, or noProblem.
-func (f *Formation) problemWith(p *peer) problemKind {
+// problemWith returns the problem that prevents peer p from founding a cluster with this node, or noProblem.
+func (f *Formation) problemWith(p *peer) problem {
 	switch {
 	case p.self:
 		return noProblem
@@ -160,19 +140,19 @@ func (f *Formation) staticSeeds() []string {
 	return f.cfg.Seeds
 }
 
-// findConflict looks for a founder that has the same identity, peer address or
-// name as x. It returns the problem's kind and that founder's address.
-func findConflict(x founder, others []founder) (kind problemKind, with string) {
+// findConflict returns a reason if one of the other founders has the same identity, peer address or name as x, and
+// nil otherwise.
+func findConflict(x founder, others []founder) *event.Reason {
 	for _, o := range others {
 		switch {
 		case o.id.Incarnation == x.id.Incarnation, o.id.NodeID == x.id.NodeID:
 			// Two addresses lead to one node, or to copies of one disk. It must not count as two founders.
-			return whySameNode, o.addr
+			return new(diagnose.SameNodeTwice(o.addr, x.addr))
 		case o.id.PeerAddr == x.id.PeerAddr && x.id.PeerAddr != "":
-			return whySameAddress, o.addr
+			return new(diagnose.SameAddress(o.addr, x.addr))
 		case o.id.Name == x.id.Name && x.id.Name != "":
-			return whySameName, o.addr
+			return new(diagnose.SameName(o.addr, x.addr))
 		}
 	}
-	return noProblem, ""
+	return nil
 }

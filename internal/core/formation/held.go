@@ -31,13 +31,10 @@ func (f *Formation) OnlyHeld() bool {
 }
 
 // explainFounders returns what keeps the founders from beginning an attempt.
-func (f *Formation) explainFounders() (reasons []event.Reason) {
+func (f *Formation) explainFounders() []event.Reason {
 	if f.cfg.Mode == Single {
 		return nil
 	}
 	_, problems := f.founders()
-	for _, x := range problems {
-		reasons = append(reasons, f.explain(x))
-	}
-	return reasons
+	return problems
 }

@@ -46,7 +46,7 @@ func (f *Formation) explainOwnPin() []event.Reason {
 		case p.live && p.inCluster(f.cfg.Cluster):
 			reasons = append(reasons, p.about(diagnose.PinNamesAnotherCluster(p.describe(), p.hello.ClusterID, file)))
 		case p.configured() && kind != noProblem && kind != whySeedsDiffer && kind != whyExpectDiffers:
-			reasons = append(reasons, f.explain(problem{kind: kind, peer: p}))
+			reasons = append(reasons, f.explain(kind, p))
 		}
 	}
 	return reasons

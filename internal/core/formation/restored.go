@@ -69,8 +69,8 @@ func (f *Formation) awaitedRestored() *wire.Identity {
 
 // restoredFounders returns the founders of a cluster restored from this node's backup: every restored node known to
 // this node or its peers. If founding is not possible yet, it returns the problems instead.
-func (f *Formation) restoredFounders() ([]founder, []problem) {
-	var problems []problem
+func (f *Formation) restoredFounders() ([]founder, []event.Reason) {
+	var problems []event.Reason
 	known := slices.Clone(f.d.Met)
 	for p := range f.allPeers() {
 		known = append(known, p.met...)
@@ -78,11 +78,11 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 		switch kind := f.problemWith(p); {
 		case kind == noProblem:
 		case required && kind == whyUnreachable:
-			problems = append(problems, problem{kind: whyRestoreWaits, peer: p})
+			problems = append(problems, f.explain(whyRestoreWaits, p))
 		case required, p.live:
-			problems = append(problems, problem{kind: kind, peer: p})
+			problems = append(problems, f.explain(kind, p))
 		case p.unanswered():
-			problems = append(problems, problem{kind: whyFirstAnswer, peer: p})
+			problems = append(problems, f.explain(whyFirstAnswer, p))
 		}
 	}
 	if len(problems) > 0 {
@@ -91,15 +91,15 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 	// Check every restored node that any peer knows of, because it may already have founded a cluster from the backup.
 	for _, x := range distinct(known) {
 		if !f.accountedFor(x) {
-			problems = append(problems, problem{kind: whyRestoredMissing, missing: x})
+			problems = append(problems, f.explainRestored(x))
 		}
 	}
 	eligible := f.eligible()
 	switch {
 	case len(eligible)+1 < f.cfg.Expect:
-		problems = append(append(problems, f.unavailablePeers()...), problem{kind: whyTooFew})
+		problems = append(problems, f.explainTooFew(eligible)...)
 	case len(f.peers) == 0: // discovery has found nothing so far
-		problems = append(problems, problem{kind: whyNoAddress})
+		problems = append(problems, diagnose.NoClusterFoundNoAddress(f.cfg.Cluster))
 	}
 	founders := []founder{f.selfFounder()}
 	for _, p := range eligible {
@@ -112,7 +112,7 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 
 // restoredProblemWith returns what keeps this node, which was restored from a backup, from founding a cluster with
 // peer p, or noProblem.
-func (f *Formation) restoredProblemWith(p *peer) problemKind {
+func (f *Formation) restoredProblemWith(p *peer) problem {
 	switch {
 	case p.hello.Backup != "" && p.hello.Backup != f.d.Backup:
 		// The peer was restored from another backup, so don't found a cluster with it. Founders start at the same log
@@ -133,7 +133,7 @@ func (f *Formation) checkRestoredFounders(proposed []wire.Identity) (code, why s
 	founders, problems := f.restoredFounders()
 	switch {
 	case len(problems) > 0:
-		return codeRestored, f.explain(problems[0]).Text
+		return codeRestored, problems[0].Text
 	case !slices.EqualFunc(proposed, founders, sameFounder):
 		return codeRestored, "the cluster is founded by the nodes that were restored from a snapshot: " +
 			names(identities(founders))

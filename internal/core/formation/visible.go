@@ -8,7 +8,7 @@ import (
 )
 
 // dynamicProblemWith returns the reason why p can't found a cluster with this node in Dynamic mode, or noProblem.
-func (f *Formation) dynamicProblemWith(p *peer) problemKind {
+func (f *Formation) dynamicProblemWith(p *peer) problem {
 	switch {
 	case p.hasEvidence:
 		return whyPeerHasEvidence

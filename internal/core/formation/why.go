@@ -86,39 +86,14 @@ func (p *peer) about(r event.Reason) event.Reason {
 // about returns a copy of r that names founder x as its subject.
 func (x founder) about(r event.Reason) event.Reason { return diagnose.About(x.id.NodeID, x.addr, r) }
 
-// explain returns the text that `muster why` shows for a problem that prevents founding.
-func (f *Formation) explain(x problem) event.Reason {
-	switch eligible := f.eligible(); x.kind {
-	case whyNotASeed:
-		return diagnose.NotASeed(f.cfg.Seeds)
-	case whyOneSeed:
-		return diagnose.OneSeed(f.cfg.Seeds)
-	case whyNoData:
-		return diagnose.NoDataFounder(x.names)
-	case whyNoAddress:
-		return diagnose.NoClusterFoundNoAddress(f.cfg.Cluster)
-	case whyTooMany:
-		n := len(f.visible(eligible))
-		return diagnose.TooManyEligible(n, f.cfg.Expect, f.listVisible(eligible, n), 2*f.cfg.Expect, n/2+1)
-	case whyTooFew:
-		return diagnose.TooFewEligible(len(eligible)+1, f.cfg.Expect, f.listVisible(eligible, 0))
-	case whyNotVisible:
-		return diagnose.NotMutuallyVisible(f.cfg.Expect, f.listNotVisible(eligible))
-	case whyOthersFound:
-		return x.peer.about(diagnose.OthersFound(names(identities(f.pickFounders(eligible)))))
-	case whyCoFounder:
-		return diagnose.About(x.missing.NodeID, x.missing.PeerAddr, f.explainCoFounder(x))
-	case whyRestoredMissing:
-		return f.explainRestored(x.missing)
-	}
-	return x.peer.about(f.explainPeer(x))
-}
+// explain returns the reason that `muster why` shows for a problem with peer p.
+func (f *Formation) explain(k problem, p *peer) event.Reason { return p.about(f.describeProblem(k, p)) }
 
-// explainPeer explains why one particular peer prevents this node from founding a cluster.
-func (f *Formation) explainPeer(x problem) event.Reason {
-	p, node := x.peer, x.peer.describe()
+// describeProblem is like explain, but doesn't set the subject of the reason.
+func (f *Formation) describeProblem(k problem, p *peer) event.Reason {
+	node := p.describe()
 	err, since := cmp.Or(p.err, "the first request has not finished"), f.duration(p.sinceChange)
-	switch k := x.kind; {
+	switch {
 	case k == whyUnreachable && !p.hasHello && since < time.Second:
 		return diagnose.SeedUnreachableYet(node, err)
 	case k == whyUnreachable:
@@ -143,12 +118,6 @@ func (f *Formation) explainPeer(x problem) event.Reason {
 		return diagnose.ClusterNameDiffers(node, p.hello.Cluster, f.cfg.Cluster)
 	case k == whyVersion:
 		return diagnose.VersionDiffers(node, p.refusal.Reason)
-	case k == whySameNode:
-		return diagnose.SameNodeTwice(x.other.addr, p.addr)
-	case k == whySameName:
-		return diagnose.SameName(x.other.addr, p.addr)
-	case k == whySameAddress:
-		return diagnose.SameAddress(x.other.addr, p.addr)
 	case k == whyPeerPinned:
 		return diagnose.SeedPinned(node, p.hello.Pin)
 	case k == whyExpectDiffers && p.hello.Expect == 0:
@@ -159,29 +128,27 @@ func (f *Formation) explainPeer(x problem) event.Reason {
 		return diagnose.WaitingForFirstAnswerNone(node)
 	case k == whyFirstAnswer:
 		return diagnose.WaitingForFirstAnswer(node)
-	case k == whyAcceptedElsewhere:
-		return diagnose.WaitingForHolder(node)
 	case k == whyPeerHasEvidence:
 		return diagnose.ClusterKnownToPeer(node)
 	case k == whyJoins:
 		return diagnose.JoinsOnly(node)
+	case k == whyRestoreWaits && f.cfg.ListedByRestore:
+		return diagnose.RestoreWaitsForListedSeed(node, err)
 	case k == whyRestoreWaits:
-		if f.cfg.ListedByRestore {
-			return diagnose.RestoreWaitsForListedSeed(node, err)
-		}
 		return diagnose.RestoreWaitsForSeed(node, err)
 	case k == whyRestoreBlocked:
 		return diagnose.RestoreBlocked(node)
 	case k == whyBackupsDiffer:
 		return f.explainBackupsDiffer(p)
 	}
-	panic(fmt.Sprintf("formation: no reason for a problem of kind %d", x.kind))
+	panic(fmt.Sprintf("formation: no reason for problem %d", k))
 }
 
-// explainCoFounder explains that one of this node's agreed co-founders is unavailable.
-func (f *Formation) explainCoFounder(x problem) event.Reason {
-	missing := fmt.Sprintf("%s (incarnation %s) at %s", x.missing.Name, x.missing.Incarnation, x.missing.PeerAddr)
-	if f.isLive(x.missing) || x.peer != nil && x.peer.refusal != nil {
+// explainCoFounder explains that one of this node's agreed co-founders is unavailable. p is the peer at its
+// address, or nil.
+func (f *Formation) explainCoFounder(x wire.Identity, p *peer) event.Reason {
+	missing := fmt.Sprintf("%s (incarnation %s) at %s", x.Name, x.Incarnation, x.PeerAddr)
+	if f.isLive(x) || p != nil && p.refusal != nil {
 		return diagnose.CoFounderMissingChanged(f.coFounders(), missing)
 	}
 	// List every unresponsive founder in the advice, because Abandon fails if one is omitted.
@@ -268,7 +235,7 @@ func (f *Formation) explainNoCluster() []event.Reason {
 		if p.refusal != nil {
 			refused++
 		}
-		reasons = append(reasons, f.explain(problem{kind: kind, peer: p}))
+		reasons = append(reasons, f.explain(kind, p))
 	}
 	addrs := f.configuredAddrs()
 	switch len(addrs) {
@@ -282,18 +249,15 @@ func (f *Formation) explainNoCluster() []event.Reason {
 
 // explainNotFounded explains why the founders have not founded a cluster yet.
 func (f *Formation) explainNotFounded() []event.Reason {
-	var reasons []event.Reason
-	founders, problems := f.founders()
-	for i, p := range problems {
-		isRepeated := p.kind == whyBackupsDiffer && slices.ContainsFunc(problems[:i], func(x problem) bool { return x.kind == p.kind })
-		if !isRepeated { // the first such reason describes all nodes
-			reasons = append(reasons, f.explain(p))
-		}
+	founders, reasons := f.founders()
+	differs := func(r event.Reason) bool { return r.Code == reasoncode.ConflictSnapshotsDiffer }
+	if i := slices.IndexFunc(reasons, differs); i >= 0 { // the first such reason describes all nodes
+		reasons = append(reasons[:i+1], slices.DeleteFunc(reasons[i+1:], differs)...)
 	}
 	switch {
 	case f.attempt != nil:
 		return append(reasons, f.explainAttempt()...)
-	case len(problems) > 0:
+	case len(reasons) > 0:
 		return reasons
 	case f.blockedFor(founders):
 		return append(reasons, f.explainBlocked())
