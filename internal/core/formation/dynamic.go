@@ -12,42 +12,15 @@ import (
 // dynamicFounders selects the cluster's founders in Dynamic mode, or returns the problems that prevent founding. If
 // this node has accepted a founding proposal, it sticks to those founders (see acceptedFounders). Otherwise, if a peer
 // has accepted one, dynamicFounders returns a problem to make this node wait.
-func (f *Formation) dynamicFounders() ([]founder, []event.Reason) {
+func (f *Formation) dynamicFounders() (_ []founder, problems []event.Reason) {
+	// 1. The accepted genesis record may have founded a cluster, so this node must not pick other founders.
 	eligible := f.eligible()
-	// The accepted genesis record may have founded a cluster, so this node must not pick other founders.
 	if f.accepted != nil {
 		return f.acceptedFounders(eligible)
 	}
-	problems, accepted := f.conflictingPeers(), findAccepted(eligible)
-	switch n := len(f.visible(eligible)); {
-	case len(problems) > 0:
-		return nil, problems
-	case accepted != nil:
-		return nil, []event.Reason{accepted.about(diagnose.WaitingForHolder(accepted.describe()))}
-	case n >= 2*f.cfg.Expect:
-		// Refuse to found with 2*Expect or more candidates: two disjoint groups could each found a cluster.
-		return nil, []event.Reason{diagnose.TooManyEligible(n, f.cfg.Expect, f.listVisible(eligible, n), 2*f.cfg.Expect, n/2+1)}
-	case len(eligible)+1 < f.cfg.Expect:
-		return nil, f.explainTooFew(eligible)
-	case f.findPeer(f.awaited) != nil:
-		// Wait even though there are enough founders: the unresponsive addresses may belong to an existing cluster.
-		return nil, f.silentPeers()
-	}
-	picked := f.pickFounders(eligible)
-	switch {
-	case picked == nil:
-		return nil, f.notMutuallyVisible(eligible)
-	case !slices.ContainsFunc(picked, func(x founder) bool { return sameIncarnation(x.id, f.cfg.Self) }):
-		return nil, []event.Reason{f.find(picked[0].addr).about(diagnose.OthersFound(names(identities(picked))))}
-	}
-	return f.checkDistinct(picked, nil)
-}
 
-// conflictingPeers returns a problem for each peer that blocks the founding of a new cluster. A peer blocks it if it
-// has not responded yet, expects a different number of founders, or has a pin file or other evidence of an existing
-// cluster.
-func (f *Formation) conflictingPeers() []event.Reason {
-	var problems []event.Reason
+	// 2. A peer blocks the founding if it has not responded yet, expects a different number of founders, or has a pin
+	// file or other evidence of an existing cluster.
 	for p := range f.allPeers() {
 		switch kind := f.problemWith(p); {
 		case p.self:
@@ -58,17 +31,40 @@ func (f *Formation) conflictingPeers() []event.Reason {
 			problems = append(problems, f.explain(kind, p))
 		}
 	}
-	return problems
-}
+	if len(problems) > 0 {
+		return nil, problems
+	}
 
-// silentPeers returns a problem for each unresponsive peer that founding must wait for; see [Formation.awaited].
-func (f *Formation) silentPeers() (problems []event.Reason) {
+	// 3. Wait for a peer that has accepted a proposal, and for the right number of candidates.
+	switch accepted, n := findAccepted(eligible), len(f.visible(eligible)); {
+	case accepted != nil:
+		return nil, []event.Reason{accepted.about(diagnose.WaitingForHolder(accepted.describe()))}
+	case n >= 2*f.cfg.Expect:
+		// Refuse to found with 2*Expect or more candidates: two disjoint groups could each found a cluster.
+		return nil, []event.Reason{diagnose.TooManyEligible(n, f.cfg.Expect, f.listVisible(eligible, n), 2*f.cfg.Expect, n/2+1)}
+	case len(eligible)+1 < f.cfg.Expect:
+		return nil, f.explainTooFew(eligible)
+	}
+
+	// 4. Wait even though there are enough founders: the unresponsive addresses may belong to an existing cluster.
 	for p := range f.allPeers() {
 		if f.awaited(p) {
 			problems = append(problems, f.explain(whySilent, p))
 		}
 	}
-	return problems
+	if len(problems) > 0 {
+		return nil, problems
+	}
+
+	// 5. Pick founders that can all reach each other.
+	picked := f.pickFounders(eligible)
+	switch {
+	case picked == nil:
+		return nil, f.notMutuallyVisible(eligible)
+	case !slices.ContainsFunc(picked, func(x founder) bool { return sameIncarnation(x.id, f.cfg.Self) }):
+		return nil, []event.Reason{f.find(picked[0].addr).about(diagnose.OthersFound(names(identities(picked))))}
+	}
+	return f.checkDistinct(picked, nil)
 }
 
 // notMutuallyVisible explains why too few eligible nodes can reach each other. If some peers have only just appeared,
