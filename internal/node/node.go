@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/node/clocks"
@@ -55,6 +56,8 @@ type Config struct {
 	ScrubInterval time.Duration          // between two passes of the scrub; 0 or less: no scrub
 
 	Network         transport.Network
+	TLS             *certs.Port          // nil without TLS
+	Move            *transport.Move      // nil unless the node starts during a move to TLS
 	RecordsPeerMode bool                 // see member.PeerMode
 	Keyring         *trust.Keyring       // nil without a token
 	Listeners       []net.Listener       // owned
@@ -175,6 +178,8 @@ func newNode(cfg Config) *Node {
 	n.callbacks.alarm.Store(n.callbacks.newAlarm())
 	n.tr = transport.New(transport.Config{
 		Network:        cfg.Network,
+		TLS:            cfg.TLS,
+		Move:           cfg.Move,
 		Keyring:        cfg.Keyring,
 		Listeners:      cfg.Listeners,
 		Descriptors:    cfg.Descriptors,

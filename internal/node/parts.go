@@ -65,8 +65,8 @@ func (n *Node) connectParts() {
 		Cluster:   n,
 		Transport: n.tr,
 		Member:    m,
-		UsesTLS:   n.tr.UsesTLS(),
-		Move:      n.tr.Move(),
+		UsesTLS:   cfg.TLS != nil,
+		Move:      cfg.Move,
 	}
 	n.Clocks = &clocks.Monitor{
 		Live:      n.live,

@@ -15,7 +15,7 @@ func (s *starting) openPorts(nc *node.Config) member.OpenPorts {
 	for i, l := range nc.Listeners {
 		switch {
 		case authenticated:
-		case !address.IsTCP(s.plainNetwork):
+		case !address.IsTCP(nc.Network):
 			peerWanted = true
 		case address.IsLocal(l.Addr()):
 		case s.Listen[i].HTTP:

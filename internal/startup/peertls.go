@@ -42,20 +42,15 @@ func (p PeerTLS) load(wall clock.Clock) (*certs.Port, error) {
 	return &port, nil
 }
 
-// secure adds the configured TLS to the network of the node. It warns if a cluster token is about to replace these
-// settings.
+// secure decides whether a node with TLS still allows plain text. It warns if a cluster token is about to replace the
+// TLS settings.
 func (s *starting) secure(nc *node.Config) {
 	s.warnOfMoveToToken()
 	p, mode := s.PeerTLS, s.state.PeerMode
 	nc.RecordsPeerMode = p.Rolling || mode != ""
-	if s.peerPort == nil {
-		return
-	}
-	var move *transport.Move
 	// The TLS mode stored in the data directory overrides the configuration. Otherwise a setting left over from the
 	// move to TLS would allow plain text again.
-	if p.Rolling && (mode == member.PlainPeers || mode == "" && p.PlainPeers) {
-		move, nc.MovesToTLS = new(transport.Move), true
+	if nc.TLS != nil && p.Rolling && (mode == member.PlainPeers || mode == "" && p.PlainPeers) {
+		nc.Move, nc.MovesToTLS = new(transport.Move), true
 	}
-	nc.Network = transport.Secure(nc.Network, *s.peerPort, move)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/recovery"
 	"github.com/musterhq/muster/internal/recovery/repair"
@@ -54,8 +55,7 @@ func (s *starting) repairAndStart(
 	}
 	err := s.disk.FromPeers(ctx, repair.Peers{
 		Member:    nc.Config,
-		Network:   nc.Network,
-		Keyring:   nc.Keyring,
+		Transport: transport.Config{Network: nc.Network, TLS: nc.TLS, Move: nc.Move, Keyring: nc.Keyring},
 		Listeners: nc.Listeners,
 		Discovery: nc.Discovery,
 		Report:    report,
@@ -67,7 +67,7 @@ func (s *starting) repairAndStart(
 	if err != nil {
 		return nil, err
 	}
-	if nc.Listeners, err = s.listen(nc.Network); err != nil {
+	if nc.Listeners, err = s.listen(); err != nil {
 		return nil, err
 	}
 	// Update the configuration from the repaired disk. The repair may have given the node a new identity, and the node

@@ -18,8 +18,6 @@ import (
 
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/network/certs"
-	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
@@ -70,17 +68,15 @@ const listenFor = time.Second
 // starting holds what Start has opened so far.
 type starting struct {
 	Config
-	plainNetwork transport.Network // Node.Network without TLS
-	peerPort     *certs.Port       // nil without TLS
-	disk         *repair.Disk
-	state        member.State // as the data directory had it before any repair
-	closers      []io.Closer  // in the order in which they were opened
+	disk    *repair.Disk
+	state   member.State // as the data directory had it before any repair
+	closers []io.Closer  // in the order in which they were opened
 }
 
 // Start implements muster.Start.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	cfg.FS, cfg.Descriptors = cmp.Or(cfg.FS, fsys.OS), cmp.Or(cfg.Descriptors, descriptors.Process)
-	s := &starting{Config: cfg, plainNetwork: cfg.Node.Network}
+	s := &starting{Config: cfg}
 	// A node without a data directory must be configured to found or join a cluster. Check that before creating the
 	// directory, so that a mistyped path doesn't leave a directory with a new node ID behind.
 	if _, err := s.FS.Stat(s.DataDir); errors.Is(err, os.ErrNotExist) && lacksStartMode(s.resolved(&member.State{})) {
@@ -90,7 +86,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.peerPort, err = s.PeerTLS.load(s.Clock); err != nil {
+	if s.Node.TLS, err = s.PeerTLS.load(s.Clock); err != nil {
 		return nil, err
 	}
 	slow := time.AfterFunc(slowStart, func() {
@@ -127,14 +123,14 @@ func (s *starting) start() (_ *Node, err error) {
 	}
 	nc := s.nodeConfig()
 
-	// 2. Add TLS to the network before listening. Otherwise the listeners would accept plain text.
+	// 2. Decide which credentials peers need.
 	s.secure(&nc)
 	if nc.Keyring, err = s.openKeyring(); err != nil {
 		return nil, err
 	}
 
 	// 3. Listen for peers, and choose the address to advertise.
-	if nc.Listeners, err = s.listen(nc.Network); err != nil {
+	if nc.Listeners, err = s.listen(); err != nil {
 		return nil, err
 	}
 	nc.Open = s.openPorts(&nc)
@@ -273,9 +269,9 @@ func (s *starting) setDisk(nc *node.Config) {
 }
 
 // listen listens for peers on all addresses.
-func (s *starting) listen(network transport.Network) (listeners []net.Listener, err error) {
+func (s *starting) listen() (listeners []net.Listener, err error) {
 	for _, a := range s.Listen {
-		l, err := network.Listen(a.Addr)
+		l, err := s.Node.Network.Listen(a.Addr)
 		if err != nil {
 			return nil, fmt.Errorf("listen for peers at %s: %w", a.Addr, err)
 		}

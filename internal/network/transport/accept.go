@@ -126,7 +126,7 @@ func (t *Transport) greetDialler(c *conn) (wire.Hello, error) {
 		return wire.Hello{}, first.explain(err)
 	}
 	own := t.cfg.Handler.Hello()
-	own.TLS = t.Move().Active()
+	own.TLS = t.cfg.Move.Active()
 	// Verify the certificate first: Handler.Check trusts the Hello, and skips the join token if peer.Issuer is set.
 	refusal := t.authenticate(c, &peer, peer.Purpose)
 	if refusal == nil {

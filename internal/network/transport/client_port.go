@@ -100,13 +100,12 @@ func mayBeClientPort(err error) (possible, otherMode bool) {
 // mode as this node (TLS or plain text), so that a peer that is merely slow doesn't report a TLS mismatch. Set
 // otherMode if addr is known to use the opposite mode.
 func (t *Transport) checkPort(addr string, otherMode bool) error {
-	network, port := t.withoutTLS()
-	usesTLS := port != nil || t.cfg.Keyring != nil
+	usesTLS := t.cfg.TLS != nil || t.cfg.Keyring != nil
 	// exchange calls talk on a new connection. If protocol is not empty, it uses TLS and offers protocol through ALPN.
 	exchange := func(protocol string, talk func(net.Conn) bool) bool {
 		ctx, cancel := context.WithTimeout(t.ctx, t.cfg.DialTimeout)
 		defer cancel()
-		raw, err := network.Dial(ctx, addr)
+		raw, err := t.cfg.Network.Dial(ctx, addr)
 		if err != nil {
 			return false
 		}

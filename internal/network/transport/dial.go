@@ -43,7 +43,7 @@ func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpo
 		// Don't fall back if dialling with the cluster token fails, or an impostor could force the use of plain text.
 		err = attempt(t.dialWithToken)
 	} else if err = t.connectWithoutToken(ctx, addr, attempt); err == nil {
-		t.Move().learn(addr, peer)
+		t.cfg.Move.learn(addr, peer)
 	}
 	if isTLSRefusal(err) && moving {
 		// Retry with the cluster token: the cluster is switching to it, and the peer may already require it.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
@@ -111,8 +112,8 @@ func TestHangUpWithoutGreetingIsARefusal(t *testing.T) {
 			c.Close()
 		}
 	})
-	for name, network := range map[string]Network{"plain": TCP{}, "TLS": Secure(TCP{}, secure, nil)} {
-		tr := start(t, network, "127.0.0.1:0", &node{id: 1}, func(c *Config) { c.DialTimeout = time.Minute })
+	for name, port := range map[string]*certs.Port{"plain": nil, "TLS": &secure} {
+		tr := start(t, TCP{}, "127.0.0.1:0", &node{id: 1}, func(c *Config) { c.TLS, c.DialTimeout = port, time.Minute })
 		if _, _, err := tr.connect(t.Context(), l.Addr().String(), wire.ForMessages, 2); !nobodyListens(err) {
 			t.Errorf("%s: the error %v is not taken for a refusal", name, err)
 		}

@@ -41,38 +41,27 @@ type tlsOnly struct{}
 // TLSOnly returns a context for calls that must use TLS, even while the cluster is still switching from plain text.
 func TLSOnly(ctx context.Context) context.Context { return context.WithValue(ctx, tlsOnly{}, true) }
 
-// Move returns the state of the switch from plain text to TLS, or nil if Config.Network doesn't come from
-// [Secure].
-func (t *Transport) Move() *Move {
-	n, _ := t.cfg.Network.(secureNetwork)
-	return n.move
-}
-
-// UsesTLS reports whether Config.Network has a TLS layer.
-func (t *Transport) UsesTLS() bool {
-	_, port := t.withoutTLS()
-	return port != nil
-}
-
 // acceptsPlain reports whether this node accepts connections in plain text.
 func (t *Transport) acceptsPlain() bool {
 	if t.cfg.Keyring != nil && t.cfg.Keyring.Exclusive() {
 		return false
 	}
-	return !t.UsesTLS() || t.Move().Active()
+	return t.cfg.TLS == nil || t.cfg.Move.Active()
 }
 
-// connectWithoutToken calls attempt to connect with the settings of Config.Network, without the cluster token. While
+// connectWithoutToken calls attempt to connect with the settings of Config.TLS, without the cluster token. While
 // the cluster switches to TLS, it tries both plain text and TLS.
 func (t *Transport) connectWithoutToken(ctx context.Context, addr string, attempt func(dialFunc) error) error {
-	move := t.Move()
-	if !move.Active() || ctx.Value(tlsOnly{}) != nil {
+	move := t.cfg.Move
+	switch {
+	case t.cfg.TLS == nil:
 		return attempt(t.cfg.Network.Dial)
+	case !move.Active() || ctx.Value(tlsOnly{}) != nil:
+		return attempt(t.dialTLS)
 	}
 	// Try plain text first unless the peer is known to use TLS. A member without TLS reports each TLS handshake as an
 	// error.
-	plain, _ := t.withoutTLS()
-	first, second := plain.Dial, t.cfg.Network.Dial
+	first, second := t.cfg.Network.Dial, t.dialTLS
 	_, hasTLS := move.hasTLS.Load(addr)
 	if hasTLS {
 		first, second = second, first
@@ -107,16 +96,11 @@ func isTLSRefusal(err error) bool {
 // acceptStream detects whether an incoming connection uses TLS or plain text, and sets up c.stream accordingly if this
 // node accepts that protocol.
 func (t *Transport) acceptStream(c *conn) error {
-	raw := c.Conn
-	_, port := t.withoutTLS()
-	if s, ok := raw.(*tlsConn); ok {
-		raw = s.raw
+	if t.cfg.Keyring == nil && t.cfg.TLS == nil {
+		return nil // plain text is the only protocol
 	}
-	accepted := t.acceptsPlain()
+	raw, accepted := c.Conn, t.acceptsPlain()
 	reported := !accepted && t.cfg.OnPlainHello != nil && t.cfg.Handler.Hello().ClusterID.IsZero()
-	if t.cfg.Keyring == nil && !t.Move().Active() && !reported {
-		return nil // the listener has chosen the only protocol
-	}
 	if accepted || reported {
 		head := make([]byte, 3)
 		if _, err := io.ReadFull(raw, head); err != nil {
@@ -136,7 +120,7 @@ func (t *Transport) acceptStream(c *conn) error {
 	if t.cfg.Keyring != nil {
 		return t.acceptWithToken(c, raw)
 	}
-	c.stream = acceptTLS(raw, *port)
+	c.stream = acceptTLS(raw, *t.cfg.TLS)
 	return nil
 }
 

@@ -17,28 +17,18 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Secure returns a network that uses TLS on the connections of n. If m is not nil, a [Transport] on the returned
-// network also allows plain text until m.End is called.
-func Secure(n Network, p certs.Port, m *Move) Network { return secureNetwork{n, p, m} }
-
-type secureNetwork struct {
-	Network
-	port certs.Port
-	move *Move
-}
-
-// Dial implements [Network]. It returns after the handshake. With TLS 1.3, the
+// dialTLS dials addr with the settings of Config.TLS. It returns after the handshake. With TLS 1.3, the
 // acceptor may still refuse this node's certificate afterwards.
-func (n secureNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (t *Transport) dialTLS(ctx context.Context, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
-	own, err := load(n.port, x509.ExtKeyUsageClientAuth)
+	own, err := load(*t.cfg.TLS, x509.ExtKeyUsageClientAuth)
 	if err != nil {
 		return nil, err
 	}
-	raw, err := n.Network.Dial(ctx, addr)
+	raw, err := t.cfg.Network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -51,30 +41,7 @@ func (n secureNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) 
 	return c, nil
 }
 
-// Listen implements [Network].
-func (n secureNetwork) Listen(addr string) (net.Listener, error) {
-	l, err := n.Network.Listen(addr)
-	if err != nil {
-		return nil, err
-	}
-	return secureListener{l, n.port}, nil
-}
-
-type secureListener struct {
-	net.Listener
-	port certs.Port
-}
-
-// Accept implements [net.Listener]. The handshake takes place at the first Read.
-func (l secureListener) Accept() (net.Conn, error) {
-	raw, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return acceptTLS(raw, l.port), nil
-}
-
-// acceptTLS returns the server side of a TLS connection on raw.
+// acceptTLS returns the server side of a TLS connection on raw. The handshake takes place at the first Read.
 func acceptTLS(raw net.Conn, port certs.Port) *tlsConn {
 	c := &tlsConn{raw: raw, inbound: true}
 	config := func(*tls.ClientHelloInfo) (_ *tls.Config, err error) {

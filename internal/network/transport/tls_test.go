@@ -162,11 +162,12 @@ func TestTLSTrouble(t *testing.T) {
 					m := NewMemory()
 					from, to, at = m.Node("a"), m.Node("b"), "b:1"
 				}
+				var fromTLS, toTLS *certs.Port
 				if c.dialler.Files.Cert != "" || c.dialler.Source != nil {
-					from = Secure(from, c.dialler, nil)
+					fromTLS = &c.dialler
 				}
 				if c.acceptor.Files.Cert != "" || c.acceptor.Source != nil {
-					to = Secure(to, c.acceptor, nil)
+					toTLS = &c.acceptor
 				}
 				l, err := to.Listen(at)
 				if err != nil {
@@ -178,9 +179,9 @@ func TestTLSTrouble(t *testing.T) {
 				}}
 				heard := false
 				acceptor.check = func(wire.Hello, bool) *wire.Refusal { heard = true; return nil }
-				tb := New(Config{Network: to, Listeners: []net.Listener{l}, Handler: acceptor, OnTLSFailure: far.note})
+				tb := New(Config{Network: to, TLS: toTLS, Listeners: []net.Listener{l}, Handler: acceptor, OnTLSFailure: far.note})
 				tb.Start()
-				ta := New(Config{Network: from, Handler: &node{id: 1}, OnTLSFailure: near.note})
+				ta := New(Config{Network: from, TLS: fromTLS, Handler: &node{id: 1}, OnTLSFailure: near.note})
 				_, _, err = ta.Call(t.Context(), l.Addr().String(), 0, wire.Request{Probe: &wire.Probe{}})
 				if c.atOther != "" && err != nil {
 					far.wait() // closing it might come before it has read the last word
@@ -220,14 +221,16 @@ func TestTLSTrouble(t *testing.T) {
 func TestPublicPortWithoutRootsVerifies(t *testing.T) {
 	p, m := testcert.New(t, "ca").Issue("b", -time.Hour, time.Hour), NewMemory()
 	port := certs.Port{Files: certs.Files{Cert: p.Cert, Key: p.Key}, Public: true}
-	l, err := Secure(m.Node("b"), port, nil).Listen("b:1")
+	l, err := m.Node("b").Listen("b:1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	acceptor := New(Config{Network: m.Node("b"), Listeners: []net.Listener{l}, Handler: &node{id: 2}})
+	acceptor := New(Config{Network: m.Node("b"), TLS: &port, Listeners: []net.Listener{l}, Handler: &node{id: 2}})
 	acceptor.Start()
 	defer acceptor.Close()
-	if _, err := Secure(m.Node("a"), port, nil).Dial(t.Context(), "b:1"); !errors.As(err, new(*OwnRefusal)) {
+	dialler := New(Config{Network: m.Node("a"), TLS: &port, Handler: &node{id: 1}})
+	defer dialler.Close()
+	if _, err := dialler.dialTLS(t.Context(), "b:1"); !errors.As(err, new(*OwnRefusal)) {
 		t.Errorf("Dial: %v, want a refusal", err)
 	}
 }
@@ -239,16 +242,16 @@ func TestTLSOfTheSystemIsForTheHost(t *testing.T) {
 	f := files(ca, ca.Issue("b", -time.Hour, time.Hour)) // its roots stand for the system's
 	f.Mutual, f.Public = false, true
 	for host, want := range map[string]wire.RefusalCode{"b": "", "c": wire.RefusedTLSCertificate} {
-		l, err := Secure(m.Node(host), f, nil).Listen(host + ":1")
+		l, err := m.Node(host).Listen(host + ":1")
 		if err != nil {
 			t.Fatal(err)
 		}
-		acceptor := New(Config{Network: m.Node(host), Listeners: []net.Listener{l},
+		acceptor := New(Config{Network: m.Node(host), TLS: &f, Listeners: []net.Listener{l},
 			Handler: &node{id: 2, control: func(context.Context, wire.Hello, wire.Request) wire.Response {
 				return wire.Response{Probe: &wire.ProbeReply{}}
 			}}})
 		acceptor.Start()
-		dialler := New(Config{Network: Secure(m.Node("a"), f, nil), Handler: &node{id: 1}})
+		dialler := New(Config{Network: m.Node("a"), TLS: &f, Handler: &node{id: 1}})
 		_, _, err = dialler.Call(t.Context(), host+":1", 0, wire.Request{Probe: &wire.Probe{}})
 		_ = dialler.Close()
 		_ = acceptor.Close()
@@ -271,16 +274,16 @@ func TestTLSRenewed(t *testing.T) {
 	mine := ca.Issue("a", -time.Hour, -time.Minute)
 	fa := files(ca, mine)
 	fb := files(ca, ca.Issue("b", -time.Hour, time.Hour))
-	lb, err := Secure(m.Node("b"), fb, nil).Listen("b:1")
+	lb, err := m.Node("b").Listen("b:1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got atomic.Bool
 	b.messages = func(wire.Hello, *wire.Batch) { got.Store(true) }
-	tb := New(Config{Network: Secure(m.Node("b"), fb, nil), Listeners: []net.Listener{lb}, Handler: b})
+	tb := New(Config{Network: m.Node("b"), TLS: &fb, Listeners: []net.Listener{lb}, Handler: b})
 	tb.Start()
 	defer tb.Close()
-	ta := New(Config{Network: Secure(m.Node("a"), fa, nil), Handler: a})
+	ta := New(Config{Network: m.Node("a"), TLS: &fa, Handler: a})
 	ta.Start()
 	defer ta.Close()
 	ta.SetPeers(map[cluster.NodeID]string{2: "b:1"})

@@ -55,15 +55,6 @@ func PeerLacksToken(err error) bool { return errors.Is(err, errNoToken) }
 // tokenRequired is the refusal that is sent to a node without a cluster token.
 var tokenRequired = &wire.Refusal{Code: wire.RefusedTLSToken, Reason: "it requires a cluster token, and this node has none"}
 
-// withoutTLS returns Config.Network without its TLS layer, and the settings of that layer. The
-// settings are nil if there is no such layer.
-func (t *Transport) withoutTLS() (Network, *certs.Port) {
-	if n, ok := t.cfg.Network.(secureNetwork); ok {
-		return n.Network, &n.port
-	}
-	return t.cfg.Network, nil
-}
-
 // issuerHandshake returns this node's TLS credentials for the cluster token or certificate authority with the given
 // ID.
 func (t *Transport) issuerHandshake(id string) (*certs.Handshake, error) {
@@ -73,8 +64,7 @@ func (t *Transport) issuerHandshake(id string) (*certs.Handshake, error) {
 
 // dialWithToken dials addr and completes a TLS handshake, authenticated by a cluster token or by the cluster's CA.
 func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, error) {
-	network, _ := t.withoutTLS()
-	raw, err := network.Dial(ctx, addr)
+	raw, err := t.cfg.Network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -149,8 +139,7 @@ func (t *Transport) explainVerdict(token string, v trust.Verdict) string {
 // acceptWithToken performs the server side of a TLS handshake with the cluster token, and sets c.stream. raw is c's
 // underlying connection.
 func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
-	keyring := t.cfg.Keyring
-	_, previous := t.withoutTLS()
+	keyring, previous := t.cfg.Keyring, t.cfg.TLS
 	s := &tlsConn{raw: raw, inbound: true, token: true}
 	var refusal error
 	revoked := false
@@ -239,7 +228,7 @@ func (c *tlsConn) explainToken(err error) error {
 func (t *Transport) authenticate(c *conn, peer *wire.Hello, purpose wire.Purpose) *wire.Refusal {
 	s, secure := c.stream.(*tlsConn)
 	peer.TLS = peer.TLS || secure
-	if t.cfg.Keyring == nil && t.Move() == nil {
+	if t.cfg.Keyring == nil && t.cfg.Move == nil {
 		return nil
 	}
 	if secure && s.issuer != "" {
@@ -255,7 +244,7 @@ func (t *Transport) authenticate(c *conn, peer *wire.Hello, purpose wire.Purpose
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !secure && t.Move() != nil && !t.Move().Active() { // under the lock, so that CloseOutdated misses no connection
+	if !secure && t.cfg.Move != nil && !t.cfg.Move.Active() { // under the lock, so that CloseOutdated misses no connection
 		return &wire.Refusal{Code: wire.RefusedTLSExpected, Reason: "the cluster has just moved to TLS"}
 	}
 	c.issuer, c.plain = peer.Issuer, !secure

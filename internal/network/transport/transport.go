@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/pki"
@@ -68,8 +69,13 @@ type Config struct {
 	Handler   Handler
 	Logger    *slog.Logger // nil: no logs
 
-	// Keyring, if not nil, secures all connections with the node's cluster token. If Network comes from [Secure], its
-	// TLS settings are ignored once [trust.Keyring.Exclusive] is true.
+	// TLS, if not nil, secures the connections that Network and Listeners provide. If Move is not nil too, the transport
+	// also allows plain text until Move.End is called.
+	TLS  *certs.Port
+	Move *Move
+
+	// Keyring, if not nil, secures all connections with the node's cluster token. TLS is ignored once
+	// [trust.Keyring.Exclusive] is true.
 	Keyring *trust.Keyring
 
 	// Descriptors limits the number of accepted connections that are not yet known to come from a peer. If it is nil,

@@ -26,7 +26,7 @@ type TLSMove struct {
 	Cluster   features.Cluster
 	Transport Transport
 	Member    Member
-	UsesTLS   bool            // see [transport.Transport.UsesTLS]
+	UsesTLS   bool            // [transport.Config.TLS] is set
 	Move      *transport.Move // nil unless the node has started during a move
 
 	waits atomic.Pointer[event.Reason] // why the move has not ended, or nil

@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
-	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/reasoncode"
@@ -40,10 +39,9 @@ const (
 
 // Peers configures [Disk.FromPeers].
 type Peers struct {
-	Member    member.Config // with the Identity of the Disk
-	Network   transport.Network
-	Keyring   *trust.Keyring // nil without a token
-	Listeners []net.Listener // at least one; closed by FromPeers
+	Member    member.Config    // with the Identity of the Disk
+	Transport transport.Config // the network and its credentials; without Listeners and Handler
+	Listeners []net.Listener   // at least one; closed by FromPeers
 	Discovery []discovery.Provider
 	Clock     clock.Clock
 	LogEnd    replicated.LogEnd  // of the damaged log; zero if it is unknown
@@ -85,11 +83,12 @@ func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 	r.memberView.Store(stopped)
 	r.drawSuccessor()
 	r.learn(slices.Concat(d.peers, cfg.Member.Seeds)...)
-	r.asMember = transport.New(transport.Config{Network: cfg.Network, Keyring: cfg.Keyring, Handler: &handler{r, &r.memberView}})
+	tc := cfg.Transport
+	tc.Handler = &handler{r, &r.memberView}
+	r.asMember = transport.New(tc)
 	defer r.asMember.Close()
-	r.asSuccessor = transport.New(transport.Config{
-		Network: cfg.Network, Keyring: cfg.Keyring, Listeners: cfg.Listeners, Handler: &handler{r, &r.successorView},
-	})
+	tc.Listeners, tc.Handler = cfg.Listeners, &handler{r, &r.successorView}
+	r.asSuccessor = transport.New(tc)
 	defer r.asSuccessor.Close()
 	r.asSuccessor.Start()
 
