@@ -7,22 +7,22 @@ import (
 	"strings"
 )
 
-// link is a network interface with its addresses.
-type link struct {
-	net.Interface
-	addrs string // joined, to compare
+// links is a set of network interfaces.
+type links struct {
+	interfaces []net.Interface // sorted by index
+	names      []string        // in the same order
+	loopback   bool            // the loopback interface is one of them
+	state      string          // their settings and addresses; equal sets have the same state
 }
-
-// links is a list of network interfaces, sorted by index.
-type links []link
 
 // usableLinks returns the interfaces that can be used now. If wanted is not empty, it returns only
 // those with the given names.
 func usableLinks(wanted []string) (links, error) {
 	all, err := net.Interfaces()
 	if err != nil {
-		return nil, fmt.Errorf("multicast: %w", err)
+		return links{}, fmt.Errorf("multicast: %w", err)
 	}
+	slices.SortFunc(all, func(a, b net.Interface) int { return a.Index - b.Index })
 	var usable links
 	var unusable []string
 	for _, i := range all {
@@ -36,12 +36,13 @@ func usableLinks(wanted []string) (links, error) {
 			unusable = append(unusable, i.Name)
 			continue
 		}
-		usable = append(usable, link{i, fmt.Sprint(addrs)})
+		usable.interfaces, usable.names = append(usable.interfaces, i), append(usable.names, i.Name)
+		usable.loopback = usable.loopback || i.Flags&net.FlagLoopback != 0
+		usable.state += fmt.Sprintln(i.Index, i.Name, i.Flags, i.MTU, addrs)
 	}
-	if len(usable) == 0 {
-		return nil, noLink(wanted, unusable)
+	if len(usable.interfaces) == 0 {
+		return links{}, noLink(wanted, unusable)
 	}
-	slices.SortFunc(usable, func(a, b link) int { return a.Index - b.Index })
 	return usable, nil
 }
 
@@ -57,29 +58,4 @@ func noLink(wanted, unusable []string) error {
 	}
 }
 
-func (l links) String() string {
-	names := make([]string, len(l))
-	for i := range l {
-		names[i] = l[i].Name
-	}
-	return strings.Join(names, ", ")
-}
-
-func (l links) interfaces() []net.Interface {
-	out := make([]net.Interface, len(l))
-	for i := range l {
-		out[i] = l[i].Interface
-	}
-	return out
-}
-
-func (l links) equal(m links) bool {
-	return slices.EqualFunc(l, m, func(a, b link) bool {
-		return a.Index == b.Index && a.Name == b.Name && a.Flags == b.Flags && a.MTU == b.MTU && a.addrs == b.addrs
-	})
-}
-
-// loopback reports whether the loopback interface is in l.
-func (l links) loopback() bool {
-	return slices.ContainsFunc(l, func(i link) bool { return i.Flags&net.FlagLoopback != 0 })
-}
+func (l links) String() string { return strings.Join(l.names, ", ") }

@@ -105,14 +105,14 @@ const maxUnheard = 2
 // changed reports whether the network interfaces have changed since the last query.
 func (s *session) changed() bool {
 	now, _ := usableLinks(s.wanted) // on an error there are none
-	return !s.on.equal(now)
+	return s.on.state != now.state
 }
 
 // announce starts answering mDNS queries by opening s.conn. It reopens s.conn if the
 // network interfaces have changed.
 func (s *session) announce() error {
 	now, err := usableLinks(s.wanted)
-	if s.conn != nil && s.on.equal(now) {
+	if s.conn != nil && s.on.state == now.state {
 		return nil
 	}
 	s.close()
@@ -124,7 +124,7 @@ func (s *session) announce() error {
 	if err != nil {
 		return err
 	}
-	if ip.IsLoopback() && !now.loopback() {
+	if ip.IsLoopback() && !now.loopback {
 		return wording.Errorf("multicast: %s is a loopback address, and can't be announced on %v; "+
 			"advertise an address that other nodes can reach ({--peer-advertise})", s.self, now)
 	}
@@ -134,7 +134,7 @@ func (s *session) announce() error {
 	}
 	options := []mdns.ServerOption{
 		mdns.WithLocalNames(s.instance + ".local"), mdns.WithService(svc),
-		mdns.WithIncludeLoopback(true), mdns.WithInterfaces(now.interfaces()...),
+		mdns.WithIncludeLoopback(true), mdns.WithInterfaces(now.interfaces...),
 		mdns.WithQueryInterval(math.MaxInt64), // session.query sends each query itself
 		mdns.WithLoggerFactory(&logging.DefaultLoggerFactory{Writer: io.Discard, DefaultLogLevel: logging.LogLevelDisabled}),
 	}
