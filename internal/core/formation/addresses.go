@@ -80,17 +80,6 @@ func (f *Formation) awaited(p *peer) bool {
 // discovery. All other addresses were learned from peers.
 func (p *peer) configured() bool { return p.seed || p.discovered }
 
-// configuredAddrs returns all addresses from the seeds and from discovery.
-func (f *Formation) configuredAddrs() []string {
-	var addrs []string
-	for p := range f.allPeers() {
-		if p.configured() {
-			addrs = append(addrs, p.addr)
-		}
-	}
-	return addrs
-}
-
 // makeRoom reports whether another address can be added, evicting a stale one if the list is full. Of the addresses
 // that have never responded, it evicts the one that has been failing longest.
 func (f *Formation) makeRoom() bool {

@@ -226,10 +226,15 @@ func (f *Formation) explainSeenCluster() []event.Reason {
 // none of its addresses belongs to one.
 func (f *Formation) explainNoCluster() []event.Reason {
 	var reasons []event.Reason
-	refused := 0 // peers that refuse this node, and so don't tell which cluster they are in
+	var addrs []string // from the seeds and from discovery
+	refused := 0       // peers that refuse this node, and so don't tell which cluster they are in
 	for p := range f.allPeers() {
+		if !p.configured() {
+			continue
+		}
+		addrs = append(addrs, p.addr)
 		kind := f.problemWith(p)
-		if !p.configured() || kind == noProblem || kind == whySeedsDiffer {
+		if kind == noProblem || kind == whySeedsDiffer {
 			continue
 		}
 		if p.refusal != nil {
@@ -237,7 +242,6 @@ func (f *Formation) explainNoCluster() []event.Reason {
 		}
 		reasons = append(reasons, f.explain(kind, p))
 	}
-	addrs := f.configuredAddrs()
 	switch len(addrs) {
 	case 0:
 		return append(reasons, diagnose.NoClusterFoundNoAddress(f.cfg.Cluster))
