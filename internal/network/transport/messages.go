@@ -142,7 +142,7 @@ func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
 	defer func() {
 		if p := t.peer(peer.Self.NodeID); p != nil {
 			p.mu.Lock()
-			p.incoming = false
+			p.state.Incoming = false
 			p.mu.Unlock()
 		}
 	}()
@@ -195,7 +195,7 @@ func (r *messageReader) Read(b []byte) (int, error) {
 		r.answered = now
 		if p := r.t.peer(r.peer); p != nil {
 			p.mu.Lock()
-			p.heard, p.incoming = now, true
+			p.state.Heard, p.state.Incoming = now, true
 			p.mu.Unlock()
 		}
 		if err := r.writeFrame(keepAliveFrame); err != nil {

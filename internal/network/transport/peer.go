@@ -39,23 +39,17 @@ type peer struct {
 	dialling  chan struct{} // capacity 1: guards questions; a channel, so that waiting for it can be canceled
 	questions *questionConn // nil: not connected yet
 
-	mu        sync.Mutex
-	addr      string
-	queue     queue
-	connected bool
-	hello     wire.Hello // the peer's, on that connection; zero: not connected
-	since     time.Time  // of the last change of connected
-	began     time.Time  // when it became a peer
-	heard     time.Time  // when data arrived last on the connection that the peer dialled
-	incoming  bool       // that connection is open
-	err       error      // of the last attempt or connection; nil: connected
-	reported  string     // the refusal that Handler.Refused was called with
+	mu       sync.Mutex
+	state    PeerStatus // without the counters and the error, which status adds
+	queue    queue
+	err      error  // of the last attempt or connection; nil: connected
+	reported string // the refusal that Handler.Refused was called with
 }
 
 func newPeer(t *Transport, id cluster.NodeID, addr string) *peer {
 	ctx, cancel := context.WithCancel(t.ctx)
 	return &peer{
-		t: t, id: id, addr: addr, ctx: ctx, cancel: cancel, began: time.Now(),
+		t: t, id: id, ctx: ctx, cancel: cancel, state: PeerStatus{ID: id, Addr: addr, Began: time.Now()},
 		queued: make(chan struct{}, 1), connectNow: make(chan struct{}, 1), dialling: make(chan struct{}, 1),
 	}
 }
@@ -74,13 +68,13 @@ func (p *peer) push(b *wire.Batch) bool {
 func (p *peer) address() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.addr
+	return p.state.Addr
 }
 
 func (p *peer) setAddress(addr string) {
 	p.mu.Lock()
-	same := p.addr == addr
-	p.addr = addr
+	same := p.state.Addr == addr
+	p.state.Addr = addr
 	p.mu.Unlock()
 	if !same {
 		wait.Notify(p.connectNow)
@@ -90,13 +84,11 @@ func (p *peer) setAddress(addr string) {
 func (p *peer) status() PeerStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := PeerStatus{
-		ID: p.id, Addr: p.addr, Connected: p.connected, Since: p.since, Began: p.began, Heard: p.heard,
-		Release: p.hello.Version, Features: p.hello.Features, Incoming: p.incoming,
-		QueueBytes: p.queue.bytes, Dropped: p.queue.dropped, Sent: p.traffic.sent.Load(), Received: p.traffic.received.Load(),
-	}
+	s := p.state
+	s.QueueBytes, s.Dropped = p.queue.bytes, p.queue.dropped
+	s.Sent, s.Received = p.traffic.sent.Load(), p.traffic.received.Load()
 	if p.err != nil {
-		s.Err = strings.TrimPrefix(p.err.Error(), p.addr+": ")
+		s.Err = strings.TrimPrefix(p.err.Error(), s.Addr+": ")
 		s.Refusal, _ = errors.AsType[*wire.Refusal](p.err)
 		_, s.OwnRefusal = errors.AsType[*OwnRefusal](p.err)
 	}
@@ -151,7 +143,8 @@ func (p *peer) run() {
 
 func (p *peer) setConnected(now time.Time, hello wire.Hello) {
 	p.mu.Lock()
-	p.connected, p.hello, p.since, p.err, p.reported = true, hello, now, nil, ""
+	p.state.Connected, p.state.Since, p.err, p.reported = true, now, nil, ""
+	p.state.Release, p.state.Features = hello.Version, hello.Features
 	p.mu.Unlock()
 	p.t.cfg.OnLink(p.id, wire.DialAnswered)
 	p.t.cfg.Logger.Debug("connected to peer", "peer", p.id.String(), "addr", p.address())
@@ -163,11 +156,11 @@ func (p *peer) setDisconnected(addr string, err error) {
 	refusal, refused := errors.AsType[*wire.Refusal](err)
 	_, own := errors.AsType[*OwnRefusal](err)
 	p.mu.Lock()
-	wasConnected := p.connected
+	wasConnected := p.state.Connected
 	if wasConnected {
-		p.since = now
+		p.state.Since = now
 	}
-	p.connected, p.hello, p.err = false, wire.Hello{}, err
+	p.state.Connected, p.state.Release, p.state.Features, p.err = false, "", nil, err
 	expired := p.queue.expire(now.Add(-maxQueueAge))
 	unreachable := wasConnected || expired || p.queue.bytes > 0
 	report := refused && !own && refusal.Error() != p.reported
